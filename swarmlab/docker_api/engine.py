@@ -23,8 +23,6 @@ if TYPE_CHECKING:
 
 #: Newest and oldest version of the API that is served.
 API_VERSION, MIN_API_VERSION = (1, 50), (1, 24)
-#: Name of this server in the answer of /version. A server with this name is no Engine.
-PLATFORM = "swarmlab"
 NO_ENGINE = "this node has no Docker Engine: only the commands for swarms, nodes, services and stacks work here"
 #: Version at the beginning of a path.
 VERSION_PREFIX = re.compile(r"/v(\d{1,4}\.\d{1,4})(?=/)")

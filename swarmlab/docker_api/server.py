@@ -14,13 +14,13 @@ from swarmlab import api
 from swarmlab.docker_api import containers, local_networks, system, tables
 from swarmlab.docker_api.answers import DockerError, to_response
 from swarmlab.docker_api.connection import protocol_error
-from swarmlab.docker_api.engine import API_VERSION, MIN_API_VERSION, PLATFORM, VERSION_PREFIX, NodeEngine
+from swarmlab.docker_api.engine import API_VERSION, MIN_API_VERSION, VERSION_PREFIX, NodeEngine
 from swarmlab.docker_api.errors import to_answer
 from swarmlab.docker_api.events import EventStreams
 from swarmlab.docker_api.logs import service_logs, task_logs
 from swarmlab.docker_api.requests import DockerRequest, HandlerTable
 from swarmlab.docker_api.system import server_version
-from swarmlab.docker_json.versions import format_version, parse_version
+from swarmlab.docker_json.versions import PLATFORM, format_version, parse_version
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.grpc.socket_server import MAX_REQUEST_BYTES
 

@@ -9,11 +9,11 @@ from typing import Any
 
 from swarmlab import api
 from swarmlab.docker_api.answers import DockerAnswer
-from swarmlab.docker_api.engine import MIN_API_VERSION, NO_ENGINE, PLATFORM
+from swarmlab.docker_api.engine import MIN_API_VERSION, NO_ENGINE
 from swarmlab.docker_api.errors import to_answer
 from swarmlab.docker_api.requests import DockerRequest, HandlerTable
 from swarmlab.docker_json import LOCAL_STATES, cluster_to_json
-from swarmlab.docker_json.versions import format_version
+from swarmlab.docker_json.versions import PLATFORM, format_version
 from swarmlab.edges.grpc.client import Client
 
 _TWO_MANAGERS = "the swarm has two managers, so it stops working if one of them fails: add a third one, or demote one"
@@ -47,7 +47,10 @@ async def get_info(client: Client, request: DockerRequest) -> DockerAnswer:
 
 async def get_version(_: Client, request: DockerRequest) -> DockerAnswer:
     """Return the versions of the server and of its API."""
-    newest = format_version(await request.engine.negotiate())
+    # swarmlab looks for an Engine, perhaps for this server. A request to the Engine might then come here again.
+    if request.http.headers.get("User-Agent") != PLATFORM:
+        await request.engine.negotiate()
+    newest = format_version(request.engine.newest_version)
     details = {
         "ApiVersion": newest,
         "MinAPIVersion": format_version(MIN_API_VERSION),

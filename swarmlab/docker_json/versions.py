@@ -2,6 +2,8 @@
 
 #: Newest version whose JSON is known: that of Docker Engine 28.5.
 NEWEST = (1, 51)
+#: Name of swarmlab in `/version`: in its answer as a server, and as the `User-Agent` of its request as a client.
+PLATFORM = "swarmlab"
 
 
 def parse_version(text: str) -> tuple[int, int]:

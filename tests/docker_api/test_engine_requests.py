@@ -16,7 +16,7 @@ from waiting import PATIENCE_SECONDS
 from swarmlab.docker_api import engine as gateway_engine
 from swarmlab.docker_api.process import DockerTcpConfig, tls_context
 from swarmlab.docker_api.tls_server import DockerTlsTerminator
-from swarmlab.edges.docker import address
+from swarmlab.edges.docker import Engine, address
 
 __all__ = ["engine_at"]
 
@@ -121,8 +121,17 @@ async def test_networks(tmp_path, engine_at):
 async def test_its_own_socket_is_no_engine(tmp_path, monkeypatch):
     """Users export DOCKER_HOST, and start their cluster again in the same shell."""
     monkeypatch.setattr(address, "DEFAULT_URL", f"unix://{tmp_path}/nothing.sock")
+    asked, version = [], Engine.version
+
+    async def count(engine, *arguments):
+        asked.append(Path(engine.url).name)
+        return await version(engine, *arguments)
+
+    monkeypatch.setattr(Engine, "version", count)
     async with docker_node(tmp_path, engine=tmp_path / "d.sock") as (_, docker):
+        asked.clear()
         status, answer = await docker("GET", "/containers/json")
+    assert asked == ["d.sock", "nothing.sock"], "the answer to its own request needs no further one"
     assert (status, answer["message"].split(":")[0]) == (503, "this node has no Docker Engine")
 
 

@@ -48,7 +48,7 @@ async def check_engine(url: str | None = None, seconds: float = 30) -> EngineAdd
         platform = (await engine.version(seconds)).get("Platform") or {}
     finally:
         await engine.close()
-    if platform.get("Name") != "swarmlab":
+    if platform.get("Name") != versions.PLATFORM:
         return engine.address
     if url is None and engine.url != addresses.DEFAULT_URL:
         return await check_engine(addresses.DEFAULT_URL, seconds)
@@ -183,7 +183,8 @@ class Engine:
 
     async def version(self, seconds: float = TIMEOUT_SECONDS) -> dict[str, Any]:
         """Return the engine's versions."""
-        async with self.open("GET", "/version", seconds=seconds, versioned=False) as content:
+        headers = {"User-Agent": versions.PLATFORM}
+        async with self.open("GET", "/version", headers=headers, seconds=seconds, versioned=False) as content:
             found: dict[str, Any] = msgspec.json.decode(await content.read())
         return found
 
