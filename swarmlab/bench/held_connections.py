@@ -24,10 +24,9 @@ def open_connections(address: tuple[str, int], number: int, *, await_answers: bo
     Raises:
         OSError: One was refused, or got no answer.
     """
-    _wait_until_open(address)
-    found = []
+    found: list[socket.socket] = []
     for _ in range(number):
-        connection = socket.create_connection(address, _TIMEOUT_SECONDS)
+        connection = socket.create_connection(address, _TIMEOUT_SECONDS) if found else _connect_when_open(address)
         connection.sendall(REQUEST)
         found.append(connection)
     for connection in found if await_answers else ():
@@ -40,18 +39,16 @@ def open_connections(address: tuple[str, int], number: int, *, await_answers: bo
     return found
 
 
-def _wait_until_open(address: tuple[str, int]) -> None:
-    """Wait until the published port of a new service is open at this node."""
+def _connect_when_open(address: tuple[str, int]) -> socket.socket:
+    """Return a connection as soon as the published port of a new service is open at this node."""
     deadline = time.monotonic() + _TIMEOUT_SECONDS
     while True:
         try:
-            socket.create_connection(address, _TIMEOUT_SECONDS).close()
+            return socket.create_connection(address, _TIMEOUT_SECONDS)
         except ConnectionRefusedError:
             if time.monotonic() > deadline:
                 raise
             time.sleep(0.1)
-        else:
-            return
 
 
 def main() -> None:
