@@ -6,7 +6,6 @@ Three managers and three workers are node processes on hosts of their own, and s
 import asyncio
 import os
 import signal
-import sys
 import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
@@ -17,16 +16,21 @@ from swarmlab.bench.cluster import ProgressCallback
 from swarmlab.bench.hosts import NetworkHost, NetworkHosts, missing_tools
 from swarmlab.bench.hosts_capacity import measure_capacity
 from swarmlab.bench.hosts_clients import measure_clients, measure_datagrams
-from swarmlab.bench.hosts_cluster import CLIENTS, NODES, SERVER, STEP_SECONDS, WORKERS, HostsCluster
-from swarmlab.bench.outages import Outage, record_outage, summarize_requests
+from swarmlab.bench.hosts_cluster import CLIENTS, NODES, SERVER, STEP_SECONDS, WEB, WORKERS, HostsCluster
+from swarmlab.bench.hosts_streams import measure_streams
+from swarmlab.bench.outages import Outage, SentRequest, count_requests, record_outage, summarize_requests
 
 #: Not events, but measurements of the relays alone.
-_MEASUREMENTS = ("clients", "datagrams", "capacity")
+_MEASUREMENTS = ("clients", "datagrams", "capacity", "streams")
 EVENTS = (
     *("quiet", "relays", "leader", "power", "partition", "certificates", "update", "drain", "rebalance"),
     *("power-of-all", *_MEASUREMENTS),
 )
+#: The event that needs another version. It is the first one.
+UPGRADE = "upgrade"
 _PORT = 8080
+#: Length of the requests straight to the tasks, before an event and after it, as a part of its shortest length.
+_DIRECT_SHARE = 0.1
 #: Time from the start of the clients to the event, and from its end to that of the clients.
 _LEAD_SECONDS, _TAIL_SECONDS = 4.0, 4.0
 #: Length of a loss of power, and of a partition.
@@ -43,6 +47,8 @@ class HostsBench(api.Value, frozen=True, kw_only=True):
     seconds: float = 60.0
     replicas: int = 6
     events: tuple[str, ...] = EVENTS
+    #: The command of the version that `UPGRADE` replaces.
+    earlier: str = ""
 
 
 async def hosts_bench(bench: HostsBench, progress: ProgressCallback) -> dict[str, Any]:
@@ -50,7 +56,8 @@ async def hosts_bench(bench: HostsBench, progress: ProgressCallback) -> dict[str
 
     Returns:
         The parameters, and for each event the requests, the failures by what explains them, the latencies of the
-        others, and the processor seconds of all relays.
+        others, and the processor seconds of all relays. `direct` has the same requests straight to the tasks, before
+        and after the event.
 
     Raises:
         StateError: This machine cannot have separate hosts, or the cluster did not do in time what an event asks for.
@@ -63,7 +70,7 @@ async def hosts_bench(bench: HostsBench, progress: ProgressCallback) -> dict[str
 def _measure_all(bench: HostsBench, progress: ProgressCallback) -> dict[str, Any]:
     found: dict[str, Any] = {name: getattr(bench, name) for name in ("rate", "seconds", "replicas")}
     with NetworkHosts(NetworkHost, *NODES, CLIENTS) as hosts:
-        cluster = HostsCluster(hosts)
+        cluster = HostsCluster(hosts, bench.earlier)
         progress(f"starting {len(NODES)} nodes")
         cluster.found()
         run = _HostsRun(cluster, bench)
@@ -72,6 +79,7 @@ def _measure_all(bench: HostsBench, progress: ProgressCallback) -> dict[str, Any
             "clients": lambda: measure_clients(cluster, _PORT, bench.rate, bench.seconds),
             "datagrams": lambda: measure_datagrams(cluster, bench.seconds),
             "capacity": lambda: measure_capacity(cluster),
+            "streams": lambda: measure_streams(cluster, bench.seconds),
         }
         for event in bench.events:
             if event in measurements:
@@ -90,13 +98,14 @@ class _HostsRun:
         self._cluster, self._bench = cluster, bench
         self._outages: list[Outage] = []
         self._events: Mapping[str, Callable[[], object]] = {
+            UPGRADE: self._upgrade,
             "quiet": lambda: None,
             "relays": self._kill_relays,
             "leader": self._kill_leader,
             "power": lambda: self._lose_power([WORKERS[0]]),
             "partition": self._partition,
             "certificates": lambda: cluster.cli("swarm", "ca", "--rotate", "--quiet"),
-            "update": lambda: cluster.cli("service", "update", "--force", *_WAIT, "web"),
+            "update": lambda: cluster.cli("service", "update", "--force", *_WAIT, WEB),
             "drain": self._drain,
             "rebalance": lambda: cluster.cli("rebalance", "apply", *_WAIT),
             "power-of-all": lambda: self._lose_power(NODES),
@@ -104,10 +113,9 @@ class _HostsRun:
 
     def start_service(self) -> None:
         """Publish a service whose tasks are on the workers."""
-        server = [sys.executable, "-P", str(SERVER)]
-        flags = ["--name", "web", "--replicas", str(self._bench.replicas), "--publish", f"{_PORT}:80"]
+        flags = ["--name", WEB, "--replicas", str(self._bench.replicas), "--publish", f"{_PORT}:80"]
         flags += ["--constraint", "node.role==worker", "--update-order", "start-first", "--update-parallelism", "1"]
-        self._cluster.cli("service", "create", *_WAIT, *flags, "any", *server)
+        self._cluster.cli("service", "create", *_WAIT, *flags, "any", *SERVER)
 
     def measure(self, event: str) -> dict[str, Any]:
         """Return the result of the clients while an event happens."""
@@ -115,7 +123,8 @@ class _HostsRun:
             self._drain()
         self._cluster.settle(self._bench.replicas)
         self._outages.clear()
-        used, start, tasks = self._cluster.relay_seconds(), time.monotonic(), set(self._cluster.servers())
+        direct = self._send_direct()
+        used, start, tasks = self._cluster.relay_seconds(), time.monotonic(), self._cluster.servers(WEB).keys()
         with self._cluster.load([self._address(name) for name in NODES], self._bench.rate) as load:
             time.sleep(_LEAD_SECONDS)
             begin = time.monotonic()
@@ -126,15 +135,32 @@ class _HostsRun:
         after = self._cluster.relay_seconds()
         seconds = sum(after.values()) - sum(used[pid] for pid in used.keys() & after.keys())
         return {
-            "new_tasks": len(set(self._cluster.servers()) - tasks),
+            "new_tasks": len(self._cluster.servers(WEB).keys() - tasks),
             **summarize_requests(requests, self._outages, begin, known),
             "relay_cpu_seconds": round(seconds, 2),
+            "direct": count_requests([*direct, *self._send_direct()]),
         }
+
+    def _send_direct(self) -> list[SentRequest]:
+        """Return requests straight to the tasks."""
+        addresses = list(self._cluster.servers(WEB).values())
+        return self._cluster.send_requests(addresses, self._bench.rate, _DIRECT_SHARE * self._bench.seconds)
 
     def _address(self, name: str) -> str:
         return f"{self._cluster.hosts[name].address}:{_PORT}"
 
     # Events
+
+    def _upgrade(self) -> None:
+        """Restart one node process after the other with this version. Its tasks end with it."""
+        for name in NODES:
+            earlier = set(self._cluster.relays(name))
+            self._cluster.upgrade(name)
+            self._cluster.settle(self._bench.replicas)
+            self._cluster.until(partial(self._have_ended, name, earlier), f"the earlier relay of {name} has ended")
+
+    def _have_ended(self, name: str, relays: set[int]) -> bool:
+        return relays.isdisjoint(self._cluster.relays(name))
 
     def _kill_relays(self) -> None:
         """Kill one relay after the other."""

@@ -14,12 +14,14 @@ from statistics import median
 from typing import Any
 
 from swarmlab import api
+from swarmlab.bench.connection_load import split_address
 from swarmlab.bench.hosts import find_tool
 from swarmlab.bench.hosts_cluster import MANAGERS, SERVER, WORKERS, HostsCluster, processor_seconds
 from swarmlab.bench.request_bench import FULL_CLIENTS, client_program
 
 _ENTRY, _EXIT = MANAGERS[0], WORKERS[0]
 _SERVICE, _TASKS = "capacity", 2
+_DIRECT = "direct"
 _PORT, _ENVOY_PORT, _ENVOY_LINK_PORT = 8081, 8082, 7378
 #: Measurements of each kind, and their length. The relays have turns.
 _ROUNDS, _SECONDS = 3, 4.0
@@ -38,29 +40,26 @@ class _Relays:
     """The relays on the way to the tasks.
 
     Args:
-        port: The port of the first one.
+        addresses: HOST:PORT of the first one.
         pids: Returns their processes.
     """
 
-    def __init__(self, cluster: HostsCluster, port: int, pids: Callable[[], Iterable[int]]) -> None:
-        self._cluster, self._pids = cluster, pids
-        self._address = f"{cluster.hosts[_ENTRY].address}:{port}"
+    def __init__(self, cluster: HostsCluster, addresses: Sequence[str], pids: Callable[[], Iterable[int]]) -> None:
+        self._cluster, self._addresses, self._pids = cluster, addresses, pids
 
     def send_requests(self, kept: int) -> dict[str, float]:
         """Return the answers per second to clients that ask as fast as possible, and per processor second."""
-        program = client_program([self._address], _SECONDS, 0, FULL_CLIENTS, kept)
+        program = client_program(self._addresses, _SECONDS, 0, FULL_CLIENTS, kept)
         before = sum(processor_seconds(self._pids()).values())
         found = json.loads(self._cluster.run_clients(*program))
         used = sum(processor_seconds(self._pids()).values()) - before
         if found["failures"]:
-            raise api.StateError(f"{found['failures']} requests to {self._address} failed: {found['reasons']}")
+            raise api.StateError(f"{found['failures']} requests to {self._addresses[0]} failed: {found['reasons']}")
         return {"per_second": found["requests_per_second"], "per_cpu_second": found["requests"] / used}
 
     def failures(self, rate: float, seconds: float) -> int:
         """Return the number of new connections that get no answer."""
-        with self._cluster.load([self._address], rate) as load:
-            time.sleep(seconds)
-            return sum(bool(request.failure) for request in load.finish())
+        return sum(bool(request.failure) for request in self._cluster.send_requests(self._addresses, rate, seconds))
 
 
 def measure_capacity(cluster: HostsCluster) -> dict[str, dict[str, int]]:
@@ -70,18 +69,19 @@ def measure_capacity(cluster: HostsCluster) -> dict[str, dict[str, int]]:
         {relay: kept_per_cpu_second, new_per_cpu_second: requests over kept and over new connections per second of
         processor time of both relays; kept_per_second, new_per_second: the same per second; failures_overload: of
         twice as many new connections a second as `new_per_cpu_second`; failures_later: of 100 a second, ten seconds
-        after that}
+        after that}. `direct` has no relay: its processor time is that of the tasks, and it has no overload.
     """
-    server = (sys.executable, "-P", str(SERVER))
-    flags = ("--replicas", str(_TASKS), "--publish", f"{_PORT}:80", "--constraint", f"node.hostname=={_EXIT}")
-    others = set(cluster.servers())
-    cluster.cli("service", "create", "--wait", "--name", _SERVICE, *flags, "any", *server)
-    relays = {"swarmlab": _Relays(cluster, _PORT, lambda: [*cluster.relays(_ENTRY), *cluster.relays(_EXIT)])}
+    flags = ("--replicas", str(_TASKS), "--constraint", f"node.hostname=={_EXIT}")
+    entry = cluster.hosts[_ENTRY].address
     with ExitStack() as stack:
-        stack.callback(cluster.cli, "service", "rm", _SERVICE)
+        tasks = stack.enter_context(cluster.service(_SERVICE, f"{_PORT}:80", SERVER, *flags))
+        relays = {
+            "swarmlab": _Relays(cluster, [f"{entry}:{_PORT}"], lambda: cluster.relays(_ENTRY) + cluster.relays(_EXIT)),
+            _DIRECT: _Relays(cluster, list(tasks.values()), tasks.keys),
+        }
         if find_tool("envoy"):
-            ports = [cluster.task_port(pid) for pid in cluster.servers() if pid not in others]
-            relays["envoy"] = _Relays(cluster, _ENVOY_PORT, _start_envoy(cluster, ports, stack))
+            ports = [split_address(address)[1] for address in tasks.values()]
+            relays["envoy"] = _Relays(cluster, [f"{entry}:{_ENVOY_PORT}"], _start_envoy(cluster, ports, stack))
         rounds: dict[str, dict[str, list[float]]] = {name: defaultdict(list) for name in relays}
         for _ in range(_ROUNDS):
             for kind, kept in _KINDS.items():
@@ -91,6 +91,8 @@ def measure_capacity(cluster: HostsCluster) -> dict[str, dict[str, int]]:
         found: dict[str, dict[str, int]] = {}
         for name, relay in relays.items():
             found[name] = {kind: round(median(values)) for kind, values in rounds[name].items()}
+            if name == _DIRECT:
+                continue
             overload = _OVERLOAD * found[name]["new_per_cpu_second"]
             found[name]["failures_overload"] = relay.failures(overload, _OVERLOAD_SECONDS)
             time.sleep(_PAUSE_SECONDS)

@@ -20,22 +20,31 @@ from swarmlab.process.message_socket import MessageSocket, time_limit
 MANAGERS, WORKERS = ("m1", "m2", "m3"), ("w1", "w2", "w3")
 NODES = (*MANAGERS, *WORKERS)
 CLIENTS = "clients"
+#: The service that runs all the time.
+WEB = "web"
 #: Time limit of a step of the cluster.
 STEP_SECONDS = 120.0
 #: Clients have this time for an answer.
 ANSWER_SECONDS = 5.0
 _LOAD, _HELD = (Path(__file__).with_name(name) for name in ("connection_load.py", "held_connections.py"))
 #: Program of the tasks.
-SERVER = Path(__file__).with_name("request_server.py")
+SERVER = (sys.executable, "-P", str(Path(__file__).with_name("request_server.py")), "open")
+#: The command of this version.
+_SWARMLAB = (sys.executable, "-P", "-m", "swarmlab")
 #: Begin of the name of each relay process.
 _RELAY = b"relay-"
 
 
 class HostsCluster:
-    """Three managers and three workers."""
+    """Three managers and three workers.
 
-    def __init__(self, hosts: NetworkHosts[NetworkHost]) -> None:
+    Args:
+        earlier: The command of another version, which runs on each node until `upgrade`; empty: this version.
+    """
+
+    def __init__(self, hosts: NetworkHosts[NetworkHost], earlier: str = "") -> None:
         self.hosts = hosts
+        self._commands = dict.fromkeys(NODES, (earlier,) if earlier else _SWARMLAB)
         self._daemons: dict[str, subprocess.Popen[bytes]] = {}
 
     def found(self) -> None:
@@ -55,10 +64,16 @@ class HostsCluster:
         """Start a node process, and wait until it answers."""
         host = self.hosts[name]
         flags = ("--state-dir", str(self._state(name)), "--hostname", name, "--executor", "process")
-        words = (sys.executable, "-P", "-m", "swarmlab", "daemon", *flags)
-        self._daemons[name] = host.start(*words, log="daemon.log")
+        self._daemons[name] = host.start(*self._commands[name], "daemon", *flags, log="daemon.log")
         if wait:
             self.until(lambda: bool(self.cli("swarm", "status", on=name)), f"node process {name} answers")
+
+    def upgrade(self, name: str) -> None:
+        """Stop a node process, and start that of this version."""
+        self._daemons[name].terminate()
+        self._daemons[name].wait(STEP_SECONDS)
+        self._commands[name] = _SWARMLAB
+        self.start(name)
 
     def certificates(self, name: str) -> Path:
         """Return the directory with the certificates of a node."""
@@ -78,12 +93,21 @@ class HostsCluster:
         errors = []
         for name in [on] if on else MANAGERS:
             path = str(self._state(name) / "swarmlab.sock")
-            command = (sys.executable, "-P", "-m", "swarmlab", group, verb, "--socket", path, *rest)
+            command = (*self._commands[name], group, verb, "--socket", path, *rest)
             try:
                 return self.hosts[name].run(*command, seconds=STEP_SECONDS)
             except RuntimeError as error:
                 errors.append(str(error))
         raise api.StateError(errors[-1])
+
+    @contextmanager
+    def service(self, name: str, port: str, program: Sequence[str], *flags: str) -> Iterator[dict[int, str]]:
+        """Publish a service. Yield the result of `servers` for its tasks."""
+        self.cli("service", "create", "--wait", "--name", name, "--publish", port, *flags, "any", *program)
+        try:
+            yield self.servers(name)
+        finally:
+            self.cli("service", "rm", name)
 
     def leader(self) -> str:
         """Return the name of the leader."""
@@ -96,13 +120,13 @@ class HostsCluster:
         return [line.split() for line in lines.splitlines()]
 
     def settle(self, servers: int) -> float:
-        """Wait until all nodes are ready and all tasks run, with so many servers. Return the latest time without that.
+        """Wait until all nodes are ready and all tasks run, so many of `WEB`. Return the latest time without that.
 
         After a loss of power, the managers call the tasks running until they have contact with the nodes.
         """
 
         def is_settled() -> bool:
-            if len(self.servers()) != servers:
+            if len(self.servers(WEB)) != servers:
                 return False
             replicas = [line.split("/") for line in self.cli("service", "ls", "--format", "{{.Replicas}}").split()]
             return all(state == "Ready" for _, state, *_ in self._nodes()) and all(a == b for a, b in replicas)
@@ -123,10 +147,16 @@ class HostsCluster:
 
     # Processes
 
-    def servers(self) -> list[int]:
-        """Return the servers that run as tasks."""
-        name = SERVER.name.encode()
-        return [pid for worker in WORKERS for pid in self.hosts[worker].pids() if name in _read_process(pid, "cmdline")]
+    def servers(self, service: str) -> dict[int, str]:
+        """Return {process of a task of the service: HOST:PORT at which clients reach it without a relay}."""
+        found = {}
+        for host in (self.hosts[name] for name in NODES):
+            for pid in host.pids():
+                words = _read_process(pid, "environ").decode(errors="replace").split("\0")
+                variables = dict(word.partition("=")[::2] for word in words)
+                if variables.get("SWARMLAB_TASK_NAME", "").startswith(f"{service}."):
+                    found[pid] = f"{host.address}:{variables['PORT']}"
+        return found
 
     def relays(self, name: str) -> list[int]:
         """Return the relay processes of a node."""
@@ -136,10 +166,12 @@ class HostsCluster:
         """Return {relay process: processor seconds so far}."""
         return processor_seconds(pid for name in NODES for pid in self.relays(name))
 
-    def task_port(self, server: int) -> int:
-        """Return the port at which a server listens on its own node."""
-        variables = _read_process(server, "environ").split(b"\0")
-        return int(next(word for word in variables if word.startswith(b"PORT=")).partition(b"=")[2])
+    def relay_megabytes(self) -> float:
+        """Return the most memory that one of the relays has had."""
+        lines = (
+            line for name in NODES for pid in self.relays(name) for line in _read_process(pid, "status").splitlines()
+        )
+        return round(max(int(line.split()[1]) for line in lines if line.startswith(b"VmHWM")) / 1024, 1)
 
     # Clients
 
@@ -149,33 +181,42 @@ class HostsCluster:
     ) -> Iterator["LoadRun"]:
         """Send requests from a host to these addresses, until the end of the context or of the load."""
         program = (str(_LOAD), kind, ",".join(addresses), str(rate), str(ANSWER_SECONDS))
-        with self._clients(program, on) as messages:
+        with start_clients(self.hosts[on], *program) as messages:
             yield LoadRun(messages)
+
+    def send_requests(
+        self, addresses: Sequence[str], rate: float, seconds: float, *, kind: str = "tcp", on: str = CLIENTS
+    ) -> list[SentRequest]:
+        """Return the requests of a load of this length."""
+        with self.load(addresses, rate, kind=kind, on=on) as load:
+            time.sleep(seconds)
+            return load.finish()
 
     @contextmanager
     def hold_connections(self, address: str, number: int, kind: str) -> Iterator[None]:
         """Keep connections open from the clients' host. `kind`: their requests are `answered`, or `waiting`."""
-        with self._clients((str(_HELD), address, str(number), kind), CLIENTS) as messages:
-            _receive(messages)
+        with start_clients(self.hosts[CLIENTS], str(_HELD), address, str(number), kind) as messages:
+            receive_result(messages)
             yield
 
     def run_clients(self, *program: str) -> bytes:
         """Run clients until they end by themselves. Return their message."""
-        with self._clients(program, CLIENTS) as messages:
-            return _receive(messages)
+        with start_clients(self.hosts[CLIENTS], *program) as messages:
+            return receive_result(messages)
 
-    @contextmanager
-    def _clients(self, program: Sequence[str], on: str) -> Iterator[MessageSocket]:
-        ours, theirs = socket.socketpair()
-        with ours:
-            with theirs:
-                words = self.hosts[on].words(sys.executable, "-P", *program)
-                clients = subprocess.Popen(words, stdin=theirs.fileno())  # noqa: S603
-            try:
-                yield MessageSocket(ours)
-            finally:
-                clients.send_signal(signal.SIGKILL)
-                clients.wait()
+
+@contextmanager
+def start_clients(host: NetworkHost, *program: str) -> Iterator[MessageSocket]:
+    """Run a Python file with its arguments on a host, until the end of the context."""
+    ours, theirs = socket.socketpair()
+    with ours:
+        with theirs:
+            clients = subprocess.Popen(host.words(sys.executable, "-P", *program), stdin=theirs.fileno())  # noqa: S603
+        try:
+            yield MessageSocket(ours)
+        finally:
+            clients.send_signal(signal.SIGKILL)
+            clients.wait()
 
 
 class LoadRun:
@@ -187,11 +228,12 @@ class LoadRun:
     def finish(self) -> list[SentRequest]:
         """End the load and return all requests."""
         self._messages.send(b"")
-        return msgspec.json.decode(_receive(self._messages), type=list[SentRequest])
+        return msgspec.json.decode(receive_result(self._messages), type=list[SentRequest])
 
 
-def _receive(messages: MessageSocket) -> bytes:
-    output = messages.receive(time_limit(STEP_SECONDS))
+def receive_result(messages: MessageSocket, seconds: float = STEP_SECONDS) -> bytes:
+    """Return the message of clients. Raises `StateError` if they end without one."""
+    output = messages.receive(time_limit(seconds))
     if output is None:
         raise api.StateError("the clients ended without a result")
     return output

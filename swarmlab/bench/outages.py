@@ -43,6 +43,12 @@ def record_outage(happen: Callable[[], object], addresses: Collection[str] = ())
     return Outage(since, time.monotonic(), frozenset(addresses))
 
 
+def count_requests(requests: Collection[SentRequest]) -> dict[str, float]:
+    """Return the numbers of requests and failures, and the latencies of the answers."""
+    seconds = [request.until - request.since for request in requests if not request.failure]
+    return {"requests": len(requests), "failures": len(requests) - len(seconds), **latencies(seconds)}
+
+
 def summarize_requests(
     requests: Iterable[SentRequest], outages: Sequence[Outage], start: float, known: float
 ) -> dict[str, Any]:

@@ -1,7 +1,7 @@
 """HTTP server of the tasks of `bench requests`. It imports nothing else of swarmlab, so that it starts quickly.
 
 After SIGTERM it still answers over open connections, and asks their clients to open others. It ends with the last one.
-With the argument `udp`, it answers each datagram instead.
+With the argument `udp`, it answers each datagram instead. With `open`, other hosts reach it without a relay.
 """
 
 import asyncio
@@ -72,13 +72,12 @@ async def main() -> None:
     """Serve on the port of the task until SIGTERM."""
     loop, state, stopping = asyncio.get_running_loop(), _ServerState(), asyncio.Event()
     loop.add_signal_handler(signal.SIGTERM, stopping.set)
-    if sys.argv[1:] == ["udp"]:
-        await loop.create_datagram_endpoint(_DatagramServer, ("127.0.0.1", int(os.environ["PORT"])))
+    host, port = "0.0.0.0" if "open" in sys.argv else "127.0.0.1", int(os.environ["PORT"])  # noqa: S104
+    if "udp" in sys.argv:
+        await loop.create_datagram_endpoint(_DatagramServer, (host, port))
         await stopping.wait()
         return
-    server = await loop.create_server(
-        lambda: _ServerConnection(state), "127.0.0.1", int(os.environ["PORT"]), backlog=1024
-    )
+    server = await loop.create_server(lambda: _ServerConnection(state), host, port, backlog=1024)
     await stopping.wait()
     state.is_stopping = True
     server.close()

@@ -123,7 +123,8 @@ def requests_arguments(parser: Parser) -> None:
     --hosts: three managers and three workers on hosts of their own (network namespaces; needs root). Clients ask all of
     them in turn, each request over a new connection. A request fails if it has no answer within 5 s. Its events:
     quiet, relays (each is killed), leader (killed), power (a worker has none for 25 s), partition (30 s),
-    certificates (all are renewed), update, drain, rebalance, power-of-all.
+    certificates (all are renewed), update, drain, rebalance, power-of-all, and with --earlier upgrade (each node
+    process is restarted with this version). direct: the same requests straight to the tasks, in turns.
     failures: requests that failed without such a reason; failures_open: those that were open on what was lost;
     failures_down: those to a machine that was down. seconds_until_all_answer: time until all other nodes answer.
     clients: latency of requests to a node alone, and beside 50 clients that vanish again and again, 2,000 idle ones,
@@ -131,6 +132,7 @@ def requests_arguments(parser: Parser) -> None:
     datagrams: 3,000 new UDP clients a second, those without an answer, and the relay's processor time for each client;
     unused_ports_percent: part of a processor that a relay needs for 1,000 unused UDP ports.
     capacity: requests per second of processor time of the relays between two nodes; also of Envoy, if it is in PATH.
+    streams: 100 downloads of 30 MB, one of 5 GB with a slow reader, a websocket, server-sent events, and a long poll.
     """
     parser.switch("--hosts", "measure between machines")
     parser.value("--rate", "N", "requests per second (default 1000, with --hosts 500)", positive)
@@ -138,6 +140,7 @@ def requests_arguments(parser: Parser) -> None:
     parser.value("--replicas", "N", "number of tasks that answer (default 8, with --hosts 6)", positive)
     parser.value("--workers", "N", "number of workers (default 4)", positive)
     parser.value("--events", "EVENT,...", "events to measure (default: all)")
+    parser.value("--earlier", "PROGRAM", "the command 'swarmlab' of the version that the event upgrade replaces")
     add_results(parser, "json")
 
 

@@ -2,6 +2,7 @@
 
 import argparse
 import resource
+import shutil
 import sys
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
@@ -126,11 +127,18 @@ async def requests(options: argparse.Namespace) -> None:
     """Measure requests to a published port while tasks move, are updated and are lost."""
     from swarmlab.bench import hosts_bench, request_bench
 
-    known = hosts_bench.EVENTS if options.hosts else request_bench.EVENTS
+    known: tuple[str, ...] = hosts_bench.EVENTS if options.hosts else request_bench.EVENTS
+    if options.earlier:
+        if not options.hosts or not shutil.which(options.earlier):
+            raise UsageError(f"--earlier: {options.earlier!r}, wanted: the path of a program, and --hosts")
+        known = (hosts_bench.UPGRADE, *known)
     events = tuple(options.events.split(",")) if options.events else known
     for event in events:
         if event not in known:
-            raise UsageError(f"--events: {event!r}, wanted: some of {','.join(known)}")
+            more = f"; {event} needs --hosts and --earlier" if event == hosts_bench.UPGRADE else ""
+            raise UsageError(f"--events: {event!r}, wanted: some of {','.join(known)}{more}")
+    if options.earlier and events[0] != hosts_bench.UPGRADE:
+        raise UsageError(f"--events: {options.events!r}, wanted with --earlier: {hosts_bench.UPGRADE} as the first one")
     if options.hosts:
         if options.workers is not None:
             raise UsageError("--workers: there are three with --hosts")
