@@ -23,8 +23,8 @@ _ENTRY, _EXIT = MANAGERS[0], WORKERS[0]
 _SERVICE, _TASKS = "capacity", 2
 _DIRECT = "direct"
 _PORT, _ENVOY_PORT, _ENVOY_LINK_PORT = 8081, 8082, 7378
-#: Measurements of each kind, and their length. The relays have turns.
-_ROUNDS, _SECONDS = 3, 4.0
+#: Measurements of each kind, and their length. The relays have short turns, since the speed of a machine varies.
+_ROUNDS, _SECONDS = 9, 1.5
 #: {name: requests of each connection}
 _KINDS = {"kept": sys.maxsize, "new": 1}
 #: New connections that need two processors for the relays alone, and a few ones after a pause.

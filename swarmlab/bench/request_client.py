@@ -59,14 +59,14 @@ class RequestLoad:
         async with asyncio.TaskGroup() as group:
             for number in range(self._connections):
                 group.create_task(self._run_client(number))
-        latencies = sorted(self._latencies)
+        latencies = sorted(self._latencies) or [0.0]
         return {
             "requests": self.answers + self._failures.total(),
             "failures": self._failures.total(),
             "reasons": dict(self._failures),
             "failures_by_address": dict(self._failing),
             "longest_gap_ms": round(1000 * self._gap, 1),
-            "requests_per_second": round(self.answers / (self._last - self._start)),
+            "requests_per_second": round(self.answers / (self._last - self._start)) if self.answers else 0,
             "latency_p50_ms": round(1000 * latencies[len(latencies) // 2], 2),
             "latency_p99_ms": round(1000 * latencies[len(latencies) * 99 // 100], 2),
         }

@@ -25,7 +25,8 @@ class LegacyLink(RelayLink):
         if kind == FrameKind.RESET:
             self.close()
         elif kind < FrameKind.RESET:
-            self._send_frame((kind << 24 | len(content)).to_bytes(_HEADER_BYTES, "big"), content)
+            frames = self._frames or self._begin_round()
+            frames += (kind << 24 | len(content)).to_bytes(_HEADER_BYTES, "big"), content
 
     def _read_frames(self, data: bytes) -> bytes:
         start = 0

@@ -21,6 +21,7 @@ _log = logging.getLogger(__name__)
 
 #: Bytes of a stream that may be under way.
 WINDOW = 256 * 1024
+_HALF_WINDOW = WINDOW // 2
 #: Unsent bytes of a link from which its streams wait, until a part is sent.
 _FULL, _DRAINED = 1024 * 1024, 256 * 1024
 #: Bytes of a TLS record, the most that is received at once.
@@ -101,10 +102,11 @@ class LinkStream(StreamEnd):
         pass
 
     def write(self, data: bytes) -> None:
+        link = self._link
         self._credit -= len(data)
-        self._link.send(self.number, _DATA, data)
-        if self._credit <= 0 or self._link.is_full:
-            self._link.blocked[self.number] = self
+        link.send(self.number, _DATA, data)
+        if self._credit <= 0 or link.is_full:
+            link.blocked[self.number] = self
             if self.other is not None:
                 self.other.pause()
 
@@ -136,7 +138,7 @@ class LinkStream(StreamEnd):
         self._passed_on += len(data)
         if self.other is not None:
             self.other.write(data)
-        if not self._is_paused:
+        if self._passed_on >= _HALF_WINDOW and not self._is_paused:
             self._return_credit()
 
     def add_credit(self, size: int) -> None:
@@ -151,7 +153,7 @@ class LinkStream(StreamEnd):
             self.other.resume()
 
     def _return_credit(self) -> None:
-        if self._passed_on >= WINDOW // 2:
+        if self._passed_on >= _HALF_WINDOW:
             self._link.send(self.number, _WINDOW, _WINDOW_CONTENT.pack(self._passed_on))
             self._passed_on = 0
 
@@ -216,6 +218,7 @@ class RelayLink:
         if self.is_closed:
             return
         self.is_closed = True
+        self._frames.clear()
         self._poller.remove(self._connection.fileno())
         self._connection.close()
         streams, self.streams = self.streams, {}
@@ -235,16 +238,15 @@ class RelayLink:
 
     def send(self, number: int, kind: int, content: bytes = b"") -> None:
         """Send a frame. Those of one round go together."""
-        self._send_frame(_HEADER.pack(number, kind << 24 | len(content)), content)
+        frames = self._frames or self._begin_round()
+        frames += _HEADER.pack(number, kind << 24 | len(content)), content
 
-    def _send_frame(self, header: bytes, content: bytes) -> None:
+    def _begin_round(self) -> list[bytes]:
+        """Return the list for the frames of this round."""
         if self.is_closed:
-            return
-        if not self._frames:
-            self._poller.defer(self._flush)
-        self._frames.append(header)
-        if content:
-            self._frames.append(content)
+            return []
+        self._poller.defer(self._flush)
+        return self._frames
 
     def forget(self, stream: LinkStream) -> bool:
         """Remove a stream. Return whether it was there."""

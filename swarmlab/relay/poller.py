@@ -9,13 +9,17 @@ import logging
 import select
 import selectors
 from collections.abc import Callable
+from time import monotonic
 from typing import Protocol
 
 _log = logging.getLogger(__name__)
 
 READ, WRITE = select.EPOLLIN, select.EPOLLOUT
-#: Sockets that are handled before asyncio gets a turn.
+#: Sockets that are reported at once.
 _EVENTS_AT_ONCE = 256
+#: A round goes on for at most this time while further sockets become ready. Each link sends once for all of them, which
+#: costs as much as several requests.
+_ROUND_SECONDS = 0.002
 
 
 class PolledSocket(Protocol):
@@ -51,16 +55,22 @@ class Poller(selectors.EpollSelector):
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         """Wait until a file is ready. Call the owners of sockets, and return the files of asyncio."""
         has_files, owners, self._is_polling = False, self._owners, True
-        for file, events in self._epoll.poll(timeout, _EVENTS_AT_ONCE):
-            owner = owners.get(file)
-            if owner is None:  # An earlier owner of this round may have closed it.
-                has_files = has_files or file == self._asyncio_file
-                continue
-            try:
-                owner.on_ready(events)
-            except Exception:
-                _log.exception("relay_connection_failed")
-                self._close_failed(file, owner)
+        ready = self._epoll.poll(timeout, _EVENTS_AT_ONCE)
+        end = monotonic() + _ROUND_SECONDS
+        while ready:
+            for file, events in ready:
+                owner = owners.get(file)
+                if owner is None:  # An earlier owner of this round may have closed it.
+                    has_files = has_files or file == self._asyncio_file
+                    continue
+                try:
+                    owner.on_ready(events)
+                except Exception:
+                    _log.exception("relay_connection_failed")
+                    self._close_failed(file, owner)
+            if has_files or monotonic() > end:
+                break
+            ready = self._epoll.poll(0, _EVENTS_AT_ONCE)
         self._is_polling = False
         if self._deferred:
             self._run_deferred()
