@@ -65,6 +65,7 @@ CORES = {
 NOT_CORES = {
     "swarmlab/attached_swarm/attached_swarm.py",  # the process beside the swarm
     "swarmlab/attached_swarm/swarm_logs.py",  # reads several streams at once
+    "swarmlab/attached_swarm/swarmkit_socket.py",  # finds a socket of the Engine
     "plugins/decisions.py",  # an observer: writes to a file, from a thread
     "plugins/usage_prometheus.py",  # asks a server, from a thread
     "strategies/solver_process.py",  # waits for another process, in a thread

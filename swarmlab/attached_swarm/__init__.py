@@ -1,7 +1,7 @@
 """Attached swarm: the decisions of swarmlab for a Docker Swarm that its own managers keep running.
 
-Duty: explains a stock swarm, and moves its tasks, with nothing but the API of one manager.
-Takes: Docker's JSON of the swarm.
+Duty: explains a stock swarm, and moves its tasks, through one of its managers.
+Takes: Docker's JSON of the swarm; with root on a manager, SwarmKit's events of tasks.
 Gives: what a manager of swarmlab serves on its control socket; service specs to write.
 Never: runs tasks or replaces a manager.
 """

@@ -10,7 +10,9 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.attached_swarm.mover import ServiceRead, ServiceWritten, StopMoves, SwarmMover
 from swarmlab.attached_swarm.paused_nodes import NodePaused, PausedNodesRead
+from swarmlab.attached_swarm.spec_edits import is_removable
 from swarmlab.component import Component, Effect, EffectHandler
+from swarmlab.docker_json import service_spec_to_json
 from swarmlab.node import DecisionCore, ManagerConfig, Ports
 from swarmlab.plugin import Host, MoveRules
 from swarmlab.store import ImmediateProposer
@@ -24,13 +26,21 @@ class AttachedCore(DecisionCore):
 
     Args:
         handlers: Read and write services for the mover.
+        can_remove: They also remove tasks.
     """
 
     def __init__(
-        self, seed: int, host: Host, ports: Ports, handlers: Sequence[tuple[type[Effect], EffectHandler]]
+        self,
+        seed: int,
+        host: Host,
+        ports: Ports,
+        handlers: Sequence[tuple[type[Effect], EffectHandler]],
+        *,
+        can_remove: bool,
     ) -> None:
         self._handlers = handlers
-        self._mover = SwarmMover()
+        self._can_remove = can_remove
+        self._mover = SwarmMover(can_remove=can_remove)
         config = ManagerConfig(manager_id="attached", seed=seed, debounce=_AT_ONCE, latency=_AT_ONCE, places=False)
         super().__init__(config, host, ports, ImmediateProposer())
 
@@ -88,6 +98,8 @@ class AttachedCore(DecisionCore):
             recent = service.spec.annotations.labels.get(MoveRules.DELAY)
             if recent:
                 yield f"{api.name_of(service)}: {recent}; after a move, 'docker service rollback' does nothing"
+            if self._can_remove and is_removable(service_spec_to_json(service.spec)):
+                yield f"{api.name_of(service)}: its tasks are removed; a new one may start before the old one has ended"
         unchecked = [api.name_of(service) for service in services if not _has_health_check(service)]
         if unchecked:
             yield f"without a health check, a new task counts as soon as it runs: {', '.join(unchecked)}"

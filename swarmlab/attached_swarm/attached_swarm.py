@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping
-from contextlib import AsyncExitStack, closing, suppress
+from contextlib import AsyncExitStack, aclosing, closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -12,10 +12,11 @@ from swarmlab import api
 from swarmlab.attached_swarm.attached_core import AttachedCore
 from swarmlab.attached_swarm.control_plane import AttachedControlPlane
 from swarmlab.attached_swarm.mirror import PATHS, SwarmMirror
-from swarmlab.attached_swarm.mover import ReadService, WriteService
+from swarmlab.attached_swarm.mover import ReadService, RemoveTask, WriteService
 from swarmlab.attached_swarm.paused_nodes import PausedNodesRead, PauseNode
 from swarmlab.attached_swarm.swarm_connection import SwarmConnection, connect_swarm
 from swarmlab.attached_swarm.swarm_logs import read_logs
+from swarmlab.attached_swarm.swarmkit_socket import SwarmKitSocket, find_swarmkit_socket, open_swarmkit_socket
 from swarmlab.component import effect_handler
 from swarmlab.daemon.config import MetricsConfig, SchedulingConfig
 from swarmlab.daemon.event_log import EventLog
@@ -45,7 +46,8 @@ _PERIODS: Mapping[type[api.StoreObject], float] = {
 #: The same for tasks while some start or stop; and the pause as a multiple of the time that a reading takes.
 _CHANGING_SECONDS, _PAUSE_SHARE = 0.5, 20
 #: How long the end of the process waits for moves under way. The next start ends those that are left.
-_FINISH_POLL_SECONDS, _FINISH_POLLS = 0.1, 300
+#: What a killed instance has left takes more than 30 s: 10 s for its move, and 20 s for its node.
+_FINISH_POLL_SECONDS, _FINISH_POLLS = 0.1, 600
 #: Pause after an error.
 _RETRY_SECONDS = 2.0
 #: File with the settings, budgets and plans of the rebalancer.
@@ -100,6 +102,8 @@ class AttachedSwarm(StackedContext):
     core: AttachedCore
     #: None without a metrics server.
     metrics: MetricsServer | None = None
+    #: None: this user cannot open it, or the manager is on another machine.
+    swarmkit: SwarmKitSocket | None = None
     _connection: SwarmConnection
     _mirror: SwarmMirror
     _group: asyncio.TaskGroup
@@ -114,6 +118,8 @@ class AttachedSwarm(StackedContext):
         #: Kinds to read at once.
         self._dirty: set[type[api.StoreObject]] = set()
         self._changed = asyncio.Event()
+        #: SwarmKit reports the states of tasks.
+        self._is_watching = False
         #: Held from a request to the use of its answer, so that no older answer follows a newer one.
         self._reading = asyncio.Lock()
 
@@ -126,6 +132,7 @@ class AttachedSwarm(StackedContext):
         config = self.config
         connection = self._connection = self._given_connection or await connect_swarm(config.docker)
         stack.push_async_callback(connection.close)
+        await self._open_swarmkit(stack)
         if config.state_dir is not None:
             make_directory(config.state_dir)
             stack.enter_context(DirectoryLock(config.state_dir / "lock"))
@@ -148,7 +155,9 @@ class AttachedSwarm(StackedContext):
                 effect_handler(ReadService, lambda _, effect: self._run(self._read_service(effect))),
                 effect_handler(WriteService, lambda _, effect: self._run(self._write_service(effect))),
                 effect_handler(PauseNode, lambda _, effect: self._run(self._pause_node(effect))),
+                effect_handler(RemoveTask, lambda _, effect: self._run(self._remove_task(effect))),
             ),
+            can_remove=self.swarmkit is not None,
         )
 
         def logs(
@@ -156,7 +165,7 @@ class AttachedSwarm(StackedContext):
         ) -> AsyncGenerator[api.SubscribeLogsMessage, None]:
             return read_logs(connection.engine, core.view, selector, options)
 
-        self._mirror = SwarmMirror(core.store, config.rollback_time)
+        self._mirror = SwarmMirror(core.store, config.rollback_time, can_remove=self.swarmkit is not None)
         await self._read(PATHS)
         self._restore_state(stack)
         core.become_leader()
@@ -186,7 +195,18 @@ class AttachedSwarm(StackedContext):
         stack.callback(following.cancel)
         events = group.create_task(self._follow_events(), name="swarm events")
         stack.callback(events.cancel)
+        if self.swarmkit is not None:
+            stack.callback(group.create_task(self._follow_tasks(self.swarmkit), name="task events").cancel)
         stack.push_async_callback(self._finish_moves)
+
+    async def _open_swarmkit(self, stack: AsyncExitStack) -> None:
+        """Use SwarmKit's control socket if it is there. All but the removal of tasks works without it."""
+        path = find_swarmkit_socket(self._connection.engine.address)
+        if path is not None:
+            try:
+                self.swarmkit = await stack.enter_async_context(open_swarmkit_socket(path))
+            except api.SwarmlabError as error:
+                self.event_log.record("attach", "swarmkit-unreachable", {"error": str(error)})
 
     def _run(self, work: Any) -> None:
         self._group.create_task(work)
@@ -224,7 +244,7 @@ class AttachedSwarm(StackedContext):
             self._error = ""
             end = time()
             due |= {kind: end + _PERIODS[kind] for kind in kinds}
-            if self._mirror.changing_tasks:
+            if self._mirror.changing_tasks and not self._is_watching:
                 due[api.Task] = min(due[api.Task], end + max(_CHANGING_SECONDS, _PAUSE_SHARE * (end - begin)))
 
     async def _follow_events(self) -> None:
@@ -233,11 +253,34 @@ class AttachedSwarm(StackedContext):
             try:
                 async for kind in self._connection.events():
                     # Tasks follow from services and nodes.
-                    self._dirty |= {kind, api.Task}
-                    self._changed.set()
+                    self._dirty.add(kind)
+                    self._read_tasks_soon()
             except api.ExecutorError:  # `_follow` reports it.
                 pass
             await asyncio.sleep(_RETRY_SECONDS)
+
+    async def _follow_tasks(self, swarmkit: SwarmKitSocket) -> None:
+        """Take each state of each task from SwarmKit."""
+        while True:
+            try:
+                async with aclosing(swarmkit.watch_tasks()) as commits:
+                    async for events in commits:
+                        if not self._is_watching:
+                            self._is_watching = True
+                            self._read_tasks_soon()
+                        async with self._reading:
+                            for service in sorted(self._mirror.apply_events(events, self.clock())):
+                                _, lists = await self._connection.read_service(service)
+                                self._mirror.apply(lists, self.clock(), service)
+            except api.SwarmlabError as error:
+                if self._is_watching:
+                    self.event_log.record("attach", "swarmkit-unreachable", {"error": str(error)})
+            self._is_watching = False
+            await asyncio.sleep(_RETRY_SECONDS)
+
+    def _read_tasks_soon(self) -> None:
+        self._dirty.add(api.Task)
+        self._changed.set()
 
     async def _read_service(self, effect: ReadService) -> None:
         async with self._reading:
@@ -247,6 +290,10 @@ class AttachedSwarm(StackedContext):
 
     async def _write_service(self, effect: WriteService) -> None:
         self.core.report(await self._connection.write_service(effect.service, effect.version, effect.spec))
+
+    async def _remove_task(self, effect: RemoveTask) -> None:
+        assert self.swarmkit is not None, "the mover knows whether it is there"
+        self.core.report(await self.swarmkit.remove_task(effect))
 
     async def _pause_node(self, effect: PauseNode) -> None:
         self.core.report(await self._connection.pause_node(effect))

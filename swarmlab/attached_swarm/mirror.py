@@ -4,6 +4,7 @@ Answers are compared as bytes, so what has not changed costs no conversion.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -11,7 +12,14 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm.spec_edits import find_instances, find_objection, to_owner_node, to_owner_service
-from swarmlab.docker_json import TaskReader, cluster_from_json, network_from_json, node_from_json, service_from_json
+from swarmlab.docker_json import (
+    TaskReader,
+    cluster_from_json,
+    network_from_json,
+    node_from_json,
+    service_from_json,
+    to_json,
+)
 from swarmlab.manager.orchestrator.slot_reconciler import ORDER, START_FIRST
 from swarmlab.plugin import MoveRules
 from swarmlab.store import Store
@@ -28,6 +36,8 @@ _SWARM = "swarm"
 _RUNNING = "running"
 #: Desired states of tasks that run or are to run.
 _LIVE = ("ready", _RUNNING)
+#: Fields of a task that are taken from SwarmKit's events.
+_REPORTED = ("Version", "UpdatedAt", "NodeID", "Status", "DesiredState")
 
 
 def _read_node(data: dict[str, Any]) -> api.Node:
@@ -124,11 +134,13 @@ class SwarmMirror:
     Args:
         store: Its proposer commits at once.
         rollback_time: How long automatic moves leave a service alone after a deployment.
+        can_remove: SwarmKit's control socket is there, which removes tasks.
     """
 
-    def __init__(self, store: Store, rollback_time: api.Duration) -> None:
+    def __init__(self, store: Store, rollback_time: api.Duration, *, can_remove: bool = False) -> None:
         self._store = store
         self._rollback_time = rollback_time
+        self._can_remove = can_remove
         self._is_new = True
         self._tables = {kind: _JsonTable() for kind in PATHS}
         #: {service: its tasks}, and the reverse.
@@ -143,13 +155,43 @@ class SwarmMirror:
 
     def apply(self, lists: Mapping[type[api.StoreObject], bytes], now: api.Instant, service: str = "") -> None:
         """Commit the differences to these lists, all together. `service`: they have only this service and its tasks."""
+        tasks = tuple(self._tasks.get(service, ()))
+        self._apply(lists, now, {api.Service: (service,), api.Task: tasks} if service else {})
+
+    def apply_events(self, events: Iterable[api.WatchEvent], now: api.Instant) -> set[api.ServiceId]:
+        """Commit the states of tasks that SwarmKit has reported. Return the services that have to be read.
+
+        These have new tasks, whose specs are needed exactly as Docker writes them.
+        """
+        table, unknown = self._tables[api.Task], set()
+        changed: dict[str, dict[str, Any]] = {}
+        removed = []
+        for action, task in ((event.action, event.object) for event in events):
+            assert isinstance(task, api.Task), "only tasks are watched"
+            if action is api.WatchActionKind.WATCH_ACTION_REMOVE:
+                removed.append(task.id)
+                changed.pop(task.id, None)
+            elif task.id not in table.json:
+                unknown.add(task.service_id)
+            elif (known := table.read(task.id))["Version"]["Index"] < task.meta.version.index:
+                written = to_json(replace(task, spec=api.TaskSpec(), networks=()))
+                changed[task.id] = known | {key: written[key] for key in _REPORTED if key in written}
+        self._apply({api.Task: msgspec.json.encode(list(changed.values()))}, now, {api.Task: removed})
+        return unknown - {""}
+
+    def _apply(
+        self,
+        lists: Mapping[type[api.StoreObject], bytes],
+        now: api.Instant,
+        within: Mapping[type[api.StoreObject], Iterable[str]],
+    ) -> None:
+        """Commit the differences. `within`: the objects that a list is about, if these are not all."""
         changed: dict[type[api.StoreObject], dict[str, _ObjectHead]] = {}
         changes: list[api.Change] = []
         # Their delay ends without a change. Each check reads all of their tasks, so it comes with the list of services.
-        dirty = set(self._recent) if api.Service in lists and not service else set()
+        dirty = set(self._recent) if api.Service in lists and not within else set()
         for kind, data in lists.items():
-            within = None if not service else self._tasks.get(service, ()) if kind is api.Task else (service,)
-            changed[kind], gone = self._tables[kind].update(data, within)
+            changed[kind], gone = self._tables[kind].update(data, within.get(kind))
             changes += (
                 api.Change(api.ChangeKind.REMOVED, old)
                 for key in gone
@@ -214,15 +256,16 @@ class SwarmMirror:
                 continue
             service = self._tables[api.Service].read(key)
             tasks = [self._tables[api.Task].read(task) for task in sorted(self._tasks.get(key, ()))]
-            labels = {ORDER: START_FIRST, **(service["Spec"].get("Labels") or {})}
-            objection = find_objection(service, tasks, now, api.Duration(0))
-            delay = None if objection else find_objection(service, tasks, now, self._rollback_time)
+            found = service_from_json(to_owner_service(service))
+            labels = {ORDER: START_FIRST, **found.spec.annotations.labels}
+            find = partial(find_objection, service, tasks, now, can_remove=self._can_remove)
+            objection = find(api.Duration(0))
+            delay = None if objection else find(self._rollback_time)
             if objection:
                 labels[MoveRules.OBJECTION] = str(objection)
             elif delay:
                 labels[MoveRules.DELAY] = str(delay)
                 self._recent.add(key)
-            found = service_from_json(to_owner_service(service))
             # Docker's JSON does not say with which ports a task was created, so they count as those of the service.
             endpoint = replace(found.endpoint or api.Endpoint(), spec=found.spec.endpoint)
             annotations = replace(found.spec.annotations, labels=labels)

@@ -2,7 +2,7 @@
 
 A move is a temporary spec; see `spec_edits`. Once SwarmKit has replaced a task, or cannot, the spec is restored.
 All that decides is read again before each step, so an instance goes on with what another one has begun, or a killed one
-has left.
+has left. With SwarmKit's control socket, a move that stops first may remove its task instead, and leaves nothing.
 
 Two limits remain. If a move is given up because its new task finds no node, and this one finds a node just then,
 SwarmKit may keep it and stop the old one. So it may if the owner changes the service while the new task starts.
@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.attached_swarm.move_attempt import MoveAttempt, TaskEviction, TaskRemoval
 from swarmlab.attached_swarm.paused_nodes import CHECK_TIMEOUT, NodePaused, PausedNodes, PausedNodesRead
 from swarmlab.attached_swarm.spec_edits import (
     RESTORE,
@@ -25,8 +26,8 @@ from swarmlab.attached_swarm.spec_edits import (
     find_source,
     find_undo,
     has_older_tasks,
-    has_owner_update,
     has_remains,
+    is_removable,
     is_safe_to_restore,
     to_move_spec,
 )
@@ -43,11 +44,9 @@ from swarmlab.component import (
     Record,
     TimerFired,
 )
-from swarmlab.docker_json import parse_enum
 from swarmlab.manager.orchestrator import MOVE_FOR, MoveFailed, MovesQueued, MovesRequested
 from swarmlab.manager.orchestrator.slot_reconciler import (
     MOVE_FAILED,
-    MOVE_TIMEOUT,
     MOVED,
     TASK_GONE,
     is_move,
@@ -63,8 +62,6 @@ from swarmlab.store import EMPTY, BecameLeader, Committed
 POLL_INTERVAL = api.Duration(api.SECOND // 2)
 #: Pause after an error, and while others update the service.
 RETRY_INTERVAL = api.Duration(5 * api.SECOND)
-#: SwarmKit needs less to begin a move, and to find a node if there is one.
-BEGIN_TIMEOUT = api.Duration(10 * api.SECOND)
 #: If the owner updates a service during a move, one new task has this time to run before the update goes on.
 UPDATE_TIMEOUT = api.Duration(api.MINUTE)
 
@@ -83,6 +80,13 @@ class WriteService(Effect, frozen=True):
     spec: Json
 
 
+class RemoveTask(Effect, frozen=True):
+    """Remove a task of a service, at SwarmKit's control socket. `ServiceWritten` follows."""
+
+    service: api.ServiceId
+    task: api.TaskId
+
+
 class ServiceRead(Event, frozen=True):
     """Docker's JSON of a service and all its tasks. The store has them, too.
 
@@ -96,7 +100,7 @@ class ServiceRead(Event, frozen=True):
 
 
 class ServiceWritten(Event, frozen=True):
-    """The result of `WriteService`. After an error, the spec may have been written, unless the write was overtaken."""
+    """The result of `WriteService` or `RemoveTask`. After an error, it may have happened, unless it was overtaken."""
 
     service: api.ServiceId
     error: str = ""
@@ -108,84 +112,6 @@ class StopMoves(Event, frozen=True):
     """Begin no further move. Those under way end."""
 
 
-class _MoveAttempt:
-    """Follows what SwarmKit does because of a temporary spec.
-
-    Args:
-        label: That of the temporary spec.
-        tasks: All tasks of the service.
-        move: None: another instance has begun the move.
-    """
-
-    def __init__(self, label: str, tasks: Sequence[Json], now: api.Instant, move: Move | None = None) -> None:
-        self.label = label
-        self.move = move
-        self.begun_at = now
-        source, live = find_source(label), find_live(tasks)
-        #: {slot: its task on the source}
-        self._leaving = {task.get("Slot"): api.TaskId(task["ID"]) for task in live if task.get("NodeID") == source}
-        arriving = {task["ID"] for task in live if task.get("Slot") in self._leaving and task.get("NodeID") != source}
-        self._earlier = {task["ID"] for task in tasks} - arriving
-        #: The task that SwarmKit replaces, and the new one; empty before that.
-        self.old = self.new = api.TaskId("")
-        #: The node of the new task; empty before it has one.
-        self.target = api.NodeId("")
-        #: The temporary spec, as it was first read, and when the new task first ran beside the old one.
-        self._spec: Json | None = None
-        self._both_since: api.Instant | None = None
-        #: When the move succeeded or was given up; and why, if it failed.
-        self.ended_at: api.Instant | None = None
-        self.why: api.Reason | None = None
-
-    def end(self, now: api.Instant, why: api.Reason | None = None) -> None:
-        self.ended_at, self.why = now, why
-
-    def is_heading_to(self, node: api.NodeId) -> bool:
-        """Return whether the new task is to get this node, but has none yet."""
-        return self.move is not None and self.move.to == node and not self.target and self.ended_at is None
-
-    def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
-        """Find the new task, and end the move if it has succeeded or has to be given up."""
-        added = [task for task in tasks if task["ID"] not in self._earlier and task.get("Slot") in self._leaving]
-        if added and not self.new:
-            first = min(added, key=lambda task: (not _has_stopped(task), task["ID"]))
-            self.old, self.new = self._leaving[first.get("Slot")], api.TaskId(first["ID"])
-        new = next((task for task in added if task["ID"] == self.new), None)
-        if new is not None:
-            self.target = api.NodeId(new.get("NodeID") or "")
-        live = {task["ID"] for task in find_live(tasks)}
-        staying = {*self._leaving.values()} - {self.old}
-        if new is not None and new["Status"]["State"] == "running" and self.new in live:
-            if self.old not in live:
-                self.end(now)
-                return
-            self._both_since = self._both_since or now
-        elif self.new and (new is None or _has_stopped(new) or self.new not in live):
-            status = new["Status"] if new is not None else {"State": "gone"}
-            self.end(now, api.Reason("other", "the new task is {}: {}", (status["State"], status.get("Err") or "")))
-            return
-        waited = api.between(self.begun_at, now)
-        if not staying <= live or (self.old and self.old not in live):
-            self.end(now, _ENDED)
-        elif self._is_changed(service["Spec"]) or has_owner_update(service, tasks):
-            self.end(now, _UPDATED)
-        elif self._both_since is not None and api.between(self._both_since, now) > BEGIN_TIMEOUT:
-            self.end(now, api.Reason("other", "Docker's managers keep the old task"))
-        elif waited > MOVE_TIMEOUT:
-            self.end(now, api.Reason("other", "the new task did not run in time"))
-        elif waited > BEGIN_TIMEOUT and not self.new:
-            self.end(now, api.Reason("other", "Docker's managers replaced no task"))
-        elif waited > BEGIN_TIMEOUT and new is not None and not self.target:
-            self.end(now, api.Reason("room", "the new task finds no node: {}", (new["Status"].get("Err") or "",)))
-
-    def _is_changed(self, spec: Json) -> bool:
-        """Return whether the owner has changed the temporary spec. Each write lets SwarmKit choose other tasks."""
-        if find_label(spec) != self.label:
-            return False
-        self._spec = self._spec or spec
-        return spec != self._spec
-
-
 class _ServiceMoves:
     """The moves of one service."""
 
@@ -195,26 +121,31 @@ class _ServiceMoves:
         #: The live tasks that the plan of the queued moves is based on, and those that moves have added since.
         self.planned_tasks: set[str] = set()
         #: The move whose spec is being written; then the one under way, until nothing is left of it.
-        self.writing: _MoveAttempt | None = None
-        self.attempt: _MoveAttempt | None = None
+        self.writing: MoveAttempt | None = None
+        self.attempt: MoveAttempt | None = None
         #: A reading or a write is under way.
         self.is_waiting = False
 
 
 _CHANGED = api.Reason("update", "its tasks have changed since the plan")
 _STOPPED = api.Reason("other", "the program that makes the moves was stopped")
-_UPDATED = api.Reason("update", "the service was updated meanwhile")
-_ENDED = api.Reason("other", "tasks on its node ended meanwhile")
+#: Its node stays paused for the others, so the task that is to take its room could not come.
+NOT_ALONE = api.Reason("room", "it would have to leave its room to another task, beside tasks of its own service")
 _HANGS = api.Reason("other", "an earlier move of the service hangs")
 _RESTORED = api.Reason("update", "the owner or another program has restored the service's spec")
 
 
 class SwarmMover:
-    """Makes the moves that the rebalancer requests, and removes what killed instances have left."""
+    """Makes the moves that the rebalancer requests, and removes what killed instances have left.
+
+    Args:
+        can_remove: SwarmKit's control socket is there.
+    """
 
     name = "replicated"
 
-    def __init__(self) -> None:
+    def __init__(self, *, can_remove: bool = False) -> None:
+        self._can_remove = can_remove
         self._view = EMPTY
         self._services: dict[api.ServiceId, _ServiceMoves] = {}
         self._nodes = PausedNodes()
@@ -231,7 +162,7 @@ class SwarmMover:
     def is_idle(self) -> bool:
         """Whether nothing of a move is left to do, unless it has to wait for an update by the owner."""
         is_busy = any(moves.is_waiting or moves.attempt or moves.queue for moves in self._services.values())
-        return not is_busy and self._nodes.is_idle and not self._checked
+        return not is_busy and self._nodes.is_idle and not any(map(self._nodes.instances_of, self._checked))
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects = list(self._on_event(event, now))
@@ -345,7 +276,8 @@ class SwarmMover:
             yield from self._on_unreadable(moves, read, now)
             return
         attempt, label = moves.attempt, find_label(service["Spec"])
-        if source := find_source(label or ""):
+        source = find_source(label or "")
+        if source and _count_live(read.tasks, source):
             self._nodes.need(read.service, source)
         else:  # `_begin_next` may need it again.
             self._nodes.release(read.service)
@@ -353,12 +285,12 @@ class SwarmMover:
             yield from self._follow(moves, attempt, service, read.tasks, now)
         if label is not None and (attempt is None or attempt.label != label):
             self._update_plan(moves, read.tasks)
-            attempt = moves.attempt = _MoveAttempt(label, read.tasks, now)
+            attempt = moves.attempt = TaskEviction(label, read.tasks, now)
         if attempt is not None and attempt.ended_at is None:
             self._read_later(read.service, attempt.begun_at, now)
         elif has_remains(service):
             yield from self._restore(moves, service, read.tasks, now)
-        elif attempt is not None and _is_settling(attempt, read.tasks, now, next_waits=bool(moves.queue)):
+        elif attempt is not None and attempt.is_settling(read.tasks, now, next_waits=bool(moves.queue)):
             self._read_later(read.service, attempt.ended_at, now)
         else:
             yield from self._begin_next(moves, service, read.tasks, now)
@@ -380,7 +312,7 @@ class SwarmMover:
     # --- a move under way
 
     def _follow(
-        self, moves: _ServiceMoves, attempt: _MoveAttempt, service: Json, tasks: Sequence[Json], now: api.Instant
+        self, moves: _ServiceMoves, attempt: MoveAttempt, service: Json, tasks: Sequence[Json], now: api.Instant
     ) -> Iterator[Effect]:
         """Label the new task once it has a node, and report the end of the move."""
         had_target = attempt.target
@@ -389,7 +321,7 @@ class SwarmMover:
         if attempt.ended_at is None and label != attempt.label and (label is not None or not attempt.new):
             attempt.end(now, _RESTORED)
         if attempt.move is not None and attempt.target and not had_target:
-            labels = dict(move_labels(replace(attempt.move, task=attempt.old, to=attempt.target)))
+            labels = dict(move_labels(replace(attempt.move, task=attempt.old, to=attempt.target), attempt.order))
             if attempt.old != attempt.move.task:
                 labels[MOVE_FOR] = attempt.move.task
             self._labels[attempt.new] = labels
@@ -399,7 +331,7 @@ class SwarmMover:
             if attempt.why is not None:
                 yield from _fail_queue(moves, api.Reason("other", "an earlier move failed: {}", (attempt.why,)))
 
-    def _report_end(self, attempt: _MoveAttempt, now: api.Instant) -> Iterator[Effect]:
+    def _report_end(self, attempt: MoveAttempt, now: api.Instant) -> Iterator[Effect]:
         """Report the end of a move that this instance has begun."""
         if attempt.move is None:
             return
@@ -410,10 +342,11 @@ class SwarmMover:
             yield self._record(MOVE_FAILED, attempt, why=str(attempt.why), seconds=seconds)
             yield PostEvent(Rebalancer.name, MoveFailed(attempt.move.task, attempt.why))
 
-    def _record(self, name: str, attempt: _MoveAttempt, **more: str | float) -> Effect:
+    def _record(self, name: str, attempt: MoveAttempt, **more: str | float) -> Effect:
         assert attempt.move is not None, "moves of other instances have no records"
         move = replace(attempt.move, task=attempt.old or attempt.move.task, to=attempt.target or attempt.move.to)
-        return move_record(name, move, self._view.task(attempt.new), self._view.task(move.task), **more)
+        origin = {"from": move.source}  # A removed task is not in the view.
+        return move_record(name, move, self._view.task(attempt.new), self._view.task(move.task), **origin, **more)
 
     def _propose_labels(self) -> Sequence[Effect]:
         """Label the new tasks of moves, so that the rebalancer and the page can follow them."""
@@ -470,12 +403,8 @@ class SwarmMover:
     ) -> Iterator[Effect]:
         """Begin the next move. If none is left, forget the service."""
         self._update_plan(moves, tasks)
-        if moves.queue:
-            why = find_objection(service, tasks, now, api.Duration(0))
-            if why is None and {task["ID"] for task in find_live(tasks)} != moves.planned_tasks:
-                why = _CHANGED
-            if why is not None:
-                yield from _fail_queue(moves, why)
+        if moves.queue and (why := self._find_objection(moves, service, tasks, now)):
+            yield from _fail_queue(moves, why)
         key, move = service["ID"], moves.queue[0] if moves.queue else None
         if move is None:
             self._nodes.release(key)
@@ -485,13 +414,32 @@ class SwarmMover:
             self._nodes.release(key)
             self._read_later(key, now, now)
             return
+        if self._removes(move, service):
+            moves.writing, moves.is_waiting = TaskRemoval(tasks, now, moves.queue.popleft()), True
+            yield RemoveTask(key, move.task)
+            return
         self._nodes.need(key, move.source)
         if not self._nodes.is_paused(move.source):
             return  # `_on_paused` follows.
         moves.queue.popleft()
         spec = to_move_spec(service, tasks, move.source, move.to)
-        moves.writing = _MoveAttempt(find_label(spec) or "", tasks, now, move)
+        moves.writing = TaskEviction(find_label(spec) or "", tasks, now, move)
         yield self._write(moves, service, spec)
+
+    def _removes(self, move: Move, service: Json) -> bool:
+        """Return whether the move removes its task. One that leaves its room to others must not return there."""
+        return self._can_remove and not move.releases and is_removable(service["Spec"])
+
+    def _find_objection(
+        self, moves: _ServiceMoves, service: Json, tasks: Sequence[Json], now: api.Instant
+    ) -> api.Reason | None:
+        """Return why the next move must not begin."""
+        move = moves.queue[0]
+        if why := find_objection(service, tasks, now, api.Duration(0), can_remove=self._removes(move, service)):
+            return why
+        if {task["ID"] for task in find_live(tasks)} != moves.planned_tasks:
+            return _CHANGED
+        return NOT_ALONE if move.releases and _count_live(tasks, move.source) > 1 else None
 
     def _on_written(self, moves: _ServiceMoves, event: ServiceWritten, now: api.Instant) -> Iterator[Effect]:
         """Read the service again. The state after an error is unknown."""
@@ -533,27 +481,11 @@ class SwarmMover:
             yield from self._read(service)
 
 
+def _count_live(tasks: Sequence[Json], node: api.NodeId) -> int:
+    return sum(task.get("NodeID") == node for task in find_live(tasks))
+
+
 def _fail_queue(moves: _ServiceMoves, why: api.Reason) -> Iterator[Effect]:
     """Give up the moves that have not begun."""
     while moves.queue:
         yield PostEvent(Rebalancer.name, MoveFailed(moves.queue.popleft().task, why))
-
-
-def _is_settling(attempt: _MoveAttempt, tasks: Sequence[Json], now: api.Instant, *, next_waits: bool) -> bool:
-    """Return whether SwarmKit still stops the old task, or the new one of a failed move.
-
-    The next move waits only until it has begun to. Without a next one, its end is read for the rebalancer.
-    """
-    if attempt.ended_at is None or now > api.after(attempt.ended_at, BEGIN_TIMEOUT):
-        return False
-    live = find_live(tasks)
-    if len({task.get("Slot") for task in live}) < len(live):
-        return True
-    ended = {task["ID"] for task in tasks if _has_stopped(task)}
-    present = {task["ID"] for task in tasks}
-    stopping = ({attempt.old, attempt.new} & present) - {task["ID"] for task in live} - ended
-    return bool(stopping) and not next_waits
-
-
-def _has_stopped(task: Json) -> bool:
-    return parse_enum(api.TaskState, task["Status"]["State"]) > api.TaskState.RUNNING

@@ -1,7 +1,7 @@
 """The specs that make a stock Docker Swarm move one task, and that undo this. Pure functions on Docker's JSON.
 
-For a moment, a service gets the constraint `node.id!=SOURCE`, start-first updates of one task at a time, and a delay of
-a day. SwarmKit then replaces one task there, and chooses which. Tasks elsewhere stay, since only the placement differs.
+For a moment, a service gets the constraint `node.id!=SOURCE`, updates of one task at a time, and a delay of a day.
+SwarmKit then replaces one task there, and chooses which. Tasks elsewhere stay, since only the placement differs.
 Then the spec is restored. A label of the temporary spec has what to restore, so any later run can do it.
 
 All JSON is used as it was read. Read and write it with the newest API version of the Engine: an older one drops newer
@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
-from swarmlab.manager.orchestrator.slot_reconciler import ORDER, STOP_FIRST
+from swarmlab.manager.orchestrator.slot_reconciler import ORDER, START_FIRST, STOP_FIRST
 
 Json = dict[str, Any]
 
@@ -28,7 +28,7 @@ RESTORE = "swarmlab.move.restore"
 DELAY_NS = 24 * api.HOUR
 #: Label of a node that is paused during a move.
 PAUSED = "swarmlab.move.paused"
-#: Update settings during a move.
+#: Update settings during a move. The order is that of the service's label.
 MOVE_UPDATE: Json = {"Parallelism": 1, "Delay": DELAY_NS, "FailureAction": "continue", "Order": "start-first"}
 #: The settings of `docker service update` for services without any.
 DEFAULT_UPDATE: Json = {"Parallelism": 1, "FailureAction": "pause", "Monitor": 5 * api.SECOND, "Order": "stop-first"}
@@ -51,10 +51,36 @@ class _Restoration(api.Value, frozen=True):
     max_replicas: tuple[int, int]
     #: `UpdateConfig` before the move.
     update: Json | None
+    order: str = START_FIRST
+
+    @property
+    def temporary_update(self) -> Json:
+        """The update settings that the move sets."""
+        return {**MOVE_UPDATE, "Order": self.order}
+
+
+def move_order(spec: Json) -> str:
+    """Return the order of the service's moves. That of its updates does not count: stop-first is Docker's default."""
+    return STOP_FIRST if (spec.get("Labels") or {}).get(ORDER) == STOP_FIRST else START_FIRST
+
+
+def is_removable(spec: Json) -> bool:
+    """Return whether a move may remove a task, and leave the spec as it is.
+
+    SwarmKit then starts the new task while the old one still stops. So the two must not share a volume or a name.
+    """
+    template = spec["TaskTemplate"]
+    has_mounts = bool((template.get("ContainerSpec") or {}).get("Mounts"))
+    return move_order(spec) == STOP_FIRST and not has_mounts and not _uses_slot(template)
 
 
 def find_objection(
-    service: Json, tasks: Sequence[Json], now: api.Instant, rollback_time: api.Duration = ROLLBACK_TIME
+    service: Json,
+    tasks: Sequence[Json],
+    now: api.Instant,
+    rollback_time: api.Duration = ROLLBACK_TIME,
+    *,
+    can_remove: bool = False,
 ) -> api.Reason | None:
     """Return why no task of the service may be moved now; None if one may.
 
@@ -63,21 +89,22 @@ def find_objection(
         tasks: All of its tasks.
         now: The current time.
         rollback_time: How long a service stays as it is after a deployment.
+        can_remove: SwarmKit's control socket is there, which removes tasks.
     """
     spec = service["Spec"]
+    writes = not (can_remove and is_removable(spec))
     template = spec["TaskTemplate"]
     replicas = spec["Mode"].get("Replicated", {}).get("Replicas")
     if replicas is None:
         return api.Reason("policy", "only tasks of replicated services are moved")
-    if template.get("Placement") is None:
+    if writes and template.get("Placement") is None:
         return api.Reason(
             "policy",
             "its spec has no Placement, and Docker's managers crash for good if one is added and later omitted",
         )
-    if (spec.get("Labels") or {}).get(ORDER) == STOP_FIRST:
-        return api.Reason("policy", "the service says {}={}, and moves here start first", (ORDER, STOP_FIRST))
-    if ".Task.Slot" in json.dumps(template):
-        return api.Reason("policy", "its spec uses the slot number, and two tasks have the same one during a move")
+    if _uses_slot(template) and move_order(spec) != STOP_FIRST:
+        text = "its spec uses the slot number, and two tasks have the same one during a move; {}={} avoids that"
+        return api.Reason("policy", text, (ORDER, STOP_FIRST))
     if has_remains(service):
         return None
     if _update_state(service) in BUSY:
@@ -86,10 +113,11 @@ def find_objection(
     if has_older_tasks(service, tasks):
         return api.Reason("update", "some of its tasks have an older spec: each write would restart them")
     running = {task.get("Slot") for task in live if task["Status"]["State"] == "running"}
-    if len(running) != replicas or len(live) != replicas:
+    # A removal lacks a replica itself. The rebalancer lets no task stop first while too many are missing.
+    if writes and (len(running) != replicas or len(live) != replicas):
         return api.Reason("other", "{} of its {} replicas run", (len(running), replicas))
     deployed = _deployed_at(service)
-    if deployed is not None and now < api.after(deployed, rollback_time):
+    if writes and deployed is not None and now < api.after(deployed, rollback_time):
         minutes = rollback_time // api.MINUTE
         return api.Reason("recent", "it was updated less than {} minutes ago, and may be rolled back", (minutes,))
     return None
@@ -105,10 +133,11 @@ def to_move_spec(service: Json, tasks: Sequence[Json], source: api.NodeId, targe
     most = placement.get("MaxReplicas") or 0
     there = Counter(task.get("NodeID") for task in find_live(tasks))[target] + 1
     version = service["Version"]["Index"]
-    kept = _Restoration(f"{_EXCLUDED}{source}", version, (min(most or there, there), most), spec.get("UpdateConfig"))
+    limits = min(most or there, there), most
+    kept = _Restoration(f"{_EXCLUDED}{source}", version, limits, spec.get("UpdateConfig"), move_order(spec))
     placement["Constraints"] = [*(placement.get("Constraints") or ()), kept.constraint]
     placement["MaxReplicas"] = kept.max_replicas[0]
-    spec["UpdateConfig"] = {**(spec.get("UpdateConfig") or {}), **MOVE_UPDATE}
+    spec["UpdateConfig"] = {**(spec.get("UpdateConfig") or {}), **kept.temporary_update}
     spec["Labels"] = {**(spec.get("Labels") or {}), RESTORE: msgspec.json.encode(kept).decode()}
     return spec
 
@@ -133,7 +162,7 @@ def to_owner_spec(spec: Json) -> Json:
         del placement["MaxReplicas"]
         if most:
             placement["MaxReplicas"] = most
-    update = _restore_update(spec.pop("UpdateConfig", None), kept.update)
+    update = _restore_update(spec.pop("UpdateConfig", None), kept)
     if update is not None:
         spec["UpdateConfig"] = update
     return spec
@@ -199,6 +228,12 @@ def find_source(label: str) -> api.NodeId:
     return api.NodeId(kept.constraint.removeprefix(_EXCLUDED) if kept is not None else "")
 
 
+def find_order(label: str) -> str:
+    """Return the order of the move with this label."""
+    kept = _read_label(label)
+    return kept.order if kept is not None else START_FIRST
+
+
 def has_remains(service: Json) -> bool:
     """Return whether a move has left temporary parts in the spec, or in the one that a rollback would restore."""
     return _is_moving(service["Spec"]) or _is_moving(service.get("PreviousSpec"))
@@ -251,7 +286,8 @@ def find_undo(service: Json, tasks: Sequence[Json]) -> Json | None:
 def has_owner_update(service: Json, tasks: Sequence[Json]) -> bool:
     """Return whether the owner has updated the service during a move, or has changed how SwarmKit updates it."""
     update = service["Spec"].get("UpdateConfig") or {}
-    is_changed = any(update.get(key) != value for key, value in MOVE_UPDATE.items())
+    temporary = {**MOVE_UPDATE, "Order": find_order(find_label(service["Spec"]) or "")}
+    is_changed = any(update.get(key) != value for key, value in temporary.items())
     return (is_changed and _is_moving(service["Spec"])) or has_older_tasks(service, tasks)
 
 
@@ -271,6 +307,10 @@ def _doubled_slots(tasks: Sequence[Json]) -> list[list[Json]]:
     for task in find_live(tasks):
         slots[task.get("Slot")].append(task)
     return [slot for slot in slots.values() if len(slot) > 1]
+
+
+def _uses_slot(template: Json) -> bool:
+    return ".Task.Slot" in json.dumps(template)
 
 
 def _runs(task: Json) -> bool:
@@ -312,11 +352,12 @@ def _deployed_at(service: Json) -> api.Instant | None:
     return api.Instant(round(datetime.fromisoformat(service["UpdatedAt"]).timestamp()) * api.SECOND)
 
 
-def _restore_update(now: Json | None, before: Json | None) -> Json | None:
+def _restore_update(now: Json | None, kept: _Restoration) -> Json | None:
     """Return the owner's update settings: those before the move, with the fields that were changed since."""
     if now is None:
         return None
-    temporary = {**(before or {}), **MOVE_UPDATE}
+    before = kept.update
+    temporary = {**(before or {}), **kept.temporary_update}
     # Docker omits most fields that are 0.
     changed = {key: now.get(key) for key in {**temporary, **now} if (now.get(key) or 0) != (temporary.get(key) or 0)}
     if not changed:

@@ -12,7 +12,7 @@ from swarmlab.attached_swarm.mover import ServiceRead, ServiceWritten
 from swarmlab.attached_swarm.paused_nodes import NodePaused, PauseNode
 from swarmlab.attached_swarm.spec_edits import to_owner_node, to_paused_node
 from swarmlab.docker_json.versions import format_version, parse_version
-from swarmlab.edges.docker import Engine, EngineApiError, check_engine
+from swarmlab.edges.docker import Engine, EngineAbsentError, EngineApiError, check_engine
 from swarmlab.edges.loop_driver import new_seed
 
 #: Beginning of the error of a write after another one.
@@ -20,6 +20,7 @@ _OVERTAKEN = "update out of sequence"
 #: Version of Docker's API.
 _MIN_VERSION = (1, 30)
 _FORBIDDEN, _NOT_FOUND, _NO_MANAGER = 403, 404, 503
+_WRITES = "; a proxy has to allow POST /nodes/ID/update and /services/ID/update"
 #: What a proxy before Docker's socket may withhold.
 _OPTIONAL = (api.Network, api.Cluster)
 #: {type of Docker's events: kind of the objects}
@@ -72,7 +73,7 @@ class SwarmConnection:
             await self.engine.request("POST", path, {"version": str(version)}, body)
         except EngineApiError as error:
             if error.status == _FORBIDDEN:
-                return ServiceWritten(service, f"{error}; a proxy has to allow POST /services/ID/update")
+                return ServiceWritten(service, f"{error}{_WRITES}")
             return ServiceWritten(service, str(error), overtaken=_OVERTAKEN in str(error))
         except api.ExecutorError as error:
             return ServiceWritten(service, str(error))
@@ -95,7 +96,7 @@ class SwarmConnection:
                     continue
                 if error.status == _NOT_FOUND:
                     return NodePaused(node, is_paused)
-                hint = "; a proxy has to allow POST /nodes/ID/update" if error.status == _FORBIDDEN else ""
+                hint = _WRITES if error.status == _FORBIDDEN else ""
                 return NodePaused(node, is_paused, f"{error}{hint}")
             except api.ExecutorError as error:
                 return NodePaused(node, is_paused, str(error))
@@ -120,7 +121,10 @@ async def connect_swarm(address: str = "") -> SwarmConnection:
         ExecutorError: There is no Engine, or it does not let this user in.
         Precondition: It is no manager of a swarm.
     """
-    connection = SwarmConnection(Engine(await check_engine(address or None)))
+    try:
+        connection = SwarmConnection(Engine(await check_engine(address or None)))
+    except EngineAbsentError as error:
+        raise api.ExecutorError(f"{error}; start Docker, or name a manager with DOCKER_HOST") from error
     try:
         await _check_manager(connection)
     except BaseException:

@@ -9,7 +9,7 @@ from attached_swarm.swarmkit_model import Json, OutdatedVersionError
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm.mover import ReadService, ServiceRead, ServiceWritten, SwarmMover, WriteService
+from swarmlab.attached_swarm.mover import ReadService, RemoveTask, ServiceRead, ServiceWritten, SwarmMover, WriteService
 from swarmlab.attached_swarm.paused_nodes import NodePaused, PausedNodesRead, PauseNode
 from swarmlab.attached_swarm.spec_edits import RESTORE, has_remains
 from swarmlab.component import CancelTimer, Effect, Event, PostEvent, Propose, Proposed, Record, SetTimer, TimerFired
@@ -30,6 +30,9 @@ class ServiceApi(Protocol):
     def write(self, service: str, version: int, spec: Json) -> None:
         """Replace the spec. Raises `OutdatedVersionError`."""
 
+    def remove_task(self, task: str) -> bool:
+        """Remove a task. Return whether it was there. Only for a mover that can remove tasks."""
+
     def pause(self, node: str, instance: str, is_paused: bool) -> None:
         """Pause a node for an instance, or undo this."""
 
@@ -40,12 +43,14 @@ class ServiceApi(Protocol):
 class MoverHarness:
     """An instance of the mover that leads since its start, with a mirror of some services."""
 
-    def __init__(self, swarm: ServiceApi, clock: Callable[[], api.Instant], services: Iterable[str]) -> None:
+    def __init__(
+        self, swarm: ServiceApi, clock: Callable[[], api.Instant], services: Iterable[str], *, can_remove: bool = False
+    ) -> None:
         self._swarm = swarm
         self._clock = clock
         #: How much later it is for the mover than by the clock.
         self.ahead = api.Duration(0)
-        self.mover = SwarmMover()
+        self.mover = SwarmMover(can_remove=can_remove)
         self.view: Snapshot = EMPTY
         #: Readings and writes that were not carried out yet.
         self.requests: deque[Effect] = deque()
@@ -73,12 +78,12 @@ class MoverHarness:
         """Whether a write is among the requests."""
         return any(isinstance(request, WriteService) for request in self.requests)
 
-    def move(self, service: str, source: str, target: str, count: int = 1) -> None:
+    def move(self, service: str, source: str, target: str, count: int = 1, *, releases: bool = False) -> None:
         """Request the moves of so many tasks, as the rebalancer does."""
         self._mirror(service, *self._swarm.read(service))
         tasks = [task for task in self.view.tasks_of(api.ServiceId(service)) if task.node_id == source]
         running = [task for task in tasks if task.desired_state == api.TaskState.RUNNING]
-        moves = tuple(Move(task.id, api.NodeId(target), "it is empty") for task in running[:count])
+        moves = tuple(Move(task.id, api.NodeId(target), "it is empty", releases=releases) for task in running[:count])
         assert len(moves) == count, f"{service} has {len(running)} tasks on {source}, want {count}"
         self.step(MovesRequested(moves))
 
@@ -122,7 +127,7 @@ class MoverHarness:
 
     def _execute(self, effect: Effect) -> None:
         match effect:
-            case ReadService() | WriteService() | PauseNode():
+            case ReadService() | WriteService() | PauseNode() | RemoveTask():
                 self.requests.append(effect)
             case SetTimer(name, at):
                 self.timers[name] = at
@@ -149,6 +154,9 @@ class MoverHarness:
                 for instance in instances or (self._instance,):
                     self._swarm.pause(node, instance, is_paused)
                 self.step(NodePaused(node, is_paused))
+            case RemoveTask(service, task):
+                was_there = self._swarm.remove_task(task)
+                self.step(ServiceWritten(service) if was_there else ServiceWritten(service, "gone", overtaken=True))
             case WriteService(service, version, spec):
                 self.writes += 1
                 try:

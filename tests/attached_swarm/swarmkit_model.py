@@ -106,6 +106,13 @@ class SwarmKitModel:
         self._touch(service)
         self.changed.add(service)
 
+    def remove_task(self, task: str) -> bool:
+        """Remove a task. Return whether it was there."""
+        removed = self.tasks.pop(task, None)
+        if removed is not None:
+            self.changed.add(removed["ServiceID"])
+        return removed is not None
+
     def pause(self, node: str, instance: str, is_paused: bool) -> None:
         """Let a node take no new tasks, or undo this."""
         instances = self.paused.pop(node, set()) - {instance}
@@ -273,7 +280,7 @@ class SwarmKitModel:
         task["Status"] = {"State": "assigned"} if node else {"State": "pending", "Err": "no suitable node"}
 
     def _choose_node(self, task: Json) -> str | None:
-        placement = task["Spec"]["Placement"]
+        placement = task["Spec"]["Placement"] or {}
         count = Counter(other["NodeID"] for other in self._live(task["ServiceID"]))
         most = placement.get("MaxReplicas") or 10**6
         free = [node for node in self.nodes if node not in self.full and node not in self.paused]

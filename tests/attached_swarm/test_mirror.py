@@ -1,10 +1,15 @@
 """The copy of a swarm's state, with what decides about its moves."""
 
+from pathlib import Path
+
 import msgspec
+import pytest
 from attached_swarm.swarmkit_model import SwarmKitModel
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm.mirror import SwarmMirror
+from swarmlab.attached_swarm.spec_edits import RESTORE, to_move_spec
 from swarmlab.plugin import MoveRules
 from swarmlab.store import ImmediateProposer, Store
 
@@ -34,3 +39,42 @@ def test_the_delay_after_a_deployment_ends_with_time() -> None:
     assert is_delayed()
     mirror.apply(lists, later)
     assert not is_delayed()
+
+
+@pytest.mark.parametrize("release", ["20.10.24", "28.5.2"])
+def test_events_of_swarmkit_change_the_states_of_known_tasks(release: str) -> None:
+    """Older events change nothing. The service of a new task has to be read."""
+    answers = msgspec.json.decode((Path(__file__).parents[1] / "docker_json" / f"engine-{release}.json").read_bytes())
+    store, now = Store(ImmediateProposer(), lambda: api.Instant(0)), api.Instant(0)
+    mirror = SwarmMirror(store, api.HOUR)
+    mirror.apply(
+        {api.Service: msgspec.json.encode(answers["services"]), api.Task: msgspec.json.encode(answers["tasks"])}, now
+    )
+    task = next(task for task in store.view.tasks() if task.status.state is api.TaskState.RUNNING)
+    version = next(one["Version"]["Index"] for one in answers["tasks"] if one["ID"] == task.id)
+    kinds = api.WatchActionKind
+
+    def report(action: api.WatchActionKind, index: int, **changes: object) -> set[api.ServiceId]:
+        changed = replace(task, meta=replace(task.meta, version=api.Version(index)), **changes)
+        return mirror.apply_events([api.WatchEvent(action=action, object=changed)], now)
+
+    failed = replace(task.status, state=api.TaskState.FAILED, err="exit 1")
+    assert (report(kinds.WATCH_ACTION_UPDATE, version, status=failed), store.view.task(task.id)) == (set(), task)
+    report(kinds.WATCH_ACTION_UPDATE, version + 1, status=failed)
+    seen = store.view.task(task.id)
+    assert (seen.status, seen.spec, seen.networks) == (failed, task.spec, task.networks)
+    assert report(kinds.WATCH_ACTION_CREATE, version + 2, id="new") == {task.service_id}
+    report(kinds.WATCH_ACTION_REMOVE, version + 3)
+    assert {one.id for one in store.view.tasks()} == {one["ID"] for one in answers["tasks"]} - {task.id}
+
+
+@pytest.mark.parametrize("place", ["Spec", "PreviousSpec"])
+def test_remains_of_a_move_are_marked_for_the_mover(place: str) -> None:
+    """A process may be killed between the two writes of the owner's spec. A rollback would then repeat the move."""
+    swarm = SwarmKitModel("w1", "w2")
+    service, tasks = swarm.read(swarm.create("web", 2, 0))
+    service[place] = to_move_spec(service, tasks, api.NodeId("w1"), api.NodeId("w2"))
+    store = Store(ImmediateProposer(), lambda: swarm.now)
+    SwarmMirror(store, api.HOUR).apply({api.Service: msgspec.json.encode([service])}, swarm.now)
+    [found] = store.view.services()
+    assert RESTORE in found.spec.annotations.labels

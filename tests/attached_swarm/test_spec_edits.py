@@ -16,6 +16,7 @@ from swarmlab.attached_swarm.spec_edits import (
     find_objection,
     find_repair,
     has_remains,
+    is_removable,
     is_safe_to_restore,
     to_move_spec,
     to_owner_node,
@@ -160,7 +161,6 @@ def test_nothing_speaks_against_a_healthy_service() -> None:
     [
         (_set("Spec", "Mode", to={"Global": {}}), "only tasks of replicated services are moved"),
         (_set("Spec", "TaskTemplate", "Placement", to=None), "its spec has no Placement, and Docker's managers crash"),
-        (_set("Spec", "Labels", "swarmlab.rebalance.order", to="stop-first"), "moves here start first"),
         (
             _set("Spec", "TaskTemplate", "ContainerSpec", "Env", to=["N={{.Task.Slot}}"]),
             "its spec uses the slot number",
@@ -177,6 +177,27 @@ def test_objections(change: Callable[[Json], None], reason: str) -> None:
     service, tasks = _web()
     change(service)
     assert reason in str(find_objection(service, tasks, NOW))
+
+
+@pytest.mark.parametrize(
+    ("container", "removable"),
+    [({}, True), ({"Mounts": [{"Source": "data"}]}, False), ({"Hostname": "db{{.Task.Slot}}"}, False)],
+)
+def test_only_tasks_that_stop_first_and_share_nothing_are_removed(container: Json, removable: bool) -> None:
+    """A removal writes nothing, so it needs no Placement and leaves the rollback as it is."""
+    service, tasks = _web(ContainerSpec={"Image": "v2", **container})
+    assert not is_removable(service["Spec"])
+    service["Spec"]["Labels"]["swarmlab.rebalance.order"] = "stop-first"
+    assert is_removable(service["Spec"]) == removable
+    assert find_objection(service, tasks, NOW) is None
+    before = copy.deepcopy(service["Spec"])
+    before["TaskTemplate"]["ContainerSpec"]["Image"] = "v1"
+    deployed = {**service, "PreviousSpec": before, "UpdatedAt": format_time(NOW)}
+    service = copy.deepcopy(service)
+    service["Spec"]["TaskTemplate"]["Placement"] = None
+    for one in (deployed, service):
+        assert find_objection(one, tasks, NOW) is not None
+        assert (find_objection(one, tasks, NOW, can_remove=True) is None) == removable
 
 
 def test_a_deployment_may_be_rolled_back_for_an_hour() -> None:

@@ -44,7 +44,7 @@ async def test_an_engine_that_cannot_be_attached_to(
 
 
 async def test_nobody_listens(tmp_path: Path) -> None:
-    with pytest.raises(api.ExecutorError, match="not reachable"):
+    with pytest.raises(api.ExecutorError, match=r"not reachable.*; start Docker, or name a manager with DOCKER_HOST"):
         await connect_swarm(f"unix://{tmp_path}/none.sock")
 
 
@@ -59,7 +59,7 @@ async def test_a_proxy_that_only_reads_refuses_moves(tmp_path: Path) -> None:
     async with engine(tmp_path, update=(403, {"message": "Forbidden"})) as address:
         connection = await connect_swarm(address)
         written = await connection.write_service(api.ServiceId("web"), 1, {})
-        assert written.error == "Forbidden; a proxy has to allow POST /services/ID/update"
+        assert written.error == "Forbidden; a proxy has to allow POST /nodes/ID/update and /services/ID/update"
         await connection.close()
 
 
@@ -68,6 +68,6 @@ async def test_a_proxy_may_forbid_to_pause_nodes(tmp_path: Path) -> None:
     async with engine(tmp_path, n1=(200, node), update=(403, {"message": "Forbidden"})) as address:
         connection = await connect_swarm(address)
         paused = await connection.pause_node(PauseNode(api.NodeId("n1"), True))
-        assert paused.error == "Forbidden; a proxy has to allow POST /nodes/ID/update"
+        assert paused.error == "Forbidden; a proxy has to allow POST /nodes/ID/update and /services/ID/update"
         assert not (await connection.pause_node(PauseNode(api.NodeId("n1"), False))).error
         await connection.close()

@@ -1,10 +1,11 @@
 """`swarmlab attach` beside a stock Docker Swarm, and what its owner does meanwhile."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 from interop.hosts import until
 from interop.stock_image import REPOSITORY, build_image
-from interop.stock_stage import SLOW, Stage, attached
+from interop.stock_stage import SLOW, Before, Stage, attached
 from interop.stock_swarm import IMAGE, QUICK
 
 #: A stack as its owner deploys it. The answer of the health check takes as long as in `SLOW`.
@@ -33,17 +34,47 @@ CLIENT = """while :; do
 done"""
 
 
+def read_answers(stage: Stage, *options: str) -> list[str]:
+    """Return the results of the requests of the service `client`."""
+    lines = stage.swarm.docker("service", "logs", "--raw", *options, "client").splitlines()
+    return [line for line in lines if line.startswith(("ok", "lost"))]
+
+
+@contextmanager
+def asking_client(stage: Stage, *options: str) -> Iterator[Before]:
+    """Let a worker lose its power and return. Check that a client loses no request from then on.
+
+    It looks up the addresses of all tasks before it sends each of them a request. `options` are for their services.
+    """
+    swarm = stage.swarm
+    stage.docker("network", "create", "--driver", "overlay", "back")
+    stage.create_even("--network", "back", *options, command=("sh", "-c", SERVER))
+    on_first = ("--constraint", "node.hostname==worker1", "--network", "back")
+    stage.docker("service", "create", "--name", "client", *QUICK, *on_first, IMAGE, "sh", "-c", CLIENT)
+    before = stage.lose_worker()
+    spreads = [sorted(swarm.spread(name)) for name in before]
+    stage.steps.checked(spreads == [[0, 4, 5], [0, 3, 3]], f"stock Swarm leaves {spreads}")
+    # The tasks that died with their node are not what is counted here. Docker forgets their addresses late.
+    until(lambda: read_answers(stage, "--tail", "40") == ["ok"] * 40, what="40 answers in a row")
+    earlier = len(read_answers(stage))
+    swarm.return_power("worker3")
+    yield before
+    answered = len(read_answers(stage))
+    until(lambda: len(read_answers(stage)) > answered + 30, what="30 further requests")
+    later = read_answers(stage)[earlier:]
+    lost = [answer for answer in later if answer != "ok"]
+    stage.steps.checked(not lost, f"{len(later)} requests, {len(lost)} without an answer: {lost[:5]}")
+    swarm.docker("service", "rm", "client", *before)
+    until(lambda: swarm.docker("network", "rm", "back"), what="the network is unused")
+
+
 def attached_process_moves_the_surplus(stage: Stage) -> None:
     """A worker loses its power and returns. `swarmlab attach --auto` moves tasks there by itself."""
     stage.steps.step("swarmlab attach --auto, when a worker loses its power and returns")
-    stage.create_even()
-    with attached(stage.swarm.manager, "auto", "--auto") as swarmlab:
-        before = stage.lose_worker()
-        stage.swarm.return_power("worker3")
+    with attached(stage.swarm.manager, "auto", "--auto") as swarmlab, asking_client(stage) as before:
         stage.check_surplus_moved(before)
         until(lambda: "5 of 5 moves made" in swarmlab("rebalance", "status"), what="the plan ends")
         stage.steps.checked(swarmlab.moved() == 5, "5 moves in all")
-    stage.swarm.docker("service", "rm", *before)
 
 
 def stack_moves_the_surplus(stage: Stage) -> None:
@@ -52,7 +83,6 @@ def stack_moves_the_surplus(stage: Stage) -> None:
     steps.step("the stack of examples/attach.yml, when a worker loses its power and returns")
     build_image(manager)
     swarm.docker("node", "update", "--availability", "active", "manager")
-    stage.create_even("--constraint", "node.role==worker")
     text = (REPOSITORY / "examples" / "attach.yml").read_text()
     file, socket = manager.home / "attach.yml", manager.docker_host.removeprefix("unix://")
     file.write_text(text.replace("- /var/run/docker.sock:", f"- {socket}:"))
@@ -63,43 +93,19 @@ def stack_moves_the_surplus(stage: Stage) -> None:
         return swarm.docker("exec", "--user", "nobody", container, "swarmlab", "rebalance", "status")
 
     until(rebalance_status, what="the container is healthy")
-    before = stage.lose_worker()
-    swarm.return_power("worker3")
-    stage.check_surplus_moved(before)
-    until(lambda: "5 of 5 moves made" in rebalance_status(), what="the plan ends")
+    with asking_client(stage, "--constraint", "node.role==worker") as before:
+        stage.check_surplus_moved(before)
+        until(lambda: "5 of 5 moves made" in rebalance_status(), what="the plan ends")
     steps.shown("swarmlab rebalance status", rebalance_status())
     swarm.docker("stack", "rm", "swarmlab")
-    swarm.docker("service", "rm", *before)
     swarm.docker("node", "update", "--availability", "drain", "manager")
 
 
 def moves_lose_no_request(stage: Stage) -> None:
-    """A client looks up the addresses of all tasks before it sends each of them a request."""
-    swarm, steps = stage.swarm, stage.steps
-    steps.step("requests to tasks on a network, while some of them move")
-    stage.docker("network", "create", "--driver", "overlay", "back")
-    stage.create_even("--network", "back", command=("sh", "-c", SERVER))
-    on_first = ("--constraint", "node.hostname==worker1", "--network", "back")
-    stage.docker("service", "create", "--name", "client", *QUICK, *on_first, IMAGE, "sh", "-c", CLIENT)
-
-    def answers(*options: str) -> list[str]:
-        """Return the results of the requests."""
-        lines = swarm.docker("service", "logs", "--raw", *options, "client").splitlines()
-        return [line for line in lines if line.startswith(("ok", "lost"))]
-
-    before = stage.lose_worker()
-    swarm.return_power("worker3")
-    # The tasks that died with their node are not what is counted here.
-    until(lambda: answers("--tail", "40") == ["ok"] * 40, what="40 answers in a row")
-    earlier = len(answers())
-    with attached(swarm.manager, "requests", "--auto"):
+    """An instance that starts after the return of the node moves tasks, too."""
+    stage.steps.step("requests to tasks on a network, while some of them move")
+    with asking_client(stage) as before, attached(stage.swarm.manager, "requests", "--auto"):
         stage.check_surplus_moved(before)
-        until(lambda: len(answers()) > earlier + 100, what="100 requests")
-    later = answers()[earlier:]
-    lost = [answer for answer in later if answer != "ok"]
-    steps.checked(not lost, f"{len(later)} requests, {len(lost)} without an answer: {lost[:5]}")
-    swarm.docker("service", "rm", "client", *before)
-    until(lambda: swarm.docker("network", "rm", "back"), what="the network is unused")
 
 
 def two_attached_processes_agree(stage: Stage) -> None:

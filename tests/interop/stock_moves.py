@@ -10,12 +10,11 @@ from attached_swarm.mover_harness import MoverHarness
 from attached_swarm.swarmkit_model import Json, OutdatedVersionError
 from docker import APIClient
 from docker.errors import APIError, NotFound
-from interop import stock_attach, stock_clients
+from interop import stock_attach, stock_clients, stock_refusals, stock_rules, stock_stopping
 from interop.hosts import PATIENCE_SECONDS, until
 from interop.stock_stage import Stage
 from interop.stock_stage import stage as stage
 from interop.stock_swarm import IMAGE, QUICK
-from interop.swarmlab_host import SWARMLAB
 
 from swarmlab import api
 from swarmlab.attached_swarm.spec_edits import find_instances, find_label, has_remains, to_owner_node, to_paused_node
@@ -217,22 +216,38 @@ def instances_agree(stage: Stage) -> None:
 
 def command_moves_the_surplus(stage: Stage) -> None:
     """`swarmlab rebalance apply` needs nothing but the address of the manager's Engine."""
-    swarm, steps = stage.swarm, stage.steps
-    steps.step("a node gets its share of a service with one command")
+    stage.steps.step("a node gets its share of a service with one command")
     stage.create("web", 18)
-    before, spec = swarm.placement("web"), stage.spec("web")
+    with stage.moving("web", 6, 6, 6, 6):
+        plan = stage.apply(6)
+    stage.steps.checked("without a health check" in plan, "the plan says that Docker believes each new task")
+    stage.swarm.docker("service", "rm", "web")
 
-    def rebalance(*words: str) -> str:
-        # The socket of this user is there. So no other cluster is found.
-        own = {"XDG_RUNTIME_DIR": str(swarm.manager.home)}
-        return swarm.manager.run(SWARMLAB, "rebalance", *words, env=own, seconds=PATIENCE_SECONDS)
 
-    until(lambda: "6 moves" in rebalance("plan"), what="the new tasks are old enough to move")
-    steps.shown("swarmlab rebalance apply", rebalance("apply"))
-    swarm.wait_spread("web", 6, 6, 6)
-    steps.checked(len(before.keys() - swarm.placement("web").keys()) == 6, "6 of 18 tasks were replaced")
-    steps.checked(stage.spec("web") == spec, "its spec is as before")
-    swarm.docker("service", "rm", "web")
+def command_moves_the_surplus_to_a_returned_node(stage: Stage) -> None:
+    """A worker loses its power and returns. `swarmlab rebalance apply` makes five moves."""
+    stage.steps.step("swarmlab rebalance apply, after a worker has lost its power and returned")
+    with stock_attach.asking_client(stage) as before:
+        stage.apply(5)
+        stage.check_surplus_moved(before)
+
+
+def move_is_killed_at_each_step(stage: Stage) -> None:
+    """An instance ends after its first change of the swarm, the next one after its second, and so on."""
+    swarm = stage.swarm
+    for changes in range(1, 5):
+        stage.steps.step(f"a move ends abruptly after {changes} of its 5 changes, and a command runs later")
+        service = stage.create("web", 6)
+        with stage.moving("web", *((1, 2, 3, 1) if changes > 1 else (0, 3, 3, 0))):
+            mover, manager = start_mover(swarm.docker_host, service)
+            mover.move(service, stage.node("worker1"), stage.node("worker3"))
+            while mover.writes + len(manager.paused_nodes()) < changes:
+                if not mover.act():
+                    time.sleep(0.02)
+            stage.swarmlab("rebalance", "plan")
+            stage.spec("web")
+            stage.steps.checked(manager.paused_nodes() == {}, "no node is paused")
+        swarm.docker("service", "rm", "web")
 
 
 #: The chapters of `make test`.
@@ -244,5 +259,12 @@ SHORT: tuple[Callable[[Stage], None], ...] = (
     instances_agree,
     command_moves_the_surplus,
     *stock_attach.SHORT,
+    *stock_stopping.SHORT,
 )
-CHAPTERS = (*dict.fromkeys((*SHORT, *stock_attach.CHAPTERS)), stock_clients.services_of_all_clients)
+_LONG = (
+    command_moves_the_surplus_to_a_returned_node,
+    move_is_killed_at_each_step,
+    *(chapter for module in (stock_attach, stock_stopping, stock_rules, stock_refusals) for chapter in module.CHAPTERS),
+    stock_clients.services_of_all_clients,
+)
+CHAPTERS = tuple(dict.fromkeys((*SHORT, *_LONG)))

@@ -2,11 +2,12 @@
 
 import contextlib
 import signal
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from attached_swarm.swarmkit_model import Json
-from interop.hosts import PATIENCE_SECONDS, Host, Hosts, end, until
+from interop.hosts import PATIENCE_SECONDS, Host, Hosts, end, tool, until
 from interop.steps import Steps
 from interop.stock_swarm import IMAGE, QUICK, StockSwarm
 from interop.swarmlab_host import SWARMLAB
@@ -32,10 +33,65 @@ class Stage(NamedTuple):
         """Return and print the output of `docker WORDS` on the manager."""
         return self.steps.shown(f"docker {' '.join(words)}", self.swarm.docker(*words))
 
-    def create(self, name: str, replicas: int, *options: str) -> str:
+    def swarmlab(self, *words: str, docker_host: str = "", check: bool = True) -> str:
+        """Return the output of `swarmlab WORDS` on the manager, where no cluster of swarmlab runs."""
+        manager = self.swarm.manager
+        # The socket of this user is there. So no other cluster is found.
+        own = {"XDG_RUNTIME_DIR": str(manager.home), "DOCKER_HOST": docker_host or manager.docker_host}
+        return manager.run(SWARMLAB, *words, env=own, check=check, seconds=PATIENCE_SECONDS)
+
+    def wait_plan(self, swarmlab: Callable[..., str], moves: int) -> str:
+        """Return a plan with so many moves, as soon as the tasks are old enough."""
+        plans = []
+
+        def is_planned() -> bool:
+            plans.append(swarmlab("rebalance", "plan"))
+            if f": {moves} move" not in plans[-1]:
+                raise ValueError(plans[-1])
+            return True
+
+        until(is_planned, what=f"a plan with {moves} moves")
+        return self.steps.shown("swarmlab rebalance plan", plans[-1])
+
+    def apply(self, moves: int, docker_host: str = "") -> str:
+        """Make a plan with so many moves. Return the plan."""
+        swarmlab = partial(self.swarmlab, docker_host=docker_host)
+        plan = self.wait_plan(swarmlab, moves)
+        self.steps.shown("swarmlab rebalance apply", swarmlab("rebalance", "apply"))
+        return plan
+
+    @contextlib.contextmanager
+    def moving(self, name: str, moves: int, *spread: int) -> Iterator[None]:
+        """Check that what happens in the context replaces so many tasks, and leaves the spec as it is."""
+        before, spec = self.swarm.placement(name), self.spec(name)
+        yield
+        self.swarm.wait_spread(name, *spread)
+        self.wait_restored(name)
+        replaced = len(before.keys() - self.swarm.placement(name).keys())
+        self.steps.checked(replaced == moves, f"{name}: {spread}, {replaced} of {len(before)} tasks were replaced")
+        self.steps.checked(self.spec(name) == spec, "its spec is as before")
+
+    @contextlib.contextmanager
+    def proxy(self, *rules: str) -> Iterator[str]:
+        """Run HAProxy with these rules before the socket of the manager. Yield its address."""
+        manager = self.swarm.manager
+        config, path = manager.home / "proxy.cfg", manager.home / "proxy.sock"
+        timeouts = (f"timeout {kind} 1h" for kind in ("connect", "client", "server"))
+        server = f"server engine {manager.docker_host.removeprefix('unix://')}"
+        config.write_text("\n  ".join(("listen docker", "mode http", *timeouts, f"bind {path}", *rules, server)) + "\n")
+        path.unlink(missing_ok=True)
+        process = manager.start(tool("haproxy"), "-f", str(config), log="haproxy.log")
+        try:
+            until(lambda: manager.docker("--host", f"unix://{path}", "version"), what="the proxy answers")
+            yield f"unix://{path}"
+        finally:
+            end(process)
+            manager.processes.remove(process)
+
+    def create(self, name: str, replicas: int, *options: str, command: Sequence[str] = ("sleep", "1000")) -> str:
         """Create a service without tasks on the third worker. Return its id."""
         with self.third_worker_drained():
-            words = ("--name", name, "--replicas", str(replicas), *QUICK, *options, IMAGE, "sleep", "1000")
+            words = ("--name", name, "--replicas", str(replicas), *QUICK, *options, IMAGE, *command)
             service = self.docker("service", "create", *words)
             self.swarm.wait_spread(name, replicas // 2, replicas - replicas // 2, 0)
         return service

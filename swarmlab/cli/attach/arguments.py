@@ -8,7 +8,8 @@ from swarmlab.cli.run.arguments import add_log, add_metrics, add_strategies
 def attach_arguments(parser: Parser) -> None:
     """The swarm stays as it is: its managers place tasks, and the 'docker' command works as before. swarmlab explains,
     measures and forecasts, and moves running tasks on 'swarmlab rebalance apply', or with --auto by itself after a node
-    has joined or returned. Each move starts the new task first.
+    has joined or returned. Each move starts the new task first, unless the service has the label
+    swarmlab.rebalance.order=stop-first.
     """
     parser.own_exits = {Exit.OK: "stopped by Ctrl-C or a signal", Exit.INTERRUPTED: ""}
     parser.switch("--auto", "move tasks without a request")

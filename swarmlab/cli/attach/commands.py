@@ -27,6 +27,8 @@ async def attach(options: argparse.Namespace) -> int:
     stop = stop_event()
     async with AttachedSwarm(config) as swarm:
         print(f"swarmlab: attached to {swarm.description}, socket {config.socket}", flush=True)
+        if swarm.swarmkit is not None:
+            print(f"swarmlab: tasks are followed at SwarmKit's control socket {swarm.swarmkit.path}", flush=True)
         when = "by themselves" if config.auto else "on 'swarmlab rebalance apply'"
         print(f"swarmlab: tasks move {when}", flush=True)
         if swarm.metrics is not None:

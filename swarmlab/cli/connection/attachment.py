@@ -36,6 +36,10 @@ async def attached_socket(options: argparse.Namespace, missing: Path) -> AsyncIt
         config = AttachedConfig(socket=Path(folder) / "control.sock")
         async with AttachedSwarm(config, connection) as swarm:
             print(f"This is {swarm.description}; no cluster of swarmlab runs here.", file=sys.stderr)
+            if swarm.core.is_moving:
+                print(
+                    "Another process has begun a move there; if it was killed, this one ends the move.", file=sys.stderr
+                )
             if options.words == "rebalance apply":
                 _wait_for_moves(options)
             yield config.socket

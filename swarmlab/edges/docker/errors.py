@@ -34,7 +34,8 @@ def rejection(status: int, body: bytes) -> EngineApiError:
     try:
         message = msgspec.json.decode(body, type=dict[str, str])["message"]
     except (msgspec.DecodeError, KeyError):
-        message = body.decode(errors="replace")
+        # Proxies answer with a page, which says no more than the status.
+        message = "" if body.lstrip().startswith(b"<") else body.decode(errors="replace")
     return EngineApiError(message.strip() or f"HTTP status {status}", status)
 
 

@@ -16,22 +16,23 @@ _READ_BYTES = 64 * 1024
 
 
 class TlsTunnel:
-    """A private unix socket. Each connection to it is forwarded to host:port over TLS.
+    """A private unix socket. Each connection to it is forwarded to a manager over TLS.
 
     An async context manager: channels can be created while it is entered; on exit every connection is closed.
 
     Args:
-        address: host:port of the manager.
+        address: host:port of the manager, or its unix socket.
         context: Returns the TLS context for a new connection.
         server_name: The name in the manager's certificate; empty if nothing is verified.
     """
 
-    def __init__(self, address: str, context: Callable[[], ssl.SSLContext], server_name: str = "") -> None:
+    def __init__(self, address: str | Path, context: Callable[[], ssl.SSLContext], server_name: str = "") -> None:
         self._address = address
         self._context = context
         self._server_name = server_name
         self._stack: ExitStack
-        self._path: Path
+        #: The private socket.
+        self.path: Path
         self._server: asyncio.Server
         self._open: set[asyncio.Task[None]] = set()
         #: Why the last connection to the manager failed. gRPC sees only the socket.
@@ -39,8 +40,8 @@ class TlsTunnel:
 
     async def __aenter__(self) -> Self:
         with ExitStack() as stack:
-            self._path = stack.enter_context(socket_directory()) / "bridge.sock"
-            self._server = await asyncio.start_unix_server(self._forward, self._path)
+            self.path = stack.enter_context(socket_directory()) / "bridge.sock"
+            self._server = await asyncio.start_unix_server(self._forward, self.path)
             self._stack = stack.pop_all()
         return self
 
@@ -52,17 +53,18 @@ class TlsTunnel:
     def channel(self, authority: str, options: Sequence[tuple[str, int | str]] = ()) -> grpc.aio.Channel:
         """Return a channel to the manager. `authority` is the host name of its calls."""
         own = (("grpc.default_authority", authority), ("grpc.use_local_subchannel_pool", 1))
-        return grpc.aio.insecure_channel(f"unix:{self._path}", options=(*own, *options))
+        return grpc.aio.insecure_channel(f"unix:{self.path}", options=(*own, *options))
 
     async def _forward(self, inner: asyncio.StreamReader, answers: asyncio.StreamWriter) -> None:
         task = asyncio.current_task()
         assert task is not None
         self._open.add(task)
-        host, _, port = self._address.rpartition(":")
         try:
-            outer, requests = await asyncio.open_connection(
-                host.strip("[]"), int(port), ssl=self._context(), server_hostname=self._server_name
-            )
+            first = await inner.read(_READ_BYTES)
+            if not first:  # Only a test whether the socket is there. The manager would log it as an error.
+                return
+            outer, requests = await self._connect()
+            requests.write(first)
             async with asyncio.TaskGroup() as group:
                 group.create_task(_copy(inner, requests))
                 group.create_task(_copy(outer, answers))
@@ -77,6 +79,13 @@ class TlsTunnel:
         finally:
             self._open.discard(task)
             answers.close()
+
+    async def _connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        context, name = self._context(), self._server_name
+        if isinstance(self._address, Path):
+            return await asyncio.open_unix_connection(self._address, ssl=context, server_hostname=name)
+        host, _, port = self._address.rpartition(":")
+        return await asyncio.open_connection(host.strip("[]"), int(port), ssl=context, server_hostname=name)
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
