@@ -7,14 +7,35 @@ from typing import Any
 
 from swarmlab.bench.latency import latencies
 from swarmlab.bench.processes import BenchProcesses
+from swarmlab.bench.scheduler import NOW
 from swarmlab.bench.scrape import SteadyDecisions
 from swarmlab.edges.loop_driver import freeze_gc
 from swarmlab.edges.prometheus import MetricsServer, MetricsSource
 from swarmlab.edges.scratch import scratch_directory
-from swarmlab.page import Detail, PageSource
+from swarmlab.page import Detail, PageSource, find_waiting_moves
+from swarmlab.plugin import Host, with_default_plugins
+from swarmlab.store import Store
 
 #: Time for which the pages are open while nothing happens.
 QUIET_SECONDS = 5.0
+
+
+def serve_page(store: Store) -> MetricsServer:
+    """Return a server at the loopback with the page of a store, and its moves that wait."""
+
+    async def no_details(*_: object) -> tuple[Detail, ...]:
+        return ()
+
+    host = Host.load("spread", with_default_plugins([]), strict=True)
+    source = PageSource(
+        identity=store,
+        view=lambda: store.view,
+        watch=lambda deliver: store.watch(None, deliver),
+        strategy=lambda: ("spread", ""),
+        details=no_details,
+        waiting_moves=lambda: asyncio.to_thread(find_waiting_moves, store.view, host, NOW),
+    )
+    return MetricsServer("127.0.0.1", 0, MetricsSource(dict, dict), lambda _: [], page=lambda: source)
 
 
 async def pages_bench(
@@ -29,26 +50,12 @@ async def pages_bench(
         while nothing happens, and during the decisions.
     """
     decisions = SteadyDecisions(nodes, tasks, services, seed)
-    store = decisions.scheduler.store
     result: dict[str, Any] = {"pages": pages, "nodes": nodes, "tasks": tasks, "services": services}
 
-    async def no_details(*_: object) -> tuple[Detail, ...]:
-        return ()
-
-    source = PageSource(
-        identity=store,
-        view=lambda: store.view,
-        watch=lambda deliver: store.watch(None, deliver),
-        strategy=lambda: ("spread", ""),
-        details=no_details,
-    )
     async with AsyncExitStack() as stack:
         processes = await stack.enter_async_context(BenchProcesses(stack.enter_context(scratch_directory())))
         reader = await processes.start("pages", "scraper_process")
-        metrics = MetricsSource(dict, dict)
-        server = await stack.enter_async_context(
-            MetricsServer("127.0.0.1", 0, metrics, lambda _: [], page=lambda: source)
-        )
+        server = await stack.enter_async_context(serve_page(decisions.scheduler.store))
         freeze_gc()  # As a node process does after its start.
         if pages:
             await reader.request("open_pages", url=server.url, number=pages)

@@ -88,7 +88,7 @@ class _Page:
         """Load the page and the state of the cluster, and begin to read the changes."""
         async with session.get(url, headers={"Accept": "text/html"}) as response:
             self.received += len(await response.read())
-        async with session.get(f"{url}/page/state") as response:
+        async with session.get(f"{url}/page/state?packed") as response:
             state = await response.read()
         self.received += len(state)
         changes = await session.get(f"{url}/page/changes?after={json.loads(state).get('version', 0)}")

@@ -1,9 +1,9 @@
 """Lab service of a manager: explanations, forecasts, rebalancing, strategies, plugins, workers and events."""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 
 import grpc
 
@@ -27,6 +27,8 @@ SERVICE = lab_pb2.DESCRIPTOR.services_by_name["Lab"]
 PIECE = 500
 #: Most ids in an error about an ambiguous prefix.
 SHOWN = 5
+
+T = TypeVar("T")
 
 
 class LabService:
@@ -53,7 +55,8 @@ class LabService:
         self.explain = core.explain
         self.explain_service = core.explain_service
         self.violations = core.violations
-        self.forecast = Forecaster(core, host).forecast
+        forecaster = Forecaster(core, host)
+        self.forecast, self.compute = forecaster.forecast, forecaster.compute
         self.rebalance_plan = core.rebalance_plan
         self.rebalance_apply = core.rebalance_apply
         self.rebalance_status = core.rebalance_status
@@ -115,6 +118,12 @@ class Forecaster:
         """
         async with self._lock:
             return await asyncio.to_thread(compute_forecasts, self._core.decision_state(), what, self._host_for)
+
+    async def compute(self, work: Callable[[Snapshot, Host, api.Instant], T]) -> T:
+        """Return what `work` makes of the present state, with the plugins of forecasts."""
+        async with self._lock:
+            state = self._core.decision_state()
+            return await asyncio.to_thread(lambda: work(state.snapshot, self._host_for("", None), state.now))
 
     def _host_for(self, strategy: str, parameters: Any) -> Host:
         if strategy:

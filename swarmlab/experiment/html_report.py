@@ -33,7 +33,7 @@ h1 { font-size: 1.5rem; margin: 0 0 .25rem; }
 h2 { font-size: 1.15rem; margin: 2.5rem 0 .5rem; }
 h3 { font-size: 1rem; margin: 1.75rem 0 .25rem; }
 code { font: 13px/1.5 ui-monospace, monospace; overflow-wrap: anywhere; }
-.scene { display: block; width: min(100vw - 3rem, 88rem); height: min(56rem, 90vh); min-height: 36rem;
+.scene { display: block; width: min(100vw - 3rem, 88rem); height: min(60rem, 90vh); min-height: 48rem;
   margin: 1rem 0 .5rem calc(50% - min(50vw - 1.5rem, 44rem)); border: 1px solid var(--faint); border-radius: .5rem; }
 .plot { background: var(--card); border-radius: .5rem; padding: .75rem; margin: .5rem 0; overflow-x: auto; }
 .plot svg { display: block; width: 100%; min-width: 36rem; height: auto; }
@@ -47,6 +47,9 @@ th { font-weight: 600; }
 .inconclusive { color: var(--inconclusive); } .same { color: var(--same); }
 .note { color: var(--same); }
 summary { cursor: pointer; margin: .75rem 0; }
+@media (max-width: 46rem) { .scene { height: 80rem; } }
+@media print { body { padding: 0; font-size: 12px; } h1 { font-size: 1.1rem; } h2, h3, .note { break-after: avoid; }
+  .scene { width: 100%; height: 50rem; margin: .5rem 0; } .scene, .plot, table { break-inside: avoid; } }
 """
 
 

@@ -2,8 +2,9 @@
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, NamedTuple, cast
 
 from msgspec.structs import replace
 
@@ -11,7 +12,8 @@ from swarmlab import api
 from swarmlab.api.quantities import count_of, format_duration
 from swarmlab.experiment.candidate_process import open_catalog
 from swarmlab.experiment.runs import Interrupted, Run, RunResult
-from swarmlab.experiment.simulate import simulate
+from swarmlab.experiment.scene_charts import Series, TaskSeries, clip, deciding_metrics, scene_charts
+from swarmlab.experiment.simulate import simulate, simulate_scenario
 from swarmlab.experiment.trial import TrialReport
 from swarmlab.manager.virtual_cluster import VirtualCluster
 from swarmlab.page import Scene, SceneRecorder, join_scenes, strategy_rule
@@ -30,28 +32,54 @@ STEPS = 12
 #: Largest run that a page plays: changes of places, and nodes. Two such runs take some 500 KB.
 MOST_CHANGES = 5_000
 MOST_NODES = 1_000
+#: As `Run.metrics`, this leaves out the costly metrics. They have no values over time.
+_CHEAP = ("moves",)
 
 
-def record_runs(results: Mapping[str, RunResult]) -> Scene:
+class _RecordedRun(NamedTuple):
+    """A run with its scene."""
+
+    scene: Scene
+    result: RunResult
+    series: Series
+    #: The scene shows the cluster of this second at its start.
+    opening: float = 0.0
+
+
+def record_scenario(setting: Run, strategies: Sequence[str] = ()) -> Scene:
+    """Return the scene of a scenario, with a panel for each strategy; without strategies, for those of the file.
+
+    Raises the same as `simulate`.
+    """
+    names = strategies or sorted(load_scenario(Path(setting.workload)).strategies)
+    runs = [_record_scenario(replace(setting, strategy=name)) for name in names]
+    if not strategies:
+        # A strategy that moves tasks stands beside the one that it is compared with, on the right.
+        runs.sort(key=lambda run: run.result.metrics["moves"] > 0)
+    return _join(runs)
+
+
+def record_runs(results: Mapping[str, RunResult], judged: Sequence[str] = ()) -> Scene:
     """Repeat runs of one workload with the same seed, and return a scene with a panel for each.
 
     Args:
         results: {name of the panel: result of the run}
+        judged: As for `scene_charts`.
 
     Raises:
         TooLarge: A run has too many nodes or changes.
         StateError: A run does not make the same decisions again.
         NotFound: A file of the run no longer exists.
     """
-    scenes = []
+    runs = []
     for name, result in results.items():
-        scene, log = _record(result.run)
-        if log != result.log_sha256:
+        run = _repeat(result.run)
+        if run.result.log_sha256 != result.log_sha256:
             raise api.StateError(
                 f"{name}: the repeated run decides otherwise, since an input file, the strategy or swarmlab has changed"
             )
-        scenes.append(replace(scene, panels=(replace(scene.panels[0], strategy=name),)))
-    return join_scenes(scenes)
+        runs.append(run._replace(scene=replace(run.scene, panels=(replace(run.scene.panels[0], strategy=name),))))
+    return _join(runs, judged)
 
 
 def trial_scene(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]]) -> Scene | str:
@@ -65,27 +93,58 @@ def trial_scene(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResu
         return "no seed has results of both"
     results = {arm.name: outcomes[arm.name][seed] for arm in (baseline, candidate)}
     try:
-        return replace(record_runs(results), name=f"{baseline.name} and {candidate.name} at seed {seed}.")
+        scene = record_runs(results, deciding_metrics(report.comparisons[0]))
+        return replace(scene, name=f"{baseline.name} and {candidate.name} at seed {seed}.")
     except Interrupted:
         return "its recording was interrupted"
     except api.SwarmlabError as error:
         return str(error)
 
 
-def _record(run: Run) -> tuple[Scene, str]:
-    """Return the scene of a run, and the hash of its decision log."""
+def _join(runs: Sequence[_RecordedRun], judged: Sequence[str] = ()) -> Scene:
+    scene = join_scenes([run.scene for run in runs])
+    return replace(scene, charts=scene_charts([clip(run.series, run.opening, scene.end) for run in runs], judged))
+
+
+def _repeat(run: Run) -> _RecordedRun:
+    if not is_scenario(run.workload):
+        return _record_workload(run)
+    recorded = _record_scenario(run)
+    _check_length(sum(not change.stays for change in recorded.scene.panels[0].changes))
+    return recorded
+
+
+@contextmanager
+def _open_host(run: Run) -> Iterator[Host]:
     plugins = with_default_plugins(run.plugins)
     with open_catalog([run.strategy, *plugins], run.limits) as catalog:
-        host = Host.load(run.strategy, plugins, dict(run.parameters), strict=True, catalog=catalog)
-    if is_scenario(run.workload):
-        scenario = ScenarioRecording(load_scenario(Path(run.workload)), host)
-        result = simulate(run, watch=lambda cluster, _: scenario.follow(cast("SimCluster", cluster)))
-        scene = scenario.scene()
-        _check_length(scenario.moves)
-        return scene, result.log_sha256
-    workload = _WorkloadRecording(host)
-    result = simulate(run, watch=workload.follow)
-    return workload.scene(), result.log_sha256
+        yield Host.load(run.strategy, plugins, dict(run.parameters), strict=True, catalog=catalog)
+
+
+def _record_scenario(run: Run) -> _RecordedRun:
+    tasks = TaskSeries(run.warmup)
+
+    def watch(cluster: "VirtualCluster | SimCluster", span: api.Duration) -> None:
+        tasks.follow(cluster, span)
+        recording.follow(cast("SimCluster", cluster))
+
+    with _open_host(run) as host:
+        recording = ScenarioRecording(load_scenario(Path(run.workload)), host)
+        result = simulate_scenario(replace(run, metrics=_CHEAP), host, None, None, watch)
+    return _RecordedRun(recording.scene(), result, tasks.with_result(result), recording.opening / api.SECOND)
+
+
+def _record_workload(run: Run) -> _RecordedRun:
+    tasks = TaskSeries(run.warmup)
+    with _open_host(run) as host:
+        recording = _WorkloadRecording(host)
+
+    def watch(cluster: "VirtualCluster | SimCluster", span: api.Duration) -> None:
+        tasks.follow(cluster, span)
+        recording.follow(cluster, span)
+
+    result = simulate(replace(run, metrics=_CHEAP), watch=watch)
+    return _RecordedRun(recording.scene(), result, tasks.with_result(result))
 
 
 def _check_length(moves: int) -> None:
@@ -120,8 +179,9 @@ class _WorkloadRecording:
         scene = self._recorder.scene("", self._end)
         [panel] = scene.panels
         slots = _short_names(panel.changes)
-        moves = [change for change in panel.changes if not change.stays]
-        changes = [replace(change, slot=slots[change.slot], state="") for change in moves]
+        # The reason why a task waits comes after the task.
+        moves = [change for change in panel.changes if not change.stays or change.to is None]
+        changes = [replace(change, slot=slots[change.slot], state="", stays=False) for change in moves]
         steps = list(_steps(changes, self._span / api.SECOND / STEPS))
         first, *events = scene.beats
         span = format_duration(round(self._span / api.SECOND) * api.SECOND)

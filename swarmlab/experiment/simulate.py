@@ -114,7 +114,7 @@ def simulate(
             measure={"objective": run.regret} if run.regret else {},
         )
         if is_scenario(run.workload):
-            return _play_scenario(run, host, log, progress, watch)
+            return simulate_scenario(run, host, log, progress, watch)
         trace = open_trace(run.workload, run.seed)
         machines, notes = open_machines(run.cluster) if run.cluster else (trace.machines, [])
         notes = [*report_notes(trace.about), *notes]
@@ -241,7 +241,7 @@ def _nodes(machines: Sequence[TraceMachine], events: Sequence[MachineEvent], see
     ]
 
 
-def _play_scenario(
+def simulate_scenario(
     run: Run, host: Host, log: Path | None, progress: Callable[[float], None] | None, watch: Watcher | None
 ) -> RunResult:
     """Run a scenario file, which has its own cluster and simulates each message."""

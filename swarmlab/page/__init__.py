@@ -9,9 +9,11 @@ Never: changes a cluster, or shows secrets, configs, environments, commands, mou
 
 from swarmlab.page.document import content_policy, page_html
 from swarmlab.page.live_scene import CommitWatch, Detail, LiveScene, PageSource
+from swarmlab.page.packed_scene import encode_scene
 from swarmlab.page.placement_history import NodeChange, PlacementChange, PlacementHistory
 from swarmlab.page.recorded_scene import recorded_scene
 from swarmlab.page.scene import ANSWER_TIME, Beat, Scene, SceneRecorder, StrategyPanel, join_scenes, strategy_rule
+from swarmlab.page.waiting_moves import WaitingMoves, find_waiting_moves
 
 __all__ = [
     "ANSWER_TIME",
@@ -26,7 +28,10 @@ __all__ = [
     "Scene",
     "SceneRecorder",
     "StrategyPanel",
+    "WaitingMoves",
     "content_policy",
+    "encode_scene",
+    "find_waiting_moves",
     "join_scenes",
     "page_html",
     "recorded_scene",

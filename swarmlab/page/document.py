@@ -1,19 +1,42 @@
 """The page as one HTML document, without anything that is loaded from elsewhere."""
 
 import hashlib
+import re
 from base64 import b64encode
 from functools import cache
 from importlib.resources import files
 
-import msgspec
-
+from swarmlab.page.packed_scene import encode_scene
 from swarmlab.page.scene import Scene
+
+#: The parts of the script. They share one scope; the last one starts the page.
+_SCRIPTS = (
+    "elements",
+    "scene",
+    "census",
+    "crates",
+    "paths",
+    "map",
+    "time_line",
+    "charts",
+    "sentences",
+    "what_if",
+    "find",
+    "details",
+    "keyboard",
+    "live",
+    "page",
+)
+#: Indentation, and comments that begin a line or follow two spaces.
+_FOR_READERS = re.compile(r"(?:^ *|  +)/\*.*?\*/|  +// [^\n]*|^ +", re.MULTILINE | re.DOTALL)
+#: Spaces without a meaning in the style sheet.
+_STYLE_SPACES = re.compile(r"(?<=[{};:,])\s+|\s+(?=[{}])")
 
 
 def page_html(scene: Scene | None = None) -> str:
     """Return the page. With a scene it plays that one, and needs no server; without one, it asks its server."""
     # JSON in a script element ends at the first "</", whatever it belongs to.
-    data = msgspec.json.encode(scene).decode().replace("<", "\\u003c") if scene is not None else "null"
+    data = encode_scene(scene).decode().replace("<", "\\u003c") if scene is not None else "null"
     head, _, rest = _template().partition("@SCENE@")
     return head + data + rest
 
@@ -22,7 +45,7 @@ def page_html(scene: Scene | None = None) -> str:
 def content_policy() -> str:
     """Return the value of the header `Content-Security-Policy`: the page's own style and script, and its server."""
     return (
-        f"default-src 'none'; style-src '{_digest(_read('page.css'))}'; script-src '{_digest(_script())}'; "
+        f"default-src 'none'; style-src '{_digest(_style())}'; script-src '{_digest(_script())}'; "
         "connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
     )
 
@@ -30,17 +53,21 @@ def content_policy() -> str:
 @cache
 def _template() -> str:
     text = _read("page.html")
-    return text.replace("@STYLE@", _read("page.css")).replace("@SCRIPT@", _script())
+    return text.replace("@STYLE@", _style()).replace("@SCRIPT@", _script())
+
+
+@cache
+def _style() -> str:
+    return _STYLE_SPACES.sub("", _read("page.css"))
 
 
 @cache
 def _script() -> str:
-    # `page.js` starts the page, so it is the last one.
-    return "\n".join(['"use strict";', *map(_read, ("find.js", "what_if.js", "page.js"))])
+    return "".join(['"use strict";\n', *(_read(f"{name}.js") for name in _SCRIPTS)])
 
 
 def _read(name: str) -> str:
-    return files(__package__).joinpath(name).read_text(encoding="utf-8")
+    return re.sub("\n+", "\n", _FOR_READERS.sub("", files(__package__).joinpath(name).read_text(encoding="utf-8")))
 
 
 def _digest(text: str) -> str:

@@ -1,8 +1,8 @@
 """The scene of a live cluster: all of it for a new page, and the news for those that have it."""
 
 from collections import deque
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
-from typing import NamedTuple, Protocol
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Mapping, Sequence
+from typing import NamedTuple, Protocol, TypeVar
 
 from msgspec.structs import replace
 
@@ -17,6 +17,7 @@ from swarmlab.page.scene import (
     StrategyPanel,
     forget_before,
 )
+from swarmlab.page.waiting_moves import WaitingMoves
 from swarmlab.store import Committed, Snapshot, diff_snapshots
 
 #: With more changes than this, a scene forgets the older half of them.
@@ -26,6 +27,8 @@ CHANGES = 200
 
 #: Title, text or rows of two columns, and "code" for text in a fixed font.
 Detail = tuple[str, str | Sequence[tuple[str, str]], str]
+_K = TypeVar("_K")
+_V = TypeVar("_V")
 
 
 class CommitWatch(Protocol):
@@ -46,8 +49,10 @@ class PageSource(NamedTuple):
     #: Returns more about a "task", "node" or "service" with this name. The last argument says whether the caller may
     #: read log lines.
     details: Callable[[str, str, bool], Awaitable[Sequence[Detail]]]
-    #: Predicts what the loss of a node would change, as `swarmlab plan fail-node` does. Raises SwarmlabError.
-    predict_loss: Callable[[api.NodeId], Awaitable[api.Forecast]] | None = None
+    #: Predicts what a change would lead to, as `swarmlab plan` does. Raises SwarmlabError.
+    forecast: Callable[[api.WhatIf], Awaitable[Sequence[api.Forecast]]] | None = None
+    #: Returns the moves that wait for approval. Raises SwarmlabError.
+    waiting_moves: Callable[[], Awaitable[WaitingMoves]] | None = None
     #: Shadow strategies, which have panels of their own.
     shadows: Sequence[str] = ()
     #: Returns the frames that `shadow_scene` reads.
@@ -83,7 +88,10 @@ class LiveScene:
         self._recorder = SceneRecorder(view, now, self._name, rule, patience=source.patience)
         #: Number of changes from which on the scene forgets.
         self._limit = MOST_CHANGES
-        #: What pages know: the number of events, the last one, nodes and services.
+        #: The moves that wait for approval now.
+        self.waiting = WaitingMoves()
+        #: What pages know: these moves, the number of events, the last one, nodes and services.
+        self._known_waiting = self.waiting
         self._beats = 0
         self._last_beat: Beat | None = None
         self._known_nodes: dict[api.NodeId, PageNode] = {}
@@ -137,7 +145,7 @@ class LiveScene:
         """Return all that was recorded, as of the last news."""
         scene = self._recorder.scene("", now)
         panels = (*scene.panels, *self._shadows.values())
-        return replace(scene, panels=panels, began=self.began / api.SECOND, version=self.version)
+        return replace(scene, panels=panels, waiting=self.waiting, began=self.began / api.SECOND, version=self.version)
 
     def news(self, now: api.Instant) -> SceneNews | None:
         """Return what was recorded since the last call; None if nothing was."""
@@ -156,17 +164,18 @@ class LiveScene:
             return SceneNews(version=self.version, again=True)
         beats = self._new_beats()
         panel = recorder.news()
-        if not (beats or panel or shadow_news):
+        nodes, services = _changed(self._known_nodes, recorder.nodes), _changed(self._known_services, recorder.services)
+        waiting = self.waiting if self.waiting != self._known_waiting else None
+        if not (beats or panel or shadow_news or nodes or services or waiting):
             return None
         self.version += 1
-        nodes = tuple(node for name, node in recorder.nodes.items() if self._known_nodes.get(name) is not node)
-        services = tuple(one for name, one in recorder.services.items() if self._known_services.get(name) is not one)
-        self._known_nodes, self._known_services = dict(recorder.nodes), dict(recorder.services)
+        self._know_objects()
         return SceneNews(
             version=self.version,
             nodes=nodes,
             services=services,
             beats=beats,
+            waiting=waiting,
             panels=(
                 panel or StrategyPanel(strategy=self._name),
                 *(shadow_news.get(name, StrategyPanel(strategy=name)) for name in self._shadows),
@@ -177,8 +186,12 @@ class LiveScene:
         """Take for granted that the pages have the whole scene."""
         recorder = self._recorder
         recorder.news()
-        self._known_nodes, self._known_services = dict(recorder.nodes), dict(recorder.services)
+        self._know_objects()
         self._beats, self._last_beat = len(recorder.beats), recorder.beats[-1]
+
+    def _know_objects(self) -> None:
+        self._known_nodes, self._known_services = dict(self._recorder.nodes), dict(self._recorder.services)
+        self._known_waiting = self.waiting
 
     def _forget(self) -> None:
         """Let the scene begin later if it has become too long."""
@@ -202,6 +215,10 @@ class LiveScene:
             found.insert(0, replace(beats[self._beats - 1], replaces=True))
         self._beats, self._last_beat = len(beats), beats[-1]
         return tuple(found)
+
+
+def _changed(known: Mapping[_K, _V], present: Mapping[_K, _V]) -> tuple[_V, ...]:
+    return () if known == present else tuple(one for key, one in present.items() if known.get(key) != one)
 
 
 def _longer(panel: StrategyPanel, news: StrategyPanel) -> StrategyPanel:

@@ -12,6 +12,8 @@ from swarmlab.store import Committed, Snapshot
 FAILED = (api.TaskState.FAILED, api.TaskState.REJECTED)
 #: With more nodes, the reason of a placement does not compare the node with all others.
 COMPARED_NODES = 200
+#: Stands for a dot in the name of a node.
+_DOT = "\N{MIDDLE DOT}"
 
 
 class SlotPlace(NamedTuple):
@@ -57,6 +59,18 @@ def node_state(node: api.Node) -> str:
     if node.status.state == api.NodeState.DISCONNECTED:
         return "silent"
     return {api.Availability.DRAIN: "drained", api.Availability.PAUSE: "paused"}.get(node.spec.availability, "ready")
+
+
+def slot_label(task: api.Task, view: Snapshot) -> str:
+    """Return the name of the slot that a task serves, or served: "web.3", or "web.w2" for a global service."""
+    service = task.service_annotations.name or task.service_id
+    if task.slot:
+        return f"{service}.{task.slot}"
+    if not task.service_id:
+        return f"{service}.{task.id}"
+    node = view.node(task.node_id)
+    # The last dot of a slot's name ends that of its service.
+    return f"{service}.{(api.node_name(node) if node is not None else task.node_id).replace('.', _DOT)}"
 
 
 class PlacementHistory:
@@ -126,7 +140,7 @@ class PlacementHistory:
             return slot
         if task.id not in self._slot_names and not task.service_id:
             return ""
-        slot = self._drop(task) if task.id in self._slot_names else self.slot_name(task)
+        slot = self._drop(task) if task.id in self._slot_names else slot_label(task, self.view)
         if not removed and task.status.state in FAILED and task.desired_state < api.TaskState.REMOVE:
             newer = self._failed.get(slot)
             if slot not in self._tasks and (newer is None or newer.id == task.id or _is_older(newer, task)):
@@ -139,7 +153,7 @@ class PlacementHistory:
     def _put(self, task: api.Task) -> str:
         slot = self._slot_names.get(task.id)
         if slot is None:
-            slot = self._slot_names[task.id] = self.slot_name(task)
+            slot = self._slot_names[task.id] = slot_label(task, self.view)
         self._tasks.setdefault(slot, {})[task.id] = task
         return slot
 
@@ -149,16 +163,6 @@ class PlacementHistory:
         if not self._tasks[slot]:
             del self._tasks[slot]
         return slot
-
-    def slot_name(self, task: api.Task) -> str:
-        """Return the name of the slot that a task serves, or served."""
-        service = task.service_annotations.name or task.service_id
-        if task.slot:
-            return f"{service}.{task.slot}"
-        if not task.service_id:
-            return f"{service}.{task.id}"
-        node = self.view.node(task.node_id)
-        return f"{service}.{api.node_name(node) if node is not None else task.node_id}"
 
     def _settle(self, slots: Iterable[str]) -> Iterator[PlacementChange]:
         """Yield the changes of the slots' places. Slots that lose their place come first, as they do in the cluster."""

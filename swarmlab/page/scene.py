@@ -10,6 +10,7 @@ from swarmlab.api.quantities import count_of, natural_sort_key
 from swarmlab.manager.rebalancer.triggers import NodeArrivals
 from swarmlab.page.placement_history import NodeChange, PlacementChange, PlacementHistory
 from swarmlab.page.service_troubles import ServiceTrouble, TroubleTracker
+from swarmlab.page.waiting_moves import WaitingMoves
 from swarmlab.store import Committed, Snapshot
 
 #: A node that got no task within this time after it came stays empty.
@@ -47,6 +48,8 @@ class PageService(api.Value, frozen=True, kw_only=True):
     stack: str = ""
     cpus: int = 0
     memory: int = 0
+    #: None: it is not replicated.
+    replicas: int | None = None
 
 
 class Beat(api.Value, frozen=True, kw_only=True):
@@ -109,6 +112,20 @@ class StrategyPanel(api.Value, frozen=True, kw_only=True):
     since: float = 0.0
 
 
+class SceneChart(api.Value, frozen=True, kw_only=True):
+    """A metric over time, for each panel."""
+
+    #: Its name, and what it is in words.
+    metric: str
+    title: str
+    #: Follows a value.
+    unit: str = ""
+    #: "lower" or "higher"; empty: neither.
+    better: str = ""
+    #: (second, value) for each panel.
+    lines: Sequence[Sequence[tuple[float, float]]] = ()
+
+
 class Scene(api.Value, frozen=True, kw_only=True):
     """All that a page plays."""
 
@@ -117,6 +134,8 @@ class Scene(api.Value, frozen=True, kw_only=True):
     services: Sequence[PageService] = ()
     beats: Sequence[Beat] = ()
     panels: Sequence[StrategyPanel] = ()
+    charts: Sequence[SceneChart] = ()
+    waiting: WaitingMoves = WaitingMoves()
     #: The first second that is known.
     start: float = 0.0
     #: The last second.
@@ -135,6 +154,8 @@ class SceneNews(api.Value, frozen=True, kw_only=True):
     services: Sequence[PageService] = ()
     beats: Sequence[Beat] = ()
     panels: Sequence[StrategyPanel] = ()
+    #: None: the same as before.
+    waiting: WaitingMoves | None = None
     #: The scene began again: ask for all of it.
     again: bool = False
 
@@ -226,9 +247,11 @@ class SceneRecorder:
         changes = self.history.apply(committed)
         self._troubles.add(committed, now)
         nodes = [change for change in changes if isinstance(change, NodeChange)]
+        changed_nodes = []
         for change in committed.changes:
             if isinstance(change.object, api.Node):
                 self._arrivals.apply_change(change, now)
+                changed_nodes.append(change.object)
             if isinstance(change.object, api.Service) and change.kind is not api.ChangeKind.REMOVED:
                 service = _page_service(change.object)
                 self.services[service.name] = service
@@ -236,9 +259,9 @@ class SceneRecorder:
                 name = change.object.service_annotations.name
                 if name and name not in self.services:
                     self.services[name] = _reservation(name, change.object.spec)
+        if changed_nodes:
+            self.nodes |= page_nodes(committed.view, changed_nodes)
         if nodes:
-            present = (committed.view.node(change.node) for change in nodes)
-            self.nodes |= page_nodes(committed.view, [node for node in present if node is not None])
             self._add_beats(nodes, now)
         for placed in changes:
             if isinstance(placed, PlacementChange):
@@ -540,7 +563,11 @@ def _its(nodes: Sequence[api.NodeId]) -> str:
 
 def _page_service(service: api.Service) -> PageService:
     known = _reservation(service.spec.annotations.name, service.spec.task)
-    return replace(known, stack=service.spec.annotations.labels.get("com.docker.stack.namespace", ""))
+    return replace(
+        known,
+        stack=service.spec.annotations.labels.get("com.docker.stack.namespace", ""),
+        replicas=service.spec.replicated.replicas if service.spec.replicated is not None else None,
+    )
 
 
 def _reservation(name: str, task: api.TaskSpec) -> PageService:

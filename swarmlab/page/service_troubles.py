@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 
 from swarmlab import api
 from swarmlab.manager.service_health import START, ServiceProblem, find_problems
-from swarmlab.page.placement_history import FAILED, PlacementHistory
+from swarmlab.page.placement_history import FAILED, PlacementHistory, slot_label
 from swarmlab.store import Committed
 
 #: A service is looked at again after this time for each of its tasks, but not before `SOON`.
@@ -102,6 +102,6 @@ class TroubleTracker:
             service=problem.service,
             say=problem.text,
             severe=problem.severe,
-            slots=tuple(self._history.slot_name(task) for task in problem.failed),
+            slots=tuple(slot_label(task, self._history.view) for task in problem.failed),
             failures=self._failures[service] if problem.failed else 0,
         )

@@ -1,15 +1,13 @@
 """Plays a scenario with several strategies, and records the scene that a page shows."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-import msgspec
-
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
-from swarmlab.page import ANSWER_TIME, Scene, SceneRecorder, join_scenes, strategy_rule
-from swarmlab.plugin import Catalog, Host, with_default_plugins
+from swarmlab.page import ANSWER_TIME, Scene, SceneRecorder, encode_scene, join_scenes, strategy_rule
+from swarmlab.plugin import Host, with_default_plugins
 from swarmlab.process.message_socket import MessageSocket, connect_owner
 from swarmlab.sim.cluster import SimCluster
 from swarmlab.sim.scenario import Scenario
@@ -30,39 +28,20 @@ MOVE_TIME = api.Duration(10 * api.SECOND)
 REST = 20 * api.SECOND
 
 
-def record_scene(
-    path: Path,
-    strategies: Sequence[str] = (),
-    seed: int = 0,
-    parameters: Mapping[str, str] | None = None,
-    catalog: Catalog | None = None,
-) -> Scene:
+def record_scene(path: Path, strategies: Sequence[str] = (), seed: int = 0) -> Scene:
     """Return the scene of a scenario, with a panel for each strategy; without strategies, for those of the file.
-
-    `catalog`: as for `Host.load`.
 
     Raises:
         InvalidSpec: The file is not a valid scenario.
         PluginError: A strategy is unknown, or has returned an invalid result.
     """
-    scenario = load_scenario(path)
-    given = dict(parameters or {})
-    scenes = [
-        _record(scenario, name, str(path), seed, given, catalog) for name in strategies or sorted(scenario.strategies)
-    ]
-    if not strategies:
-        # A strategy that moves tasks stands beside the one that it is compared with, on the right.
-        scenes.sort(key=lambda scene: any(change.moved for change in scene.panels[0].changes))
+    scenario, scenes = load_scenario(path), []
+    for strategy in strategies or scenario.strategies:
+        host = Host.load(strategy, with_default_plugins(()), strict=True)
+        recording = ScenarioRecording(scenario, host)
+        play_scenario(scenario, host, str(path), seed, follow=recording.follow)
+        scenes.append(recording.scene())
     return join_scenes(scenes)
-
-
-def _record(
-    scenario: Scenario, strategy: str, name: str, seed: int, parameters: dict[str, str], catalog: Catalog | None
-) -> Scene:
-    host = Host.load(strategy, with_default_plugins(()), parameters=parameters, strict=True, catalog=catalog)
-    recording = ScenarioRecording(scenario, host)
-    play_scenario(scenario, host, name, seed, follow=recording.follow)
-    return recording.scene()
 
 
 class ScenarioRecording:
@@ -76,23 +55,17 @@ class ScenarioRecording:
         self._rule = strategy_rule(self._strategy, moves=moves)
         self._recorder: SceneRecorder | None = None
         self._last = api.Instant(0)
+        times = [parse_duration(event.at) for event in scenario.events if not _PASSIVE & set(event.actions())]
+        #: The scene begins once the services of the scenario run, and before its first event.
+        self.opening = api.Duration(max(min(times, default=0) // 2, DEPLOY_AFTER + api.SECOND))
 
     def follow(self, cluster: SimCluster) -> None:
         """Record this cluster, which has not begun to run."""
-        events = self._scenario.events
-        first = min((parse_duration(e.at) for e in events if not _PASSIVE & set(e.actions())), default=api.Duration(0))
-        # The scene begins once the services of the scenario run, and before its first event.
-        opening = max(first // 2, DEPLOY_AFTER + api.SECOND)
-        cluster.heap.schedule_at(api.after(cluster.heap.start, opening), partial(self._begin, cluster))
-        for event in events:
+        cluster.heap.schedule_at(api.after(cluster.heap.start, self.opening), partial(self._begin, cluster))
+        for event in self._scenario.events:
             if node := event.stop or event.kill:
                 at = api.after(cluster.heap.start, parse_duration(event.at))
                 cluster.heap.schedule_at(at, partial(self._fall_silent, cluster, node))
-
-    @property
-    def moves(self) -> int:
-        """Number of changes of places so far."""
-        return self._recorder.moves if self._recorder is not None else 0
 
     def scene(self) -> Scene:
         """Return the scene, once the scenario has ended. Raises `StateError` if it ended before its services ran."""
@@ -119,4 +92,4 @@ class ScenarioRecording:
 
 if __name__ == "__main__":
     # The story of the page; a running manager reads it from here.
-    MessageSocket(connect_owner()).send(msgspec.json.encode(record_scene(STORY, STORY_STRATEGIES, STORY_SEED)))
+    MessageSocket(connect_owner()).send(encode_scene(record_scene(STORY, STORY_STRATEGIES, STORY_SEED)))

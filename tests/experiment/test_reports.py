@@ -134,8 +134,24 @@ def test_html_report_plays_a_seed(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         assert frame.locator("h2 code").all_inner_texts() == ["spread", name]
         assert frame.locator("h2").last.inner_text().endswith("4 tasks on 1 node.")
         assert frame.locator("h2 b, .name b").count() == 0
+        [chart, *_] = scene.charts
+        assert chart.metric in [effect.metric for effect in report.comparisons[0].judged]
+        assert frame.locator(".legend code").first.inner_text() == chart.metric
+        frame.locator(".task").first.click()
+        assert frame.locator("#details h3").inner_text() == "task-1cpu-2GiB.1"
         assert page.locator("iframe").get_attribute("title") == f"spread and {name}"
     assert [url for url in requests if not url.startswith(("data:", "about:"))] == [f"file://{tmp_path}/report.html"]
+
+
+def test_a_chart_ends_at_the_judged_value() -> None:
+    """A result has no series of waiting times, so the repeated run records them."""
+    _, outcomes = _run_once("1x4cpu/8GiB", "poisson:rate=1/s,tasks=9,cpu=1", "spread", "binpack")
+    result = outcomes["spread"][1]
+    judged = ["unmet", "pending_seconds_p99", "pending_seconds_p50", "unplaced"]
+    waits, unplaced = run_scenes.record_runs({"spread": result}, judged).charts
+    assert (waits.title, waits.unit) == ("wait of a task for a node (99th percentile)", " s")
+    assert waits.lines[0][-1][1] == pytest.approx(result.metrics["pending_seconds_p99"], rel=1e-3)
+    assert unplaced.lines[0][-1][1] == pytest.approx(100 * result.metrics["unplaced"], rel=1e-3) != 0
 
 
 def test_html_report_says_why_it_has_no_picture() -> None:

@@ -1,8 +1,10 @@
 """Measures how smoothly a browser draws the map: python tests/page/measure_frames.py
 
 1,000 nodes with 10,000 tasks, two strategies side by side. First a story plays, then tasks of a live cluster change.
+At last a server has such a cluster: the time until its first picture, and that of searches.
 """
 
+import asyncio
 import json
 import sys
 import tempfile
@@ -14,6 +16,8 @@ import msgspec
 sys.path.insert(0, str(Path(__file__).parents[1]))
 from browser import open_browser
 
+from swarmlab.bench.pages import serve_page
+from swarmlab.bench.scrape import SteadyDecisions
 from swarmlab.page import Beat, Scene, StrategyPanel, page_html
 from swarmlab.page.scene import PageNode, PageService, SlotChange
 
@@ -39,6 +43,15 @@ async ([seconds, changes]) => {
   return between;
 }
 """
+#: Milliseconds from the start of the page, or from now, until the frame after a search has been painted.
+PAINTED = """async text => {
+  const start = text === null ? 0 : performance.now();
+  while (!scene?.arms[0].cells) await new Promise(requestAnimationFrame);
+  if (text !== null) { $("#find").focus(); find(text) }
+  await new Promise(resolve => requestAnimationFrame(() => setTimeout(resolve)));
+  return performance.now() - start;
+}"""
+SEARCHES = ("s", "se", "service-1", "service-17.3", "host-99", "zone=z3", "registry", "starts", "nothing", "")
 #: Makes the story the start of a live cluster.
 GO_LIVE = "() => { scenes.set('live', readScene(JSON.parse($('#scene').textContent), true)); begin('live') }"
 
@@ -98,6 +111,23 @@ def measure(page: Any, name: str, changes: list[object]) -> None:
         print(f"{name}, {label}: median {times[len(times) // 2]:.1f} ms, 99 % {times[len(times) * 99 // 100]:.1f} ms")
 
 
+def measure_answers(url: str) -> None:
+    """Print the time until the first picture of a live cluster, and until that of a search."""
+    with open_browser() as page:
+        firsts = []
+        for _ in range(3):
+            page.goto(url)
+            firsts.append(page.evaluate(PAINTED, None))
+        searches = sorted(page.evaluate(PAINTED, text) for text in 3 * SEARCHES)
+    print(f"first picture: {', '.join(f'{first:.0f}' for first in firsts)} ms")
+    print(f"search: median {searches[len(searches) // 2]:.0f} ms, longest {searches[-1]:.0f} ms")
+
+
+async def serve_and_measure() -> None:
+    async with serve_page(SteadyDecisions(NODES, TASKS, 200, 0).scheduler.store) as server:
+        await asyncio.to_thread(measure_answers, server.url)
+
+
 def main() -> None:
     scene = map_scene()
     with tempfile.TemporaryDirectory() as directory, open_browser(reduced_motion="no-preference") as page:
@@ -107,6 +137,7 @@ def main() -> None:
         measure(page, "the story plays", [])
         page.evaluate(GO_LIVE)
         measure(page, "25 tasks change 4 times a second", live_changes(scene))
+    asyncio.run(serve_and_measure())
 
 
 if __name__ == "__main__":

@@ -1,64 +1,147 @@
-"""A day of a cluster: what the page says is what `doctor` and `service ps` say."""
+"""A day of a cluster: what the page says is what `service ps`, `doctor` and `explain` say."""
 
-import json
 import re
 from pathlib import Path
+from typing import Any
 
-from browser import open_browser, open_page, start_browser
-from live_cluster import live_cluster
+from browser import start_browser
+from live_cluster import LiveCluster, live_cluster
+from live_page import ask, open_live_page, section, wanted_tasks
 from waiting import PATIENCE_SECONDS, wait_until
 
+from swarmlab.api.quantities import count_of
+
 FLAGS = ("--workers", "3", "--executor", "process", "--metrics", "127.0.0.1:0")
-#: What the page draws: {task: whether it runs, or why not}.
-KINDS = """Object.fromEntries(
-    [...document.querySelectorAll(".task:not([hidden])")].map(each => [each.dataset.task, each.dataset.kind]))"""
+#: What the page shows.
+SHOWN = """() => {
+    const all = query => [...document.querySelectorAll(query)]
+    return {
+        tasks: all(".task:not([hidden])").map(task => task.ariaLabel).sort(),
+        services: all("#services button").map(button => button.ariaLabel.replace(", in trouble", "")).sort(),
+        nodes: Object.fromEntries(all(".node").map(node => [node.dataset.node, $("em", node).textContent])),
+        sentences: [$("h1").textContent, ...$("#also").textContent.split(" · ")],
+    }
+}"""
 #: All events on the line of time.
-MARKS = "[...scene.beats, ...scene.arms[0].news].map(each => each.mark).filter(Boolean).sort()"
+MARKS = "allEvents().map(event => event.mark)"
+#: All that the page has of the past.
+HISTORY = """[
+    allEvents().map(({ at, say }) => [at, say]), scene.arms[0].says.map(({ say }) => say),
+    [...scene.arms[0].tracks.values()].flat().filter(one => !one.slide).map(one => [one.slot, one.at, one.node]).sort(),
+]"""
+
+
+def differences(page: Any, cluster: LiveCluster) -> list[tuple[object, object]]:
+    """Return (shown, real) for all that the page shows otherwise than the commands."""
+    shown = page.evaluate(SHOWN)
+    failing = [one["text"] for one in ask(cluster, "doctor") if one["check"] == "services" and ", last " in one["text"]]
+    broken = {text.partition(":")[0] for text in failing}
+    tasks, counts = [], {"runs": 0, "fails": len(broken), "waits": 0}
+    for task in wanted_tasks(cluster):
+        service, runs = task["service_annotations"]["name"], task["status"]["state"] == "running"
+        if service not in broken:
+            counts["runs" if runs else "waits"] += 1
+            tasks.append(f"{service}.{task['slot']}" + (f" on {task['node']}: runs" if runs else ": waits for a node"))
+    services = [
+        f"service {name}, {0 if name in broken else one['running']} of {count_of(one['wanted'], 'task')} run"
+        for name in cluster.ok("service", "ls", "-o", "name").split()
+        for one in ask(cluster, "explain", name)
+    ]
+    nodes = {}
+    for node in ask(cluster, "node", "ls"):
+        drained = "drained" * (node["spec"]["availability"] == "drain")
+        nodes[node["description"]["hostname"]] = drained if node["status"]["state"] == "ready" else "stopped"
+    count = f"{counts['runs']} tasks run on {list(nodes.values()).count('')} nodes"
+    count += "".join(f", 1 {kind}" for kind in ("fails", "waits") if counts[kind]) + "."
+    pairs = [
+        # A task that fails is on another node each time.
+        ([task for task in shown["tasks"] if not task.endswith(": fails")], sorted(tasks)),
+        ({task.partition(".")[0] for task in shown["tasks"] if task.endswith(": fails")}, broken),
+        (shown["services"], sorted(services)),
+        ({node: tag.replace("back", "") for node, tag in shown["nodes"].items()}, nodes),
+        ([text for text in shown["sentences"] if " run on " in text], [count]),
+        ([_without_count(text) for text in shown["sentences"] if " fail " in text], list(map(_without_count, failing))),
+    ]
+    return [pair for pair in pairs if pair[0] != pair[1]]
 
 
 def test_a_day(tmp_path: Path) -> None:
-    """Who opens the page at the end sees the same as who was there from the start."""
-    with live_cluster(tmp_path, *FLAGS) as cluster, start_browser() as browser, open_page(browser) as early:
-        found = re.search(r"In a browser: (http://[^/]+)/#key=", cluster.log.read_text())
-        assert found is not None
-        early.set_default_timeout(1000 * PATIENCE_SECONDS)
-        early.goto(found[1])
-        run = ("any", "sleep", "1000")
-        cluster.ok("service", "create", "--wait", "--name", "web", "--replicas", "3", *run)
-        early.wait_for_selector("h1:text-is('3 tasks run on 3 nodes.')")
-        cluster.ok("service", "create", "--name", "huge", "--reserve-cpu", "900", *run)
-        early.wait_for_selector("h2:has-text('1 task waits for a node.')")
-        cluster.ok("service", "create", "--name", "broken", "--restart-delay", "300ms", "any", "sh", "-c", "exit 3")
-        early.wait_for_selector("h1:has-text('its tasks fail again and again')")
-        findings = json.loads(cluster.run("doctor", "-o", "json").out)
-        [problem] = (finding["text"] for finding in findings if finding["check"] == "services")
-        assert _without_count(early.inner_text("h1")) == _without_count(problem)
-        cluster.ok("node", "stop", "w2")
-        early.wait_for_selector("[data-node=w2] :text-is('stopped')")
-        cluster.ok("node", "start", "w2")
-        cluster.ok("node", "update", "--availability", "drain", "w3")
-        early.wait_for_selector("[data-node=w3] :text-is('drained')")
-        wanted = {"web.1": "runs", "web.2": "runs", "web.3": "runs", "huge.1": "waits", "broken.1": "failed"}
-        with open_page(browser) as late:
-            late.goto(found[1])
-            for page in (early, late):
-                wait_until(lambda page=page: page.evaluate(KINDS) == wanted, lambda page=page: page.evaluate(KINDS))
-                counts = "3 tasks run on 2 nodes, 1 fails, 1 waits."
-                assert page.inner_text("#also") == f"{counts} · w3 drained"
-            marks = late.evaluate(MARKS)
-            assert marks == early.evaluate(MARKS)
-            assert {"broken fails", "w2 stopped", "w2 back", "w3 drained"} <= set(marks)
+    """After each step the page agrees with the commands. Who opens it at the end sees the same history."""
+    with live_cluster(tmp_path, *FLAGS) as cluster, start_browser() as browser:
+
+        def create(name: str, *words: str) -> None:
+            cluster.ok("service", "create", "--name", name, "--restart-delay", "1s", *words)
+
+        with open_live_page(browser, cluster) as early:
+
+            def check(headline: str, task: str) -> None:
+                early.wait_for_selector(f"h1:has-text('{headline}')")
+                wait_until(lambda: not differences(early, cluster), lambda: differences(early, cluster), pause=0.3)
+                early.click(f"[data-task='{task}']")
+                [explanation] = ask(cluster, "explain", task)
+                section(early, "Why").get_by_text(f"{explanation['summary']}.", exact=True).wait_for()
+                early.mouse.move(0, 0)
+                early.keyboard.press("Escape")
+
+            early.wait_for_selector("h1:text-is('3 nodes wait for the first service.')")
+            for name, replicas in (("web", 3), ("api", 2), ("db", 1), ("cache", 1), ("mail", 1)):
+                create(name, "--replicas", str(replicas), "any", "sleep", "1000")
+            check("8 tasks run on 3 nodes.", "web.3")
+            create("broken", "any", "sh", "-c", "exit 3")
+            loop = "its tasks fail again and again, last broken.1: non-zero exit (3)"
+            check(loop, "api.1")
+            assert re.fullmatch(r"Its tasks have failed \d+ times\.", early.inner_text("h2 > span"))
+            cluster.ok("node", "stop", "w2")
+            check(loop, "web.2")
+            cluster.ok("node", "start", "--wait", "w2")
+            check(loop, "web.1")
+            cluster.ok("node", "update", "--availability", "drain", "w3")
+            check(loop, "db.1")
+            create("huge", "--reserve-cpu", "900", "any", "sleep", "1000")
+            check(loop, "huge.1")
+            assert early.inner_text(".note").startswith("1 task of huge waits: no suitable node (")
+            cluster.ok("service", "rm", "broken", "huge")
+            wait_until(lambda: "broken recovers" in early.evaluate(MARKS), lambda: early.evaluate(MARKS))
+            check("Node w3 is drained.", "web.3")
+            with open_live_page(browser, cluster) as late:
+                wait_until(lambda: late.evaluate(HISTORY) == early.evaluate(HISTORY), lambda: late.evaluate(HISTORY))
+                assert late.evaluate(SHOWN) == early.evaluate(SHOWN)
+                marks = ["broken fails", "w2 stopped", "w2 back", "w3 drained", "broken recovers"]
+                assert [mark for mark in late.evaluate(MARKS) if mark in marks] == marks
+                late.click("text=History")
+                late.click("#details li:has-text('Node w2 was stopped.') button")
+                assert late.evaluate(SHOWN)["nodes"] == {"w1": "", "w2": "stopped", "w3": ""}
+                late.click("text=Back to now")
+                assert late.evaluate(SHOWN) == early.evaluate(SHOWN)
+
+
+def test_the_cluster_ends_and_starts_again(tmp_path: Path) -> None:
+    """The page says that it is out of date, and goes on by itself."""
+    with live_cluster(tmp_path / "first", *FLAGS) as cluster, start_browser() as browser:
+        url = ask(cluster, "status")["page"].partition("/#")[0]
+        page = browser.new_page()  # Its requests fail, which `open_page` does not allow.
+        page.set_default_timeout(1000 * PATIENCE_SECONDS)
+        page.goto(url)
+        page.wait_for_selector("h1:text-is('3 nodes wait for the first service.')")
+        cluster.stop()
+        page.wait_for_selector("[role=alert]:has-text('The cluster has not answered since')")
+        assert page.title() == "No answer · swarmlab"
+        flags = ("--workers", "2", "--executor", "sim", "--metrics", url.removeprefix("http://"))
+        with live_cluster(tmp_path / "second", *flags):
+            page.wait_for_selector("h1:text-is('2 nodes wait for the first service.')")
+            assert page.is_hidden("[role=alert]")
 
 
 def test_a_new_leader_shows_the_same(tmp_path: Path) -> None:
     """Each manager records the commits, so what happened before its lead is there."""
     flags = ("--managers", "3", "--workers", "2", "--executor", "sim", "--metrics", "127.0.0.1:0")
-    with live_cluster(tmp_path, *flags) as cluster, open_browser() as page:
-        found = re.search(r"In a browser: (http://[^/]+)/#key=", cluster.log.read_text())
-        assert found is not None
+    with (
+        live_cluster(tmp_path, *flags) as cluster,
+        start_browser() as browser,
+        open_live_page(browser, cluster) as page,
+    ):
         cluster.ok("service", "create", "--wait", "--name", "web", "any", "x")
         cluster.ok("node", "update", "--availability", "drain", "w1")
-        page.goto(found[1])
         page.wait_for_selector("[data-node=w1] :text-is('drained')")
         cluster.ok("node", "stop", "m1")
         cluster.ok("node", "update", "--availability", "drain", "w2")

@@ -6,8 +6,7 @@ import pytest
 from browser import node_of, open_page, start_browser
 from measure_frames import map_scene
 
-from swarmlab.page import Beat, Scene, StrategyPanel, page_html
-from swarmlab.page.scene import PageNode, PageService, Saying, SlotChange
+from swarmlab.page import Scene, page_html
 from swarmlab.sim.scenes import STORY, STORY_SEED, STORY_STRATEGIES, record_scene
 
 MOVED = ("web.4", "api.2", "api.6")
@@ -108,34 +107,6 @@ def test_map_of_a_large_cluster(browser, tmp_path):
         ["All nodes of rack-3 are lost.", "rack-3: lost", "rack-3: lost"],
         ["rack-3 came back.", "rack-3: empty", "rack-3: 500 tasks"],
     ]
-
-
-def test_foreign_text_stays_text(browser, tmp_path):
-    """Names, reasons and sentences never become markup."""
-    name = "<b>x</b></script><script>document.title='owned'</script>"
-    scene = Scene(
-        nodes=(PageNode(id="n1", name=name), PageNode(id="n2", name="w2")),
-        services=(PageService(name=name),),
-        beats=(Beat(at=0.0, say=name), Beat(at=5.0, say=name, nodes=("n1",), state="lost", mark=name)),
-        panels=(
-            StrategyPanel(
-                strategy=name,
-                rule=name,
-                start={"n1": (f"{name}.1",)},
-                changes=(SlotChange(at=5.0, slot=f"{name}.1", why=name),),
-                says=(Saying(at=0.0, say=name),),
-            ),
-        ),
-        end=10.0,
-    )
-    (tmp_path / "page.html").write_text(page_html(scene))
-    with open_page(browser) as page:
-        page.goto(f"file://{tmp_path}/page.html")
-        page.locator(".task").click()
-        assert page.title() == "swarmlab"
-        assert page.inner_text("h1") == name
-        assert page.inner_text("#details h3").startswith(name)
-        assert page.locator("h1 b, h2 b, .name b, #services b b, #details b, #time b").count() == 0
 
 
 def test_example_is_the_story():

@@ -10,7 +10,7 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.edges.loop_driver import LiveClock, cancel_and_wait
-from swarmlab.page import CommitWatch, LiveScene, PageSource, Scene, StrategyPanel
+from swarmlab.page import CommitWatch, LiveScene, PageSource, Scene, StrategyPanel, WaitingMoves
 from swarmlab.store import Committed
 
 _log = logging.getLogger(__name__)
@@ -24,6 +24,9 @@ AFTERWARDS_SECONDS = 600.0
 READING_SECONDS = 60.0
 #: Messages that a slow page may be behind; then it begins again.
 BACKLOG = 100
+#: Moves that wait for approval are planned again after the longest of: these seconds; these for each task; this
+#: multiple of the time that the last plan took, up to a minute.
+PLAN_SECONDS, PLAN_SECONDS_PER_TASK, PLAN_FACTOR = 2.0, 0.003, 10
 _PAUSE_SECONDS = 0.001
 #: The time of commits. It does not jump when somebody sets the clock of the machine.
 _now = LiveClock()
@@ -52,12 +55,14 @@ class PageFeed:
         #: When a page was open, or read the scene, the last time.
         self._last_reader = float("-inf")
         self._lock = asyncio.Lock()
+        self._has_readers = asyncio.Event()
         self._shadows: asyncio.Task[None] | None = None
         #: The manager and the scene that they belong to.
         self._shadows_of: tuple[object, LiveScene | None] = None, None
 
     async def run(self) -> None:
         """Record until cancelled. After an error, which is a fault of the program, the scene begins again."""
+        planning = asyncio.create_task(self._follow_plans(), name="page: waiting moves")
         try:
             while True:
                 try:
@@ -75,6 +80,7 @@ class PageFeed:
                 self._subscription.cancel()
             if self._shadows is not None:
                 self._shadows.cancel()
+            await cancel_and_wait(planning)
 
     async def scene(self) -> Scene:
         """Return the scene so far. Raises StateError while no manager runs."""
@@ -98,10 +104,13 @@ class PageFeed:
             if known > version:
                 queue.put_nowait(message)
         self._readers.append(queue)
+        self._has_readers.set()
         try:
             yield queue
         finally:
             self._readers.remove(queue)
+            if not self._readers:
+                self._has_readers.clear()
 
     async def _follow(self, expected: object) -> None:
         async with self._lock:
@@ -135,6 +144,25 @@ class PageFeed:
         self._recent.clear()
         for queue in self._readers:
             queue.put_nowait(_AGAIN)
+
+    async def _follow_plans(self) -> None:
+        """Keep the moves that wait for approval in the scene while a page is open: one plan for all pages."""
+        while True:
+            await self._has_readers.wait()
+            scene, source, start = self._scene, self.source(), time.monotonic()
+            if scene is None or source is None or source.waiting_moves is None:
+                await asyncio.sleep(PLAN_SECONDS)
+                continue
+            try:
+                scene.waiting = await source.waiting_moves()
+            except Exception as error:
+                _log.warning("page_plan_failed error=%s", error, exc_info=not isinstance(error, api.SwarmlabError))
+                scene.waiting = WaitingMoves()
+                await asyncio.sleep(READING_SECONDS)
+            slow = min(PLAN_FACTOR * (time.monotonic() - start), READING_SECONDS)
+            await asyncio.sleep(max(PLAN_SECONDS, PLAN_SECONDS_PER_TASK * len(scene.view.tasks()), slow))
+            if not self._readers:
+                scene.waiting = WaitingMoves()
 
     async def _follow_shadows(self, scene: LiveScene) -> None:
         """Let the shadow strategies play in a process of their own while somebody looks."""

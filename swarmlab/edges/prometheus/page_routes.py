@@ -12,12 +12,15 @@ from swarmlab import api
 from swarmlab.edges.loop_driver import cancel_and_wait
 from swarmlab.edges.prometheus.access import is_address, is_loopback, is_own_name, may_read_logs
 from swarmlab.edges.prometheus.page_feed import PageFeed
-from swarmlab.page import PageSource, content_policy, page_html
+from swarmlab.page import PageSource, content_policy, encode_scene, page_html
 from swarmlab.process.message_stream import exchange_messages
 from swarmlab.process.owned_process import Program
+from swarmlab.store import Snapshot
 
-#: Seconds without news after which a page gets a sign of life. Proxies and browsers notice a lost connection by it.
+#: Seconds without news after which a page gets a sign of life. Proxies and the page notice a lost connection by it.
 SIGN_SECONDS = 15.0
+#: Predictions take processor time from the manager. It makes one at a time, and this many may wait, that one included.
+MOST_PREDICTIONS = 4
 
 
 class PageRoutes:
@@ -33,8 +36,7 @@ class PageRoutes:
         self._source = feed.source
         self._host = host
         self._story: asyncio.Task[bytes] | None = None
-        #: Whether a loss is being predicted. That takes processor time from the manager, so it is one at a time.
-        self._is_predicting = False
+        self._predictions = 0
 
     def routes(self) -> list[web.RouteDef]:
         """Return all routes but `/`."""
@@ -42,7 +44,7 @@ class PageRoutes:
             web.get("/page/state", self._state),
             web.get("/page/changes", self._changes),
             web.get("/page/story", self._tell_story),
-            web.get("/page/loss/{node}", self._loss),
+            web.get("/page/{change:loss|drain|replica}/{name}", self._predict),
             web.get("/page/{kind:task|node|service}/{name}", self._details),
         ]
 
@@ -61,7 +63,12 @@ class PageRoutes:
 
     async def _state(self, request: web.Request) -> web.StreamResponse:
         self._checked(request)
-        response = web.Response(body=msgspec.json.encode(await self._feed.scene()), content_type="application/json")
+        try:
+            scene = await self._feed.scene()
+        except api.StateError as error:
+            raise web.HTTPServiceUnavailable(text=f"{error}\n") from error
+        body = await asyncio.to_thread(encode_scene if "packed" in request.query else msgspec.json.encode, scene)
+        response = web.Response(body=body, content_type="application/json")
         response.enable_compression()
         return response
 
@@ -75,7 +82,7 @@ class PageRoutes:
                     async with asyncio.timeout(SIGN_SECONDS):
                         message = await queue.get()
                 except TimeoutError:
-                    message = b":\n\n"
+                    message = b"data: {}\n\n"
                 await response.write(message)
 
     async def _tell_story(self, request: web.Request) -> web.StreamResponse:
@@ -92,19 +99,20 @@ class PageRoutes:
         found = await source.details(kind, name, may_read_logs(request))
         return web.Response(body=msgspec.json.encode(found), content_type="application/json")
 
-    async def _loss(self, request: web.Request) -> web.StreamResponse:
-        predict = self._checked(request).predict_loss
-        if predict is None:
+    async def _predict(self, request: web.Request) -> web.StreamResponse:
+        source = self._checked(request)
+        if source.forecast is None:
             raise web.HTTPNotFound(text="nothing is predicted here\n")
-        if self._is_predicting:
-            raise web.HTTPServiceUnavailable(text="another prediction is under way\n")
-        self._is_predicting = True
+        if self._predictions >= MOST_PREDICTIONS:
+            raise web.HTTPServiceUnavailable(text="other predictions are under way\n")
+        self._predictions += 1
         try:
-            forecast = await predict(api.NodeId(request.match_info["node"]))
+            change = _what_if(request.match_info["change"], request.match_info["name"], source.view())
+            [forecast] = await source.forecast(change)
         except api.SwarmlabError as error:
             raise web.HTTPConflict(text=f"{error}\n") from error
         finally:
-            self._is_predicting = False
+            self._predictions -= 1
         return web.Response(body=msgspec.json.encode(forecast), content_type="application/json")
 
     def _checked(self, request: web.Request) -> PageSource:
@@ -145,6 +153,17 @@ async def serve_document(text: str) -> AsyncIterator[str]:
         yield f"http://127.0.0.1:{runner.addresses[0][1]}"
     finally:
         await runner.cleanup()
+
+
+def _what_if(change: str, name: str, view: Snapshot) -> api.WhatIf:
+    """Return the loss or drain of the node with this id, or one more replica of the service with this name."""
+    if change != "replica":
+        nodes = (api.NodeId(name),)
+        return api.WhatIf(failed=nodes) if change == "loss" else api.WhatIf(drained=nodes)
+    service = view.by_name(api.Service, name)
+    if service is None or service.spec.replicated is None:
+        raise api.NotFound(f"there is no replicated service {name}")
+    return api.WhatIf(replicas={service.id: service.spec.replicated.replicas + 1})
 
 
 def _document(text: str) -> web.Response:

@@ -39,13 +39,14 @@ def run(options: argparse.Namespace) -> int:
 
     strategies = [options.strategy] if options.strategy else []
     parameters = labels("--set", options.set)
-    used = open_catalog(strategies or [*load_scenario(scenario).strategies], limits_of(options))
     if wants_page(options):
-        from swarmlab.sim.scenes import record_scene
+        from swarmlab.experiment.run_scenes import record_scenario
+        from swarmlab.experiment.runs import Run
 
-        with used as catalog:
-            scene = record_scene(scenario, strategies, options.seed or 0, parameters, catalog)
-        return show_page(scene, options)
+        seed, limits = options.seed or 0, limits_of(options)
+        setting = Run(workload=str(scenario), strategy="", parameters=parameters, seed=seed, limits=limits)
+        return show_page(record_scenario(setting, strategies), options)
+    used = open_catalog(strategies or [*load_scenario(scenario).strategies], limits_of(options))
     export = None
     if options.export is not None:
         arm = " ".join([options.strategy or "as-the-scenario-says", *options.set])

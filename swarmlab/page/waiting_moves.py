@@ -1,0 +1,70 @@
+"""Moves that wait for approval: those of `swarmlab rebalance plan` that the rebalancer does not make by itself."""
+
+from swarmlab import api
+from swarmlab.manager.rebalancer.plan_executor import UNDER_WAY
+from swarmlab.manager.rebalancer.planner import PlanScope, VettingContext, plan_moves
+from swarmlab.manager.rebalancer.state import AUTO, PLAN, load_state
+from swarmlab.plugin import Host, MoveRules, Trigger, choices_of
+from swarmlab.store import Snapshot
+
+#: Moves of a plan that the page gets.
+MOST_MOVES = 100
+
+
+class WaitingMove(api.Value, frozen=True, kw_only=True):
+    """A move of a plan that has not begun."""
+
+    slot: str
+    source: api.NodeId
+    target: api.NodeId
+    why: str
+
+
+class WaitingMoves(api.Value, frozen=True, kw_only=True):
+    """A plan that has not begun."""
+
+    #: Number of all moves.
+    count: int = 0
+    #: The first ones.
+    moves: tuple[WaitingMove, ...] = ()
+    #: Names of the services that the plan is limited to; empty: it is about all.
+    services: tuple[str, ...] = ()
+
+
+def find_waiting_moves(view: Snapshot, host: Host, now: api.Instant) -> WaitingMoves:
+    """Return the moves that `swarmlab rebalance apply` would make now; none if it would be refused.
+
+    If the rebalancer moves tasks by itself, only services with the policy "plan" wait. Everything follows from the
+    store, so each manager finds the same, and the check indexes of plans that users have seen stay valid.
+
+    Args:
+        view: The cluster.
+        host: A clone of the manager's, which nothing else uses meanwhile.
+        now: Present time.
+    """
+    state, cluster = load_state(view), view.cluster()
+    if state.blocking_reason or any(plan.state == UNDER_WAY for plan in state.plans[-1:]):
+        return WaitingMoves()
+    host.registry.apply_choices(choices_of(cluster.spec.annotations.labels if cluster is not None else {}))
+    services: list[api.Service] = []
+    if (state.settings.mode or (AUTO if host.registry.rebalance_strategy is not None else PLAN)) == AUTO:
+        services = [one for one in view.services() if one.spec.annotations.labels.get(MoveRules.POLICY) == PLAN]
+        if not services:
+            return WaitingMoves()
+    try:
+        strategy = host.registry.find_rebalance_strategy()
+    except api.PluginError:
+        return WaitingMoves()  # Moves would undo the work of the strategy that places tasks.
+    context = VettingContext(view, state, Trigger("manual"), state.suspects, now)
+    plan = plan_moves(context, host, strategy, PlanScope(tuple(sorted(service.id for service in services))))
+    if plan.faults:
+        raise plan.faults[0]
+    names = {service.id: api.name_of(service) for service in view.services()}
+    return WaitingMoves(
+        count=len(plan.moves),
+        moves=tuple(
+            WaitingMove(slot=f"{names[move.service]}.{move.slot}", source=move.source, target=move.to, why=move.reason)
+            for move in plan.moves[:MOST_MOVES]
+        ),
+        services=tuple(sorted(map(api.name_of, services))),
+    )

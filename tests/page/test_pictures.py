@@ -1,0 +1,145 @@
+"""Pictures that hold at each width: nothing lies on a label, nothing leaves the window, foreign text stays text."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from browser import open_page, start_browser
+
+from swarmlab.experiment.run_scenes import record_scenario
+from swarmlab.experiment.runs import Run
+from swarmlab.page import Beat, Scene, StrategyPanel, page_html
+from swarmlab.page.scene import PageNode, PageService, Saying, SlotChange
+from swarmlab.page.service_troubles import ServiceTrouble
+from swarmlab.sim.scenes import STORY, STORY_SEED
+
+WIDTHS = (1400, 820, 390)
+#: All that is wrong with the picture.
+FAULTS = """() => {
+    const boxes = query => [...document.querySelectorAll(query)]
+        .map(one => [one, one.getBoundingClientRect()]).filter(([, box]) => box.width)
+    const meet = (a, b) => a.left < b.right - 1 && b.left < a.right - 1 && a.top < b.bottom - 1 && b.top < a.bottom - 1
+    const faults = [], name = one => `${one.className} ${one.textContent.slice(0, 20)}`
+    const names = boxes(".name > span, .name em"), tasks = boxes(".task")
+    const labels = [...names, ...boxes(".mark, .tick, .went, .none, .key, .note span, h1, h2, #services button")]
+    labels.forEach(([one, box], index) => {
+        if (box.left < 0 || box.right > innerWidth) faults.push(`${name(one)} leaves the window`)
+        for (const [other, second] of [...labels.slice(index + 1), ...tasks])
+            if (meet(box, second)) faults.push(`${name(one)} meets ${name(other)}`)
+    })
+    for (const path of document.querySelectorAll(".trail")) {
+        const corner = path.ownerSVGElement.getBoundingClientRect(), others = [...names, ...tasks]
+        for (let length = 0; length < path.getTotalLength(); length += 4) {
+            const point = path.getPointAtLength(length), dot = new DOMRect(corner.x + point.x, corner.y + point.y)
+            for (const [other, box] of others) if (meet(dot, box)) faults.push(`a path crosses ${name(other)}`)
+        }
+    }
+    for (const [one] of boxes("button, input")) if (!one.ariaLabel && !one.textContent) faults.push(one.outerHTML)
+    if (document.documentElement.scrollWidth > innerWidth) faults.push("the page is wider than the window")
+    return [...new Set(faults)]
+}"""
+
+
+@pytest.fixture(scope="module")
+def browser() -> Iterator[Any]:
+    with start_browser() as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
+def comparison() -> Scene:
+    return record_scenario(Run(workload=str(STORY), strategy="", seed=STORY_SEED))
+
+
+def crowded_scene() -> Scene:
+    """Return 60 nodes with 400 tasks. Services come within seconds, a node is lost, 40 tasks wait."""
+    nodes = [PageNode(id=f"n{i}", name=f"worker-{i}") for i in range(60)]
+    names = [f"payments-gateway-{i}" for i in range(20)]
+    changes = [SlotChange(at=1.1 * (i // 20), slot=f"{names[i // 20]}.{i}", to=f"n{i % 60}") for i in range(400)]
+    changes += [
+        SlotChange(at=25.0, slot=f"big.{i}", why="no suitable node (insufficient resources)") for i in range(40)
+    ]
+    changes += [SlotChange(at=31.0, slot=f"{names[i // 20]}.{i}", to=f"n{i // 7}") for i in range(17, 400, 60)]
+    events = ((26.0, "n3", "drained"), (27.5, "n4", "paused"), (30.0, "n17", "lost"))
+    beats = [Beat(at=at, say=state, nodes=(node,), state=state, mark=f"worker {state}") for at, node, state in events]
+    return Scene(
+        nodes=nodes,
+        services=[PageService(name=name) for name in (*names, "big")],
+        beats=[Beat(at=0.0, say=""), *beats],
+        panels=[StrategyPanel(strategy="spread", changes=changes)],
+    )
+
+
+def faults_at_each_width(page: Any) -> list[str]:
+    found = []
+    for width in WIDTHS:
+        page.set_viewport_size({"width": width, "height": 900})
+        page.evaluate("layOut()")
+        found += [f"{width}: {fault}" for fault in page.evaluate(FAULTS)]
+    return found
+
+
+def test_many_nodes(browser: Any, tmp_path: Path) -> None:
+    """A filter leaves the tasks and nodes that match, and is in the address."""
+    (tmp_path / "page.html").write_text(page_html(crowded_scene()))
+    with open_page(browser) as page:
+        page.goto(f"file://{tmp_path}/page.html")
+        assert page.locator(".trail").count() == 7
+        assert faults_at_each_width(page) == []
+        page.goto(f"file://{tmp_path}/page.html#find=gateway-7")
+        page.wait_for_selector(".node.dim")
+        assert page.locator(".task:not(.dim)").count() == page.locator(".node:not(.dim)").count() == 20
+
+
+def test_metrics_follow_the_line_of_time(browser: Any, comparison: Scene, tmp_path: Path) -> None:
+    """The returned node makes both clusters uneven; one strategy mends that with two moves."""
+    assert [chart.metric for chart in comparison.charts] == ["imbalance_tasks", "moves"]
+    (tmp_path / "page.html").write_text(page_html(comparison))
+    with open_page(browser) as page:
+        page.goto(f"file://{tmp_path}/page.html")
+        assert page.locator(".key").all_inner_texts() == ["spread 60 %", "rebalance 20 %", "spread 0", "rebalance 2"]
+        assert faults_at_each_width(page) == []
+        for key in ("End", "PageDown", "ArrowLeft", "ArrowLeft"):
+            page.press("#seek", key)
+        assert page.locator(".key").all_inner_texts() == ["spread 60 %", "rebalance 60 %", "spread 0", "rebalance 0"]
+        page.press("#seek", "Home")
+        assert page.locator(".key").all_inner_texts()[:2] == ["spread 20 %", "rebalance 20 %"]
+
+
+def test_foreign_text_stays_text(browser: Any, tmp_path: Path) -> None:
+    """Markup, control characters and 4,000 letters, in names, reasons and sentences."""
+    markup = "<b>x</b></script><script>document.title='owned'</script>"
+    name = f"{markup}\x1b[2J\0\N{RIGHT-TO-LEFT OVERRIDE}" + 4000 * "W"
+    shown = f"{markup}\N{SYMBOL FOR ESCAPE}[2J\N{SYMBOL FOR NULL}\N{REPLACEMENT CHARACTER}" + 4000 * "W"
+    scene = Scene(
+        nodes=(PageNode(id="n1", name=name, labels={name: name}), PageNode(id="n2", name="w2")),
+        services=(PageService(name=name, image=name),),
+        beats=(Beat(at=0.0, say=""), Beat(at=5.0, say=name, nodes=("n1",), state="lost", mark=name)),
+        panels=(
+            StrategyPanel(
+                strategy="mine",
+                rule=name,
+                start={"n1": (f"{name}.1",), "n2": (f"{name}.3", f"{name}.w2")},
+                changes=(SlotChange(at=5.0, slot=f"{name}.1", why=name),),
+                says=(Saying(at=0.0, say=markup),),
+                troubles=(ServiceTrouble(at=2.0, service=name, say=name, severe=True),),
+            ),
+        ),
+        end=10.0,
+    )
+    (tmp_path / "page.html").write_text(page_html(scene))
+    with open_page(browser) as page:
+        page.goto(f"file://{tmp_path}/page.html")
+        assert page.text_content("h1") == shown
+        assert page.locator(".task").evaluate_all("all => all.map(one => one.dataset.task.slice(-2))") == [
+            *(".1", ".3", "w2")
+        ]
+        assert faults_at_each_width(page) == []
+        for opener, title in ((".task", f"{shown}.1"), ("#services button", shown), (".node", shown)):
+            page.locator(opener).first.click()
+            assert page.text_content("#details h3") == title
+            assert page.evaluate("$('#details').scrollWidth <= innerWidth")
+            assert page.locator("h1 b, h2 b, .name b, .note b, #services b b, #details b, #time b").count() == 0
+            page.keyboard.press("Escape")
+        assert page.title() == "swarmlab"
