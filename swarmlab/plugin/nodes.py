@@ -3,7 +3,7 @@
 import re
 from abc import ABC, abstractmethod
 from bisect import bisect_left
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
@@ -113,6 +113,9 @@ class NodeTable(ABC):
 
     @abstractmethod
     def __getitem__(self, index: int) -> NodeView: ...
+
+    def __iter__(self) -> Iterator[NodeView]:
+        return (self[index] for index in range(len(self)))
 
     @property
     @abstractmethod

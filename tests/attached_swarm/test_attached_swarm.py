@@ -14,6 +14,18 @@ from swarmlab.attached_swarm import AttachedConfig, AttachedSwarm, SwarmConnecti
 from swarmlab.edges.docker import Engine
 from swarmlab.edges.grpc.client import Client
 from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
+from swarmlab.plugin import FaultPolicy
+
+BROKEN = """
+from swarmlab.plugin import Strategy
+
+
+class Broken(Strategy):
+    name = "broken"
+
+    def rebalance(self, view, trigger):
+        return 1 / 0
+"""
 
 
 def web(replicas: int) -> api.ServiceSpec:
@@ -134,6 +146,19 @@ async def test_dockers_objects_cannot_be_changed(swarm: SwarmWithWorkers) -> Non
     async with swarm.attach() as client:
         with pytest.raises(api.Precondition, match="start 'swarmlab attach' first"):
             await client.rebalance_pause("holidays")
+
+
+async def test_a_strategy_that_keeps_failing_has_no_empty_plan(swarm: SwarmWithWorkers) -> None:
+    """Its circuit breaker opens after a few faults."""
+    file = swarm.folder / "broken.py"
+    file.write_text(BROKEN)
+    async with swarm.attach(strategy=f"{file}:Broken") as client:
+        errors = []
+        for _ in range(FaultPolicy().faults + 1):
+            with pytest.raises(api.SwarmlabError, match="ZeroDivisionError") as error:
+                await client.rebalance_plan(api.RebalanceOrder())
+            errors.append(str(error.value))
+    assert errors[-1].startswith("strategy broken is not called for now, after faults: ")
 
 
 async def test_strategies_decide_about_the_tasks_that_others_place(swarm: SwarmWithWorkers) -> None:

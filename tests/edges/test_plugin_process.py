@@ -45,6 +45,7 @@ class Careful(Strategy):
             nodes = view.nodes
             assert nodes.index(nodes.ids[1]) == 1 and nodes.index("none") is None
             assert nodes[0].hostname == nodes.hostnames[0] and list(nodes.label("node.hostname")) == nodes.hostnames
+            assert [node.id for node in nodes] == list(nodes.ids)
             codes, zones = nodes.domain("node.labels.zone")
             assert view.services[group.service].name == group.service_name and not view.tasks_of("none")
             for _ in range(group.count):

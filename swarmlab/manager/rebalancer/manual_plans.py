@@ -147,6 +147,9 @@ class ManualPlans(Struct, eq=False):
             plan = plan_moves(context, self.host, strategy, scope)
         if plan.faults:
             raise plan.faults[0]
+        for breaker in self.host.caller.breakers:
+            if (breaker.plugin, breaker.hook, breaker.state) == (strategy.name, "rebalance", "open"):
+                raise api.Precondition(f"strategy {strategy.name} is not called for now, after faults: {breaker.error}")
         return plan
 
     def _find_strategy(self, name: str) -> Strategy:
