@@ -16,6 +16,8 @@ from swarmlab.bench.outages import count_requests
 
 #: Measurements of each kind. The kinds have turns.
 _ROUNDS = 5
+#: Pause before a measurement, as a part of its length: the other clients start, and the previous ones leave.
+_START_SHARE = 0.1
 #: Clients that open connections and vanish, 10 times a second each; idle connections; and clients that wait for a task.
 _VANISHING_RATE, _IDLE, _WAITING = 50 * 10, 2000, 1000
 _SILENT_PORT, _UDP_PORT = 8083, 8084
@@ -45,12 +47,14 @@ def measure_clients(cluster: HostsCluster, port: int, rate: float, seconds: floa
         "waiting": lambda: cluster.hold_connections(silent, _WAITING, "waiting"),
     }
     rounds: dict[str, dict[str, list[float]]] = {kind: defaultdict(list) for kind in kinds}
+    length = seconds / _ROUNDS / len(kinds)
     with cluster.service("silent", f"{_SILENT_PORT}:80", _SLEEP):
         for _ in range(_ROUNDS):
             for kind, begin in kinds.items():
                 addresses = list(cluster.servers(WEB).values()) if kind == "direct" else [address]
                 with begin():
-                    requests = cluster.send_requests(addresses, rate, seconds / _ROUNDS / len(kinds))
+                    time.sleep(_START_SHARE * length)
+                    requests = cluster.send_requests(addresses, rate, length)
                 for name, value in count_requests(requests).items():
                     rounds[kind][name].append(value)
     return {
