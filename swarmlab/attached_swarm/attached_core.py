@@ -99,7 +99,7 @@ class AttachedCore(DecisionCore):
             if recent:
                 yield f"{api.name_of(service)}: {recent}; after a move, 'docker service rollback' does nothing"
             if self._can_remove and is_removable(service_spec_to_json(service.spec)):
-                yield f"{api.name_of(service)}: its tasks are removed; a new one may start before the old one has ended"
+                yield f"{api.name_of(service)}: a new task may start before the old one has ended"
         unchecked = [api.name_of(service) for service in services if not _has_health_check(service)]
         if unchecked:
             yield f"without a health check, a new task counts as soon as it runs: {', '.join(unchecked)}"

@@ -46,7 +46,7 @@ def tasks_are_removed(stage: Stage) -> None:
     version = stage.read("web")["Version"]
     with stage.moving("web", 2, 2, 2, 2):
         plan = stage.apply(2)
-    stage.steps.checked("a new one may start before the old one has ended" in plan, "the plan says what it costs")
+    stage.steps.checked("a new task may start before the old one has ended" in plan, "the plan says what it costs")
     stage.steps.checked(stage.read("web")["Version"] == version, "the service was not written")
     slots = sorted(task["Slot"] for task in stage.swarm.live_tasks("web"))
     stage.steps.checked(slots == [1, 2, 3, 4, 5, 6], "the slots are the same")
