@@ -11,6 +11,12 @@ from swarmlab.node.raft_snapshot import RaftSnapshot
 from swarmlab.raft import LogEntry, Message, MessageKind, Raft, Ready, SnapshotMeta
 from swarmlab.store import Store
 
+#: Entries may take this many times the bytes of the snapshot before a new one replaces them. So disk and memory follow
+#: the size of the state, and snapshots cost a fifth of all written bytes at most (Raft thesis 5.1.2).
+LOG_EXPANSION = 4
+#: Fewer bytes of entries are not worth a snapshot.
+MIN_LOG_BYTES = 1 << 20
+
 
 class _PendingWrite(NamedTuple):
     """A write that the disk has not finished."""
@@ -30,7 +36,7 @@ class Pipeline:
     Entries that are on the disk are applied while later ones are written.
 
     Args:
-        save_every: Entries between two snapshots; 0: the cluster's settings determine snapshots and kept entries.
+        save_every: Most entries between two snapshots; 0: the cluster's settings determine snapshots and kept entries.
         apply_entry: Applies a committed entry.
         on_processed: Called after a `Ready` was processed.
         on_disk_result: Called after the disk has finished, with its error. Then there may be another `Ready`.
@@ -71,6 +77,8 @@ class Pipeline:
         self._writing: _PendingWrite | None = None
         self._written = False
         self._saving = False
+        #: Bytes of the entries that were applied after the newest snapshot.
+        self._log_bytes = 0
         #: Snapshots received with SNAPSHOT messages, until Raft uses or skips them.
         self._received: dict[SnapshotMeta, RaftSnapshot] = {}
 
@@ -154,13 +162,14 @@ class Pipeline:
                 return
             assert entry.index == self.index + 1, f"entry {entry.index} cannot be applied after {self.index}"
             self.index, self.term = entry.index, entry.term
+            self._log_bytes += len(entry.data)
             self._apply_entry(entry)
 
     # Snapshots
 
     def _install(self, image: RaftSnapshot) -> None:
         """Use the state of a received snapshot that is on the disk now."""
-        self.image = image
+        self.image, self._log_bytes = image, 0
         self._group.restore(image)
         self.index, self.term = image.meta.index, image.meta.term
         self._wire.set_members(self._group.roster)
@@ -168,13 +177,14 @@ class Pipeline:
         self.store.restore_snapshot(image.view)
 
     def _save_if_due(self) -> None:
-        """Take a snapshot if enough entries were applied since the last one."""
-        if self._saving or self.index - self.image.meta.index < self._snapshot_interval():
+        """Take a snapshot if enough entries, or bytes of them, were applied since the last one."""
+        is_large = self._log_bytes >= MIN_LOG_BYTES and self._log_bytes >= LOG_EXPANSION * self._disk.snapshot_bytes
+        if self._saving or not (is_large or self.index - self.image.meta.index >= self._snapshot_interval()):
             return
         if self._raft.log.snapshot.index > self.index:
             # The leader's snapshot arrived during the last write. It is written next, and has replaced the log already.
             return
-        self._saving = True
+        self._saving, self._log_bytes = True, 0
         image = RaftSnapshot(self._raft.snapshot_at(self.index), self._group.roster, self.store.view)
         self._disk.save_snapshot(image, partial(self._on_snapshot_saved, image))
 

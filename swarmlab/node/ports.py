@@ -79,6 +79,10 @@ class RaftWrite(NamedTuple):
 class RaftStorage(Protocol):
     """Durable log and hard state of a member. Writes are executed in order."""
 
+    @property
+    def snapshot_bytes(self) -> int:
+        """Size of the stored snapshot."""
+
     def write(self, write: RaftWrite, done: Done) -> None:
         """Write all of `write` or nothing, then call `done`, possibly before this returns.
 

@@ -45,6 +45,15 @@ class SimDisk:
         self.stalled = False
         #: Lets the manager's process handle the end of a write. It may be frozen.
         self.run: Callable[[Callable[[], None]], None] = lambda action: action()
+        #: The snapshot that was measured last, with its bytes.
+        self._measured: tuple[RaftSnapshot | None, int] = None, 0
+
+    @property
+    def snapshot_bytes(self) -> int:
+        image = self.recovered.image
+        if self._measured[0] is not image:
+            self._measured = image, sum(map(len, image.encode()))
+        return self._measured[1]
 
     def write(self, write: RaftWrite, done: Done) -> None:
         self._begin(lambda before: apply_write(before, write), done)

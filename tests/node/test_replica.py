@@ -12,7 +12,11 @@ from swarmlab.api import (
     Cluster,
     ClusterId,
     ClusterSpec,
+    Config,
+    ConfigId,
+    ConfigSpec,
     Create,
+    Delete,
     Instant,
     NodeId,
     NotLeader,
@@ -220,6 +224,32 @@ def test_a_slow_member_gets_a_snapshot() -> None:
     group.run(3)
     assert len(slow.tasks()) == 100
     assert slow.replica.status().log_size < 40
+
+
+def test_the_log_grows_with_the_state_and_not_with_its_changes() -> None:
+    """Large entries lead to a snapshot long before their number does. The larger the state, the later."""
+    group = ReplicaGroup(1, snapshot_every=0)
+    seat = group.leader
+
+    def change(*changes: Create | Delete) -> None:
+        for each in changes:
+            seat.store.propose(Changes.atomic(each), lambda _: None)
+            group.run(0.05)
+
+    def config(name: str) -> Config:
+        return Config(id=ConfigId(name), spec=ConfigSpec(annotations=Annotations(name), data=bytes(400_000)))
+
+    def snapshots_during_churn() -> int:
+        before = len(seat.events("snapshot-saved"))
+        for _ in range(40):
+            change(Create(config("short")))
+            change(Delete(Config, "short"))
+        return len(seat.events("snapshot-saved")) - before
+
+    assert snapshots_during_churn() >= 8
+    assert sum(len(entry.data) for entry in seat.disk.recovered.entries) < 2_000_000
+    change(*(Create(config(f"kept{number}")) for number in range(5)))
+    assert 1 <= snapshots_during_churn() <= 3
 
 
 @pytest.mark.parametrize(("kept", "snapshots"), [(1, 1), (500, 0)])

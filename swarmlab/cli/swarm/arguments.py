@@ -153,7 +153,7 @@ def _add_settings(parser: Parser) -> None:
         "number of tasks to keep for each slot, the running one included (default 5)",
         count,
     )
-    parser.value("--snapshot-interval", "N", "number of Raft log entries between two snapshots (default 10000)", count)
+    parser.value("--snapshot-interval", "N", "most Raft log entries between two snapshots (default 10000)", count)
     parser.value("--max-snapshots", "N", "number of old snapshots to keep; only 0 is supported", count)
 
 

@@ -84,6 +84,8 @@ class SqliteRaftStorage:
         self._call_soon = call_soon
         self._on_snapshot_saved = on_snapshot_saved
         self._payloads = ChecksummedPayloads(self._path, seal)
+        #: Size of the stored snapshot.
+        self.snapshot_bytes = 0
         make_directory(self._directory)
         with ExitStack() as stack:
             stack.enter_context(DirectoryLock(self._directory / "lock"))
@@ -240,11 +242,12 @@ class SqliteRaftStorage:
         """Write a part at each step, as a new generation. The end makes it current and deletes what it covers."""
         execute = self._connection.execute
         (generation,) = execute("SELECT coalesce(max(generation), 0) + 1 FROM snapshot").fetchone()
-        parts = 0
+        parts = size = 0
         for part in image.encode():
             execute("INSERT INTO snapshot VALUES (?, ?, ?, ?)", (generation, parts, *self._payloads.encode(part)))
-            parts += 1
+            parts, size = parts + 1, size + len(part)
             yield
+        self.snapshot_bytes = size
         execute("INSERT OR REPLACE INTO base VALUES ('snapshot', ?, ?, ?)", (generation, parts, image.meta.index))
         execute("DELETE FROM snapshot WHERE generation != ?", (generation,))
         execute("DELETE FROM log WHERE place <= ?", (image.meta.index,))
@@ -312,6 +315,7 @@ class SqliteRaftStorage:
             rows = execute("SELECT place, payload, checksum FROM log ORDER BY place").fetchall()
         if base is None or state is None or len(chunks) != parts:
             raise api.StateError(f"{self._path} is damaged: its snapshot has {len(chunks)} parts of {parts}")
+        self.snapshot_bytes = sum(len(payload) for _, payload, _ in chunks)
         try:
             image = decode_snapshot(
                 self._payloads.decode(f"part {part} of the snapshot", *row) for part, *row in chunks

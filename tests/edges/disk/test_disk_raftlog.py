@@ -118,6 +118,18 @@ def test_the_duration_of_each_saved_snapshot_is_reported(tmp_path):
     assert len(durations) == 1, "nothing was saved"
 
 
+def test_the_size_of_the_snapshot_is_known_after_a_restart_too(tmp_path):
+    image = an_image(2, *(f"t{number:04}" for number in range(1200)))
+    size = sum(map(len, image.encode()))
+    opened = Open(tmp_path)
+    opened.save(image)
+    opened.settle(1)
+    opened.log.close()
+    again = Open(tmp_path)
+    again.log.close()
+    assert opened.log.snapshot_bytes == again.log.snapshot_bytes == size
+
+
 def test_many_writes_wait_for_the_disk_together(tmp_path):
     opened = Open(tmp_path)
     for index in range(2, 502):
