@@ -5,12 +5,16 @@ key=%s". Each line has a time, a level, a `room` (the component or package), an 
 Text for a terminal shows control characters as escapes.
 """
 
+import fcntl
 import json
 import logging
+import os
 import re
+import shutil
 import sys
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
+from pathlib import Path
 from typing import Any, Literal, TextIO
 
 from swarmlab.edges.terminal import printable, printable_lines
@@ -18,6 +22,8 @@ from swarmlab.edges.terminal import printable, printable_lines
 Format = Literal["auto", "console", "json"]
 FORMATS = ("auto", "console", "json")
 LEVELS = ("debug", "info", "warning", "error")
+#: Size at which a log file is emptied.
+FILE_BYTES = 10 * 1024 * 1024
 
 #: Components that log events, beside the packages that have a logger of their own.
 PARTS = (
@@ -137,8 +143,46 @@ def _format_value(value: object) -> str:
     return json.dumps(text, ensure_ascii=False) if not text or set(text) & set(' "\n') else text
 
 
+class RotatingStreamHandler(logging.StreamHandler[TextIO]):
+    """Writes to a stream that appends to the file at `path`, and moves its lines to `PATH.1` when it is full.
+
+    The file is copied and emptied, since child processes write to it, too.
+    """
+
+    def __init__(self, stream: TextIO, path: Path) -> None:
+        super().__init__(stream)
+        self._path = path
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if os.fstat(self.stream.fileno()).st_size >= FILE_BYTES:
+            self._rotate()
+        super().emit(record)
+
+    def _rotate(self) -> None:
+        older = self._path.with_name(f"{self._path.name}.1")
+        try:
+            older.touch(0o600)
+            shutil.copyfile(self._path, older)
+        except OSError as error:
+            # On a full disk, emptying the file matters more than its lines.
+            self.stream.truncate(0)
+            lost = StructuredMessage("node", "log-lines-lost", {"file": str(older), "error": error.strerror})
+            super().emit(logging.LogRecord(_ROOT, logging.WARNING, "", 0, lost, None, None))
+        else:
+            self.stream.truncate(0)
+
+
+def _appends_to(stream: TextIO, path: Path) -> bool:
+    """Return whether the stream appends to this file. Otherwise it would go on at its old position after a rotation."""
+    is_same = os.path.exists(path) and os.path.samestat(os.fstat(stream.fileno()), path.stat())  # noqa: PTH110
+    return is_same and bool(fcntl.fcntl(stream, fcntl.F_GETFL) & os.O_APPEND)
+
+
 def configure_logging(
-    form: Format = "auto", levels: Mapping[str, str] | None = None, stream: TextIO | None = None
+    form: Format = "auto",
+    levels: Mapping[str, str] | None = None,
+    stream: TextIO | None = None,
+    own_file: Path | None = None,
 ) -> None:
     """Configure the log of this process.
 
@@ -146,9 +190,12 @@ def configure_logging(
         form: "auto" is "console" if `stream` is a terminal, else "json".
         levels: {room: level}; "" is the default of all other rooms, itself "info" by default.
         stream: Where the lines go; standard error by default.
+        own_file: If `stream` appends to this file, the file is rotated. Other files never are.
     """
     stream = stream or sys.stderr
     handler = logging.StreamHandler(stream)
+    if own_file is not None and _appends_to(stream, own_file):
+        handler = RotatingStreamHandler(stream, own_file)
     is_console = form == "console" or (form == "auto" and stream.isatty())
     handler.setFormatter(ConsoleFormatter() if is_console else JsonFormatter())
     levels = levels or {}

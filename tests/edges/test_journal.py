@@ -4,6 +4,7 @@ import io
 import json
 import logging
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -80,3 +81,33 @@ def test_lines_for_people_and_levels_of_rooms() -> None:
         "WARNING edges.grpc gossip_refused address=10.0.0.2 reason=busy open=7",
     ]
     assert found[-1].endswith("with base 10: 'odd'")
+
+
+@pytest.mark.parametrize("own", [True, False])
+def test_the_own_file_of_a_process_is_rotated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, own: bool) -> None:
+    """The last lines are kept without a gap, and only for the user. A file that the user has chosen is left alone."""
+    monkeypatch.setattr(log_output, "FILE_BYTES", 1000)
+    path, older = tmp_path / "log", tmp_path / "log.1"
+    with path.open("a") as stream:
+        log_output.configure_logging("json", stream=stream, own_file=path if own else tmp_path / "other")
+        for number in range(100):
+            log_output.log_event("node", "counted", {"number": number})
+    text = (older.read_text() if own else "") + path.read_text()
+    numbers = [json.loads(line)["number"] for line in text.splitlines()]
+    assert numbers == list(range(numbers[0], 100))
+    if own:
+        assert 1000 < len(text) < 2300
+        assert older.stat().st_mode & 0o777 == 0o600
+    else:
+        assert (numbers[0], older.exists()) == (0, False)
+
+
+def test_a_full_file_is_emptied_even_if_no_copy_can_be_made(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_output, "FILE_BYTES", 1000)
+    path = tmp_path / "log"
+    path.write_text("old\n" * 300)
+    (tmp_path / "log.1").mkdir()
+    with path.open("a") as stream:
+        log_output.configure_logging("json", stream=stream, own_file=path)
+        log_output.log_event("node", "new", {})
+    assert [json.loads(line)["event"] for line in path.read_text().splitlines()] == ["log-lines-lost", "new"]

@@ -63,11 +63,11 @@ def stop_event(kill: Callable[[], object] = lambda: None) -> asyncio.Event:
     return stop
 
 
-def begin_log(options: argparse.Namespace) -> None:
-    """Configure the log as the flags say."""
+def begin_log(options: argparse.Namespace, own_file: Path | None = None) -> None:
+    """Configure the log as the flags say. If it goes to `own_file`, that is rotated."""
     from swarmlab.edges import log_output
 
-    log_output.configure_logging(options.log_format or "auto", levels(options.log_level))
+    log_output.configure_logging(options.log_format or "auto", levels(options.log_level), own_file=own_file)
 
 
 def levels(given: Sequence[str]) -> dict[str, str]:

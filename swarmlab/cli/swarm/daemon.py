@@ -9,6 +9,7 @@ from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import call_with_flags, labels
 from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.run.process_options import begin_log, docker_api_config, metrics_config, stop_event
+from swarmlab.cli.swarm.background import LOG
 
 if TYPE_CHECKING:
     from swarmlab.daemon import DaemonConfig
@@ -25,7 +26,7 @@ async def daemon(options: argparse.Namespace) -> int:
     from swarmlab.edges.time_slice import shorten_time_slice
 
     # The log goes to standard error: to a terminal, a journal or DIR/daemon.log.
-    begin_log(options)
+    begin_log(options, config.state_dir / LOG)
     shorten_time_slice()
     stop = stop_event()
     async with Daemon(config) as process:
