@@ -13,7 +13,6 @@ from aiohttp.http_exceptions import HttpProcessingError
 from swarmlab import api
 from swarmlab.docker_api import containers, local_networks, system, tables
 from swarmlab.docker_api.answers import DockerError, to_response
-from swarmlab.docker_api.connection import protocol_error
 from swarmlab.docker_api.engine import API_VERSION, MIN_API_VERSION, VERSION_PREFIX, NodeEngine
 from swarmlab.docker_api.errors import to_answer
 from swarmlab.docker_api.events import EventStreams
@@ -23,7 +22,11 @@ from swarmlab.docker_api.system import server_version
 from swarmlab.docker_json.versions import PLATFORM, format_version, parse_version
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.grpc.socket_server import MAX_REQUEST_BYTES
+from swarmlab.edges.http_server import protocol_error
 
+#: Limit of the first line and of each header, as Go's `net/http` has it. Commands send hundreds of ids in one line, and
+#: builds the logins of all registries in one header.
+MAX_LINE_BYTES = 1 << 20
 #: Timeout of calls: longer than that of the node's process, which waits for a certificate and a first session.
 CALL_SECONDS = 120.0
 #: Timeout of a registry. `docker service create` waits for it, also if the Engine has no network.
@@ -35,6 +38,11 @@ ENGINE_PATHS = frozenset(
 )
 #: The log has the name that this package had in 0.2.0.
 _log = logging.getLogger("swarmlab.gateway.server")
+
+
+def error_response(status: int, message: str) -> web.Response:
+    """Return an error in the form of a Docker Engine."""
+    return to_response(to_answer(DockerError(status, message)))
 
 
 class DockerServer:
@@ -90,17 +98,16 @@ class DockerServer:
         try:
             return await self._answer(request)
         except (api.SwarmlabError, DockerError) as error:
-            answer = to_answer(error)
+            return to_response(to_answer(error))
         except web.HTTPRequestEntityTooLarge:
-            answer = to_answer(DockerError(413, f"the request is larger than {MAX_REQUEST_BYTES} bytes"))
+            return error_response(413, f"the request is larger than {MAX_REQUEST_BYTES} bytes")
         except HttpProcessingError as error:
-            return protocol_error(error)
+            return protocol_error(error, error_response, MAX_LINE_BYTES)
         except ConnectionError:
             raise
         except Exception as error:
             _log.exception("request_failed method=%s path=%s", request.method, request.path)
-            answer = to_answer(DockerError(500, f"internal error: {type(error).__name__}: {error}"))
-        return to_response(answer)
+            return error_response(500, f"internal error: {type(error).__name__}: {error}")
 
     async def _answer(self, request: web.Request) -> web.StreamResponse:
         version, path = _split_version(request.path)

@@ -9,23 +9,18 @@ import socket
 import sys
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
-from functools import partial
 from pathlib import Path
 
 import msgspec
-from aiohttp import web
 
 from swarmlab import api
-from swarmlab.docker_api.connection import DockerConnection
 from swarmlab.docker_api.process import GatewayArguments, tls_context
-from swarmlab.docker_api.server import CALL_SECONDS, DockerServer
+from swarmlab.docker_api.server import CALL_SECONDS, MAX_LINE_BYTES, DockerServer, error_response
 from swarmlab.docker_api.socket_handover import SocketHandover
 from swarmlab.edges.grpc.client import Client
+from swarmlab.edges.http_server import serve_http
 from swarmlab.process.message_socket import connect_owner
 from swarmlab.process.message_stream import MessageStream
-
-#: Time for the answers that are under way at the end.
-SHUTDOWN_SECONDS = 1.0
 
 
 def main() -> None:
@@ -69,19 +64,14 @@ async def serve(arguments: GatewayArguments) -> AsyncIterator[None]:
         DockerServer(client) as server,
         AsyncExitStack() as stack,
     ):
-        unix, loop = socket.socket(fileno=arguments.unix), asyncio.get_running_loop()
+        unix = socket.socket(fileno=arguments.unix)
         if arguments.tcp is not None and arguments.tls is not None:
             from swarmlab.docker_api.tls_server import DockerTlsTerminator  # Most nodes do not need it.
 
             listening, inside = socket.socket(fileno=arguments.tcp), Path(unix.getsockname())
             await stack.enter_async_context(DockerTlsTerminator(listening, tls_context(arguments.tls), inside))
-        # `handler_cancellation` ends the streams of clients that have disconnected.
-        runner = web.AppRunner(server.application(), shutdown_timeout=SHUTDOWN_SECONDS, handler_cancellation=True)
-        await runner.setup()
-        stack.push_async_callback(runner.cleanup)
-        assert runner.server is not None
-        listener = await loop.create_server(partial(DockerConnection, runner.server, loop), sock=unix)
-        stack.callback(listener.close)
+        app = server.application()
+        await stack.enter_async_context(serve_http(app, [unix], respond=error_response, line_bytes=MAX_LINE_BYTES))
         yield
 
 

@@ -18,7 +18,7 @@ _FOR_CONTAINERS = "host.docker.internal"
 def may_read_logs(request: web.Request) -> bool:
     """Return whether the request has the log key. Its address proves nothing: each user and task has the loopback."""
     given = request.headers.get("Authorization", "")
-    return hmac.compare_digest(given.encode(), f"Bearer {request.app[LOG_KEY]}".encode())
+    return hmac.compare_digest(given.encode(errors="replace"), f"Bearer {request.app[LOG_KEY]}".encode())
 
 
 def refuse_foreign_names(host: str) -> Middleware:
@@ -31,7 +31,10 @@ def refuse_foreign_names(host: str) -> Middleware:
     @web.middleware
     async def check(request: web.Request, handler: Handler) -> web.StreamResponse:
         own = request.transport.get_extra_info("sockname") if request.transport is not None else None
-        name = (request.url.host or "").lower()
+        try:
+            name = (request.url.host or "").lower()
+        except ValueError:
+            raise web.HTTPBadRequest(text="the header Host is not valid, wanted: NAME or NAME:PORT\n") from None
         known = name == _FOR_CONTAINERS or is_own_name(name, host)
         if own and is_loopback(own[0]) and "Host" in request.headers and not known:
             raise web.HTTPForbidden(text=f"nothing is served as {name!r}; use the address or localhost\n")

@@ -12,16 +12,13 @@ import ssl
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from importlib import import_module
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 from swarmlab import api
 from swarmlab.edges.loop_driver import cancel_and_wait
 from swarmlab.edges.prometheus.page_feed import PageFeed
 from swarmlab.edges.prometheus.targets import MetricsSource, ScrapeTarget
 from swarmlab.page import PageSource
-
-if TYPE_CHECKING:
-    from aiohttp import web
 
 #: Default port of the metrics of `swarmlab`.
 PORT = 9377
@@ -73,9 +70,8 @@ class MetricsServer:
         self._recording: asyncio.Task[None] | None = None
         self._log_key = secrets.token_urlsafe(16)
         self._listeners: list[socket.socket] = []
-        self._runner: web.AppRunner | None = None
         #: Serves the connections. It starts with the first one, and until then they wait in the kernel.
-        self._starting: asyncio.Task[None] | None = None
+        self._serving: asyncio.Task[None] | None = None
 
     @property
     def url(self) -> str:
@@ -97,10 +93,8 @@ class MetricsServer:
     async def __aexit__(self, *failure: object) -> None:
         if self._recording is not None:
             await cancel_and_wait(self._recording)
-        if self._starting is not None:
-            await cancel_and_wait(self._starting)
-        if self._runner is not None:
-            await self._runner.cleanup()
+        if self._serving is not None:
+            await cancel_and_wait(self._serving)
         for listener in self._listeners:
             if listener.fileno() >= 0:
                 asyncio.get_running_loop().remove_reader(listener)
@@ -125,26 +119,20 @@ class MetricsServer:
     def _start(self) -> None:
         for listener in self._listeners:
             asyncio.get_running_loop().remove_reader(listener)
-        self._starting = asyncio.create_task(self._serve(), name="metrics server")
+        self._serving = asyncio.create_task(self._serve(), name="metrics server")
 
     async def _serve(self) -> None:
-        """Import the server in a thread, and start it."""
+        """Import the server in a thread, and serve until the task is cancelled."""
         await asyncio.to_thread(import_module, "swarmlab.edges.prometheus.routes")
-        from aiohttp import web
-
+        from swarmlab.edges.http_server import serve_http
         from swarmlab.edges.prometheus.access import LOG_KEY, refuse_foreign_names
         from swarmlab.edges.prometheus.routes import MetricsRoutes
 
         app = MetricsRoutes(self._own, self._targets, self._others, self._page, self.host).application()
         app[LOG_KEY] = self._log_key
         app.middlewares.append(refuse_foreign_names(self.host))
-        # `handler_cancellation` ends the response for a scraper that has disconnected.
-        self._runner = web.AppRunner(
-            app, access_log=None, handle_signals=False, shutdown_timeout=1.0, handler_cancellation=True
-        )
-        await self._runner.setup()
-        for listener in self._listeners:
-            await web.SockSite(self._runner, listener, ssl_context=self._tls).start()
+        async with serve_http(app, self._listeners, tls=self._tls):
+            await asyncio.Event().wait()
 
 
 async def _open_listeners(host: str, port: int) -> list[socket.socket]:

@@ -254,3 +254,27 @@ async def test_a_foreign_site_reads_nothing_through_a_browser(path: str) -> None
             assert (await answer.text()).startswith("nothing is served as")
         for host in ("localhost", "LocalHost:9377", socket.gethostname().upper(), "[::1]:9377", "10.0.0.7"):
             assert (await session.get(path, headers={"Host": host})).status in (200, 503)
+
+
+@pytest.mark.parametrize(
+    ("header", "status"),
+    [
+        pytest.param(b"Cookie: " + b"zebra" * 2_000, 200, id="many cookies"),
+        pytest.param(b"Cookie: " + b"zebra" * 14_000, 431, id="too long"),
+        pytest.param(b"Authorization: Bearer zebra\x00", 400, id="control character"),
+        pytest.param(b"Authorization Bearer zebra", 400, id="no colon"),
+        pytest.param(b"Content-Length: zebra", 400, id="no number"),
+        pytest.param(b"Host: localhost:zebra", 400, id="no port"),
+    ],
+)
+async def test_no_error_quotes_a_header(header: bytes, status: int, caplog: pytest.LogCaptureFixture) -> None:
+    """Headers have the key for log lines, and the cookies of other programs at `localhost`."""
+    caplog.set_level("DEBUG")
+    async with served(MetricsSource(reading, dict)) as (server, _):
+        reader, writer = await asyncio.open_connection(server.host, server.port)
+        writer.write(b"GET /healthz HTTP/1.0\r\n" + header + b"\r\n\r\n")
+        answer = await reader.read()
+        writer.close()
+        await writer.wait_closed()
+    assert int(answer.split()[1]) == status
+    assert "zebra" not in answer.decode() + caplog.text
