@@ -1,7 +1,7 @@
 """Decision history: the reasons of the latest scheduling decisions. In memory, and limited in size."""
 
 import heapq
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from itertools import islice
 
 import msgspec
@@ -9,6 +9,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.manager.scheduler.demand import group_prefix
 from swarmlab.manager.scheduler.filters import count_shortages, refusal_texts, unmasked
 from swarmlab.manager.scheduler.node_table import BranchNodeTable
 from swarmlab.plugin import (
@@ -130,6 +131,11 @@ class LazyDecisionRecord:
     def strategy(self) -> str:
         """As `DecisionRecord.strategy`."""
         return self._record.strategy
+
+    @property
+    def group(self) -> str:
+        """As `DecisionRecord.group`."""
+        return self._record.group
 
     def with_proof(self, proof: Proof) -> "LazyDecisionRecord":
         """Return a copy with a proof."""
@@ -382,6 +388,11 @@ class DecisionHistory:
         self._added_tasks += len(tasks)
         if self._added_tasks > MAX_TASKS:
             self._index_tasks()
+
+    def remove_services(self, services: Collection[api.ServiceId]) -> None:
+        """Delete the records of these services, so that they do not displace those of services that still exist."""
+        prefixes = tuple(map(group_prefix, services))
+        self._records = {number: one for number, one in self._records.items() if not one.group.startswith(prefixes)}
 
     def _index_tasks(self) -> None:
         for number, tasks in self._added:

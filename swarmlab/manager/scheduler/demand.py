@@ -223,7 +223,12 @@ def group_of_service(service: api.Service, count: int, networks: Iterable[api.Ne
 
 def group_id(service: str, spec_version: int) -> str:
     """Return the id of the group of a service's tasks with one spec version."""
-    return f"{service}@{spec_version}"
+    return f"{group_prefix(service)}{spec_version}"
+
+
+def group_prefix(service: str) -> str:
+    """Return the beginning of the ids of all groups of a service."""
+    return f"{service}@"
 
 
 def _preferences(placement: api.Placement) -> tuple[str, ...]:

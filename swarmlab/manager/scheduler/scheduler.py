@@ -208,6 +208,7 @@ class Scheduler:
         #: Tasks that were pending and are not any more. A commit may have 100,000, so their old states are not read.
         assigned: list[api.Task] = []
         others: list[api.Change] = []
+        removed: list[api.ServiceId] = []
         pop, task_type = self._pending_tasks.tasks.pop, api.Task
         for change in changes:
             new = change.object
@@ -218,6 +219,10 @@ class Scheduler:
             self._dirty |= self._update_pending(change)
             if isinstance(new, api.Cluster):
                 effects += self._select_strategies(new, change.old)
+            elif change.kind is _REMOVED and isinstance(new, api.Service):
+                removed.append(new.id)
+        if removed and self._decision_history is not None:
+            self._decision_history.remove_services(removed)
         if assigned:
             # A pending task may have to be near one of them.
             self._dirty |= self._columns.affinity_index.has_attraction and any(map(occupies_node, assigned))

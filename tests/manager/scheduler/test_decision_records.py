@@ -163,6 +163,18 @@ def test_the_number_of_records_is_limited() -> None:
     assert history.of(task.id) == newest[0]
 
 
+def test_records_end_with_their_service() -> None:
+    """Otherwise services that come and go would fill the memory, and displace the records of those that stay."""
+    web, web2 = a_service("web"), a_service("web2")
+    [gone], [kept] = tasks_of(web, 1), tasks_of(web2, 1)
+    harness = SchedulerHarness([a_node("n0")], web, web2)
+    harness.create(gone, kept)
+    assert harness.scheduler.decision_record(gone.id) is not None
+    harness.remove(Service, web.id)
+    assert harness.scheduler.decision_record(gone.id) is None
+    assert harness.scheduler.decision_record(kept.id) is not None
+
+
 def test_the_record_of_a_pending_task_names_the_filters() -> None:
     web = a_service("web", cpus=8, constraints=["node.labels.zone == a"])
     harness = SchedulerHarness(
