@@ -259,6 +259,15 @@ class Comparison(api.Value, frozen=True, kw_only=True):
         """The metrics that do not."""
         return [effect for effect in self.effects if not effect.counts]
 
+    def without_intervals(self) -> "Comparison":
+        """Return a copy with the means and verdicts alone."""
+        ends = {"low": None, "high": None}
+        return replace(
+            self,
+            effects=tuple(replace(effect, **ends, change_low=None, change_high=None) for effect in self.effects),
+            gates=tuple(replace(gate, **ends) for gate in self.gates),
+        )
+
 
 def compare_arms(
     name: str,

@@ -153,7 +153,7 @@ def plot_heat_maps(arms: Mapping[str, RunResult]) -> "Figure":
 
 @_styled
 def plot_changes(comparison: Comparison) -> "Figure":
-    """Plot the change of each metric with its interval, in per cent of the baseline."""
+    """Plot the change of each metric with its interval, if it has one, in per cent of the baseline."""
     rows = [effect for effect in comparison.effects if effect.verdict and effect.change is not None]
     figure, [axis] = _figure(9.0, 0.9 + 0.27 * max(len(rows), 1))
     reach = _reach(rows)
@@ -161,8 +161,7 @@ def plot_changes(comparison: Comparison) -> "Figure":
     for place, effect in enumerate(rows):
         colour = VERDICTS.get(effect.verdict, FAINT)
         middle = 100 * (effect.change or 0.0)
-        low = -reach if effect.change_low is None else 100 * effect.change_low
-        high = reach if effect.change_high is None else 100 * effect.change_high
+        low, high = (middle if end is None else 100 * end for end in (effect.change_low, effect.change_high))
         if low < reach and high > -reach:
             axis.plot([max(low, -reach), min(high, reach)], [place, place], color=colour, linewidth=2.2)
         if abs(middle) <= reach:

@@ -1,8 +1,10 @@
 """Texts that all reports of a comparison share."""
 
+from swarmlab.api.quantities import format_duration
 from swarmlab.experiment.comparison import Comparison, MetricChange, needs_normality
 from swarmlab.experiment.runs import Arm
-from swarmlab.experiment.trial import TrialReport
+from swarmlab.experiment.trial import TrialPlan, TrialReport
+from swarmlab.traces.sources import is_scenario
 
 #: Maximum number of notes in a report.
 NOTES = 5
@@ -63,8 +65,7 @@ def describe_conditions(report: TrialReport) -> str:
 def reader_notes(report: TrialReport) -> list[str]:
     """Return the notes that explain the results."""
     plan = report.plan
-    sure = f"{100 * plan.rules.confidence:g} %"
-    found = [f"The intervals of all judged metrics hold together with {sure} confidence, also at interim analyses."]
+    found = _interval_notes(plan)
     if plan.seeds == 1:
         found.append("One seed does not show how much the metrics vary by chance.")
     elif needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / (len(plan.arms) - 1)):
@@ -82,6 +83,24 @@ def reader_notes(report: TrialReport) -> list[str]:
     found += [f"{note}." for note in report.notes[:NOTES]]
     if len(report.notes) > NOTES:
         found.append(f"{len(report.notes) - NOTES} more notes are not shown.")
+    return found
+
+
+def _interval_notes(plan: TrialPlan) -> list[str]:
+    """Return what the intervals are about, or why there are none."""
+    sure = f"{100 * plan.rules.confidence:g} %"
+    if plan.same_tasks:
+        return [
+            "There are no intervals (?): each seed ran the same recorded tasks, which says nothing about another day. "
+            "--windows N compares on N parts of a trace, with intervals.",
+            f"The verdicts hold for these tasks alone, with {sure} confidence.",
+        ]
+    found = [f"The intervals of all judged metrics hold together with {sure} confidence, also at interim analyses."]
+    if plan.window:
+        length = format_duration(plan.window)
+        found.append(f"Each seed ran another {length} of the workload: the intervals are about periods like these.")
+    elif is_scenario(plan.setting.workload):
+        found.append("Each seed ran the same scenario: the intervals are about the chance within it alone.")
     return found
 
 

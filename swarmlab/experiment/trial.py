@@ -38,6 +38,18 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     rules: ComparisonRules = ComparisonRules()
     #: Stop as soon as every verdict is clear.
     early: bool = True
+    #: Each seed runs the next part of the workload, of this length in whole seconds; 0: all of it.
+    window: api.Duration = api.Duration(0)
+    #: All seeds run the same recorded tasks. They show the chance within a run, which decides the verdict, but not how
+    #: the result varies with the workload. So readers get no intervals.
+    same_tasks: bool = False
+
+    def setting_at(self, seed: int) -> Run:
+        """Return the setting of the runs of a seed."""
+        if not self.window:
+            return self.setting
+        start, end = ((seed - self.first_seed + step) * self.window // api.SECOND for step in (0, 1))
+        return replace(self.setting, workload=f"{self.setting.workload} | slice:when={start}s-{end}s,running=keep")
 
 
 class FailedSeed(api.Value, frozen=True, kw_only=True):
@@ -65,6 +77,12 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
     #: Command that repeats the comparison, and version that ran it.
     command: str = ""
     version: str = ""
+
+    def for_readers(self) -> "TrialReport":
+        """Return the report without intervals that a reader would take for the variation between workloads."""
+        if not self.plan.same_tasks:
+            return self
+        return replace(self, comparisons=tuple(comparison.without_intervals() for comparison in self.comparisons))
 
 
 class Trial:
@@ -129,7 +147,7 @@ class Trial:
         return baseline.name not in ended and any(arm.name not in ended for arm in candidates)
 
     def _job(self, arm: Arm, seed: int) -> RunJob:
-        run, version = arm.run(self.plan.setting, seed), self._versions.get(arm.name)
+        run, version = arm.run(self.plan.setting_at(seed), seed), self._versions.get(arm.name)
         return RunJob(arm=arm.name, run=version.run(run) if version else run, python=version.python if version else "")
 
     def _check(self, result: RunResult | FailedRun) -> None:

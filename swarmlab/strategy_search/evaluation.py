@@ -23,7 +23,7 @@ from swarmlab.strategy_search.feedback import describe_runs
 from swarmlab.strategy_search.held_out import part_of_workload, secret_seeds
 from swarmlab.strategy_search.judged_run import JudgedRun, run_judged
 from swarmlab.strategy_search.scoring import DEFAULT_METRICS, CandidateScore, default_measures, score_candidate
-from swarmlab.traces.sources import is_scenario, open_machines, open_trace
+from swarmlab.traces.sources import is_recorded, is_scenario, open_machines, open_trace
 
 #: Seeds of the second stage.
 FEW_SEEDS = 2
@@ -68,6 +68,8 @@ class Evaluation(api.Value, frozen=True, kw_only=True):
     status: Status = "ok"
     #: Last stage that ran.
     stage: int = CONTRACT
+    #: All seeds ran the same recorded tasks, so the score's interval says nothing about other tasks.
+    same_tasks: bool = False
 
 
 def evaluate(
@@ -136,6 +138,7 @@ class Judge:
             limits=replace(task.limits, confined=True),
             metrics=tuple(measure.name for measure in task.measures) or DEFAULT_METRICS,
         )
+        self._same_tasks = is_recorded(workload)
         self._seeds = secret_seeds(task.seeds) if held_out else list(range(1, task.seeds + 1))
         self._cache = BaselineCache([*contents, *_read_strategy(task.baseline)])
         #: {arm: {seed: result}}
@@ -178,8 +181,8 @@ class Judge:
         old, new = ([runs[seed] for seed in self._seeds[:seeds]] for runs in self._results.values())
         metrics, new_metrics = ([judged.result.metrics for judged in runs] for runs in (old, new))
         score = score_candidate(self._task.measures or default_measures(metrics), metrics, new_metrics)
-        name = name_arms([self._task.baseline])[0].name
-        return Evaluation(score=score, feedback=describe_runs(score.parts, old, new, name), stage=stage)
+        feedback = describe_runs(score.parts, old, new, name_arms([self._task.baseline])[0].name)
+        return Evaluation(score=score, feedback=feedback, stage=stage, same_tasks=self._same_tasks)
 
     def _jobs(self, seeds: Sequence[int]) -> Iterator[RunJob]:
         for seed in seeds:

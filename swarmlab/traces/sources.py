@@ -53,11 +53,16 @@ def open_trace(text: str, seed: int = 0, *, progress: Callable[[float], None] | 
         raise api.InvalidSpec(f"{text.strip()}: JSON that is nested too deeply") from None
 
 
-def _open(text: str, seed: int, progress: Callable[[float], None] | None) -> Trace:
+def _split(text: str) -> list[tuple[str, str]]:
+    """Return the parts of a text: ("+", source) and ("|", step)."""
     # A path may contain the separators.
     words = [text.strip()] if path_of(text.strip()) else _JOINTS.split(text.strip())
     joints = ["+", *(step or source for step, source in zip(words[1::3], words[2::3], strict=True))]
-    pieces = list(zip(joints, words[::3], strict=True))
+    return list(zip(joints, words[::3], strict=True))
+
+
+def _open(text: str, seed: int, progress: Callable[[float], None] | None) -> Trace:
+    pieces = _split(text)
     found: Trace | None = None
     for place, (joint, piece) in enumerate(pieces):
         if progress:
@@ -110,6 +115,36 @@ def is_scenario(workload: str) -> bool:
     from swarmlab.traces.formats import START
 
     return not (path.is_file() and is_kubernetes(read_text(path, START)))
+
+
+def is_recorded(workload: str) -> bool:
+    """Return whether a workload has tasks from a file or a swarm. Then other seeds give no independent workloads.
+
+    Steps such as `thin` do not change that: all that they choose is from the same recording.
+    """
+    if is_scenario(workload):
+        return False
+    sources = [piece for joint, piece in _split(workload) if joint == "+"]
+    others = [piece for piece in sources if path_of(piece) or piece.partition(":")[0] not in GENERATORS]
+    # Beside a generator, a file may have only machines.
+    return others == sources or any(len(open_trace(piece)) for piece in others)
+
+
+def window_length(workload: str, windows: int) -> api.Duration:
+    """Return the whole seconds of each of this many windows that cover a workload.
+
+    Raises:
+        InvalidSpec: No task arrives in one of them. The errors of `open_trace`, too.
+    """
+    trace = open_trace(workload)
+    length = (trace.span // windows // api.SECOND + 1) * api.SECOND
+    used = len(np.unique(trace.at // length))
+    if used < windows:
+        raise api.InvalidSpec(
+            f"{workload}: tasks arrive in {used} of {windows} windows of {length // api.SECOND} s, wanted: in each; "
+            "use fewer windows, or a longer trace"
+        )
+    return api.Duration(length)
 
 
 def path_of(text: str) -> Path | None:

@@ -6,6 +6,8 @@ import pytest
 from command_line import run_command
 
 from swarmlab.cli.exit_codes import Exit
+from swarmlab.traces.json_format import write_json
+from swarmlab.traces.sources import open_trace
 
 TASK = ("--cluster", "4x4cpu/8GiB", "--workload", "poisson:rate=1/s,tasks=12,lifetime=endless,cpu=1", "--jobs", "1")
 CANDIDATE = """
@@ -62,6 +64,17 @@ def test_score_and_cache(evaluate, cache):
     assert evaluate("--seeds", "2") == (code, first)
     changed = [file.stat().st_mtime_ns != mtime for file, mtime in zip(files, before, strict=True)]
     assert changed == [True, False]
+
+
+def test_recorded_tasks_give_no_interval(tmp_path):
+    """Beside a generator, a file with machines alone is no reason for that."""
+    (tmp_path / "tasks.csv").write_text("arrival,cpus,memory\n" + "0,1,1GiB\n" * 5)
+    write_json(open_trace("poisson:tasks=1 | machines:4x4cpu/8GiB | slice:1h-2h"), tmp_path / "machines.json")
+    words = ["evaluate", "binpack", "--seeds", "2", "--jobs", "1", "--workload"]
+    recorded = run_command([*words, str(tmp_path / "tasks.csv"), "--cluster", "4x4cpu/8GiB"]).lines
+    generated = run_command([*words, f"{tmp_path / 'machines.json'} + poisson:tasks=5,cpu=1"]).lines
+    assert (".." in recorded[0], ".." in generated[0]) == (False, True)
+    assert recorded[1].startswith("There is no interval: each seed ran the same recorded tasks")
 
 
 def test_stages_and_refusals(evaluate, cache):

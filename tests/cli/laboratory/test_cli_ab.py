@@ -67,8 +67,46 @@ def test_moves_that_balance_the_cluster_are_worth_their_price(capsys: pytest.Cap
     assert main([*words, "--candidate", "rebalance"]) == Exit.OK
     out = capsys.readouterr().out
     assert out.startswith("rebalance is better than spread: the deviation of the nodes' ")
+    assert "the intervals are about the chance within it alone" in out
     assert "For that, it moves 2 tasks instead of 0." in out
     assert main([*words, "--baseline", "rebalance", "--candidate", "spread"]) == Exit.ERROR
+
+
+def _days(folder: Path) -> Path:
+    """Return a trace of six minutes, in each of which two tasks more arrive than in the one before."""
+    rows = [f"{60 * minute + 2 * task},20,1,1GiB" for minute in range(6) for task in range(2 * minute + 2)]
+    (folder / "days.csv").write_text("\n".join(["arrival,lifetime,cpus,memory", *rows, "359,1,1,1GiB\n"]))
+    return folder / "days.csv"
+
+
+PACKING = ["ab", "--cluster", "6x4cpu/8GiB", "--candidate", "binpack", "--metric", "packing", "--jobs", "1", "-q"]
+
+
+@pytest.mark.parametrize("more", ["", " | jitter:1s", " + poisson:rate=1/s,tasks=3"])
+def test_recorded_tasks_give_no_interval(tmp_path: Path, capsys: pytest.CaptureFixture[str], more: str) -> None:
+    """Seeds do not show how a result varies from day to day. The verdict about these tasks stays."""
+    words = ["--workload", f"{_days(tmp_path)}{more}", "--seeds", "6", "--gate", "packing >= +1%"]
+    files = [word for name in ("json", "markdown", "junit") for word in (f"--{name}", str(tmp_path / name))]
+    assert main([*PACKING, *words, *files]) == Exit.OK
+    out = capsys.readouterr().out
+    assert re.search(r"^packing .*% \(\?\) +better$", out, re.MULTILINE)
+    assert "each seed ran the same recorded tasks" in out
+    assert "intervals of all judged metrics hold" not in out
+    assert not re.search(r"\d\.\.", out + (tmp_path / "markdown").read_text() + (tmp_path / "junit").read_text())
+    assert _report(tmp_path / "json")["plan"]["same_tasks"]
+
+
+def test_windows_of_a_trace_give_an_interval(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """It is as wide as the windows differ, whatever the first seed is."""
+    words = [*PACKING, "--workload", str(_days(tmp_path)), "--report-only", "--json", str(tmp_path / "report")]
+    assert main([*words, "--windows", "6", "--first-seed", "40"]) == Exit.OK
+    assert "Each seed ran another 1m of the workload" in capsys.readouterr().out
+    [comparison] = _report(tmp_path / "report")["comparisons"]
+    [packing] = [effect for effect in comparison["effects"] if effect["metric"] == "packing"]
+    assert comparison["seeds"] == 6
+    assert packing["change_high"] - packing["change_low"] > 0.1
+    assert main([*words, "--windows", "60"]) == Exit.INVALID
+    assert "of 60 windows of 6 s, wanted: in each" in capsys.readouterr().err
 
 
 def test_a_candidate_that_raises_at_one_seed(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -126,6 +164,8 @@ def test_a_file_as_it_was_at_a_commit(
         (["--candidate", "binpack", "--html", "/no/such/x.html"], Exit.STATE, "--html: /no/such/x.html: its directory"),
         (["--candidate", "binpack", "--workload", "none.csv", "--jobs", "1"], Exit.INVALID, "none.csv: no such file"),
         (["--candidate", "binpack", "--floor", "x"], Exit.USAGE, "--floor: 'x', wanted: a percentage from 0 to 100"),
+        (["--candidate", "binpack", "--windows", "6"], Exit.USAGE, "--windows needs a --workload with recorded tasks"),
+        (["--candidate", "binpack", "--windows", "6", "--seeds", "6"], Exit.USAGE, "cannot be combined"),
         (["--sweep", "weight"], Exit.USAGE, "--sweep: 'weight', wanted: KEY=VALUE,VALUE"),
         (
             ["--candidate", "binpack", *WORKLOAD, "--gate", "moovs <= 3", "--jobs", "1"],

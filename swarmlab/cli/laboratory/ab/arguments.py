@@ -43,6 +43,9 @@ def ab_arguments(parser: Parser) -> None:
     parser.value("--baseline-ref", "GITREF", "run the baseline with the code of this commit, tag or branch")
     parser.value("--candidate-ref", "GITREF", "run the candidates with the code of this commit, tag or branch")
     parser.value("--seeds", "N", "maximum number of seeds, at least 6 for a verdict (default 30)", positive)
+    parser.value(
+        "--windows", "N", "cut a recorded workload into N periods, one for each seed: gives intervals", positive
+    )
     parser.value("--first-seed", "N", "first seed (default 1)", count)
     parser.switch("--all-seeds", "run all seeds, even if the verdict is clear earlier")
     parser.many("--metric", "NAME", "metric for the verdict; may be repeated (default: see docs/ab.md)")
@@ -77,5 +80,7 @@ def _check(options: argparse.Namespace) -> None:
             "nothing to compare; add --candidate NAME or FILE:CLASS, or another difference such as --sweep",
             "swarmlab ab",
         )
+    if options.windows and options.seeds:
+        raise UsageError("--windows and --seeds cannot be combined: each window has one seed", "swarmlab ab")
     if options.confidence is not None and not 0.5 <= options.confidence < 1:
         raise UsageError(f"--confidence: {100 * options.confidence:g}, wanted: at least 50 and less than 100")

@@ -36,6 +36,7 @@ from swarmlab.experiment.report_text import (
 )
 from swarmlab.experiment.runs import Arm, CandidateLimits, Run, name_arms
 from swarmlab.experiment.trial import Trial, TrialPlan, TrialReport
+from swarmlab.traces.sources import is_recorded, window_length
 
 if TYPE_CHECKING:
     from swarmlab.experiment.versions import CodeVersion
@@ -115,6 +116,8 @@ def _plan(options: argparse.Namespace) -> TrialPlan:
         if cluster:
             raise UsageError("--cluster needs --workload", "swarmlab ab")
         cluster, workload = CLUSTER, WORKLOAD
+    if options.windows and not is_recorded(workload):
+        raise UsageError("--windows needs a --workload with recorded tasks; for others, use --seeds", "swarmlab ab")
     arms, aim = _arms(options)
     rules = ComparisonRules(
         measures=parse_measures(options.metric),
@@ -133,10 +136,13 @@ def _plan(options: argparse.Namespace) -> TrialPlan:
             horizon=api.Duration(options.horizon or 0),
             limits=limits_of(options),
         ),
-        seeds=options.seeds or SEEDS,
+        seeds=options.windows or options.seeds or SEEDS,
         first_seed=1 if options.first_seed is None else options.first_seed,
         rules=rules,
-        early=not options.all_seeds,
+        # The first windows are no random sample of a trace.
+        early=not options.all_seeds and not options.windows,
+        window=window_length(workload, options.windows) if options.windows else api.Duration(0),
+        same_tasks=not options.windows and is_recorded(workload),
     )
 
 
@@ -207,6 +213,7 @@ def _report_text(name: str, report: TrialReport, trial: Trial) -> str:
     """Return the text of the file that a flag of `FILES` names."""
     if name == "json":
         return json.dumps(plain(report), ensure_ascii=False, indent=2) + "\n"
+    report = report.for_readers()
     if name == "markdown":
         from swarmlab.experiment.markdown import markdown_of
 
@@ -228,6 +235,7 @@ def _report_text(name: str, report: TrialReport, trial: Trial) -> str:
 
 def _print(report: TrialReport, output: str) -> None:
     if not show_data((f"{one.candidate}: {one.verdict}" for one in report.comparisons), report, output):
+        report = report.for_readers()
         for comparison in report.comparisons:
             print(comparison.summary)
         print(describe_conditions(report))

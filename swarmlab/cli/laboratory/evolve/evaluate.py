@@ -68,6 +68,7 @@ def document_of(found: Evaluation) -> dict[str, object]:
     return {
         "combined_score": score.combined if score else None,
         "interval": score.interval if score else None,
+        "same_tasks": found.same_tasks,
         "parts": {part.metric: part.score for part in parts},
         "metrics": {part.metric: {"baseline": part.baseline, "candidate": part.candidate} for part in parts},
         "feedback": "\n".join(found.feedback),
@@ -78,8 +79,11 @@ def document_of(found: Evaluation) -> dict[str, object]:
 
 def _print(found: Evaluation, baseline: str, output: str) -> None:
     if found.score is not None:
-        interval = "" if found.score.interval is None else " ({:.3f}..{:.3f})".format(*found.score.interval)
+        ends = None if found.same_tasks else found.score.interval
+        interval = "" if ends is None else " ({:.3f}..{:.3f})".format(*ends)
         print(f"score: {found.score.combined:.3f}{interval}; {EQUAL} is as good as {baseline}, and higher is better")
+        if found.same_tasks:
+            print("There is no interval: each seed ran the same recorded tasks, which says nothing about others.")
         print()
         show(found.score.parts, PARTS, output=output)
         print()
