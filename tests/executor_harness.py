@@ -13,7 +13,16 @@ import msgspec
 from docker_engine import TEST_CLUSTER, TEST_IMAGE
 from waiting import PATIENCE_SECONDS
 
-from swarmlab.agent.exec import ControllerOperation, Execute, Executed, Executor, Interrupt, LogOptions, TaskLogLine
+from swarmlab.agent.exec import (
+    AddressesFound,
+    ControllerOperation,
+    Execute,
+    Executed,
+    Executor,
+    Interrupt,
+    LogOptions,
+    TaskLogLine,
+)
 from swarmlab.api import (
     Annotations,
     Config,
@@ -112,7 +121,9 @@ class ExecutorHarness:
             assert answer.error is None, answer.error
 
     def answered(self, event: Event) -> None:
-        """Store an event."""
+        """Store the result of an operation."""
+        if isinstance(event, AddressesFound):
+            return
         assert isinstance(event, Executed)
         self.answers.append(event)
         self._waiting.pop(event.task_id).set_result(event)

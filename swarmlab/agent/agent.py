@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.agent.exec import (
+    AddressesFound,
     Configure,
     ControllerOperation,
     Describe,
@@ -228,8 +229,8 @@ class Agent:
     opened. Without a manager, the tasks continue. After `LeaveRequested` every task is removed from the node, then
     `Retire` follows.
 
-    Takes from the executor: `RecordsRestored`, `Described`, `Executed`, `LeaveRequested`. The manager's address is
-    `manager`.
+    Takes from the executor: `RecordsRestored`, `Described`, `Executed`, `AddressesFound`, `LeaveRequested`. The
+    manager's address is `manager`.
     """
 
     name = "agent"
@@ -274,6 +275,8 @@ class Agent:
             case Executed():
                 self._meter.end(event, now)
                 return self._worker.on_executed(event, now)
+            case AddressesFound():
+                return self._worker.on_addresses_found(event, now)
             case Received(sender, message, call) if sender == self._manager:
                 return self._session.on_message(message, call, now)
             case Disconnected(peer) if peer == self._manager:

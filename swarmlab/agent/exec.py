@@ -112,6 +112,13 @@ class Executed(Event, frozen=True, gc=True):
     addresses: Mapping[str, str] = {}
 
 
+class AddressesFound(Event, frozen=True, gc=True):
+    """The addresses of a running task, read before a WAIT. An earlier release may have started it, and stored none."""
+
+    task_id: api.TaskId
+    networks: tuple[api.ContainerNetwork, ...]
+
+
 class Described(Event, frozen=True, gc=True):
     """Result of `Describe`: a description, or the error that prevented one.
 

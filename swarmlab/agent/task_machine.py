@@ -152,6 +152,13 @@ class TaskMachine:
         """End the delay after a temporary error."""
         self._retrying = None
 
+    def set_addresses(self, networks: tuple[api.ContainerNetwork, ...]) -> None:
+        """Put the addresses of its container into the status. State and timestamp stay."""
+        container = self.status.container
+        if container is not None and container.networks != networks:
+            self.status = replace(self.status, container=replace(container, networks=networks))
+            self._unsaved = self._has_changed = True
+
     def on_executed(self, event: Executed, now: api.Instant) -> bool:
         """Process the result of the current operation. Return False if it belongs to another one."""
         if event.operation is not self.in_hand:

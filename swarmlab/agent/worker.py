@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.agent.exec import Dependencies, Executed, Persist, TaskRecord
+from swarmlab.agent.exec import AddressesFound, Dependencies, Executed, Persist, TaskRecord
 from swarmlab.agent.task_machine import TaskMachine
 from swarmlab.component import Effect, Record
 
@@ -121,6 +121,12 @@ class Worker:
             in_hand = machine.in_hand.value if machine is not None and machine.in_hand is not None else None
             fields = {"task": event.task_id, "operation": event.operation.value, "in_hand": in_hand}
             return [Record("stray-answer", fields)]
+        return self._advance([event.task_id], now)
+
+    def on_addresses_found(self, event: AddressesFound, now: api.Instant) -> list[Effect]:
+        machine = self._machines.get(event.task_id)
+        if machine is not None:
+            machine.set_addresses(event.networks)
         return self._advance([event.task_id], now)
 
     def retry(self, task_id: api.TaskId, now: api.Instant) -> list[Effect]:

@@ -8,6 +8,7 @@ from typing import Protocol, Self
 
 from swarmlab import api
 from swarmlab.agent.exec import (
+    AddressesFound,
     Configure,
     Controller,
     ControllerOperation,
@@ -193,6 +194,8 @@ class ControllerDriver:
                 and self._executor.uses_host_network(effect.task)
             ):
                 await self._ports.reserve(effect.task)
+            if effect.operation is ControllerOperation.WAIT and effect.task.networks:
+                await self._post_addresses(effect.task_id, controller)
             await getattr(controller, effect.operation.value)()  # they have the same names
         except api.ExecutorError as failed:
             error = failed
@@ -209,6 +212,16 @@ class ControllerDriver:
         if self._ports is not None and status.addresses:
             self._ports.set_addresses(status.addresses)
         return error, status
+
+    async def _post_addresses(self, task_id: api.TaskId, controller: Controller) -> None:
+        """Post the addresses of a running task. A failure to read them does not end the task."""
+        try:
+            container = (await controller.status()).container
+        except api.ExecutorError as failed:
+            _log.warning("addresses_unknown task=%s error=%s", task_id, failed)
+        else:
+            if container is not None and container.networks and not self._closing:
+                self._post(AddressesFound(task_id, container.networks))
 
     async def _runtime_status(self, effect: Execute, controller: Controller) -> RuntimeStatus:
         """Return the runtime status of the task; an empty one if the runtime fails: the operation itself is over."""

@@ -6,9 +6,29 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 import swarmlab.agent.task_machine
-from swarmlab.agent import TRANSITIONS, Reporter, TaskMachine, transition_diagram
-from swarmlab.agent.exec import ControllerOperation, Dependencies, Execute, Executed, Interrupt, Persist
-from swarmlab.api import ExecutorError, Instant, Task, TaskId, TaskState, TaskStatus, is_dead
+from swarmlab.agent import TRANSITIONS, Reporter, TaskMachine, Worker, transition_diagram
+from swarmlab.agent.exec import (
+    AddressesFound,
+    ControllerOperation,
+    Dependencies,
+    Execute,
+    Executed,
+    Interrupt,
+    Persist,
+    TaskRecord,
+)
+from swarmlab.api import (
+    ContainerNetwork,
+    ContainerStatus,
+    ExecutorError,
+    Instant,
+    NetworkId,
+    Task,
+    TaskId,
+    TaskState,
+    TaskStatus,
+    is_dead,
+)
 from swarmlab.component import Effect, SetTimer
 
 S = TaskState
@@ -42,6 +62,19 @@ def test_a_state_of_a_later_manager_counts_as_the_one_below() -> None:
     assert a_machine(TaskState(400)).status.state is S.READY
     assert a_machine(TaskState(100)).status.state is S.ASSIGNED
     assert a_machine(TaskState(700)).status.state == 700
+
+
+def test_addresses_of_a_running_task_are_stored_and_reported_once() -> None:
+    """After an upgrade, the stored status lacks them."""
+    reporter, now = Reporter(), Instant(5)
+    worker, status = Worker(reporter), TaskStatus(state=S.RUNNING, container=ContainerStatus(container_id="c1"))
+    worker.restore([TaskRecord(Task(id=TaskId("t1"), desired_state=S.RUNNING), status)], now)
+    found = AddressesFound(TaskId("t1"), (ContainerNetwork(NetworkId("n1"), ("172.18.0.2/16",)),))
+    [persist], [update] = worker.on_addresses_found(found, now), reporter.next_call()
+    wanted = TaskStatus(state=S.RUNNING, container=ContainerStatus(container_id="c1", networks=found.networks))
+    assert persist.kept.status == update.status == wanted
+    reporter.on_call_confirmed()
+    assert (worker.on_addresses_found(found, now), reporter.next_call()) == ([], ())
 
 
 class EffectChecker:

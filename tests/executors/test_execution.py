@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from waiting import PATIENCE_SECONDS
 
 from swarmlab.agent.exec import (
+    AddressesFound,
     Configure,
     Controller,
     ControllerOperation,
@@ -21,12 +22,15 @@ from swarmlab.agent.exec import (
     TaskLogLine,
 )
 from swarmlab.api import (
+    ContainerNetwork,
     ContainerSpec,
     ContainerStatus,
     EncryptionKey,
     ExecutorError,
     Instant,
     LogStream,
+    NetworkAttachment,
+    NetworkId,
     Node,
     NodeDescription,
     NotFound,
@@ -188,6 +192,25 @@ async def test_each_operation_is_its_step_and_its_answer(
     answer = await bench.do(operation)
     assert [name for name, _ in bench.executor.done] == steps
     assert answer == Executed(TASK.id, operation, None, SEEN.container if has_status else None)
+
+
+@pytest.mark.parametrize("fails", [False, True])
+async def test_addresses_are_read_before_a_task_is_waited_for(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch, fails: bool
+) -> None:
+    """An earlier release has started the task without them. If they cannot be read, the task goes on."""
+    networks = (ContainerNetwork(NetworkId("n1"), ("172.18.0.2/16",)),)
+
+    async def status(_: ScriptedController) -> RuntimeStatus:
+        if fails:
+            raise ExecutorError("no answer")
+        return RuntimeStatus(ContainerStatus(networks=networks))
+
+    monkeypatch.setattr(ScriptedController, "status", status)
+    bench.executor.step = for_ever
+    bench.give(ControllerOperation.WAIT, Task(id=TASK.id, spec=TASK.spec, networks=(NetworkAttachment(),)))
+    await until_begun(bench, "wait")
+    assert bench.events == ([] if fails else [AddressesFound(TASK.id, networks)])
 
 
 async def test_an_executors_error_is_the_answer(bench: Bench) -> None:
