@@ -10,7 +10,7 @@ STAMP := $(VENV)/.installed
 # modules, and without the cache each would compile them again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo page quick test soak fleet interop check bench install clean
+.PHONY: demo page quick test soak fleet month interop check bench install clean
 
 install: $(STAMP)
 
@@ -48,6 +48,10 @@ soak: $(STAMP)
 # Three managers and three workers as real processes: kills, partitions, full disks, recovery, bad input at the port.
 fleet: $(STAMP)
 	.ci/test tests/fleet
+
+# A cluster that is a month old: cleaned /tmp, new certificates, full disks, a new leader, other versions. Needs root.
+month: $(STAMP)
+	.ci/test -s tests/fleet/month.py
 
 # Docker Engines join swarmlab, and swarmlab joins Docker. Needs root; exit code 3 if this machine cannot run it.
 interop: $(STAMP)
