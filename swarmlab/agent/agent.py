@@ -41,7 +41,7 @@ _TASK_RETRY = "retry/"
 #: Back-off after a failure: the bound becomes `min(FIRST + 2 x bound, LONGEST)`. The delay is uniform below it.
 BACKOFF_FIRST = api.Duration(100 * api.MILLISECOND)
 BACKOFF_LONGEST = api.Duration(8 * api.SECOND)
-#: Timeout of unary calls, and of the first message of a session.
+#: Default timeout of unary calls, and of the first message of a session.
 CALL_TIMEOUT = api.Duration(5 * api.SECOND)
 
 #: Timers of a session.
@@ -61,8 +61,15 @@ class AgentSession:
     """
 
     def __init__(
-        self, rng: random.Random, node_id: api.NodeId, manager: str, worker: Worker, reporter: Reporter
+        self,
+        rng: random.Random,
+        node_id: api.NodeId,
+        manager: str,
+        worker: Worker,
+        reporter: Reporter,
+        call_timeout: api.Duration,
     ) -> None:
+        self._call_timeout = call_timeout
         self._rng = rng
         self._node_id = node_id
         self._manager = manager
@@ -111,7 +118,7 @@ class AgentSession:
         if timed_out is None or timed_out not in self._calls.values():
             return []
         return self.on_failure(
-            api.ProposalUnknown(f"no answer to the {timed_out} call within {CALL_TIMEOUT // api.SECOND} s"), now
+            api.ProposalUnknown(f"no answer to the {timed_out} call within {self._call_timeout // api.SECOND} s"), now
         )
 
     def on_message(self, message: Any, call: int, now: api.Instant) -> list[Effect]:
@@ -176,7 +183,7 @@ class AgentSession:
         self._calls[self._last_call] = kind
         effects: list[Effect] = [Send(self._manager, message, self._last_call)]
         if kind in LATE:
-            effects.append(SetTimer(LATE[kind], api.after(now, CALL_TIMEOUT)))
+            effects.append(SetTimer(LATE[kind], api.after(now, self._call_timeout)))
         return effects
 
     def _on_session_message(self, message: api.SessionMessage, now: api.Instant) -> list[Effect]:
@@ -235,13 +242,21 @@ class Agent:
 
     name = "agent"
 
-    def __init__(self, hostname: str, rng: random.Random, *, node_id: api.NodeId, manager: str = "manager") -> None:
+    def __init__(
+        self,
+        hostname: str,
+        rng: random.Random,
+        *,
+        node_id: api.NodeId,
+        manager: str = "manager",
+        call_timeout: api.Duration = CALL_TIMEOUT,
+    ) -> None:
         self._hostname = hostname
         self._node_id = node_id
         self._manager = manager
         self._reporter = Reporter()
         self._worker = Worker(self._reporter)
-        self._session = AgentSession(rng, node_id, manager, self._worker, self._reporter)
+        self._session = AgentSession(rng, node_id, manager, self._worker, self._reporter, call_timeout)
         self._described = False
         self._leaving = False
         self._retired = False

@@ -27,7 +27,7 @@ from swarmlab.daemon.monitoring import (
 from swarmlab.daemon.new_swarm import first_member_start, standalone_start
 from swarmlab.daemon.node_parts import NodeParts
 from swarmlab.daemon.page_source import page_source
-from swarmlab.daemon.process_context import ProcessContext, StackedContext
+from swarmlab.daemon.process_context import EMBEDDED_GRACE, ProcessContext, StackedContext
 from swarmlab.daemon.recovery import change_settings
 from swarmlab.daemon.relay_runner import RelayRunner, node_relay
 from swarmlab.daemon.state_directory import SOCKET, NodeRecord, StateDirectory
@@ -147,7 +147,8 @@ class Daemon(StackedContext):
         if not self.embedded and self.executor.name != "sim":
             self.relay = node_relay(self.config, self.directory.path, group)
             stack.push_async_callback(self.relay.close)
-        self.context = ProcessContext(seed, self.clock, self.event_log.record, group, failure_signal)
+        grace = EMBEDDED_GRACE if self.embedded else api.Duration(0)
+        self.context = ProcessContext(seed, self.clock, self.event_log.record, group, failure_signal, grace)
         if not self.embedded:
             await stack.enter_async_context(SocketServer(self.socket, (self.local_services,)))
             gateway = GatewayProcess(

@@ -30,7 +30,7 @@ from swarmlab.edges.loop_driver import LoopTimers
 from swarmlab.edges.scratch import socket_directory
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.edges.tls.signer import authority_ports
-from swarmlab.edges.tls.terminator import TlsTerminator
+from swarmlab.edges.tls.terminator import ConnectionLimits, TlsTerminator
 from swarmlab.manager.dispatcher import ManagersChanged, ProcessStalled
 from swarmlab.metrics.registry import MetricRegistry, MetricsSnapshot, merge_snapshots
 from swarmlab.node import (
@@ -186,8 +186,9 @@ class ManagerRunner(StackedContext):
         )
         # The path of the state directory may be too long for a socket.
         inner_socket = stack.enter_context(socket_directory()) / "s"
+        limits = ConnectionLimits(handshake_seconds=2 * process.call_timeout / api.SECOND)
         terminator = self._tls_terminator = TlsTerminator(
-            listen.host, listen.port, inner_socket, security.server_context
+            listen.host, listen.port, inner_socket, security.server_context, limits
         )
         forwarder = self._forwarder = Forwarder(
             control_plane,
@@ -270,6 +271,7 @@ class ManagerRunner(StackedContext):
                 manager_id=self._membership.security.node_id,
                 debounce=config.debounce,
                 settle=config.settle,
+                connected_grace=process.connected_grace,
             ),
             self.host,
             Ports(clock=process.clock, timers=create_timers, send=router.send, record=process.record),

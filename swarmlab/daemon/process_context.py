@@ -7,10 +7,15 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import Any, NamedTuple, Self
 
 from swarmlab import api
+from swarmlab.agent import CALL_TIMEOUT
 from swarmlab.daemon.config import Address
 from swarmlab.edges.loop_driver import FailureSignal
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.node import Manager
+
+#: Extra time for answers and heartbeats between nodes of one process. They are late only because the process is, and a
+#: node that ends closes its connections. Workers that gave up would connect again, which makes it later still.
+EMBEDDED_GRACE = api.Duration(2 * api.MINUTE)
 
 
 class StackedContext(ABC):
@@ -44,6 +49,13 @@ class ProcessContext(NamedTuple):
     group: asyncio.TaskGroup
     #: Ends the group if a callback fails.
     failure_signal: FailureSignal
+    #: Extra time for answers and heartbeats on an open connection between a worker and a manager.
+    connected_grace: api.Duration = api.Duration(0)
+
+    @property
+    def call_timeout(self) -> api.Duration:
+        """How long a worker waits for an answer of a manager."""
+        return api.Duration(CALL_TIMEOUT + self.connected_grace)
 
 
 class ManagerContext(NamedTuple):

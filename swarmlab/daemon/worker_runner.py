@@ -105,6 +105,7 @@ class WorkerRunner(StackedContext):
             self,
             guard(self._probe),
             partial(relay.watch, security) if relay is not None else None,
+            call_timeout=context.call_timeout,
         )
         #: Nothing is sent, or nothing happens at all, any more.
         self._is_silent = self._is_frozen = False
@@ -214,7 +215,9 @@ class WorkerRunner(StackedContext):
             return self._timers
 
         return WorkerNode(
-            WorkerConfig(node_id=facts.node_id, hostname=facts.hostname, seed=context.seed),
+            WorkerConfig(
+                node_id=facts.node_id, hostname=facts.hostname, seed=context.seed, call_timeout=context.call_timeout
+            ),
             Ports(
                 clock=context.clock,
                 timers=timers,

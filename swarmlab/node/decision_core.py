@@ -90,6 +90,8 @@ class ManagerConfig(api.Value, frozen=True, kw_only=True):
     settle: api.Duration = api.seconds(1)
     #: The scheduler assigns tasks to nodes. If not, it only explains.
     places: bool = True
+    #: Extra time for the heartbeat of a node whose connection is open.
+    connected_grace: api.Duration = api.Duration(0)
 
 
 class DecisionCore(ABC):

@@ -61,6 +61,7 @@ class Manager(DecisionCore):
             manager_id=self._config.manager_id,
             address_of=self._neighbours.address_of,
             withdrawing=routes.withdrawing,
+            connected_grace=self._config.connected_grace,
         )
         components: list[Component] = [
             *control_plane_components(rng, self._scheduler, self._rebalancer),

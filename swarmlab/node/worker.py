@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from swarmlab import api
-from swarmlab.agent import Agent
+from swarmlab.agent import CALL_TIMEOUT, Agent
 from swarmlab.agent.exec import (
     Configure,
     Describe,
@@ -42,6 +42,7 @@ class WorkerConfig(api.Value, frozen=True, kw_only=True):
     hostname: str
     #: Seed of the agent's random generator, together with the node's id.
     seed: int = 0
+    call_timeout: api.Duration = CALL_TIMEOUT
 
 
 class WorkerPorts(NamedTuple):
@@ -61,7 +62,7 @@ class WorkerNode:
     def __init__(self, config: WorkerConfig, ports: Ports, worker_ports: WorkerPorts) -> None:
         timers = ports.timers(lambda _, timer: self.post(TimerFired(timer)))
         rng: random.Random = derived_rng(config.seed, f"agent/{config.node_id}")
-        self._agent = Agent(config.hostname, rng, node_id=config.node_id)
+        self._agent = Agent(config.hostname, rng, node_id=config.node_id, call_timeout=config.call_timeout)
         self.metrics_snapshot = self._agent.metrics_snapshot
         self._runner = ComponentRunner(
             [self._agent],

@@ -38,6 +38,8 @@ _OPTIONS: Options = (
     ("grpc.http2.max_ping_strikes", 2),
     # Nodes always have an open call. Other clients can reconnect.
     ("grpc.max_connection_idle_ms", 300_000),
+    # Seconds that a call may wait for a busy event loop. After gRPC's own 30, workers would lose their sessions.
+    ("grpc.server_max_unrequested_time_in_server", 120),
 )
 
 

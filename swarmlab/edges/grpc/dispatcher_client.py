@@ -9,6 +9,7 @@ from typing import Any, NamedTuple, Self, TypeVar
 import grpc
 
 from swarmlab import api
+from swarmlab.agent import CALL_TIMEOUT
 from swarmlab.api.wire import codec, decode, to_bytes
 from swarmlab.edges.grpc.errors import from_status
 from swarmlab.edges.grpc.forwarding import Channels
@@ -20,9 +21,8 @@ _log = logging.getLogger(__name__)
 
 V = TypeVar("V", bound=api.Value)
 
-#: Timeout of a unary call. It is a little shorter than the agent's own, which is that of SwarmKit, so that the failure
-#: counts against the right manager.
-CALL_SECONDS = 4.5
+#: A unary call ends this much before the timeout of the agent, so that the failure counts against the right manager.
+_EARLIER_SECONDS = 0.5
 _DISPATCHER = "/docker.swarmkit.v1.Dispatcher"
 LISTEN = "/docker.swarmkit.v1.LogBroker/ListenSubscriptions"
 _RELAY = "/swarmlab.relay.v1.Relay"
@@ -78,6 +78,7 @@ class DispatcherClient:
         unreached: Called with a manager to which no connection was possible.
         watch_routes: Receives the routes of published ports during a session, and reports to the manager; None: this
             node has no relay.
+        call_timeout: The agent's timeout of unary calls.
     """
 
     def __init__(
@@ -89,7 +90,10 @@ class DispatcherClient:
         node_tasks: NodeLogSource | None = None,
         unreached: Callable[[api.Peer], None] | None = None,
         watch_routes: Callable[[OpenRoutes, SendReport], Coroutine[Any, Any, None]] | None = None,
+        *,
+        call_timeout: api.Duration = CALL_TIMEOUT,
     ) -> None:
+        self._call_seconds = call_timeout / api.SECOND - _EARLIER_SECONDS
         self._remotes = remotes
         self._channels = channels
         self._receive = receive
@@ -177,7 +181,7 @@ class DispatcherClient:
         request = to_bytes(message)
         try:
             if not method.streams:
-                data = await connection.channel.unary_unary(method.path)(request, timeout=CALL_SECONDS)
+                data = await connection.channel.unary_unary(method.path)(request, timeout=self._call_seconds)
                 answer = _read(method.answer, data)
                 if connection is self._connection:
                     self._receive(answer, call)
@@ -204,7 +208,7 @@ class DispatcherClient:
             publish = partial(_publish_logs, connection.channel, self._node_tasks)
             self._start_task(connection, self._run_optional(connection, LISTEN, publish), LISTEN)
         if self._watch_routes is not None:
-            watch = partial(self._watch_routes, *_relay_calls(connection.channel))
+            watch = partial(self._watch_routes, *_relay_calls(connection.channel, self._call_seconds))
             self._start_task(connection, self._run_optional(connection, _RELAY, watch), _RELAY)
 
     async def _run_optional(
@@ -260,13 +264,13 @@ async def _publish_logs(channel: grpc.aio.Channel, node_tasks: NodeLogSource) ->
             publisher.close()
 
 
-def _relay_calls(channel: grpc.aio.Channel) -> tuple[OpenRoutes, SendReport]:
+def _relay_calls(channel: grpc.aio.Channel, seconds: float) -> tuple[OpenRoutes, SendReport]:
     def open_routes() -> AsyncGenerator[api.RoutesMessage, None]:
         call = channel.unary_stream(f"{_RELAY}/WatchRoutes")(to_bytes(api.WatchRoutesRequest()))
         return _read_stream(call, api.RoutesMessage)
 
     async def send_report(report: api.ReportRoutesRequest) -> None:
-        await channel.unary_unary(f"{_RELAY}/ReportRoutes")(to_bytes(report), timeout=CALL_SECONDS)
+        await channel.unary_unary(f"{_RELAY}/ReportRoutes")(to_bytes(report), timeout=seconds)
 
     return open_routes, send_report
 

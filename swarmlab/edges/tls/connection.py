@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import select
 import socket
 import ssl
 from collections.abc import Callable
@@ -69,6 +70,10 @@ class TlsConnection(asyncio.Protocol):
         self._transport = cast(asyncio.Transport, transport)
         peername = transport.get_extra_info("peername")
         self.address = peername[0].removeprefix("::ffff:") if isinstance(peername, tuple) else ""
+        if _has_ended(transport.get_extra_info("socket")):
+            # It gave up in the queue of a busy server. A handshake would only delay the clients that still wait.
+            self.abort()
+            return
         refusal = self._callbacks.accept(self)
         if refusal:
             _log.info("connection_refused address=%s reason=%s", self.address, refusal)
@@ -258,6 +263,13 @@ class PlainConnection(asyncio.Protocol):
         self._open_ones.discard(self._transport)
         self._outer.close("")
         self._ended()
+
+
+def _has_ended(client: socket.socket) -> bool:
+    """Return whether the client has closed its side, even if its bytes are unread."""
+    poller = select.poll()
+    poller.register(client, select.POLLRDHUP)
+    return bool(poller.poll(0))
 
 
 def _enable_keepalive(client: socket.socket) -> None:

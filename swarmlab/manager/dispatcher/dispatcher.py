@@ -84,6 +84,7 @@ class Dispatcher:
         orphan_after: How long a node may be DOWN before its tasks become ORPHANED.
         address_of: Returns the address of a connected node, without a port; empty if it is unknown.
         withdrawing: The tasks that relays may still connect clients to. Their stop is sent after `TasksWithdrawn`.
+        connected_grace: Extra time for the heartbeat of a node whose connection is open.
     """
 
     name = "dispatcher"
@@ -105,7 +106,9 @@ class Dispatcher:
         orphan_after: api.Duration = ORPHAN_AFTER,
         address_of: Callable[[api.NodeId], str] | None = None,
         withdrawing: Container[api.TaskId] = (),
+        connected_grace: api.Duration = api.Duration(0),  # noqa: B008 - a constant
     ) -> None:
+        self._connected_grace = connected_grace
         self._rng = rng
         self._managers = managers
         self._orphan_after = orphan_after
@@ -323,6 +326,10 @@ class Dispatcher:
         due = api.after(session.heartbeat_deadline, api.Duration(self._stalled - session.stalled_before))
         if now < due:
             self._extend_deadline(session, due)
+            return []
+        if session.call and not session.recheck_pending and now < due + self._connected_grace:
+            # The deadline stays, and counts as soon as the connection is closed.
+            self._delayed.schedule((_HEARTBEAT, node_id), api.after(now, api.heartbeat_period(self._cluster)))
             return []
         if self._extend_after_pause(session, now):
             return []

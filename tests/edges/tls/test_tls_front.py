@@ -139,6 +139,21 @@ async def test_garbage_ends_quickly_and_harms_nobody(port: ManagerEndpoint, garb
     assert await who(port, None) == "nobody"
 
 
+async def test_a_client_that_gave_up_in_the_queue_gets_no_handshake(port: ManagerEndpoint) -> None:
+    """Clients that try again would otherwise fill the queue faster than a busy manager empties it."""
+    hello = ssl.MemoryBIO()
+    with pytest.raises(ssl.SSLWantReadError):
+        client(port).wrap_bio(ssl.MemoryBIO(), hello, server_hostname="swarm-manager").do_handshake()
+    # The event loop does not run before the client has ended its side.
+    waiting = socket.create_connection(("127.0.0.1", port.front.port))
+    waiting.sendall(hello.read())
+    waiting.shutdown(socket.SHUT_WR)
+    reader, writer = await asyncio.open_connection(sock=waiting)
+    assert await ended(reader) == b""
+    writer.close()
+    assert await who(port, None)
+
+
 async def test_a_client_that_says_nothing_is_closed(tmp_path: Path) -> None:
     async with (
         manager_endpoint(tmp_path, ConnectionLimits(handshake_seconds=0.2)) as port,

@@ -35,8 +35,20 @@ from swarmlab.api import (
     Update,
     UpdateTaskStatusRequest,
     Version,
+    seconds,
 )
-from swarmlab.component import DELAY_TIMER, Disconnected, Effect, Propose, Proposed, Received, Record, Send, SetTimer
+from swarmlab.component import (
+    DELAY_TIMER,
+    Disconnected,
+    Effect,
+    Propose,
+    Proposed,
+    Received,
+    Record,
+    Send,
+    SetTimer,
+    TimerFired,
+)
 from swarmlab.manager.dispatcher import Dispatcher
 from swarmlab.manager.dispatcher.assignments import NodeStatusUpdate, StatusBatch
 from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot, apply
@@ -163,6 +175,21 @@ def test_ten_thousand_reports_do_not_wait() -> None:
     effects = report([10_000])
     [propose] = [effect for effect in effects if isinstance(effect, Propose)]
     assert len(propose.changes.groups) == 10_000
+
+
+@pytest.mark.parametrize(("closed_at", "down_at"), [(1, 15), (40, 55), (None, 130)])
+def test_only_a_connected_node_has_extra_time(closed_at: int | None, down_at: int) -> None:
+    """It sends no heartbeat. Three of them take 15 s; a node whose deadline is checked late gets them once more."""
+    manager = DispatcherWithStore(Node(id=N1), connected_grace=seconds(100))
+    manager.connect(["n1"])
+    for second in range(1, 200):
+        if second == closed_at:
+            manager.step(Disconnected("n1"))
+        manager.step(TimerFired(DELAY_TIMER))
+        if manager.view.node(N1).status.state is NodeState.DOWN:
+            break
+        manager.now = Instant(manager.now + 10**9)
+    assert second == down_at
 
 
 @pytest.mark.parametrize("connected", [True, False])
