@@ -7,8 +7,8 @@ from pathlib import Path
 _LASTING = (b"resource_tracker", b"plugin_fork_server")
 
 
-def children() -> set[int]:
-    """Return all descendants of this process, except the lasting ones."""
+def children(of: int | None = None) -> set[int]:
+    """Return all descendants of a process, by default of this one, except the lasting ones."""
     parents: dict[int, list[int]] = {}
     for entry in Path("/proc").iterdir():
         if entry.name.isdigit():
@@ -20,7 +20,7 @@ def children() -> set[int]:
                 continue
             parents.setdefault(int(fields[1]), []).append(int(entry.name))
     found: set[int] = set()
-    queue = [os.getpid()]
+    queue = [of or os.getpid()]
     while queue:
         below = parents.get(queue.pop(), [])
         found.update(below)
