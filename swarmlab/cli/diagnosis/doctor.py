@@ -6,10 +6,12 @@ import shutil
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect
+from swarmlab.cli.connection.paths import socket_path
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Finding, Level, no_leader_finding, run_checks
 from swarmlab.cli.exit_codes import Exit, Unreachable
 from swarmlab.cli.output.formats import show
@@ -30,7 +32,7 @@ async def doctor(options: argparse.Namespace) -> int:
     """Run all checks; exit code 1 if there is an error."""
     try:
         async with connect(options) as client:
-            found = await _collect_findings(client)
+            found = await _collect_findings(client, socket_path(options.socket))
     except Unreachable as error:
         found = [
             Finding(
@@ -45,7 +47,7 @@ async def doctor(options: argparse.Namespace) -> int:
     return Exit.ERROR if any(one.level is Level.ERROR for one in found) else Exit.OK
 
 
-async def _collect_findings(client: Client) -> list[Finding]:
+async def _collect_findings(client: Client, control: Path) -> list[Finding]:
     """Run the checks through the process behind the socket; if no manager leads, only those that are possible."""
     status = await client.status()
     try:
@@ -53,7 +55,7 @@ async def _collect_findings(client: Client) -> list[Finding]:
     except api.NotLeader:
         found = [no_leader_finding(_stopped(status))]
     if "docker" in await _executors(client, status):
-        found.append(await _engine())
+        found.append(await _engine(control))
     return found
 
 
@@ -144,20 +146,24 @@ async def _executors(client: Client, status: api.LabStatus) -> frozenset[str]:
         return workers
 
 
-async def _engine() -> Finding:
-    """Check whether the Docker Engine of this machine answers."""
-    from swarmlab.edges.docker import Engine
+async def _engine(control: Path) -> Finding:
+    """Check the Docker Engine through the Docker API beside the control socket.
 
-    engine = Engine()
+    The process there has found its Engine by its own environment, which may not be that of this command.
+    """
+    from swarmlab.docker_api.process import DOCKER_SOCKET
+    from swarmlab.edges.docker import Engine
+    from swarmlab.edges.docker.errors import EngineApiError
+
+    engine = Engine(f"unix://{control.with_name(DOCKER_SOCKET)}")
     try:
-        version = (await engine.version())["Version"]
-        return Finding(check="engine", level=Level.OK, text=f"Docker {version} answers at {engine.url}")
+        await engine.request("GET", "/containers/json", {"limit": "1"})
+    except EngineApiError as error:
+        remedy = "start it ('systemctl start docker'), or start the node with another DOCKER_HOST"
+        return Finding(check="engine", level=Level.ERROR, text=f"the Engine does not answer: {error}", remedy=remedy)
     except api.SwarmlabError as error:
-        return Finding(
-            check="engine",
-            level=Level.ERROR,
-            text=str(error),
-            remedy="start it ('systemctl start docker'), or set DOCKER_HOST to the address of another Engine",
-        )
+        text = f"the Engine was not checked, since the Docker API of this node does not answer: {error}"
+        return Finding(check="engine", level=Level.WARNING, text=text, remedy="see the log of the node's process")
     finally:
         await engine.close()
+    return Finding(check="engine", level=Level.OK, text="the Docker Engine of this node answers")

@@ -1,10 +1,14 @@
 """`doctor`: a cluster with many problems, a healthy one, and none at all."""
 
+import asyncio
 import json
+import os
 from pathlib import Path
 
 import pytest
 from cli_harness import NOW, CliHarness, a_node, a_service, a_task
+from command_line import SWARMLAB
+from executors.docker.mock_engine import MockEngine
 from msgspec.structs import replace
 
 from swarmlab.api import (
@@ -21,10 +25,12 @@ from swarmlab.api import (
     PluginInfo,
     Reachability,
     RebalanceStatus,
+    SwarmInitRequest,
     TaskState,
 )
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Finding, Level, run_checks
 from swarmlab.cli.main import main
+from swarmlab.daemon import Daemon, DaemonConfig
 
 _MINUTE = 60_000_000_000
 
@@ -139,6 +145,27 @@ def test_docker_engines_with_one_id() -> None:
     assert problems(w1, w2, on_machine("w3", "10.0.0.2", "B"), *processes) == []
     (text,) = problems(w1, w2, on_machine("w4", "10.0.0.2", "A"))
     assert text.startswith("the Docker Engines of w1, w4 have the same id")
+
+
+async def test_the_engine_is_that_of_the_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """DOCKER_HOST is set in the terminal of the node, and not in that of `doctor`."""
+
+    async def engine_level() -> str:
+        environment = os.environ | {"DOCKER_HOST": f"unix://{tmp_path}/none", "SWARMLAB_SOCKET": str(daemon.socket)}
+        doctor = await asyncio.create_subprocess_exec(
+            *SWARMLAB, "doctor", "-o", "json", env=environment, stdout=asyncio.subprocess.PIPE
+        )
+        return next(one["level"] for one in json.loads((await doctor.communicate())[0]) if one["check"] == "engine")
+
+    engine = MockEngine()
+    async with engine.on_socket(tmp_path / "engine.sock") as url:
+        monkeypatch.setenv("DOCKER_HOST", url)
+        config = DaemonConfig(state_dir=tmp_path / "node", listen_addr="127.0.0.1:0", executor="docker", tick_ms=50)
+        async with Daemon(config) as daemon:
+            await daemon.init(SwarmInitRequest())
+            assert await engine_level() == "ok"
+            engine.refusals["/containers"] = 500, "layer does not exist"
+            assert await engine_level() == "error"
 
 
 def test_each_problem_needs_a_remedy() -> None:
