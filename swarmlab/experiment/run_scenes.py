@@ -29,9 +29,13 @@ if TYPE_CHECKING:
 
 #: A workload is shown in this many steps. What changes within a step moves together.
 STEPS = 12
-#: Largest run that a page plays: changes of places, and nodes. Two such runs take some 500 KB.
-MOST_CHANGES = 5_000
+#: Largest run that a page plays: changes of places, and nodes. Two such runs take less than 1 MB.
+MOST_CHANGES = 25_000
 MOST_NODES = 1_000
+#: Of a workload, only what differs at the end of a step counts. Its recording ends at this multiple of the limit.
+_UNSEEN = 4
+#: With more changes, tasks on nodes have no reasons.
+_MOST_REASONS = 3_000
 #: As `Run.metrics`, this leaves out the costly metrics. They have no values over time.
 _CHEAP = ("moves",)
 
@@ -170,7 +174,7 @@ class _WorkloadRecording:
 
         def apply(committed: Committed) -> None:
             recorder.apply(committed, cluster.heap.now)
-            _check_length(recorder.moves)
+            _check_length(recorder.moves // _UNSEEN)
 
         cluster.subscribe(apply)
 
@@ -183,6 +187,10 @@ class _WorkloadRecording:
         moves = [change for change in panel.changes if not change.stays or change.to is None]
         changes = [replace(change, slot=slots[change.slot], state="", stays=False) for change in moves]
         steps = list(_steps(changes, self._span / api.SECOND / STEPS))
+        shown = [change for news, _ in steps for change in news]
+        _check_length(len(shown))
+        if len(shown) > _MOST_REASONS:
+            shown = [replace(change, why="") if change.to else change for change in shown]
         first, *events = scene.beats
         span = format_duration(round(self._span / api.SECOND) * api.SECOND)
         title = f"{count_of(len(slots), 'task')} come to {count_of(len(scene.nodes), 'node')} in {span}."
@@ -192,7 +200,7 @@ class _WorkloadRecording:
             panels=(
                 replace(
                     panel,
-                    changes=tuple(change for news, _ in steps for change in news),
+                    changes=tuple(shown),
                     says=(Saying(at=0.0, say="No tasks run."), *(saying for _, saying in steps)),
                 ),
             ),

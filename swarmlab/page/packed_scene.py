@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from swarmlab import api
 from swarmlab.page.scene import PageNode, Scene, StrategyPanel
@@ -18,23 +18,43 @@ def encode_scene(scene: Scene) -> bytes:
 
     * `nodes`: id, name and a number in `shapes`, which has all else once for equal nodes.
     * `start` and `states` of a panel: `places`, which is {state: {service: places of its slots}}.
+    * `changes` of a panel: the end of the slot's name, the number of the node or -1, and a number in the panel's
+      `shapes`. There, `slot` is the name of the service.
     """
-    shapes: dict[bytes, int] = {}
-    nodes = [(node.id, node.name, shapes.setdefault(_shape(node), len(shapes))) for node in scene.nodes]
-    numbers = {node.id: number for number, node in enumerate(scene.nodes)}
-    panels = [
-        _fields(replace(panel, start={}, states={})) | {"places": _places(panel, numbers)} for panel in scene.panels
-    ]
-    packed = {"nodes": nodes, "shapes": list(map(msgspec.Raw, shapes)), "panels": panels}
-    return msgspec.json.encode(_fields(replace(scene, nodes=(), panels=())) | packed)
+    known = {node.id: node for node in scene.nodes}
+    # The scene has the nodes of its first panel. A shadow strategy may have used one that is long gone.
+    for panel in scene.panels[1:]:
+        for used in (*panel.start, *(change.to for change in panel.changes)):
+            if used and used not in known:
+                known[used] = PageNode(id=used, name=used, state="gone")
+    shapes = _Shapes()
+    nodes = [(node.id, node.name, shapes.add(replace(node, id=api.NodeId(""), name=""))) for node in known.values()]
+    numbers = {node: number for number, node in enumerate(known)}
+    packed = {"nodes": nodes, "shapes": shapes.to_list(), "panels": [_panel(panel, numbers) for panel in scene.panels]}
+    return msgspec.json.encode(asdict(scene) | packed)
 
 
-def _fields(value: api.Value) -> dict[str, Any]:
-    return {name: getattr(value, name) for name in value.__struct_fields__}
+class _Shapes:
+    """Numbers values; equal ones have the same number."""
+
+    def __init__(self) -> None:
+        self._numbers: dict[bytes, int] = {}
+
+    def add(self, value: api.Value) -> int:
+        return self._numbers.setdefault(msgspec.json.encode(value), len(self._numbers))
+
+    def to_list(self) -> list[msgspec.Raw]:
+        return list(map(msgspec.Raw, self._numbers))
 
 
-def _shape(node: PageNode) -> bytes:
-    return msgspec.json.encode(replace(node, id=api.NodeId(""), name=""))
+def _panel(panel: StrategyPanel, numbers: Mapping[api.NodeId, int]) -> dict[str, Any]:
+    shapes, changes = _Shapes(), []
+    for change in panel.changes:
+        service, _, end = change.slot.rpartition(".")
+        shape = shapes.add(replace(change, slot=service, to=None))
+        changes.append((end, numbers[change.to] if change.to else -1, shape))
+    packed = {"places": _places(panel, numbers), "changes": changes, "shapes": shapes.to_list()}
+    return asdict(replace(panel, start={}, states={})) | packed
 
 
 def _places(panel: StrategyPanel, numbers: Mapping[api.NodeId, int]) -> dict[str, dict[str, Sequence[_Place]]]:

@@ -4,9 +4,9 @@
 
 const FLIGHT = .9, RISE = .6, DROP = .3, REST = 3;
 /* With more nodes or tasks, a node is a cell of a map. */
-const needsMap = scene => scene.nodes.length > 150 || scene.arms.some(arm => arm.size > 1500);
+const needsMap = scene => scene.nodes.length > 150 || scene.arms.some(arm => arm.size > 1500 || arm.tracks.size > 4000);
 
-/* Restore what `packed_scene.py` has packed: nodes, and for each panel [slot, node, state] at the start. */
+/* Restore what `packed_scene.py` has packed: nodes, panels, and for each of these [slot, node, state] at the start. */
 function unpack({ nodes: rows, shapes, panels, services }) {
   const nodes = rows.map(([id, name, shape]) => ({ ...shapes[shape], id, name })), order = new Map(services.map(({ name }, index) => [name, index]));
   const starts = panels.map(({ places }) => {
@@ -19,21 +19,22 @@ function unpack({ nodes: rows, shapes, panels, services }) {
       });
     });
   });
-  return { nodes, starts };
+  const changesOf = ({ changes, shapes }) => changes.map(([end, node, shape]) => ({ ...shapes[shape], slot: `${shapes[shape].slot}.${end}`, to: nodes[node]?.id }));
+  return { nodes, starts, panels: panels.map(panel => ({ ...panel, changes: changesOf(panel) })) };
 }
 
 /* The scene that the server sends, as the page plays it. Absent fields have their defaults. */
-function readScene(data, live = false) {
-  const { nodes, starts } = unpack(data), scene = {
+function readScene(data, live = false, map = false) {
+  const { nodes, starts, panels } = unpack(data), scene = {
     live, began: data.began, end: data.end, charts: data.charts, waiting: data.waiting, version: 0, moments: [newMoment(data.start, 0)],
     beats: [], services: new Map(), nodes: [], byId: new Map(), states: new Map(), length: 1, rest: 0,
   };
-  scene.arms = data.panels.map(({ strategy, rule, since }, index) => ({
+  scene.arms = panels.map(({ strategy, rule, since }, index) => ({
     strategy, rule, since, tracks: new Map(), piles: new Map(), shelf: [], ghosts: [], changes: [], says: [], most: 1, size: starts[index].length,
     touched: [], conditions: new Map(), births: [], troubles: new Map(), news: [], arrivals: new Map(),
   }));
   addObjects(scene, { nodes, services: data.services });
-  scene.map = needsMap(scene);
+  scene.map = map || needsMap(scene);
   scene.arms.forEach((arm, index) => {
     arm.size = 0;
     for (const [slot, to, state] of starts[index]) {
@@ -41,8 +42,8 @@ function readScene(data, live = false) {
       if (state) arm.conditions.set(slot, [{ u: -9, state, fails: false }]);
     }
   });
-  addChanges(scene, data);
-  return scene;
+  addChanges(scene, { beats: data.beats, panels });
+  return !scene.map && needsMap(scene) ? readScene(data, live, true) : scene;
 }
 
 function addObjects(scene, { nodes = [], services = [] }) {

@@ -75,7 +75,7 @@ function drawServices() {
 function drawSentences() {
   const said = sentences(), { say, also, first, trouble, troubles = [] } = said;
   write($("h1"), say);
-  $("h1").className = `${say.length > 60 ? "long" : ""} ${trouble ? "trouble" : ""}`;
+  $("h1").className = `${say.length > 60 || trouble ? "long" : ""} ${trouble ? "trouble" : ""}`;
   write($("#also"), also.join(" · "));
   $("#first").hidden = !first;
   for (const arm of scene.arms) write(arm.verdict, verdictOf(arm, said));

@@ -117,7 +117,9 @@ def test_a_day(tmp_path: Path) -> None:
 
 def test_the_cluster_ends_and_starts_again(tmp_path: Path) -> None:
     """The page says that it is out of date, and goes on by itself."""
-    with live_cluster(tmp_path / "first", *FLAGS) as cluster, start_browser() as browser:
+    # Nothing else takes the port at this address while it is free.
+    flags = ("--workers", "3", "--executor", "sim", "--metrics", "127.0.0.31:0")
+    with live_cluster(tmp_path / "first", *flags) as cluster, start_browser() as browser:
         url = ask(cluster, "status")["page"].partition("/#")[0]
         page = browser.new_page()  # Its requests fail, which `open_page` does not allow.
         page.set_default_timeout(1000 * PATIENCE_SECONDS)

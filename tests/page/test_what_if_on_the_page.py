@@ -111,19 +111,21 @@ def test_one_more_replica(browser: Any, cluster: LiveCluster) -> None:
 def test_moves_wait_for_approval(browser: Any, cluster: LiveCluster, mode: str) -> None:
     """They are those of `rebalance plan`. If the rebalancer works by itself, only services with the label wait."""
     cluster.ok("node", "update", "--availability", "drain", "w2")
-    create(cluster, "web", "--replicas 8 --label swarmlab.rebalance=plan")
+    create(cluster, mode, "--replicas 8 --label swarmlab.rebalance=plan")
     cluster.ok("rebalance", "set", f"mode={mode}")
     cluster.ok("node", "update", "--availability", "active", "w2")
     with open_live_page(browser, cluster) as page:
         page.click(".offer button:text-is('2 moves to w2')")
-        slots = {task["id"]: f"web.{task['slot']}" for task in ask(cluster, "service", "ps", "web")}
-        planned = [slots[move["task"]] for move in ask(cluster, "rebalance", "plan")["moves"]]
-        assert section(page, "2 moves").locator("button").all_inner_texts() == planned
+        slots = {task["id"]: f"{mode}.{task['slot']}" for task in ask(cluster, "service", "ps", mode)}
+        shown = section(page, "2 moves").locator("button").all_inner_texts
+        wait_until(
+            lambda: shown() == [slots[move["task"]] for move in ask(cluster, "rebalance", "plan")["moves"]], shown, 0.3
+        )
         assert page.locator(".trail.would").count() == page.locator(".task.proposed").count() == 2
         page.click(".offer .command button")
-        assert page.evaluate("`${getSelection()}`") == "swarmlab rebalance apply" + " --service web" * (mode == "auto")
+        assert page.evaluate("`${getSelection()}`") == "swarmlab rebalance apply" + " --service auto" * (mode == "auto")
         run_offered(cluster, page.locator(".offer"), "rebalance apply")
-        wait_for_picture(page, cluster, Counter({("web", f"w{number}"): 2 for number in range(1, 5)}))
+        wait_for_picture(page, cluster, Counter({(mode, f"w{number}"): 2 for number in range(1, 5)}))
         page.wait_for_selector(".trail.would", state="detached")
     wait_until(lambda: not ask(cluster, "rebalance", "status").get("under_way"), lambda: "the plan goes on")
     cluster.ok("rebalance", "set", "mode=plan")
