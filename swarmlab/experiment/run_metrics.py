@@ -7,6 +7,7 @@ Practice in Parallel Job Scheduling", JSSPP 1997.
 import time
 from array import array
 from collections.abc import Callable, Collection, Mapping, Sequence
+from itertools import zip_longest
 from statistics import fmean
 from typing import NamedTuple
 
@@ -49,7 +50,7 @@ class ClusterSample(NamedTuple):
 
     #: Seconds since the start.
     at: float
-    #: Tasks on each node, in the order of `RunResult.heat`.
+    #: Tasks on each node, in the order of `RunResult.heat`, without those that join later.
     heat: list[int]
     #: {series: value}
     values: Mapping[str, float]
@@ -202,6 +203,10 @@ class RunMetrics:
         self._typical = [to_group(f"typical:{n}", api.Task(spec=specs[n]), None, 1) for n in chosen.tolist()]
         #: Complete samples. Ctrl-C may interrupt the current one.
         self._samples: list[ClusterSample] = []
+        #: Nodes of the last sample; those of the heat map; and their places among the former, -1 after a removal.
+        self._known_nodes: Sequence[api.NodeId] = ()
+        self._rows: list[api.NodeId] = []
+        self._row_places: list[int] = []
         #: The cluster at the highest allocation of any resource.
         self._fullest: Snapshot | None = None
         self._highest_allocation = 0.0
@@ -237,7 +242,6 @@ class RunMetrics:
 
     def _sample(self) -> None:
         view = self._seen()
-        step = max(1, -(-len(view.nodes) // ROWS))
         values = self._cached_values(view) | {
             "waiting": float(self._task_counter.waiting),
             "moves": float(self._moves()),
@@ -245,9 +249,20 @@ class RunMetrics:
         if self._run.regret:
             values["regret"] = fmean(_regrets(self._host) or [0.0])
         at = (self._heap.now - self._heap.start) / 1e9
-        self._samples.append(ClusterSample(at, view.nodes.tasks[::step].tolist(), values))
+        self._samples.append(ClusterSample(at, self._heat(view.nodes), values))
         if self._on_sample is not None:
             self._on_sample(self._samples[-1])
+
+    def _heat(self, nodes: NodeTable) -> list[int]:
+        """Return the tasks of the nodes in the heat map. A node that joins gets a new row, as long as there is room."""
+        if nodes.ids != self._known_nodes:
+            known, room = set(self._known_nodes), ROWS - len(self._rows)
+            new = [node for node in nodes.ids if node not in known and node not in self._rows]
+            self._rows += new[:: max(1, -(-len(new) // room))] if room else []
+            places = {node: place for place, node in enumerate(nodes.ids)}
+            self._known_nodes, self._row_places = nodes.ids, [places.get(node, -1) for node in self._rows]
+        found: list[int] = np.append(nodes.tasks, 0)[self._row_places].tolist()
+        return found
 
     def _cached_values(self, view: SchedulerView) -> dict[str, float]:
         """Return the series of the view, computed only if they can differ from those of the last sample."""
@@ -342,7 +357,7 @@ class RunMetrics:
             log_sha256=log_sha256,
             series=series,
             at=tuple(sample.at for sample in self._samples),
-            heat=tuple(zip(*(sample.heat for sample in self._samples), strict=True)),
+            heat=tuple(zip_longest(*(sample.heat for sample in self._samples), fillvalue=0)),
             notes=tuple(notes),
             done=done,
         )

@@ -254,3 +254,11 @@ def test_log_counts_its_events() -> None:
     assert log.counts == {"placed": 1}
     line = b'{"at":1000000000,"component":"scheduler","event":"placed","tasks":1}\n'
     assert log.sha256 == hashlib.sha256(line).hexdigest()
+
+
+def test_nodes_that_join_get_rows_of_the_heat_map() -> None:
+    """Their rows are empty until then, and the earlier nodes keep theirs."""
+    outcome = simulate(Run(workload=str(SCENARIO.with_name("two-join.yml")), strategy="rebalance"))
+    before = next(place for place, at in enumerate(outcome.at) if at > 15)
+    assert [row[before] for row in outcome.heat] == [4, 4, 4, 0, 0]
+    assert sorted(row[-1] for row in outcome.heat) == [2, 2, 2, 3, 3]
