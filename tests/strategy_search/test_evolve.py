@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import sys
 
+import pytest
 from command_line import run_command
 
 from swarmlab.cli.laboratory.evolve.commands import SEED
@@ -22,6 +23,17 @@ def test_a_folder_with_files_is_left_alone(tmp_path):
     (tmp_path / "notes").touch()
     result = run_command(["evolve", "new", str(tmp_path)])
     assert (result.code, result.err) == (5, f"Error: {tmp_path} exists already, wanted: a new or empty folder\n")
+
+
+@pytest.mark.parametrize(
+    ("flags", "model"),
+    [("", "gpt-5-mini"), ("--model m --api-base http://localhost/v1", "local/m@http://localhost/v1?api_key_env=")],
+)
+def test_only_other_apis_are_local_ones_for_shinkaevolve(tmp_path, monkeypatch, flags, model):
+    """To those it sends `max_tokens`, which OpenAI refuses for its reasoning models."""
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    assert run_command(["evolve", "new", str(tmp_path / "search"), *TASK.split(), *flags.split()]).code == 0
+    assert f'llm_models: ["{model}' in (tmp_path / "search/shinka.yaml").read_text()
 
 
 def test_programs_are_scored_as_each_tool_asks(tmp_path, monkeypatch):

@@ -1,19 +1,28 @@
 """Replays of a simulated cluster's decisions, by the same strategy and by others."""
 
+from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
-from swarmlab.api import StateError
+from swarmlab.api import HOUR, Instant, StateError
 from swarmlab.component import Record
 from swarmlab.experiment.counterfactual import compute_counterfactual
 from swarmlab.experiment.replay import replay
 from swarmlab.manager.recording import RecorderEvent
 from swarmlab.manager.recording.frame_writer import FrameWriter
-from swarmlab.manager.recording.frames import AnyFrame, PluginHostConfig, RecordingEnd, SnapshotChunk, decode_frames
+from swarmlab.manager.recording.frames import (
+    AnyFrame,
+    PluginHostConfig,
+    RecordingEnd,
+    RoundFrame,
+    SnapshotChunk,
+    decode_frames,
+)
 from swarmlab.manager.recording.shadow_comparison import ShadowComparison
-from swarmlab.plugin import Host, PluginError, with_default_plugins
+from swarmlab.plugin import DeadlineExceeded, FaultPolicy, Host, PluginError, with_default_plugins
 from swarmlab.sim import SimCluster, load_scenario, play_scenario
 from swarmlab.store import encode_snapshot
 
@@ -103,6 +112,29 @@ def test_recorded_usage_is_replayed(tmp_path: Path) -> None:
     found = replay(recorder.frames)
     assert found.differences == ()
     assert found.placements > 9
+
+
+def test_a_missed_deadline_is_replayed() -> None:
+    """`spread` has decided in place of the strategy. The replay has no deadlines, and reads that from the recording."""
+
+    class OverdueRunner:
+        def now(self) -> Instant:
+            return Instant(0)
+
+        def run(self, work: Callable[[], object], due: Callable[[], Instant]) -> object:
+            # Only decisions of the strategy have this much time.
+            if due() == HOUR and not host.caller.blocked_hooks:
+                raise DeadlineExceeded
+            return work()
+
+    host = Host.load("binpack", with_default_plugins(()), watch=OverdueRunner(), limits=FaultPolicy(decision=HOUR))
+    recorder = ScenarioRecorder(host)
+    play_scenario(load_scenario(SCENARIOS / "rejoin.yml"), host, "rejoin", seed=3, follow=recorder.follow)
+    assert host.caller.blocked_hooks == (("binpack", "place"),)
+    found = replay(recorder.frames)
+    assert found.placements == found.same > 9
+    without = [replace(frame, left_out=()) if isinstance(frame, RoundFrame) else frame for frame in recorder.frames]
+    assert replay(without).differences
 
 
 def test_a_recording_that_was_cut_off_in_its_snapshot_is_refused() -> None:
