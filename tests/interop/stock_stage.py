@@ -166,7 +166,8 @@ class Attached:
         words = ("attach", "--state-dir", str(folder / "state"), *flags)
         folder.mkdir(exist_ok=True)
         self._process = host.start(SWARMLAB, *words, log="swarmlab.log", env=self._environment)
-        until(lambda: self("rebalance", "status"), what="swarmlab is attached")
+        # Not with a command: on a busy machine, that takes longer than the first moves.
+        until((folder / "control.sock").exists, what="swarmlab is attached")
 
     def __call__(self, *words: str) -> str:
         """Return the output of `swarmlab WORDS`."""
