@@ -62,7 +62,7 @@ function shownPreview() {
 /* A forecast counts the tasks of each service. Which of equal tasks goes where is the page's choice. */
 function readForecast(arm, { change, name }, { forecast = {}, error }) {
   const { shifts = [], unplaced = [], notes = [], settled = true } = forecast;
-  const preview = { change, name, spots: new Map(), gains: new Map(), ends: new Set(), added: [], paths: [], rows: [] }, targets = new Map(), waits = [];
+  const preview = { change, name, spots: new Map(), gains: new Map(), ends: new Set(), added: [], paths: [], rows: [] }, targets = new Map(), reasons = new Map();
   const gain = (node, service, sign) => {
     const sum = entry(preview.gains, node, () => ({ tasks: 0, cpus: 0, memory: 0 })), { cpus = 0, memory = 0 } = scene.services.get(service) ?? {};
     sum.cpus += sign * cpus; sum.memory += sign * memory;
@@ -84,13 +84,19 @@ function readForecast(arm, { change, name }, { forecast = {}, error }) {
   }
   for (const { service_name: service, tasks, before = 0, reason = "" } of unplaced) {
     const count = origin || isNew(service) ? send(service, origin, null, tasks - before) : 0;
-    if (count) waits.push(origin ? `${count} of ${service} would wait: ${reason}` : `it would wait: ${reason}`);
+    if (count) { entry(reasons, reason, () => []).push([service, count]); preview.rows.push([`${service} ×${count}`, "would wait"]) }
   }
-  if (origin && !error) preview.ends = new Set(left(origin));
+  const waits = [...reasons].map(([reason, services]) => {
+    const count = services.reduce((sum, each) => sum + each[1], 0);
+    return `${!origin ? "it" : `${count} ${services.length > 1 ? `tasks of ${services.length} services` : `of ${services[0][0]}`}`} would wait: ${reason}`;
+  });
+  /* The task of a global service ends with its node, also if it waits for it. */
+  const isBound = slot => slot === `${serviceOf(slot)}.${nameOf(origin).replaceAll(".", "·")}` && arm.tasks.get(slot).service.replicas === undefined;
+  if (origin && !error) preview.ends = new Set([...left(origin), ...left(null).filter(isBound)]);
   const all = [...targets.values()].reduce((sum, count) => sum + count, 0), each = [...targets].map(([to, count]) => `${count} on ${nameOf(to)}`);
   const where = each.length === 1 ? `on ${nameOf([...targets.keys()][0])}` : each.length > 6 ? `on ${each.length} nodes` : `elsewhere: ${each.join(", ")}`;
   const effects = [
-    all && (origin ? `${plural(all, "task restarts", "tasks restart")} ${where}` : `it starts ${where}`), ...waits.slice(0, 3), waits.length > 3 && `tasks of ${waits.length - 3} more services would wait`,
+    all && (origin ? `${plural(all, "task restarts", "tasks restart")} ${where}` : `it starts ${where}`), ...waits.slice(0, 3), waits.length > 3 && "more would wait for other reasons",
     preview.ends.size && `${plural(preview.ends.size, "task ends", "tasks end")} for good`, !settled && "the cluster would not come to rest",
   ].filter(Boolean).join("; ");
   const condition = { loss: `If ${nameOf(name)} is lost`, drain: `If ${nameOf(name)} is drained`, replica: `If ${name} gets one more replica` }[change];

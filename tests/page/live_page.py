@@ -45,7 +45,11 @@ def wanted_tasks(cluster: LiveCluster) -> list[dict[str, Any]]:
 
 def real_places(cluster: LiveCluster) -> Counter[tuple[str, str]]:
     """Return {(service, node): tasks}; "" is the node of those that wait."""
-    return Counter((task["service_annotations"]["name"], task.get("node", "")) for task in wanted_tasks(cluster))
+    # A task of a global service has its node while it waits.
+    return Counter(
+        (task["service_annotations"]["name"], "" if task["status"]["state"] == "pending" else task.get("node", ""))
+        for task in wanted_tasks(cluster)
+    )
 
 
 def drawn_places(page: Any) -> Counter[tuple[str, str]]:
