@@ -29,6 +29,8 @@ _SCRIPTS = (
 )
 #: Indentation, and comments that begin a line or follow two spaces.
 _FOR_READERS = re.compile(r"(?:^ *|  +)/\*.*?\*/|  +// [^\n]*|^ +", re.MULTILINE | re.DOTALL)
+#: Line ends without a meaning: no text in the script spans two lines.
+_LINE_ENDS = re.compile(r"(?<=[{;,\n])\n")
 #: Spaces without a meaning in the style sheet.
 _STYLE_SPACES = re.compile(r"(?<=[{};:,])\s+|\s+(?=[{}])")
 
@@ -67,7 +69,7 @@ def _script() -> str:
 
 
 def _read(name: str) -> str:
-    return re.sub("\n+", "\n", _FOR_READERS.sub("", files(__package__).joinpath(name).read_text(encoding="utf-8")))
+    return _LINE_ENDS.sub("", _FOR_READERS.sub("", files(__package__).joinpath(name).read_text(encoding="utf-8")))
 
 
 def _digest(text: str) -> str:
