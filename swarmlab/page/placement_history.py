@@ -190,6 +190,8 @@ class PlacementHistory:
         if before is not None and before.node:
             self._on_node[before.node].pop(slot)
             self._count[service, before.node] -= 1
+            if not self._count[service, before.node]:
+                del self._count[service, before.node]
         if place is None:
             del self.places[slot]
             return

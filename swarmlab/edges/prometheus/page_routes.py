@@ -9,6 +9,7 @@ import msgspec
 from aiohttp import web
 
 from swarmlab import api
+from swarmlab.edges.http_server import serve_http
 from swarmlab.edges.loop_driver import cancel_and_wait
 from swarmlab.edges.prometheus.access import is_address, is_loopback, is_own_name, may_read_logs
 from swarmlab.edges.prometheus.page_feed import PageFeed
@@ -145,14 +146,9 @@ async def serve_document(text: str) -> AsyncIterator[str]:
 
     app = web.Application()
     app.router.add_get("/", index)
-    runner = web.AppRunner(app, access_log=None, handle_signals=False, shutdown_timeout=1.0)
-    await runner.setup()
-    try:
-        site = web.TCPSite(runner, "127.0.0.1", 0)
-        await site.start()
-        yield f"http://127.0.0.1:{runner.addresses[0][1]}"
-    finally:
-        await runner.cleanup()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        async with serve_http(app, [listener]):
+            yield f"http://127.0.0.1:{listener.getsockname()[1]}"
 
 
 def _what_if(change: str, name: str, view: Snapshot) -> api.WhatIf:
