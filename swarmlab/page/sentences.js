@@ -47,7 +47,7 @@ function verdictOf(arm, { node, trouble, first }) {
   if (!following && arm.since > secondAt(scene, u)) return `It decides since ${toClock(arm.since)}.`;
   if (node) return arm.says.findLast(isPast)?.say ?? "";
   const own = trouble && troublesOf(arm).find(each => each.service === trouble.service), { waits, failed, starting, stopping } = arm.all;
-  if (own?.failures) return `Its tasks have failed ${own.failures > 1 ? `${numeral(own.failures)} times` : "once"}.`;
+  if (own?.failures) return `Tasks of ${own.service} have failed ${own.failures > 1 ? `${numeral(own.failures)} times` : "once"}.`;
   if (waits) return `${plural(waits, "task waits", "tasks wait")} for a node.`;
   if (failed) return `${plural(failed, "task has", "tasks have")} failed.`;
   return starting ? `${plural(starting, "task starts", "tasks start")}.` : stopping ? `${plural(stopping, "task stops", "tasks stop")}.` : first || own ? "" : "All is quiet.";

@@ -41,6 +41,13 @@ async def test_commands_read_the_swarm_of_the_docker_command(tmp_path: Path, rel
     assert sorted(out.split()) == sorted(service["Spec"]["Name"] for service in answers["services"][1])
 
 
+async def test_doctor_says_what_docker_does_not_show(tmp_path: Path) -> None:
+    async with engine(tmp_path, swarm=recorded("28.5.2")["swarm"]) as address:
+        _, out, _ = await run(tmp_path, address, "doctor")
+    assert "not checked: Docker does not show the clocks of nodes" in out
+    assert "Docker does not show those of nodes" in out
+
+
 async def test_commands_that_change_objects_name_the_docker_command(tmp_path: Path) -> None:
     async with engine(tmp_path, **recorded("28.5.2")) as address:
         code, _, err = await run(tmp_path, address, "service", "create", "--name", "new", "alpine")

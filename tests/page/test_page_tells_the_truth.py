@@ -90,7 +90,7 @@ def test_a_day(tmp_path: Path) -> None:
             create("broken", "any", "sh", "-c", "exit 3")
             loop = "its tasks fail again and again, last broken.1: non-zero exit (3)"
             check(loop, "api.1")
-            assert re.fullmatch(r"Its tasks have failed \d+ times\.", early.inner_text("h2 > span"))
+            assert re.fullmatch(r"Tasks of \S+ have failed \d+ times\.", early.inner_text("h2 > span"))
             cluster.ok("node", "stop", "w2")
             check(loop, "web.2")
             cluster.ok("node", "start", "--wait", "w2")

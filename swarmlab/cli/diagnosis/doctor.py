@@ -67,6 +67,7 @@ async def _examined(client: Client, status: api.LabStatus) -> ClusterFacts:
     nodes, tasks, services = await client.list_nodes(), await client.list_tasks(), await client.list_services()
     return ClusterFacts(
         now=api.Instant(time.time_ns()),
+        is_attached=bool(status.attached),
         nodes=nodes,
         stopped=_stopped(status),
         tasks=tasks,

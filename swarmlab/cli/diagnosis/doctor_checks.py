@@ -49,6 +49,8 @@ class ClusterFacts(api.Value, frozen=True, kw_only=True, gc=True):
     """Facts about a cluster that the checks use."""
 
     now: api.Instant
+    #: It is a swarm of Docker's managers, whose API shows neither clocks nor certificates of nodes.
+    is_attached: bool = False
     nodes: tuple[api.Node, ...] = ()
     #: Names of workers that 'node stop' killed in the process behind the socket: it can restart them.
     stopped: tuple[str, ...] = ()
@@ -135,11 +137,16 @@ def _certificates(facts: ClusterFacts) -> _Result:
         remedy = "run 'swarmlab swarm ca --rotate' to create a new root certificate" if name == "the root" else RENEWAL
         found.append(_problem(f"the certificate of {name} {expires}", remedy, severe=over))
     first = min(period.end for _, period in periods)
-    return found or f"the next one expires in {format_age(first - facts.now).lower()}"
+    left = format_age(first - facts.now).lower()
+    if facts.is_attached:
+        return found or f"the root expires in {left}; Docker does not show those of nodes"
+    return found or f"the next one expires in {left}"
 
 
 def _clocks(facts: ClusterFacts) -> _Result:
     """Compare clocks: the time that a worker puts on a heartbeat or report with the manager's time at receipt."""
+    if facts.is_attached:
+        return "not checked: Docker does not show the clocks of nodes"
     late: dict[str, list[int]] = defaultdict(list)
     for task in facts.tasks:
         status = task.status
