@@ -276,4 +276,4 @@ class SwarmMirror:
         owners = {api.ServiceId(self._owners[key]) for key in ids}
         present = {key: services.get(key) or self._store.view.service(key) for key in owners}
         known = {key: service for key, service in present.items() if service is not None}
-        return TaskReader()([self._tables[api.Task].read(key) for key in ids], known)
+        return TaskReader()(map(self._tables[api.Task].read, ids), known)
