@@ -59,6 +59,10 @@ def read_page(path: Path) -> Iterator[DocCommand | DocFile]:
                 yield DocCommand(text.strip(), name, int(code[1]) if code else 0)
 
 
+#: Address of a cluster's page and metrics, if its port is free.
+USUAL_PAGE = "http://127.0.0.1:9377"
+
+
 class Reader:
     """Types the commands of one page, in a folder that has the examples of the project.
 
@@ -97,7 +101,11 @@ class Reader:
             result = run_command([*words, *FEWER_CASES.get(tuple(words[:2]), ())])
             assert result.code == step.exit_code, f"{step.text}: exit code {result.code}\n{result.out}{result.err}"
         else:
-            result = subprocess.run(step.text, shell=True, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
+            text = step.text
+            if USUAL_PAGE in text:  # The cluster of another test may have that port.
+                [own] = re.findall(r"page: +(http://[^/]+)", run_command(["status"]).out)
+                text = text.replace(USUAL_PAGE, own)
+            result = subprocess.run(text, shell=True, capture_output=True, text=True, timeout=PATIENCE_SECONDS)
             assert result.returncode == step.exit_code, (
                 f"{step.text}: {result.returncode}\n{result.stdout}{result.stderr}"
             )
