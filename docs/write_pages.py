@@ -18,7 +18,13 @@ GRAFANA = DOCS.parent / "grafana"
 #: Commands of the laboratory and the benchmarks, by their first word. All others belong to a cluster.
 LABORATORY = ("ab", "demo", "evaluate", "evolve", "plugin", "record", "replay", "shadow", "sim", "strategy", "trace")
 BENCHMARKS = ("bench", "reproduce")
-EXPORTED_BY = {"node": "each node", "manager": "each manager", "leader": "the leader", "run": "runs and shadows"}
+EXPORTED_BY = {
+    "node": "each node",
+    "manager": "each manager",
+    "leader": "the leader",
+    "run": "runs and shadows",
+    "attach": "`swarmlab attach`",
+}
 
 
 def commands_page() -> str:

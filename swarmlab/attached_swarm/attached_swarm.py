@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm.attached_core import AttachedCore
+from swarmlab.attached_swarm.attached_metrics import attached_source, attached_targets
 from swarmlab.attached_swarm.control_plane import AttachedControlPlane
 from swarmlab.attached_swarm.mirror import PATHS, SwarmMirror
 from swarmlab.attached_swarm.mover import ReadService, RemoveTask, WriteService
@@ -29,9 +30,8 @@ from swarmlab.edges.grpc.cluster_server import user_services
 from swarmlab.edges.grpc.socket_server import SocketServer
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, LoopTimers, new_seed
 from swarmlab.edges.plugin_process import PluginProcess
-from swarmlab.edges.prometheus import MetricsServer, MetricsSource, cluster_targets, process_metrics
+from swarmlab.edges.prometheus import MetricsServer
 from swarmlab.manager.rebalancer.state import AUTO, PLAN, configure, encode_state, restore_state
-from swarmlab.metrics.registry import MetricsSnapshot, merge_snapshots
 from swarmlab.node import Ports
 from swarmlab.store import Committed
 
@@ -175,15 +175,11 @@ class AttachedSwarm(StackedContext):
         laboratory.set_shadows(config.shadow)
         stack.callback(laboratory.close)
         if config.metrics is not None:
-
-            def metrics() -> MetricsSnapshot:
-                return merge_snapshots(process_metrics(), core.metrics_snapshot(), laboratory.metrics_snapshot())
-
-            source = page_source(core, laboratory, logs)
+            source, https = page_source(core, laboratory, logs), config.metrics.certificate is not None
             server = metrics_server(
                 config.metrics,
-                MetricsSource(metrics, lambda: {"swarm": self._error}),
-                lambda _: cluster_targets(core.view.nodes()),
+                attached_source(core, laboratory, lambda: self._error),
+                lambda address: attached_targets(core.view, address, is_https=https),
                 page=lambda: source,
             )
             self.metrics = await stack.enter_async_context(server)

@@ -13,6 +13,7 @@ from swarmlab.edges.prometheus import (
     ScrapeTarget,
     bridge_address,
     cluster_targets,
+    with_cluster,
 )
 from swarmlab.edges.tls.https_context import https_context
 from swarmlab.metrics.registry import Distribution, Labels, MetricsSnapshot, merge_snapshots
@@ -90,4 +91,4 @@ def member_targets(member: SwarmMember | None) -> Iterable[ScrapeTarget]:
     if member.manager is None:
         managers = ", ".join(peer.addr for peer in member.managers)
         raise api.StateError(f"only managers have the list of nodes; use the metrics port of one of them: {managers}")
-    return cluster_targets(member.manager.manager.view.nodes())
+    return with_cluster(cluster_targets(member.manager.manager.view.nodes()), member.security.identity.cluster_id)

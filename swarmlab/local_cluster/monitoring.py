@@ -1,12 +1,12 @@
 """Metrics server of a cluster in one process: one port for all nodes, one path for each."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 
 from swarmlab import api
 from swarmlab.daemon import Daemon
 from swarmlab.daemon.config import MetricsConfig
 from swarmlab.daemon.monitoring import metrics_server
-from swarmlab.edges.prometheus import MetricsServer, MetricsSource, ScrapeTarget, process_metrics
+from swarmlab.edges.prometheus import MetricsServer, MetricsSource, ScrapeTarget, process_metrics, with_cluster
 from swarmlab.local_cluster.local_node import LocalNode, daemons_of
 from swarmlab.metrics.registry import MetricsSnapshot
 from swarmlab.page import PageSource
@@ -43,13 +43,16 @@ def cluster_metrics_server(
     def active() -> Mapping[str, Daemon]:
         return {name: daemon for name, daemon in daemons_of(nodes).items() if daemon.state is api.DaemonState.ACTIVE}
 
-    def targets(address: str) -> Sequence[ScrapeTarget]:
+    def targets(address: str) -> Iterable[ScrapeTarget]:
+        daemons = active()
+        if not daemons:
+            raise api.StateError("no node of this cluster runs")
         # The address that the client used: inside a container it differs from the listen address.
         found = [ScrapeTarget(address, {"__metrics_path__": f"/metrics/{PROCESS}", "instance": PROCESS})]
-        for name in active():
+        for name in daemons:
             labels = {"instance": name, "node_role": nodes[name].role.name.lower()}
             found.append(ScrapeTarget(address, {"__metrics_path__": f"/metrics/{name}", **labels}))
-        return found
+        return with_cluster(found, next(iter(daemons.values())).status().cluster_id)
 
     def others() -> Mapping[str, MetricsSource]:
         found = {name: MetricsSource(daemon.metrics_snapshot, checks) for name, daemon in active().items()}

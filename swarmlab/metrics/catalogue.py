@@ -15,8 +15,9 @@ from swarmlab import api
 
 Kind = Literal["counter", "gauge", "histogram", "summary"]
 #: Processes that export a series. "node": every process. "manager": every manager. "leader": only the leader, so that a
-#: sum over all managers is right. "run": files of simulated runs, and a live cluster with `--shadow`.
-ExportedBy = Literal["node", "manager", "leader", "run"]
+#: sum over all managers is right. "run": files of simulated runs, and a live cluster with `--shadow`. "attach": the
+#: process of `swarmlab attach`.
+ExportedBy = Literal["node", "manager", "leader", "run", "attach"]
 
 
 class Label(api.Value, frozen=True):
@@ -85,6 +86,11 @@ STRATEGY = Label("strategy", of="installed strategies")
 RUN = Label("run", of="runs that are compared; `live` for a cluster with a shadow strategy")
 ARM = Label("arm", of="arms of the experiment, or shadow strategies")
 MEASURE = Label("measure", of="measures of docs/metrics.md")
+
+
+def short_cluster_id(cluster_id: str) -> str:
+    """Return a cluster's name in labels: the first characters of its id."""
+    return cluster_id[:8]
 
 
 def _series(text: str, *labels: Label, unit: str | None = None, **others: Any) -> Callable[[str], Series]:
@@ -313,6 +319,9 @@ _DEFINITIONS = {
             shown_by="node",
         ),
         "swarm_node_manager": _series("1 if this node is a manager, 0 if it is a worker", unit="", shown_by="node"),
+        "swarmlab_attach_connected": _series(
+            "1 while the Docker Swarm answers; at 0, the series of its state are left out", unit="", shown_by="attach"
+        ),
         "process_cpu_seconds_total": _series("CPU time of this process", shown_by="node"),
         "process_resident_memory_bytes": _series("Resident memory of this process", shown_by="node"),
         "process_start_time_seconds": _series("Start time of this process, in seconds since 1970", shown_by="node"),

@@ -41,6 +41,7 @@ async def test_managers_list_the_nodes_that_show_metrics(tmp_path: Path) -> None
 
         async def listed() -> dict[str, Any]:
             found = await (await session.get(f"{m1.metrics.url}/sd")).json()  # type: ignore[union-attr]
+            assert {target["labels"]["cluster"] for target in found} <= {m1.status().cluster_id[:8]}
             return {target["labels"]["instance"]: target["targets"] for target in found}
 
         wanted = {"m1": [f"127.0.0.1:{m1.metrics.port}"], "w1": [f"127.0.0.1:{w1.metrics.port}"]}

@@ -11,7 +11,7 @@ Never: stores a metric, changes the cluster, or shares a registry between two no
 from swarmlab.edges.interface_address import bridge_address
 from swarmlab.edges.prometheus.metrics_server import PORT, MetricsServer
 from swarmlab.edges.prometheus.process_metrics import process_metrics
-from swarmlab.edges.prometheus.targets import METRICS_LABEL, MetricsSource, ScrapeTarget, cluster_targets
+from swarmlab.edges.prometheus.targets import METRICS_LABEL, MetricsSource, ScrapeTarget, cluster_targets, with_cluster
 
 __all__ = [
     "METRICS_LABEL",
@@ -22,4 +22,5 @@ __all__ = [
     "bridge_address",
     "cluster_targets",
     "process_metrics",
+    "with_cluster",
 ]

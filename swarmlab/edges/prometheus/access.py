@@ -11,8 +11,8 @@ from aiohttp.typedefs import Handler, Middleware
 
 #: The key in the address that `swarmlab status` shows. The page sends it as `Authorization: Bearer KEY`.
 LOG_KEY = web.AppKey("log_key", str)
-#: The name of the machine for containers of Docker Desktop, whose requests arrive at the loopback.
-_FOR_CONTAINERS = "host.docker.internal"
+#: The names of the machine for containers of Docker Desktop and Podman, whose requests arrive at the loopback.
+_FOR_CONTAINERS = ("host.docker.internal", "host.containers.internal")
 
 
 def may_read_logs(request: web.Request) -> bool:
@@ -35,7 +35,7 @@ def refuse_foreign_names(host: str) -> Middleware:
             name = (request.url.host or "").lower()
         except ValueError:
             raise web.HTTPBadRequest(text="the header Host is not valid, wanted: NAME or NAME:PORT\n") from None
-        known = name == _FOR_CONTAINERS or is_own_name(name, host)
+        known = name in _FOR_CONTAINERS or is_own_name(name, host)
         if own and is_loopback(own[0]) and "Host" in request.headers and not known:
             raise web.HTTPForbidden(text=f"nothing is served as {name!r}; use the address or localhost\n")
         return await handler(request)

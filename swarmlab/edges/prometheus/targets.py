@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
 from swarmlab import api
+from swarmlab.metrics.catalogue import short_cluster_id
 from swarmlab.metrics.registry import MetricsSnapshot
 
 #: Label of a node or its engine with the address of its metrics: "http://HOST:PORT". Without a host, the address from
@@ -26,12 +27,18 @@ class ScrapeTarget(NamedTuple):
 
     #: host:port
     address: str
-    #: "instance" and "node_role" are added to every series; labels with "__" are for relabelling.
+    #: "cluster", "instance" and "node_role" are added to every series; labels with "__" are for relabelling.
     labels: Mapping[str, str]
 
     def to_json(self) -> dict[str, Any]:
         """Return the target in the format of Prometheus' HTTP service discovery."""
         return {"targets": [self.address], "labels": dict(self.labels)}
+
+
+def with_cluster(targets: Iterable[ScrapeTarget], cluster_id: str) -> Iterator[ScrapeTarget]:
+    """Yield the targets with the label `cluster`, which keeps the series of several clusters apart."""
+    for target in targets:
+        yield target._replace(labels={"cluster": short_cluster_id(cluster_id), **target.labels})
 
 
 def node_labels(node: api.Node, instance: str) -> dict[str, str]:

@@ -111,7 +111,7 @@ async def test_readiness_and_targets() -> None:
         assert (await session.get("/readyz")).status == 200
         assert (await session.get("/healthz")).status == 200
         # The address that the caller used; from a container it is another one.
-        for host in (f"127.0.0.1:{server.port}", "host.docker.internal:9377"):
+        for host in (f"127.0.0.1:{server.port}", "host.docker.internal:9377", "host.containers.internal:9377"):
             answer = await session.get("/sd", headers={"Host": host})
             assert await answer.json() == [{"targets": [host], "labels": {"instance": "w1"}}]
 
