@@ -1,4 +1,4 @@
-# Prometheus and Grafana for `swarmlab --strategy=rebalance` on the same machine:
+# Prometheus and Grafana, for the runs that `swarmlab ab --grafana` has stored and for clusters on this machine:
 #
 #   docker compose -f docker-compose.monitoring.yml up
 #
@@ -8,16 +8,19 @@ name: swarmlab-monitoring
 services:
   prometheus:
     image: prom/prometheus:v2.55.1
+    # The script imports the stored runs, also those that come later, and starts Prometheus with the flags.
+    entrypoint: [sh, /etc/prometheus/start.sh, /runs, /prometheus]
     command:
       - --config.file=/etc/prometheus/prometheus.yml
-      - --storage.tsdb.path=/prometheus
       # Simulated runs have the time of their trace, which may be long ago.
       - --storage.tsdb.retention.time=10y
       - --storage.tsdb.retention.size=5GB
     extra_hosts:
-      - host.docker.internal:host-gateway
+      # Only live clusters need it. With rootless Docker or Podman, set SWARMLAB_HOST to an address of this machine.
+      - host.docker.internal:${SWARMLAB_HOST:-host-gateway}
     volumes:
-      - ./grafana/prometheus:/etc/prometheus:ro
+      - ./grafana/prometheus:/etc/prometheus:ro,z
+      - ./grafana/runs:/runs:ro,z
       - prometheus:/prometheus
     ports:
       - 127.0.0.1:9090:9090
@@ -27,14 +30,15 @@ services:
     image: grafana/grafana:11.6.0
     environment:
       GF_AUTH_ANONYMOUS_ENABLED: "true"
-      GF_AUTH_ANONYMOUS_ORG_ROLE: Viewer
+      # Explore needs this role. The provisioned dashboards cannot be saved over.
+      GF_AUTH_ANONYMOUS_ORG_ROLE: Editor
       GF_AUTH_DISABLE_LOGIN_FORM: "true"
       GF_ANALYTICS_REPORTING_ENABLED: "false"
       GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /var/lib/grafana/dashboards/cluster.json
     volumes:
-      - ./grafana/provisioning:/etc/grafana/provisioning:ro
-      - ./grafana/dashboards:/var/lib/grafana/dashboards:ro
+      - ./grafana/provisioning:/etc/grafana/provisioning:ro,z
+      - ./grafana/dashboards:/var/lib/grafana/dashboards:ro,z
     ports:
       - 127.0.0.1:3000:3000
     depends_on:

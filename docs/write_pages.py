@@ -24,6 +24,7 @@ EXPORTED_BY = {
     "leader": "the leader",
     "run": "runs and shadows",
     "attach": "`swarmlab attach`",
+    "arm": "the leader, shadows and runs",
 }
 
 

@@ -1,24 +1,26 @@
 """Builders for dashboards: queries, panels and variables.
 
-In a query `@` stands for the matchers of run and arm. So every dashboard shows simulated runs as well as a live
-cluster, which has neither label: `swarmlab_nodes{@,state="ready"}`.
+In a query, `@` stands for the matcher of the selected cluster: `swarmlab_nodes{@,state="ready"}`.
 """
 
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeVar
+from typing import Any, Literal, TypeVar
 
 from grafana_foundation_sdk.builders import bargauge, heatmap, histogram, stat, table, timeseries
 from grafana_foundation_sdk.builders.common import (
     ReduceDataOptions,
     StackingConfig,
     VizLegendOptions,
+    VizTextDisplayOptions,
     VizTooltipOptions,
 )
 from grafana_foundation_sdk.builders.dashboard import (
     AnnotationQuery,
+    CustomVariable,
     Dashboard,
     DashboardLink,
     DatasourceVariable,
+    FieldColor,
     QueryVariable,
     ThresholdsConfig,
 )
@@ -27,39 +29,58 @@ from grafana_foundation_sdk.models.common import (
     BarGaugeDisplayMode,
     BigValueColorMode,
     BigValueGraphMode,
+    BigValueTextMode,
+    HeatmapCellLayout,
     LegendDisplayMode,
     LegendPlacement,
+    LineInterpolation,
     SortOrder,
     StackingMode,
     TooltipDisplayMode,
+    VisibilityMode,
     VizOrientation,
 )
 from grafana_foundation_sdk.models.dashboard import (
     DashboardCursorSync,
     DashboardLinkType,
+    DashboardSpecialValueMapOptions,
     DataSourceRef,
     DataTransformerConfig,
+    DynamicConfigValue,
+    FieldColorModeId,
+    SpecialValueMap,
+    SpecialValueMatch,
     Threshold,
     ThresholdsMode,
+    ValueMap,
+    ValueMappingResult,
     VariableOption,
     VariableRefresh,
     VariableSort,
 )
 from grafana_foundation_sdk.models.heatmap import HeatmapColorMode
 from grafana_foundation_sdk.models.prometheus import PromQueryFormat
+from promql import COLOURS, IS_SCRAPED, SCOPE
 
-SCOPE = 'run=~"$run",arm=~"$arm"'
+#: Tag of the dashboards that show one cluster.
+CLUSTER_TAG = "swarmlab-cluster"
+#: Text of a panel without a value, unless it has one of its own.
+NO_VALUE = "Nothing in this time range; the line at the top says why."
 SOURCE = DataSourceRef(type_val="prometheus", uid="${datasource}")
 #: Colours with their lower bounds; the first one has none.
 Steps = Sequence[tuple[float | None, str]]
 PLAIN: Steps = ((None, "text"),)
 GOOD_AT_ZERO: Steps = ((None, "green"), (1, "red"))
 
+#: Most steps of a picture of arms. A stored run has more samples, so that each step has one.
+_COLUMNS = 100
+_NO_COLOUR = ValueMappingResult(color="transparent")
+
 P = TypeVar("P", timeseries.Panel, stat.Panel, heatmap.Panel, table.Panel, bargauge.Panel, histogram.Panel)
 
 
 def query(expr: str, legend: str = "", *, instant: bool = False, as_table: bool = False) -> Dataquery:
-    """Return a query; `@` in `expr` becomes the matchers of run and arm."""
+    """Return a query; `@` in `expr` becomes the matcher of the cluster."""
     dataquery = Dataquery().datasource(SOURCE).expr(expr.replace("@", SCOPE)).legend_format(legend or "__auto")
     if as_table:
         dataquery = dataquery.format(PromQueryFormat.TABLE)
@@ -74,15 +95,20 @@ def lines(
     stacked: bool = False,
     width: int = 12,
     low: float | None = 0,
+    empty: str = NO_VALUE,
 ) -> timeseries.Panel:
-    """Return a graph over time. Each of `queries` is an expression with the legend of its series."""
+    """Return a graph over time. Each of `queries` is an expression with the legend of its series.
+
+    `empty` is its text if they have no value.
+    """
     panel = (
         _panel(timeseries.Panel(), title, about, unit, queries, width, 8)
         .line_width(1)
         .fill_opacity(30 if stacked else 6)
-        .legend(
-            VizLegendOptions().display_mode(LegendDisplayMode.LIST).placement(LegendPlacement.BOTTOM).show_legend(True)
-        )
+        .no_value(empty)
+        # Without it, the axis of a line at 0 goes up to 100.
+        .axis_soft_max({"percentunit": 0.01, "s": 0.001}.get(unit, 1))
+        .legend(_legend(LegendDisplayMode.LIST, "max"))
         .tooltip(VizTooltipOptions().mode(TooltipDisplayMode.MULTI).sort(SortOrder.DESCENDING))
     )
     if low is not None:
@@ -90,15 +116,76 @@ def lines(
     return panel.stacking(StackingConfig().mode(StackingMode.NORMAL)) if stacked else panel
 
 
-def number(
-    title: str, about: str, unit: str, expr: str, steps: Steps = PLAIN, legend: str = "", width: int = 4
-) -> stat.Panel:
-    """Return a panel with one number: the last value."""
+def steps_by_arm(title: str, about: str, expr: str, soft_max: float = 1) -> timeseries.Panel:
+    """Return a graph with a line for each arm. Their order gives them the same colours in all graphs."""
     return (
-        _panel(stat.Panel(), title, about, unit, [(expr, legend)], width, 4)
+        lines(title, about, "short", (expr, "{{title}}"))
+        .line_width(2)
+        .fill_opacity(0)
+        .axis_soft_max(soft_max)
+        .line_interpolation(LineInterpolation.STEP_AFTER)
+        .show_points(VisibilityMode.NEVER)
+        .max_data_points(_COLUMNS)
+        .legend(_legend(LegendDisplayMode.TABLE, "mean", "lastNotNull"))
+        .override_by_regexp(r".* \(baseline\)", [fixed_colour("#8e8e8e")])
+    )
+
+
+def number(
+    title: str,
+    about: str,
+    unit: str,
+    expr: str,
+    steps: Steps = PLAIN,
+    legend: str = "",
+    width: int = 4,
+    *,
+    empty: str = "",
+    needs_leader: bool = True,
+) -> stat.Panel:
+    """Return a panel with one number: the value at the end of the time range, never an earlier one.
+
+    Without a value it shows `empty`, or else a red "unknown". With `needs_leader`, it has a value only while the leader
+    is scraped, also if `expr` reads the whole time range.
+    """
+    shown = f"({expr}) and on () {IS_SCRAPED}" if needs_leader else expr
+    missing = ValueMappingResult(text=empty or "unknown", color="text" if empty else "red")
+    return (
+        _stat(title, about, unit, shown, legend, width, 4, steps)
+        .no_value(empty or "unknown")
+        .mappings([SpecialValueMap(DashboardSpecialValueMapOptions(SpecialValueMatch.NULL_AND_NAN, missing))])
+    )
+
+
+def sentences(
+    title: str, about: str, expr: str, *, height: int = 3, size: int | None = 15, side_by_side: bool = False
+) -> stat.Panel:
+    """Return a panel with the sentences of `promql.sentence`, each in its colour, with letters of `size` pixels.
+
+    None: as large as they fit.
+    """
+    steps = [
+        (value or None, "transparent" if colour == "text" else f"dark-{colour}") for value, colour in enumerate(COLOURS)
+    ]
+    return (
+        _stat(title, about, "none", expr, "{{text}}", 24, height, steps)
+        .text_mode(BigValueTextMode.NAME)
+        .text(VizTextDisplayOptions().value_size(size) if size else VizTextDisplayOptions())
+        .color_mode(BigValueColorMode.BACKGROUND_SOLID)
+        .orientation(VizOrientation.VERTICAL if side_by_side else VizOrientation.HORIZONTAL)
+        .no_value("unknown")
+        .mappings([SpecialValueMap(DashboardSpecialValueMapOptions(SpecialValueMatch.NULL, _NO_COLOUR))])
+    )
+
+
+def _stat(
+    title: str, about: str, unit: str, expr: str, legend: str, width: int, height: int, steps: Steps
+) -> stat.Panel:
+    return (
+        _panel(stat.Panel(), title, about, unit, [(expr, legend)], width, height, instant=True)
         .thresholds(_thresholds(steps))
         .color_mode(BigValueColorMode.VALUE)
-        .graph_mode(BigValueGraphMode.AREA)
+        .graph_mode(BigValueGraphMode.NONE)
         .reduce_options(ReduceDataOptions().calcs(["lastNotNull"]))
     )
 
@@ -110,31 +197,49 @@ def bars(
     return (
         _panel(bargauge.Panel(), title, about, unit, [(expr, legend)], width, 8, instant=True)
         .thresholds(_thresholds(steps))
+        .min(0)
         .display_mode(BarGaugeDisplayMode.BASIC)
         .orientation(VizOrientation.HORIZONTAL)
         .reduce_options(ReduceDataOptions().calcs(["lastNotNull"]))
     )
 
 
-def node_heatmap(title: str, about: str, unit: str, expr: str, legend: str, width: int = 12) -> heatmap.Panel:
-    """Return a heat map: nodes from top to bottom, time from left to right."""
-    colours = heatmap.HeatmapColorOptions().mode(HeatmapColorMode.SCHEME).scheme("Blues").steps(32)
+def node_heatmap(title: str, about: str, unit: str, expr: str, width: int = 12) -> heatmap.Panel:
+    """Return a heat map of series with the label `hostname`: nodes from top to bottom, time from left to right.
+
+    Grafana reverses the colours on a dark theme. With this scheme, 0 differs from the background on both themes.
+    """
+    colours = heatmap.HeatmapColorOptions().mode(HeatmapColorMode.SCHEME).scheme("YlGnBu").steps(64).min(0)
     return (
-        _panel(heatmap.Panel(), title, about, unit, [(expr, legend)], width, 10)
+        _panel(heatmap.Panel(), title, about, unit, [(expr, "{{hostname}}")], width, 9)
         .calculate(False)
         .color(colours)
+        .filter_values(heatmap.FilterValueRange().le(-1))  # By default, Grafana hides 0.
+        .rows_frame(heatmap.RowsHeatmapOptions().layout(HeatmapCellLayout.UNKNOWN))
+        .y_axis(heatmap.YAxisConfig().reverse(True))
         .cell_values(heatmap.CellValues().unit(unit))
-        .max_data_points(120)
+        .max_data_points(_COLUMNS)
     )
 
 
-def node_histogram(title: str, about: str, unit: str, expr: str, legend: str, width: int = 12) -> histogram.Panel:
-    """Return a histogram: number of nodes by value."""
-    return _panel(histogram.Panel(), title, about, unit, [(expr, legend)], width, 8, instant=True).fill_opacity(40)
+def node_histogram(title: str, about: str, expr: str) -> histogram.Panel:
+    """Return a histogram: number of nodes by their number of tasks."""
+    return (
+        _panel(histogram.Panel(), title, about, "short", [(expr, "nodes")], 12, 7, instant=True)
+        .fill_opacity(40)
+        .combine(True)
+        .bucket_size(1)
+        .color_scheme(FieldColor().mode(FieldColorModeId.FIXED).fixed_color("blue"))
+    )
+
+
+def repeated(panel: P, variable: str) -> P:
+    """Return the panel, repeated side by side for each value of a variable."""
+    return panel.span(24).repeat(variable).repeat_direction("h").max_per_row(3)
 
 
 def rows(title: str, about: str, unit: str, expr: str, columns: Mapping[str, str], width: int = 24) -> table.Panel:
-    """Return a table. `columns` are labels, or `Value`, with their headings, in order."""
+    """Return a table. `columns` are labels, or `Value`, with their headings, in order. `unit` is that of the value."""
     organize = DataTransformerConfig(
         id_val="organize",
         options={
@@ -143,60 +248,134 @@ def rows(title: str, about: str, unit: str, expr: str, columns: Mapping[str, str
             "includeByName": dict.fromkeys(columns, True),
         },
     )
-    panel = _panel(table.Panel(), title, about, unit, [], width, 8).with_transformation(organize)
+    return _table(title, about, expr, width, organize).override_by_field_type("number", [setting("unit", unit)])
+
+
+def matrix(
+    title: str, about: str, expr: str, heading: str, first: Sequence[str], absent: Literal["null", "zero"] = "null"
+) -> table.Panel:
+    """Return a table with a cell for each series, by its labels `row` and `column`.
+
+    Args:
+        title: Its title.
+        about: Its description.
+        expr: The cells. A column "Position" orders the rows, and is hidden. Without it, their names order them.
+        heading: Heading of the names of the rows.
+        first: Columns that come before the others, in this order.
+        absent: Value of a cell without a series.
+    """
+    names = "row\\column"
+    steps = {
+        "groupingToMatrix": {"rowField": "row", "columnField": "column", "valueField": "Value", "emptyValue": absent},
+        "sortBy": {"sort": [{"field": "Position" if "Position" in first else names}]},
+        "organize": {
+            "renameByName": {names: heading},
+            "indexByName": {name: place for place, name in enumerate([names, *first])},
+            "excludeByName": {"Position": "Position" in first},
+        },
+    }
+    transformations = (DataTransformerConfig(id_val=name, options=options) for name, options in steps.items())
+    panel = _table(title, about, f"max by (row, column) ({expr})", 24, *transformations).min_width(70)
+    return panel.override_by_field_type("number", [setting("unit", "short"), setting("noValue", " ")])
+
+
+def _table(title: str, about: str, expr: str, width: int, *transformations: DataTransformerConfig) -> table.Panel:
+    panel = _panel(table.Panel(), title, about, "string", [], width, 8).transformations(list(transformations))
     return panel.with_target(query(expr, instant=True, as_table=True).ref_id("A"))
 
 
-def board(uid: str, title: str, about: str, variables: Sequence[QueryVariable] = ()) -> Dashboard:
-    """Return an empty dashboard with the common parts: data source, run and arm, links to the others."""
+def setting(name: str, value: object) -> DynamicConfigValue:
+    """Return a setting for some fields of a panel."""
+    return DynamicConfigValue(id_val=name, value=value)
+
+
+def fixed_colour(colour: str) -> DynamicConfigValue:
+    """Return the setting of a line's colour."""
+    return setting("color", {"mode": "fixed", "fixedColor": colour})
+
+
+def with_colours(panel: timeseries.Panel, colours: Mapping[str, str]) -> timeseries.Panel:
+    """Return the graph with {legend: colour}, and its other lines in shades of blue."""
+    for name, colour in colours.items():
+        panel = panel.override_by_name(name, [fixed_colour(colour)])
+    return panel.color_scheme(FieldColor().mode(FieldColorModeId.SHADES).fixed_color("blue"))
+
+
+def value_texts(texts: Mapping[int, tuple[str, str]]) -> ValueMap:
+    """Return the mapping {value: (text, colour)}."""
+    return ValueMap({str(value): ValueMappingResult(text, colour) for value, (text, colour) in texts.items()})
+
+
+def board(uid: str, title: str, about: str, variables: Sequence[QueryVariable | CustomVariable], tag: str) -> Dashboard:
+    """Return an empty dashboard with its variables, and links to the others.
+
+    Dashboards with `CLUSTER_TAG` pass their time range and variables to each other. A stored run has other ones.
+    """
+    of_cluster = tag == CLUSTER_TAG
+    clusters = DashboardLink("Cluster").type(DashboardLinkType.DASHBOARDS).tags([CLUSTER_TAG]).as_dropdown(False)
     dashboard = (
         Dashboard(title)
         .uid(f"swarmlab-{uid}")
         .description(about)
-        .tags(["swarmlab"])
+        .tags(["swarmlab", *([tag] if tag else [])])
         .refresh("10s")
         .time("now-30m", "now")
         .timezone("browser")
         .tooltip(DashboardCursorSync.CROSSHAIR)
         .readonly()
-        .link(
-            DashboardLink("swarmlab")
-            .type(DashboardLinkType.DASHBOARDS)
-            .tags(["swarmlab"])
-            .keep_time(True)
-            .include_vars(True)
-            .as_dropdown(False)
-        )
+        .link(clusters.keep_time(of_cluster).include_vars(of_cluster))
         .with_variable(DatasourceVariable("datasource").label("Data source").type("prometheus"))
-        .with_variable(label_variable("run", "Run", "swarmlab_nodes", "run"))
-        .with_variable(label_variable("arm", "Arm", 'swarmlab_nodes{run=~"$run"}', "arm"))
     )
+    if of_cluster:
+        dashboard = dashboard.link(
+            DashboardLink("Compare placements").type(DashboardLinkType.LINK).url("/d/swarmlab-compare")
+        )
     for variable in variables:
         dashboard = dashboard.with_variable(variable)
     return dashboard
 
 
 def label_variable(name: str, label: str, series: str, of: str) -> QueryVariable:
-    """Return a variable with the values of a label. Its default also matches series without the label."""
+    """Return a variable with the values of a label, of which one is selected."""
+    return _variable(name, label, f"label_values({series}, {of})").sort(VariableSort.ALPHABETICAL_ASC)
+
+
+def ordered_variable(name: str, label: str, expr: str, of: str) -> QueryVariable:
+    """Return a variable with the values of the only label of an expression, in the order of its result."""
+    return _variable(name, label, f"query_result({expr})").regex(f'/{of}="(.*)"/').sort(VariableSort.DISABLED)
+
+
+def with_all(variable: QueryVariable) -> QueryVariable:
+    """Return the variable with any number of selected values; at first, all."""
+    everything = VariableOption(selected=True, text="All", value="$__all")
+    return variable.multi(True).include_all(True).all_value(".*").current(everything)
+
+
+def window_variable() -> CustomVariable:
+    """Return the variable `window`: the time that rates cover."""
+    usual = VariableOption(selected=True, text="2m", value="2m")
+    return CustomVariable("window").label("Rates over").values("30s,2m,10m,1h").current(usual)
+
+
+def _variable(name: str, label: str, text: str) -> QueryVariable:
     return (
         QueryVariable(name)
         .label(label)
         .datasource(SOURCE)
-        .query({"query": f"label_values({series}, {of})", "refId": name})
+        .query({"query": text.replace("@", SCOPE), "refId": name})
         .refresh(VariableRefresh.ON_TIME_RANGE_CHANGED)
-        .sort(VariableSort.ALPHABETICAL_ASC)
-        .multi(True)
-        .include_all(True)
-        .all_value(".*")
-        .current(VariableOption(selected=True, text="All", value="$__all"))
     )
 
 
 def annotation(name: str, expr: str, colour: str) -> AnnotationQuery:
-    """Return an annotation: it marks the times at which `expr` has a value."""
+    """Return an annotation: it marks the times at which `expr` is above 0, with the label `text` of its series."""
     return (
         AnnotationQuery().name(name).datasource(SOURCE).expr(expr.replace("@", SCOPE)).icon_color(colour).enable(True)
     )
+
+
+def _legend(mode: LegendDisplayMode, *values: str) -> VizLegendOptions:
+    return VizLegendOptions().display_mode(mode).placement(LegendPlacement.BOTTOM).show_legend(True).calcs(list(values))
 
 
 def _panel(
@@ -211,6 +390,7 @@ def _panel(
     instant: bool = False,
 ) -> P:
     panel = panel.title(title).description(about).datasource(SOURCE).unit(unit).span(width).height(height)
+    panel = panel.no_value(NO_VALUE)
     for place, (expr, legend) in enumerate(queries):
         panel = panel.with_target(query(expr, legend, instant=instant).ref_id(chr(ord("A") + place)))
     return panel
@@ -232,7 +412,7 @@ def to_json(dashboard: Dashboard) -> dict[str, Any]:
         # The builder has no methods for these fields of the data source.
         entry |= {
             "titleFormat": entry["name"],
-            "textFormat": "{{trigger}} {{outcome}}",
-            "step": "10s",
+            "textFormat": "{{text}}",
+            "step": "5s",
         }
     return dashboard_json

@@ -1,31 +1,77 @@
 """Dashboard of the cluster: nodes, tasks, managers, certificates."""
 
+from typing import Any
+
+from grafana_foundation_sdk.builders import timeseries
 from grafana_foundation_sdk.builders.dashboard import Dashboard, Row
-from panels import GOOD_AT_ZERO, board, lines, number, rows
+from panels import (
+    GOOD_AT_ZERO,
+    lines,
+    number,
+    rows,
+    sentences,
+    with_colours,
+)
+from promql import ALWAYS, first_of, or_zero, sentence
+
+from boards.status import NOT_ATTACHED, TARGETS, cluster_board
 
 _DAY = 86_400
+#: {legend: colour}. On this dashboard only the present state is green, never the past of a graph.
+_COLOURS = {
+    **dict.fromkeys(("failed", "dropped"), "red"),
+    **dict.fromkeys(("rejected", "orphaned"), "dark-red"),
+    **dict.fromkeys(("running", "half", "committed", "all", "connect"), "blue"),
+    **dict.fromkeys(("pending", "unknown"), "orange"),
+    **dict.fromkeys(("95 %", "99 %", "change"), "purple"),
+    **dict.fromkeys(("shutdown", "complete", "remove"), "#8e8e8e"),
+}
+
+
+def _lines(title: str, about: str, unit: str, *queries: tuple[str, str], **others: Any) -> timeseries.Panel:
+    """Return a graph as `lines` does, in the colours of this dashboard."""
+    legends = {legend for _, legend in queries}
+    by_value = bool(legends & {"{{state}}", "{{outcome}}"})
+    colours = {name: colour for name, colour in _COLOURS.items() if by_value or name in legends}
+    return with_colours(lines(title, about, unit, *queries, **others), colours)
 
 
 def create_board() -> Dashboard:
     """Return the dashboard."""
     return (
-        board("cluster", "Cluster and control plane", "Is the cluster well, and if not, which part of it?")
-        .with_row(Row("At a glance"))
+        cluster_board(
+            "cluster",
+            "Cluster and control plane",
+            "Is the cluster well, and if not, which part of it?",
+            "Docker does not export its consensus, ports, sessions and certificates, so their panels are empty.",
+        )
+        .with_panel(
+            sentences(
+                "Targets that are down",
+                "Processes of this cluster that Prometheus cannot scrape; at most twelve are named.",
+                first_of(
+                    sentence(f"topk(12, {TARGETS} == 0)", "red", "$1", "instance"),
+                    sentence(TARGETS, "green", "none"),
+                    sentence(ALWAYS, "text", "no target is known"),
+                ),
+                side_by_side=True,
+            )
+        )
         .with_panel(
             number(
                 "Nodes not ready",
                 "Nodes that send no heartbeats, or that are not admitted.",
                 "short",
-                'sum(swarmlab_nodes{@}) - sum(swarmlab_nodes{@,state="ready"})',
+                'sum(swarmlab_nodes{@}) - sum(swarmlab_nodes{@,state="ready"} or on () vector(0))',
                 GOOD_AT_ZERO,
             )
         )
         .with_panel(
             number(
                 "Running tasks",
-                "Tasks in the state running, on all nodes.",
+                "Tasks of services that run and should run, so without those of a lost node.",
                 "short",
-                'sum(swarmlab_tasks{@,state="running"})',
+                'sum(swarmlab_service_replicas_running{@}) or sum(swarmlab_tasks{@,state="running"})',
             )
         )
         .with_panel(
@@ -33,7 +79,9 @@ def create_board() -> Dashboard:
                 "Replicas missing",
                 "Tasks that services should have, but that do not run.",
                 "short",
-                "sum(clamp_min(swarmlab_service_replicas_desired{@} - swarmlab_service_replicas_running{@}, 0))",
+                or_zero(
+                    "sum(clamp_min(swarmlab_service_replicas_desired{@} - swarmlab_service_replicas_running{@}, 0))"
+                ),
                 GOOD_AT_ZERO,
             )
         )
@@ -44,6 +92,7 @@ def create_board() -> Dashboard:
                 "short",
                 "sum(swarmlab_raft_leader{@})",
                 ((None, "red"), (1, "green"), (2, "red")),
+                needs_leader=False,
             )
         )
         .with_panel(
@@ -63,20 +112,22 @@ def create_board() -> Dashboard:
                 "s",
                 "min(swarmlab_certificate_expiry_timestamp_seconds{@}) - time()",
                 ((None, "red"), (3 * _DAY, "yellow"), (14 * _DAY, "green")),
+                empty="not exported",
             )
         )
         .with_row(Row("Tasks and services"))
         .with_panel(
-            lines(
+            _lines(
                 "Tasks by state",
-                "Tasks in each state. Some that ended are kept as history.",
+                "Tasks by their last reported state, also those of lost nodes. Some that ended are kept as history.",
                 "short",
                 ("sum by (state) (swarmlab_tasks{@}) > 0", "{{state}}"),
                 stacked=True,
+                empty="No task in this time range.",
             )
         )
         .with_panel(
-            lines(
+            _lines(
                 "Replicas missing by service",
                 "Services with fewer running tasks than they should have.",
                 "short",
@@ -85,175 +136,191 @@ def create_board() -> Dashboard:
                     "swarmlab_service_replicas_running{@}, 0))",
                     "{{service}}",
                 ),
+                empty="No service in this time range.",
             )
         )
         .with_panel(
-            lines(
+            _lines(
                 "Time to start a task",
                 "From the creation of a task until it runs: the median, and the 95th percentile.",
                 "s",
                 (
                     "histogram_quantile(0.5, sum by (le) "
-                    "(rate(swarmlab_task_start_duration_seconds_bucket{@}[$__rate_interval])))",
+                    "(rate(swarmlab_task_start_duration_seconds_bucket{@}[$window])))",
                     "half",
                 ),
                 (
                     "histogram_quantile(0.95, sum by (le) "
-                    "(rate(swarmlab_task_start_duration_seconds_bucket{@}[$__rate_interval])))",
+                    "(rate(swarmlab_task_start_duration_seconds_bucket{@}[$window])))",
                     "95 %",
                 ),
+                empty="No task started in this time range.",
             )
         )
         .with_panel(
-            lines(
+            _lines(
                 "Failed tasks",
                 "Tasks that failed or were rejected, by service.",
                 "cpm",
-                ("60 * sum by (service) (rate(swarmlab_service_failures_total{@}[$__rate_interval]))", "{{service}}"),
+                ("60 * sum by (service) (rate(swarmlab_service_failures_total{@}[$window]))", "{{service}}"),
+                empty="No service in this time range.",
             )
         )
         .with_row(Row("Consensus"))
         .with_panel(
-            lines(
+            _lines(
                 "Time to commit",
                 "From a proposal until a majority of managers has it on its disk: the median and the 99th percentile.",
                 "s",
                 (
                     "histogram_quantile(0.5, sum by (le) "
-                    "(rate(swarmlab_raft_commit_duration_seconds_bucket{@}[$__rate_interval])))",
+                    "(rate(swarmlab_raft_commit_duration_seconds_bucket{@}[$window])))",
                     "half",
                 ),
                 (
                     "histogram_quantile(0.99, sum by (le) "
-                    "(rate(swarmlab_raft_commit_duration_seconds_bucket{@}[$__rate_interval])))",
+                    "(rate(swarmlab_raft_commit_duration_seconds_bucket{@}[$window])))",
                     "99 %",
                 ),
+                empty=NOT_ATTACHED,
             )
         )
         .with_panel(
-            lines(
+            _lines(
                 "Proposals",
                 "Changes to the cluster's state. Dropped ones were not committed; unknown ones may have been.",
                 "ops",
-                ("sum by (outcome) (rate(swarmlab_raft_proposals_total{@}[$__rate_interval]))", "{{outcome}}"),
+                ("sum by (outcome) (rate(swarmlab_raft_proposals_total{@}[$window]))", "{{outcome}}"),
+                empty=NOT_ATTACHED,
             )
         )
         .with_panel(
-            lines(
+            _lines(
                 "Term",
                 "Each election begins a new term. Steps without a known cause: the network or a disk is too slow.",
                 "short",
                 ("max(swarmlab_raft_term{@})", "term"),
                 width=8,
                 low=None,
+                empty=NOT_ATTACHED,
             )
         )
         .with_panel(
-            lines(
+            _lines(
                 "Entries behind the leader",
                 "How far each manager's log is behind the longest one.",
                 "short",
                 ("scalar(max(swarmlab_raft_applied_index{@})) - swarmlab_raft_applied_index{@}", "{{instance}}"),
                 width=8,
+                empty=NOT_ATTACHED,
             )
         )
         .with_panel(
-            lines(
+            _lines(
                 "Log on the disk",
                 "Size of log and snapshots of each manager; it falls with each snapshot.",
                 "bytes",
                 ("swarmlab_raft_log_size_bytes{@}", "{{instance}}"),
                 width=8,
+                empty=NOT_ATTACHED,
             )
         )
         .with_row(Row("Published ports"))
         .with_panel(
-            lines(
+            _lines(
                 "New connections",
                 "Connections of clients to published ports, and those that no task accepted.",
                 "ops",
-                ("sum(rate(swarmlab_relay_connections_total{@}[$__rate_interval]))", "all"),
-                ("sum(rate(swarmlab_relay_failures_total{@}[$__rate_interval]))", "failed"),
+                ("sum(rate(swarmlab_relay_connections_total{@}[$window]))", "all"),
+                ("sum(rate(swarmlab_relay_failures_total{@}[$window]))", "failed"),
                 width=8,
+                empty="No published port of swarmlab was used in this time range.",
             )
         )
         .with_panel(
-            lines(
+            _lines(
                 "Open connections",
                 "Open connections of clients, by the process with the relay.",
                 "short",
                 ("swarmlab_relay_open_connections{@}", "{{instance}}"),
                 width=8,
+                empty="No published port of swarmlab was used in this time range.",
             )
         )
         .with_panel(
-            lines(
+            _lines(
                 "Time to connect and to learn of changes",
                 "Mean time until a task accepts a connection, and 99th percentile of the time until the relays use a "
                 "change of the tasks behind a port.",
                 "s",
                 (
-                    "sum(rate(swarmlab_relay_connect_duration_seconds_sum{@}[$__rate_interval])) / "
-                    "sum(rate(swarmlab_relay_connect_duration_seconds_count{@}[$__rate_interval]))",
+                    "sum(rate(swarmlab_relay_connect_duration_seconds_sum{@}[$window])) / "
+                    "sum(rate(swarmlab_relay_connect_duration_seconds_count{@}[$window]))",
                     "connect",
                 ),
                 (
                     "histogram_quantile(0.99, sum by (le) "
-                    "(rate(swarmlab_route_update_duration_seconds_bucket{@}[$__rate_interval])))",
+                    "(rate(swarmlab_route_update_duration_seconds_bucket{@}[$window])))",
                     "change",
                 ),
                 width=8,
+                empty="No published port of swarmlab was used in this time range.",
             )
         )
         .with_row(Row("Nodes and processes"))
         .with_panel(
-            lines(
+            _lines(
                 "Sessions",
                 "Nodes that are connected to the leader.",
                 "short",
                 ("sum(swarmlab_dispatcher_sessions{@})", "sessions"),
                 width=8,
+                empty=NOT_ATTACHED,
             )
         )
         .with_panel(
-            lines(
+            _lines(
                 "Lateness of heartbeats",
                 "Delay of heartbeats, 99th percentile. If it reaches their period, nodes count as down.",
                 "s",
                 (
                     "histogram_quantile(0.99, sum by (le) "
-                    "(rate(swarmlab_dispatcher_heartbeat_lateness_seconds_bucket{@}[$__rate_interval])))",
+                    "(rate(swarmlab_dispatcher_heartbeat_lateness_seconds_bucket{@}[$window])))",
                     "99 %",
                 ),
                 width=8,
+                empty=NOT_ATTACHED,
             )
         )
         .with_panel(
-            lines(
+            _lines(
                 "Failed operations on nodes",
                 "Errors of executors, by node and operation.",
                 "cpm",
                 (
-                    "60 * sum by (instance, step) (rate(swarmlab_executor_errors_total{@}[$__rate_interval]))",
+                    "60 * sum by (instance, step) (rate(swarmlab_executor_errors_total{@}[$window]))",
                     "{{instance}} {{step}}",
                 ),
                 width=8,
+                empty="No executor of swarmlab reported an error.",
             )
         )
         .with_panel(
-            lines(
+            _lines(
                 "Processor time",
                 "Cores that each process of the cluster uses.",
                 "short",
-                ("rate(process_cpu_seconds_total{@}[$__rate_interval])", "{{instance}}"),
+                ("rate(process_cpu_seconds_total{@}[$window])", "{{instance}}"),
+                empty="No process was scraped in this time range.",
             )
         )
         .with_panel(
-            lines(
+            _lines(
                 "Memory",
                 "Memory of each process of the cluster.",
                 "bytes",
                 ("process_resident_memory_bytes{@}", "{{instance}}"),
+                empty="No process was scraped in this time range.",
             )
         )
         .with_panel(
@@ -263,6 +330,6 @@ def create_board() -> Dashboard:
                 "dateTimeFromNow",
                 "1000 * swarmlab_certificate_expiry_timestamp_seconds{@}",
                 {"instance": "Node", "Value": "Expires"},
-            )
+            ).no_value(NOT_ATTACHED)
         )
     )

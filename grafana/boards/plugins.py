@@ -1,27 +1,38 @@
 """Dashboard for authors of strategies and plugins: time and faults."""
 
 from grafana_foundation_sdk.builders.dashboard import Dashboard, Row
-from panels import GOOD_AT_ZERO, bars, board, label_variable, lines, number
+from panels import (
+    GOOD_AT_ZERO,
+    bars,
+    label_variable,
+    lines,
+    number,
+    with_all,
+)
+from promql import or_zero
+
+from boards.status import cluster_board
 
 _CHOSEN = 'plugin=~"$plugin"'
+_NO_CALL = "No strategy or plugin was called in this time range."
 
 
 def create_board() -> Dashboard:
     """Return the dashboard."""
     return (
-        board(
+        cluster_board(
             "plugins",
             "Plugin author",
             "What does a plugin or strategy cost, and does it fail?",
-            [label_variable("plugin", "Plugin", "swarmlab_plugin_call_duration_seconds_count", "plugin")],
+            "Docker places its tasks; the calls are those of swarmlab's explanations and moves.",
+            [with_all(label_variable("plugin", "Plugin", "swarmlab_plugin_call_duration_seconds_count{@}", "plugin"))],
         )
-        .with_row(Row("At a glance"))
         .with_panel(
             number(
                 "Faults",
                 "Calls that raised, were late, or broke the contract; 'swarmlab plugin ls' names them.",
                 "short",
-                f"sum(increase(swarmlab_plugin_errors_total{{@,{_CHOSEN}}}[$__range])) or vector(0)",
+                or_zero(f"round(sum(increase(swarmlab_plugin_errors_total{{@,{_CHOSEN}}}[$__range])))"),
                 GOOD_AT_ZERO,
                 width=8,
             )
@@ -31,7 +42,7 @@ def create_board() -> Dashboard:
                 "Left out",
                 "Hooks with an open circuit breaker: after faults, they are not called for a while.",
                 "short",
-                f"sum(swarmlab_plugin_left_out{{@,{_CHOSEN}}}) or vector(0)",
+                or_zero(f"sum(swarmlab_plugin_left_out{{@,{_CHOSEN}}})"),
                 GOOD_AT_ZERO,
                 width=8,
             )
@@ -41,7 +52,7 @@ def create_board() -> Dashboard:
                 "Calls a second",
                 "Calls of the scheduler: one for each group of equal tasks.",
                 "ops",
-                f"sum(rate(swarmlab_plugin_call_duration_seconds_count{{@,{_CHOSEN}}}[$__rate_interval]))",
+                or_zero(f"sum(rate(swarmlab_plugin_call_duration_seconds_count{{@,{_CHOSEN}}}[$window]))"),
                 width=8,
             )
         )
@@ -53,24 +64,24 @@ def create_board() -> Dashboard:
                 "s",
                 (
                     f"sum by (plugin, hook) "
-                    f"(rate(swarmlab_plugin_call_duration_seconds_sum{{@,{_CHOSEN}}}[$__rate_interval])) "
+                    f"(rate(swarmlab_plugin_call_duration_seconds_sum{{@,{_CHOSEN}}}[$window])) "
                     f"/ sum by (plugin, hook) "
-                    f"(rate(swarmlab_plugin_call_duration_seconds_count{{@,{_CHOSEN}}}[$__rate_interval]))",
+                    f"(rate(swarmlab_plugin_call_duration_seconds_count{{@,{_CHOSEN}}}[$window]))",
                     "{{plugin}} {{hook}}",
                 ),
+                empty=_NO_CALL,
             )
         )
         .with_panel(
             lines(
-                "Share of the scheduler's time",
-                "Time in a plugin as a share of all scheduling rounds.",
+                "Share of the manager's time",
+                "Time in a hook, for placements and for moves, as a share of the time that passed.",
                 "percentunit",
                 (
-                    f"sum by (plugin) "
-                    f"(rate(swarmlab_plugin_call_duration_seconds_sum{{@,{_CHOSEN}}}[$__rate_interval])) "
-                    "/ scalar(sum(rate(swarmlab_scheduler_round_duration_seconds_sum{@}[$__rate_interval])))",
-                    "{{plugin}}",
+                    f"sum by (plugin, hook) (rate(swarmlab_plugin_call_duration_seconds_sum{{@,{_CHOSEN}}}[$window]))",
+                    "{{plugin}} {{hook}}",
                 ),
+                empty=_NO_CALL,
             )
         )
         .with_panel(
@@ -80,7 +91,8 @@ def create_board() -> Dashboard:
                 "s",
                 f"sum by (plugin, hook) (increase(swarmlab_plugin_call_duration_seconds_sum{{@,{_CHOSEN}}}[$__range]))",
                 "{{plugin}} {{hook}}",
-            )
+                ((None, "blue"),),
+            ).no_value(_NO_CALL)
         )
         .with_panel(
             lines(
@@ -88,9 +100,10 @@ def create_board() -> Dashboard:
                 "Calls that raised, were late or broke the contract.",
                 "cpm",
                 (
-                    f"60 * sum by (plugin, hook) (rate(swarmlab_plugin_errors_total{{@,{_CHOSEN}}}[$__rate_interval]))",
+                    f"60 * sum by (plugin, hook) (rate(swarmlab_plugin_errors_total{{@,{_CHOSEN}}}[$window]))",
                     "{{plugin}} {{hook}}",
                 ),
+                empty=_NO_CALL,
             )
         )
     )

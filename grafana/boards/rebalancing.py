@@ -1,32 +1,48 @@
 """Dashboard of the rebalancer: moves, their effect, and their limits."""
 
 from grafana_foundation_sdk.builders.dashboard import Dashboard, Row
-from panels import GOOD_AT_ZERO, annotation, board, label_variable, lines, node_heatmap, number
+from panels import (
+    GOOD_AT_ZERO,
+    annotation,
+    label_variable,
+    lines,
+    node_heatmap,
+    number,
+    with_all,
+)
+from promql import or_zero, with_label
+
+from boards.status import cluster_board, present
 
 
 def create_board() -> Dashboard:
     """Return the dashboard."""
     return (
-        board(
+        cluster_board(
             "rebalancing",
             "Rebalancing",
             "What did the rebalancer do, what did it improve, and what limits it?",
-            [label_variable("service", "Service", "swarmlab_service_skew_tasks{run=~'$run',arm=~'$arm'}", "service")],
+            "All panels apply: swarmlab moves its tasks.",
+            [with_all(label_variable("service", "Service", "swarmlab_service_skew_tasks{@}", "service"))],
         )
         .annotation(
             annotation(
                 "Moves",
-                'sum by (trigger, outcome) (increase(swarmlab_rebalance_moves_total{@,outcome="moved"}[30s])) > 0',
+                with_label(
+                    'sum by (trigger) (increase(swarmlab_rebalance_moves_total{@,outcome="moved"}[30s])) > 0',
+                    "text",
+                    "$1",
+                    "trigger",
+                ),
                 "purple",
             )
         )
-        .with_row(Row("At a glance"))
         .with_panel(
             number(
                 "Moves in the time range",
                 "Tasks that were moved to another node.",
                 "short",
-                'sum(increase(swarmlab_rebalance_moves_total{@,outcome="moved"}[$__range]))',
+                or_zero('round(sum(increase(swarmlab_rebalance_moves_total{@,outcome="moved"}[$__range])))'),
                 width=6,
             )
         )
@@ -35,7 +51,7 @@ def create_board() -> Dashboard:
                 "Reverted moves",
                 "Moves back to the previous node. More than 0: strategies conflict, or a node is flapping.",
                 "short",
-                "sum(increase(swarmlab_rebalance_pingpong_total{@}[$__range])) or vector(0)",
+                or_zero("round(sum(increase(swarmlab_rebalance_pingpong_total{@}[$__range])))"),
                 GOOD_AT_ZERO,
                 width=6,
             )
@@ -63,14 +79,15 @@ def create_board() -> Dashboard:
         .with_row(Row("Moves"))
         .with_panel(
             lines(
-                "Moves",
-                "Moves by the trigger of their plan, and by their outcome.",
+                "Moves by trigger",
+                "Moves within the time of 'Rates over', by the trigger of their plan and by their outcome.",
                 "short",
                 (
-                    "sum by (trigger, outcome) (increase(swarmlab_rebalance_moves_total{@}[$__rate_interval])) > 0",
+                    "round(sum by (trigger, outcome) (increase(swarmlab_rebalance_moves_total{@}[$window]))) > 0",
                     "{{trigger}}: {{outcome}}",
                 ),
                 stacked=True,
+                empty="No task was moved in this time range.",
             )
         )
         .with_panel(
@@ -79,6 +96,7 @@ def create_board() -> Dashboard:
                 "As the rebalance strategy measures it, in its own units.",
                 "short",
                 ("max by (when) (swarmlab_rebalance_score{@})", "{{when}}"),
+                empty="The rebalancer has made no plan.",
             )
         )
         .with_panel(
@@ -88,6 +106,7 @@ def create_board() -> Dashboard:
                 "short",
                 ("sum by (reason) (swarmlab_rebalance_blocked_moves{@}) > 0", "{{reason}}"),
                 stacked=True,
+                empty="No limit has prevented a move.",
             )
         )
         .with_panel(
@@ -100,6 +119,7 @@ def create_board() -> Dashboard:
                     "sum(swarmlab_rebalance_move_duration_seconds_count{@})",
                     "mean",
                 ),
+                empty="No task was moved in this time range.",
             )
         )
         .with_row(Row("Effect"))
@@ -109,15 +129,15 @@ def create_board() -> Dashboard:
                 "Tasks of a service on the node with most of them, less those on the node with fewest. 0 or 1 is even.",
                 "short",
                 ('max by (service) (swarmlab_service_skew_tasks{@,service=~"$service"})', "{{service}}"),
+                empty="No service in this time range.",
             )
         )
         .with_panel(
             node_heatmap(
                 "Tasks on each node",
-                "A node that returns is light at first; moves make it as dark as the others.",
+                "A node has a gap while it is down, and then the colour of 0 until tasks move to it.",
                 "short",
-                "sum by (hostname) (swarmlab_node_tasks{@})",
-                "{{hostname}}",
+                present("swarmlab_node_tasks"),
             )
         )
     )

@@ -1,7 +1,15 @@
 """Dashboard of the scheduler: decisions, reasons, and the load of the nodes."""
 
 from grafana_foundation_sdk.builders.dashboard import Dashboard, Row
-from panels import board, lines, node_heatmap, number, rows
+from panels import (
+    lines,
+    node_heatmap,
+    number,
+    sentences,
+)
+from promql import or_zero, sentence
+
+from boards.status import cluster_board, present
 
 _SHARES = ((None, "green"), (0.7, "yellow"), (0.9, "red"))
 
@@ -9,14 +17,18 @@ _SHARES = ((None, "green"), (0.7, "yellow"), (0.9, "red"))
 def create_board() -> Dashboard:
     """Return the dashboard."""
     return (
-        board("scheduler", "Scheduler", "Where do tasks go, why do some wait, and how full and how even are the nodes?")
-        .with_row(Row("At a glance"))
+        cluster_board(
+            "scheduler",
+            "Scheduler",
+            "Where do tasks go, why do some wait, and how full and how even are the nodes?",
+            "Docker's managers place its tasks: the nodes are as shown, and the decisions are swarmlab's explanations.",
+        )
         .with_panel(
             number(
                 "Tasks without a node",
                 "Tasks that wait for a node now.",
                 "short",
-                "sum(swarmlab_scheduler_pending_tasks{@})",
+                or_zero("sum(swarmlab_scheduler_pending_tasks{@})"),
                 ((None, "green"), (1, "yellow")),
             )
         )
@@ -49,21 +61,22 @@ def create_board() -> Dashboard:
         .with_panel(
             number(
                 "Distance from the optimum",
-                "How far the last evaluated plan was from the best one. A solver evaluates a sample of the plans.",
+                "How far the last evaluated plan was from the best one. Start the cluster with --regret-sample.",
                 "percentunit",
                 "max(swarmlab_placement_regret_ratio{@})",
                 ((None, "green"), (0.05, "yellow"), (0.2, "red")),
+                empty="needs --regret-sample",
             )
         )
         .with_panel(
-            rows(
+            sentences(
                 "Strategies",
                 "The strategies that place tasks and move them.",
-                "short",
-                "max by (role, strategy) (swarmlab_strategy_info{@}) > 0",
-                {"role": "Role", "strategy": "Strategy"},
-                width=4,
-            ).height(4)
+                sentence(
+                    'label_join(swarmlab_strategy_info{@} > 0, "both", " ", "strategy", "role")', "text", "$1", "both"
+                ),
+                height=4,
+            ).span(4)
         )
         .with_row(Row("Decisions"))
         .with_panel(
@@ -71,7 +84,7 @@ def create_board() -> Dashboard:
                 "Scheduling attempts",
                 "Placed, pending, or rejected because the cluster changed meanwhile, and repeated.",
                 "ops",
-                ("sum by (result) (rate(swarmlab_scheduler_attempts_total{@}[$__rate_interval]))", "{{result}}"),
+                ("sum by (result) (rate(swarmlab_scheduler_attempts_total{@}[$window]))", "{{result}}"),
             )
         )
         .with_panel(
@@ -81,6 +94,7 @@ def create_board() -> Dashboard:
                 "short",
                 ("sum by (reason) (swarmlab_scheduler_pending_tasks{@}) > 0", "{{reason}}"),
                 stacked=True,
+                empty="No task waited in this time range.",
             )
         )
         .with_panel(
@@ -90,14 +104,15 @@ def create_board() -> Dashboard:
                 "s",
                 (
                     "histogram_quantile(0.5, sum by (le) "
-                    "(rate(swarmlab_scheduler_round_duration_seconds_bucket{@}[$__rate_interval])))",
+                    "(rate(swarmlab_scheduler_round_duration_seconds_bucket{@}[$window])))",
                     "half",
                 ),
                 (
                     "histogram_quantile(0.99, sum by (le) "
-                    "(rate(swarmlab_scheduler_round_duration_seconds_bucket{@}[$__rate_interval])))",
+                    "(rate(swarmlab_scheduler_round_duration_seconds_bucket{@}[$window])))",
                     "99 %",
                 ),
+                empty="No task was scheduled in this time range.",
             )
         )
         .with_panel(
@@ -107,33 +122,32 @@ def create_board() -> Dashboard:
                 "s",
                 (
                     "histogram_quantile(0.5, sum by (le) "
-                    "(rate(swarmlab_scheduler_wait_duration_seconds_bucket{@}[$__rate_interval])))",
+                    "(rate(swarmlab_scheduler_wait_duration_seconds_bucket{@}[$window])))",
                     "half",
                 ),
                 (
                     "histogram_quantile(0.95, sum by (le) "
-                    "(rate(swarmlab_scheduler_wait_duration_seconds_bucket{@}[$__rate_interval])))",
+                    "(rate(swarmlab_scheduler_wait_duration_seconds_bucket{@}[$window])))",
                     "95 %",
                 ),
+                empty="No task was scheduled in this time range.",
             )
         )
         .with_row(Row("Nodes"))
         .with_panel(
             node_heatmap(
                 "Tasks on each node",
-                "A dark row carries more than the others; if a row stays light after a node returned, use rebalancing.",
+                "A node has a gap while it is down. If it keeps the colour of 0 after its return, use rebalancing.",
                 "short",
-                "sum by (hostname) (swarmlab_node_tasks{@})",
-                "{{hostname}}",
+                present("swarmlab_node_tasks"),
             )
         )
         .with_panel(
             node_heatmap(
                 "Reserved on each node",
-                "The larger of the shares of CPU and memory that tasks have reserved.",
+                "The larger of the shares of CPU and memory that tasks have reserved. A node that is down has a gap.",
                 "percentunit",
-                "max by (hostname) (swarmlab_node_allocated_ratio{@})",
-                "{{hostname}}",
+                present("swarmlab_node_allocated_ratio"),
             )
         )
         .with_panel(

@@ -1,47 +1,82 @@
 """Dashboard of shadow strategies: what another strategy would have done with the same tasks."""
 
 from grafana_foundation_sdk.builders.dashboard import Dashboard, Row
-from panels import board, lines, number
+from grafana_foundation_sdk.models.common import BigValueTextMode, VizOrientation
+from panels import (
+    lines,
+    number,
+    steps_by_arm,
+)
+from promql import IS_SCRAPED, sentence
+
+from boards.arms import arm_variable, empty_nodes, placements
+from boards.status import cluster_board
+
+_LIVE = '@,run="live"'
+_IMBALANCE = f'swarmlab_arm_measure{{{_LIVE},measure="imbalance_tasks"}}'
+#: A former leader keeps its counters.
+_OF_LEADER = "and on (instance) swarmlab_raft_leader{@} == 1"
+_NO_PLACEMENT = "No shadow repeated a placement in this time range."
 
 
 def create_board() -> Dashboard:
     """Return the dashboard."""
     return (
-        board(
+        cluster_board(
             "shadow",
             "Shadow",
-            "What would another strategy have done with the same tasks? Start the cluster with --shadow NAME.",
+            "What would another strategy make of the same nodes and services? Start the cluster with --shadow NAME.",
+            "The live arm is what Docker and the moves of swarmlab have made.",
+            [arm_variable(_LIVE)],
+            sentence(
+                f"{IS_SCRAPED} unless on () swarmlab_shadow_decisions_total{{@}}",
+                "blue",
+                "This cluster has no shadow strategy. 'swarmlab shadow set spread' starts one.",
+            ),
         )
-        .with_row(Row("Agreement"))
+        .with_panel(
+            number(
+                "Imbalance now",
+                "Variation of the number of tasks on nodes; 0 is even. Each shadow has a simulated cluster of its own.",
+                "short",
+                f"max by (title) ({_IMBALANCE})",
+                legend="{{title}}",
+                width=12,
+            )
+            .decimals(2)
+            .orientation(VizOrientation.HORIZONTAL)
+        )
         .with_panel(
             number(
                 "Tasks placed elsewhere",
-                "Share of the tasks that the shadow strategy would have placed on other nodes.",
+                "Share of the live placements for which the shadow would have chosen another node, since its start.",
                 "percentunit",
-                'sum by (arm) (increase(swarmlab_shadow_decisions_total{@,verdict="other"}[$__range])) / '
-                "sum by (arm) (increase(swarmlab_shadow_decisions_total{@}[$__range]))",
+                f"""sum by (arm) (swarmlab_shadow_decisions_total{{@,verdict="other"}} {_OF_LEADER}) / """
+                f"(sum by (arm) (swarmlab_shadow_decisions_total{{@}} {_OF_LEADER}) > 0)",
                 legend="{{arm}}",
-                width=12,
-            )
+                width=6,
+                empty="no placement yet",
+            ).text_mode(BigValueTextMode.VALUE_AND_NAME)
         )
         .with_panel(
             number(
                 "Distance from the optimum",
-                "Of the last evaluated plan, by strategy.",
+                "Mean of the evaluated plans of each shadow.",
                 "percentunit",
                 "max by (arm) (swarmlab_shadow_regret_ratio{@})",
                 legend="{{arm}}",
-                width=12,
-            )
+                width=6,
+                empty="no plan evaluated yet",
+            ).text_mode(BigValueTextMode.VALUE_AND_NAME)
         )
+        .with_panel(empty_nodes(_LIVE))
+        .with_panel(placements(_LIVE))
         .with_row(Row("Over time"))
         .with_panel(
-            lines(
+            steps_by_arm(
                 "Imbalance: live and shadow",
-                "Variation of the number of tasks on nodes: actual, and with the placements of the shadow strategy.",
-                "short",
-                ('max(swarmlab_placement_imbalance_ratio{resource="tasks"})', "live"),
-                ('max by (arm) (swarmlab_shadow_imbalance_ratio{@,resource="tasks"})', "{{arm}}"),
+                "Variation of the number of tasks on nodes, in the live cluster and in that of each shadow.",
+                f"max by (title) ({_IMBALANCE})",
             )
         )
         .with_panel(
@@ -50,10 +85,11 @@ def create_board() -> Dashboard:
                 "Share of the placements, over time.",
                 "percentunit",
                 (
-                    'sum by (arm) (rate(swarmlab_shadow_decisions_total{@,verdict="other"}[$__rate_interval])) / '
-                    "sum by (arm) (rate(swarmlab_shadow_decisions_total{@}[$__rate_interval]))",
+                    'sum by (arm) (rate(swarmlab_shadow_decisions_total{@,verdict="other"}[$window])) / '
+                    "sum by (arm) (rate(swarmlab_shadow_decisions_total{@}[$window]))",
                     "{{arm}}",
                 ),
+                empty=_NO_PLACEMENT,
             )
         )
         .with_panel(
@@ -62,11 +98,12 @@ def create_board() -> Dashboard:
                 "Average planning time of the shadow strategy; the live one does not wait for it.",
                 "s",
                 (
-                    "sum by (arm) (rate(swarmlab_shadow_decision_duration_seconds_sum{@}[$__rate_interval])) / "
-                    "sum by (arm) (rate(swarmlab_shadow_decision_duration_seconds_count{@}[$__rate_interval]))",
+                    "sum by (arm) (rate(swarmlab_shadow_decision_duration_seconds_sum{@}[$window])) / "
+                    "sum by (arm) (rate(swarmlab_shadow_decision_duration_seconds_count{@}[$window]))",
                     "{{arm}}",
                 ),
                 width=24,
+                empty=_NO_PLACEMENT,
             )
         )
     )

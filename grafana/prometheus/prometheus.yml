@@ -12,3 +12,6 @@ scrape_configs:
     http_sd_configs:
       - url: http://host.docker.internal:9377/sd
         refresh_interval: 5s
+      # A local cluster takes the next port if that one is in use.
+      - url: http://host.docker.internal:9378/sd
+        refresh_interval: 15s

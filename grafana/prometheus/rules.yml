@@ -3,17 +3,37 @@ groups:
   - name: swarmlab
     rules:
       - alert: SwarmlabNoLeader
-        expr: (sum(swarmlab_raft_leader) or vector(0)) < 1 and on () count(up{job="swarmlab"}) > 0
+        # The managers of an attached swarm are not scraped: SwarmlabSwarmUnreachable is about them.
+        expr: >-
+          count by (cluster) (up{job="swarmlab"})
+          unless on (cluster) (swarmlab_raft_leader == 1 or swarmlab_attach_connected or up{node_role="attach"})
         for: 30s
         labels: {severity: critical}
         annotations:
           summary: No manager leads
           description: The cluster's state cannot change, and lost tasks are not replaced; running ones continue. Start managers until more than half of them run. If they are lost for good, run `swarmlab swarm init --force-new-cluster`.
 
+      - alert: SwarmlabTargetDown
+        expr: up{job="swarmlab"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus cannot scrape {{ $labels.instance }}
+          description: Start its process. If that runs, check its `--metrics` address and the firewall.
+
+      - alert: SwarmlabSwarmUnreachable
+        expr: swarmlab_attach_connected == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: The attached Docker Swarm does not answer
+          description: Its Engine is down, or its managers have no leader. Run `docker node ls` on that manager.
+
       - alert: SwarmlabQuorumAtRisk
         expr: >-
-          sum(swarmlab_raft_managers{reachability="reachable"}) - floor(sum(swarmlab_raft_managers) / 2) - 1 < 1
-          and sum(swarmlab_raft_managers) > 2
+          sum by (cluster) (swarmlab_raft_managers{reachability="reachable"})
+          - floor(sum by (cluster) (swarmlab_raft_managers) / 2) - 1 < 1
+          and sum by (cluster) (swarmlab_raft_managers) > 2
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -37,7 +57,7 @@ groups:
           description: "`swarmlab swarm ca --rotate` creates a new one; running nodes accept it."
 
       - alert: SwarmlabTasksPending
-        expr: sum by (reason) (swarmlab_scheduler_pending_tasks) > 0
+        expr: sum by (cluster, reason) (swarmlab_scheduler_pending_tasks) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -53,7 +73,7 @@ groups:
           description: "`swarmlab service ps {{ $labels.service }}` shows how its tasks ended."
 
       - alert: SwarmlabNodeDown
-        expr: sum(swarmlab_nodes{state!="ready"}) > 0
+        expr: sum by (cluster) (swarmlab_nodes{state!="ready"}) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -61,14 +81,14 @@ groups:
           description: "`swarmlab node ls` lists them; their tasks were replaced on other nodes."
 
       - alert: SwarmlabRebalanceHalted
-        expr: max(swarmlab_rebalance_stopped{by="itself"}) > 0
+        expr: max by (cluster) (swarmlab_rebalance_stopped{by="itself"}) > 0
         labels: {severity: warning}
         annotations:
           summary: The rebalancer halted itself
           description: Its last plans undid each other. `swarmlab rebalance status` shows them; `swarmlab rebalance resume` starts it again.
 
       - alert: SwarmlabPluginFaults
-        expr: sum by (plugin, hook) (increase(swarmlab_plugin_errors_total[5m])) > 0
+        expr: sum by (cluster, plugin, hook) (increase(swarmlab_plugin_errors_total[5m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.plugin }} fails in {{ $labels.hook }}"

@@ -63,6 +63,25 @@ tests:
           - labels: "{}"
             value: 0
 
+  - name: the leader of one cluster does not hide that another has none, and attached swarms have their own alerts
+    interval: 1m
+    input_series:
+      - {series: 'up{job="swarmlab", cluster="well", instance="m1"}', values: 1x20}
+      - {series: 'swarmlab_raft_leader{cluster="well", instance="m1"}', values: 1x20}
+      - {series: 'swarmlab_raft_managers{cluster="well", reachability="reachable"}', values: 3x20}
+      - {series: 'up{job="swarmlab", cluster="split", instance="m1"}', values: 1x20}
+      - {series: 'swarmlab_raft_leader{cluster="split", instance="m1"}', values: 0x20}
+      - {series: 'up{job="swarmlab", cluster="detached", node_role="attach"}', values: 0x20}
+      - {series: 'up{job="swarmlab", cluster="silent", node_role="attach"}', values: 1x20}
+      - {series: 'swarmlab_attach_connected{cluster="silent"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="SwarmlabNoLeader", cluster="split"}', value: 1}
+          - {labels: '{alertname="SwarmlabTargetDown", cluster="detached"}', value: 1}
+          - {labels: '{alertname="SwarmlabSwarmUnreachable", cluster="silent"}', value: 1}
+
   - name: every other alert
     interval: 1m
     input_series:

@@ -321,8 +321,8 @@ class ShadowSummary(Value, frozen=True, kw_only=True):
     tasks: int = 0
     same: int = 0
     unplaced: int = 0
-    #: {"cpu", "memory", "tasks": coefficient of variation of the nodes' loads} after the last placement: if the shadow
-    #: strategy had made it, and in reality.
+    #: {"cpu", "memory", "tasks": coefficient of variation of the nodes' loads} in the shadow's own cluster and in the
+    #: live one. In a replay, after the last placement: if the shadow strategy had made it, and in reality.
     imbalance: Mapping[str, float] = field(default_factory=dict)
     live_imbalance: Mapping[str, float] = field(default_factory=dict)
     #: Number of evaluated plans, and the mean relative distance of both strategies from the optimum.

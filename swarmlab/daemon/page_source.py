@@ -65,7 +65,7 @@ def page_source(
         details=details,
         forecast=laboratory.forecast,
         waiting_moves=partial(laboratory.compute, find_waiting_moves),
-        shadows=tuple(summary.strategy for summary in laboratory.shadows()),
+        shadows=laboratory.shadowing.strategies,
         frames=lambda: laboratory.record(False),
     )
 

@@ -7,19 +7,20 @@ from functools import partial
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.daemon.decision_feed import DecisionFeed
 from swarmlab.manager.recording import RecorderEvent, TermStarted
 from swarmlab.manager.recording.shadow_comparison import ShadowStatistics
+from swarmlab.metrics.arm_sample import LIVE, live_arm_labels
 from swarmlab.metrics.registry import Distribution, Labels
 from swarmlab.node import DecisionCore
+from swarmlab.page.shadow_cluster import SAMPLE_RECORD, ShadowSample
 from swarmlab.plugin import Host, parse_choice
 from swarmlab.process.message_stream import Backoff, exchange_messages, keep_running
 from swarmlab.process.owned_process import Program
 
-#: Value of the label `run` for a live cluster.
-LIVE = "live"
 #: Delay until a process that ended is restarted.
 BACKOFF = Backoff(30.0, 30.0)
 #: Maximum number of queued changes for the process.
@@ -47,11 +48,27 @@ class ShadowRunner:
         self._group = group
         self._task: asyncio.Task[None] | None = None
         self._statistics = ShadowStatistics(())
+        #: {strategy: the placement of its own cluster}, while the process runs.
+        self._samples: dict[str, ShadowSample] = {}
+
+    @property
+    def strategies(self) -> tuple[str, ...]:
+        """The shadow strategies, in the configured order."""
+        return tuple(one.strategy for one in self._statistics.summaries)
 
     @property
     def summaries(self) -> tuple[api.ShadowSummary, ...]:
-        """The comparison of each shadow strategy, in the configured order."""
-        return self._statistics.summaries
+        """The comparison of each shadow strategy, in the configured order.
+
+        The imbalances are the present ones of its own cluster and of the live one; empty while they are unknown.
+        """
+        live = self._core.metrics_snapshot().get("swarmlab_placement_imbalance_ratio", {}) if self._samples else {}
+        live_imbalance = {name: value for (name,), value in live.items() if not isinstance(value, Distribution)}
+        own = {strategy: sample.imbalance for strategy, sample in self._samples.items()}
+        return tuple(
+            replace(one, imbalance=own.get(one.strategy, {}), live_imbalance=live_imbalance)
+            for one in self._statistics.summaries
+        )
 
     def metrics_snapshot(self) -> dict[str, dict[Labels, float | Distribution]]:
         """Return the comparisons as metrics. Gauges are included only while the manager leads."""
@@ -60,18 +77,22 @@ class ShadowRunner:
         def put(name: str, value: float | Distribution, *labels: str) -> None:
             metrics.setdefault(name, {})[labels] = value
 
-        for one in self.summaries:
-            if not one.tasks:
-                continue  # This manager does not lead, or has placed nothing yet.
+        for position, one in enumerate(self._statistics.summaries, 1):
             of = LIVE, one.strategy
+            sample = self._samples.get(one.strategy) if self._core.is_leader else None
+            if sample is None and not one.tasks:
+                continue  # This manager has not led.
             put("swarmlab_shadow_decisions_total", one.same, *of, "same")
             put("swarmlab_shadow_decisions_total", one.tasks - one.same, *of, "other")
             put("swarmlab_shadow_decision_duration_seconds", Distribution(one.tasks, one.seconds), *of)
-            if self._core.is_leader:
-                for resource, value in one.imbalance.items():
+            if self._core.is_leader and one.judged:
+                put("swarmlab_shadow_regret_ratio", one.regret, *of)
+            if sample is not None:
+                for resource, value in sample.imbalance.items():
                     put("swarmlab_shadow_imbalance_ratio", value, *of, resource)
-                if one.judged:
-                    put("swarmlab_shadow_regret_ratio", one.regret, *of)
+                labels = live_arm_labels(one.strategy, "shadow", self._core.view.cluster())
+                for name, values in sample.arm.to_metrics(labels, position).items():
+                    metrics.setdefault(name, {}).update(values)
         return metrics
 
     def set_strategies(self, strategies: Sequence[str]) -> None:
@@ -99,6 +120,7 @@ class ShadowRunner:
         if self._task is not None:
             self._task.cancel()
             self._task = None
+        self._samples = {}
 
     async def _wait_for_lead(self) -> None:
         begun = asyncio.Event()
@@ -121,15 +143,22 @@ class ShadowRunner:
         """Run the process until the manager stops leading. Return the error, or ""."""
         feed = DecisionFeed(self._core, self._host, environment=True, waiting=MAX_QUEUED_CHANGES)
         failure = ""
+        # The process of earlier strategies may end after this one has begun, and then clears only its own samples.
+        samples = self._samples = {}
         try:
             async with aclosing(exchange_messages(program, feed.read())) as records:
                 async for record in records:
                     name, fields = _OUTPUT_DECODER.decode(record)
+                    if name == SAMPLE_RECORD:
+                        samples[fields["strategy"]] = msgspec.convert(fields["sample"], ShadowSample)
+                        continue
                     self._record_event(name, fields)
                     if fields.get("strategy") == "":  # The process ends for this reason.
                         failure = fields["error"]
         except api.StateError as error:
             return failure or str(error)
+        finally:
+            samples.clear()
         return ""
 
     def _record_event(self, name: str, fields: Mapping[str, Any]) -> None:

@@ -16,8 +16,8 @@ from swarmlab import api
 Kind = Literal["counter", "gauge", "histogram", "summary"]
 #: Processes that export a series. "node": every process. "manager": every manager. "leader": only the leader, so that a
 #: sum over all managers is right. "run": files of simulated runs, and a live cluster with `--shadow`. "attach": the
-#: process of `swarmlab attach`.
-ExportedBy = Literal["node", "manager", "leader", "run", "attach"]
+#: process of `swarmlab attach`. "arm": the leader, for its cluster and each shadow, and files of simulated runs.
+ExportedBy = Literal["node", "manager", "leader", "run", "attach", "arm"]
 
 
 class Label(api.Value, frozen=True):
@@ -83,9 +83,12 @@ PLUGIN = Label("plugin", of="strategies and plugins in use")
 HOOK = Label("hook", HOOKS)
 STRATEGY = Label("strategy", of="installed strategies")
 #: Added to each series in files of simulated runs.
-RUN = Label("run", of="runs that are compared; `live` for a cluster with a shadow strategy")
-ARM = Label("arm", of="arms of the experiment, or shadow strategies")
+RUN = Label("run", of="names of the runs; `live` for a live cluster")
+ARM = Label("arm", of="arms of the experiment, or the live and the shadow strategies")
+TITLE = Label("title", of="names of the arms on the dashboards")
 MEASURE = Label("measure", of="measures of docs/metrics.md")
+BOUND = Label("bound", ("low", "mean", "high"))
+VERDICT = Label("verdict", ("better", "worse", "same", "inconclusive", "none"))
 
 
 def short_cluster_id(cluster_id: str) -> str:
@@ -123,6 +126,7 @@ _DEFINITIONS = {
         "swarmlab_secrets": _series("Secrets of the cluster", swarmkit="swarm_manager_secrets_total"),
         "swarmlab_configs": _series("Configs of the cluster", swarmkit="swarm_manager_configs_total"),
         "swarmlab_node_tasks": _series("Tasks on the node that have not ended and should not stop", NODE, HOSTNAME),
+        "swarmlab_node_down": _series("1 for each node that is down; others are left out", NODE, HOSTNAME, unit=""),
         "swarmlab_node_allocated_ratio": _series(
             "Share of the node's resource that is reserved by tasks", NODE, HOSTNAME, RESOURCE
         ),
@@ -336,7 +340,7 @@ _DEFINITIONS = {
             shown_by="run",
         ),
         "swarmlab_shadow_imbalance_ratio": _series(
-            "Imbalance if the shadow strategy had placed the tasks; compare swarmlab_placement_imbalance_ratio",
+            "Imbalance of the shadow strategy's own simulated cluster; compare swarmlab_placement_imbalance_ratio",
             RUN,
             ARM,
             LOAD,
@@ -349,7 +353,73 @@ _DEFINITIONS = {
             "CPU time of the shadow strategy's plans, and the number of tasks in them", RUN, ARM, shown_by="run"
         ),
     },
+    "Arms of a comparison": {
+        "swarmlab_arm_position": _series(
+            "Position of the arm in its comparison: 0 for the baseline and for a live cluster",
+            RUN,
+            ARM,
+            TITLE,
+            unit="",
+            shown_by="arm",
+        ),
+        "swarmlab_arm_measure": _series(
+            "Present value of `imbalance_tasks`, `packing`, `nodes_used`, `nodes_empty`, `waiting` and `moves`, and of "
+            "the judged measures of `ab`",
+            RUN,
+            ARM,
+            TITLE,
+            MEASURE,
+            unit="of the measure",
+            shown_by="arm",
+        ),
+        "swarmlab_arm_node_tasks": _series(
+            "Tasks on each of at most 200 nodes, without nodes that have no task and can get none",
+            RUN,
+            ARM,
+            TITLE,
+            HOSTNAME,
+            shown_by="arm",
+        ),
+        "swarmlab_arm_service_tasks": _series(
+            "Tasks of at most 12 services, the largest first, on those nodes; in files only at the end of the run",
+            RUN,
+            ARM,
+            TITLE,
+            SERVICE,
+            HOSTNAME,
+            shown_by="arm",
+        ),
+    },
     "Experiments": {
+        "swarmlab_experiment_info": _series(
+            "Always 1; the labels are the verdict on a candidate, as a word and as a sentence, and its conditions",
+            RUN,
+            ARM,
+            TITLE,
+            VERDICT,
+            Label("summary", of="sentences of the verdicts"),
+            Label("conditions", of="seeds, confidence and workload of the runs"),
+            unit="",
+            shown_by="run",
+        ),
+        "swarmlab_experiment_measure_position": _series(
+            "Position of a measure in the scorecard, judged ones first; the labels are the verdict on it",
+            RUN,
+            ARM,
+            TITLE,
+            MEASURE,
+            Label("judged", ("yes", "no")),
+            VERDICT,
+            Label("description", of="measures in words"),
+            unit="",
+            shown_by="run",
+        ),
+        "swarmlab_experiment_start_timestamp_seconds": _series(
+            "Time of the first sample of the run, in seconds since 1970", RUN, shown_by="run"
+        ),
+        "swarmlab_experiment_end_timestamp_seconds": _series(
+            "Time of the last sample of the run, in seconds since 1970", RUN, shown_by="run"
+        ),
         "swarmlab_experiment_outcome": _series(
             "Result of a whole run, by measure", RUN, ARM, MEASURE, unit="of the measure", shown_by="run"
         ),
@@ -358,7 +428,16 @@ _DEFINITIONS = {
             RUN,
             ARM,
             MEASURE,
-            Label("bound", ("low", "mean", "high")),
+            BOUND,
+            shown_by="run",
+        ),
+        "swarmlab_experiment_difference": _series(
+            "The same difference in the unit of the measure; it also exists if the baseline is 0",
+            RUN,
+            ARM,
+            MEASURE,
+            BOUND,
+            unit="of the measure",
             shown_by="run",
         ),
     },

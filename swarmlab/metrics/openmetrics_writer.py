@@ -89,24 +89,25 @@ class OpenMetricsWriter:
     def __init__(self, labels: Mapping[str, str]) -> None:
         #: Offset that is added to all timestamps, in seconds.
         self.shift = 0.0
-        self._labels = dict(labels)
-        #: {family: {name and labels of a sample as text: its value at each of `_times`, or NaN}}
-        self._series: dict[str, dict[str, array[float]]] = {}
+        #: Like `shift`, they may change until the text is written.
+        self.labels = dict(labels)
+        #: {family: {(name, further labels) of a sample: its value at each of `times`, or NaN}}
+        self._series: dict[str, dict[tuple[str, tuple[tuple[str, str], ...]], array[float]]] = {}
         #: {family: its type and help}
         self._families: dict[str, MetricFamily] = {}
-        self._times: array[float] = array("d")
+        #: Times of the snapshots, without the shift.
+        self.times: array[float] = array("d")
 
     def add_snapshot(self, seconds: float, snapshot: MetricsSnapshot, **labels: str) -> None:
         """Add a snapshot. `seconds` since 1970; `labels` are added to this snapshot only, such as `instance`."""
-        if not self._times or self._times[-1] != seconds:
-            self._times.append(seconds)
-        place = len(self._times) - 1
-        common = {**self._labels, **labels}
+        if not self.times or self.times[-1] != seconds:
+            self.times.append(seconds)
+        place = len(self.times) - 1
         for family in metric_families(snapshot):
             family_without_values = self._families.setdefault(family.name, family._replace(values={}))
             series = self._series.setdefault(family_without_values.name, {})
             for sample in family.samples:
-                key = _format_head(sample.name, {**common, **sample.labels})
+                key = sample.name, tuple({**labels, **sample.labels}.items())
                 values = series.get(key)
                 if values is None:
                     values = series[key] = array("d")
@@ -120,22 +121,46 @@ class OpenMetricsWriter:
 
     def add_last(self, snapshot: MetricsSnapshot, **labels: str) -> None:
         """Add a snapshot with the time of the last one."""
-        if self._times:
-            self.add_snapshot(self._times[-1], snapshot, **labels)
+        if self.times:
+            self.add_snapshot(self.times[-1], snapshot, **labels)
 
-    def lines(self) -> Iterator[str]:
-        """Return the lines of the text, with line ends. OpenMetrics requires all samples of a family together."""
-        times = [f"{time + self.shift:.3f}" for time in self._times]
-        for name, family in self._families.items():
+    def lines(self, *others: "OpenMetricsWriter") -> Iterator[str]:
+        """Return the lines of the text, with line ends, and with the series of `others`.
+
+        OpenMetrics requires all samples of a family together.
+        """
+        writers = self, *others
+        for name, family in {name: one for writer in writers for name, one in writer._families.items()}.items():
             yield f"# TYPE {name} {family.kind}\n# HELP {name} {family.series.help.translate(_ESCAPED)}\n"
-            for head, values in self._series[name].items():
-                for time, value in zip(times, values, strict=False):
-                    if value == value:
-                        yield f"{head} {value!r} {time}\n"
+            for writer in writers:
+                yield from writer._sample_lines(family)
         yield "# EOF\n"
+
+    def _sample_lines(self, family: MetricFamily) -> Iterator[str]:
+        """Yield the samples of a family.
+
+        A file has no staleness markers, so Prometheus would show the last value of a gauge that has ended for five more
+        minutes. Therefore such a gauge gets one more sample.
+        """
+        if family.name not in self._series:
+            return
+        times = [f"{time + self.shift:.3f}" for time in self.times]
+        closing = _CLOSING.get(family.name, "0.0") if family.kind in ("gauge", "unknown") else ""
+        for (name, labels), values in self._series[family.name].items():
+            head, before = _format_head(name, {**self.labels, **dict(labels)}), _MISSING
+            for time, value in zip(times, (*values, _MISSING), strict=False):
+                if value == value:
+                    yield f"{head} {value!r} {time}\n"
+                elif closing and before == before:
+                    yield f"{head} {closing} {time}\n"
+                before = value
 
 
 _MISSING = float("nan")
+#: {gauge: its value after its end}. For the others it is 0, which changes neither a sum nor a maximum over managers.
+_CLOSING = dict.fromkeys(
+    ("swarmlab_arm_node_tasks", "swarmlab_raft_applied_index", "swarmlab_rebalance_budget_left_moves"), "NaN"
+)
 
 
 def _format_head(name: str, labels: Mapping[str, str]) -> str:

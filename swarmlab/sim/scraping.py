@@ -7,11 +7,13 @@ from swarmlab import api
 from swarmlab.manager.meter import ManagerMeter
 from swarmlab.manager.rebalancer import Rebalancer
 from swarmlab.manager.virtual_cluster import VirtualCluster
+from swarmlab.metrics.arm_sample import ARM_PREFIX
 from swarmlab.metrics.openmetrics_writer import OpenMetricsWriter
 from swarmlab.metrics.registry import MetricsSnapshot, merge_snapshots
 from swarmlab.node import raft_metrics
 from swarmlab.sim.cluster import SimCluster
 from swarmlab.sim.replicated_managers import ReplicatedManager
+from swarmlab.sim.sample_timer import SampleTimer
 from swarmlab.store import BecameLeader, Committed
 
 #: Shortest interval: that of the included Prometheus configuration. Longest: below the five minutes after which
@@ -32,16 +34,19 @@ def scrape_interval(end: api.Duration) -> api.Duration:
 
 def scrape(
     cluster: SimCluster | VirtualCluster, history: OpenMetricsWriter, every: api.Duration = MIN_INTERVAL
-) -> None:
-    """Scrape all machines into `history` at intervals of `every`. This does not affect the run."""
-    snapshots = _manager_snapshots(cluster) if isinstance(cluster, VirtualCluster) else lambda: _snapshots(cluster)
+) -> SampleTimer:
+    """Scrape all machines into `history` at intervals of `every`. Return the timer, to finish it after the run."""
 
-    def scrape_once() -> None:
+    def scrape_once(at: api.Instant) -> None:
         for instance, snapshot in snapshots():
-            history.add_snapshot(cluster.heap.now / api.SECOND, snapshot, instance=instance)
-        cluster.heap.schedule_after(every, scrape_once)
+            # The meter names its arm as that of a live cluster. `ArmRecorder` has the arms of simulated runs.
+            own = {name: values for name, values in snapshot.items() if not name.startswith(ARM_PREFIX)}
+            history.add_snapshot(at / api.SECOND, own, instance=instance)
 
-    scrape_once()
+    timer = SampleTimer(cluster, every, scrape_once)  # It subscribes before the meter.
+    snapshots = _manager_snapshots(cluster) if isinstance(cluster, VirtualCluster) else lambda: _snapshots(cluster)
+    scrape_once(cluster.heap.now)
+    return timer
 
 
 def _manager_snapshots(cluster: VirtualCluster) -> Callable[[], Iterable[tuple[str, MetricsSnapshot]]]:

@@ -15,7 +15,7 @@ from swarmlab.metrics.catalogue import CATALOGUE, Series
 #: Suffixes of the series of a histogram or a summary.
 PARTS = {"histogram": ("_bucket", "_sum", "_count"), "summary": ("_sum", "_count")}
 #: Labels that scraping and backfilling add to every series.
-ADDED = {"instance", "run", "arm", "le"}
+ADDED = {"cluster", "instance", "job", "run", "arm", "le"}
 
 each_board = pytest.mark.parametrize("name", BOARDS)
 
@@ -58,6 +58,9 @@ def test_each_panel_has_a_title_and_a_description(name: str) -> None:
         assert panel["fieldConfig"]["defaults"]["unit"], panel["title"]
         assert panel["datasource"]["uid"] == "${datasource}", panel["title"]
         assert panel["targets"], panel["title"]
+        assert panel["fieldConfig"]["defaults"]["noValue"], panel["title"]
+        if panel["type"] == "stat":
+            assert all(target["instant"] for target in panel["targets"]), f"{panel['title']} would show an old value"
         if panel["type"] == "stat" and "thresholds" in panel["fieldConfig"]["defaults"]:
             assert panel["fieldConfig"]["defaults"]["thresholds"]["steps"][0]["value"] is None
         for target in panel["targets"]:
@@ -91,3 +94,15 @@ def test_queries_name_series_and_labels_of_the_catalogue() -> None:
                     assert not label.values or value in label.values, f"{name}{{{matchers}}}"
     rare = {"swarmlab_services", "swarmlab_networks", "swarmlab_secrets", "swarmlab_configs"}
     assert len(used) >= 0.7 * len(CATALOGUE.keys() - rare), f"no board shows {sorted(CATALOGUE.keys() - used)}"
+
+
+@pytest.mark.parametrize("name", sorted(BOARDS.keys() - {"compare"}))
+def test_a_board_of_a_cluster_adds_no_other_cluster(name: str) -> None:
+    """Exactly one cluster is selected, and each selector has it."""
+    [variable] = [one for one in BOARDS[name]["templating"]["list"] if one["name"] == "cluster"]
+    assert not variable.get("multi")
+    assert not variable.get("includeAll")
+    for panel in panels(BOARDS[name]):
+        for target in panel["targets"]:
+            for selector in re.findall(r"\b(?:swarmlab_\w+|process_\w+|up(?=\{))(?:\{[^}]*\})?", target["expr"]):
+                assert 'cluster="$cluster"' in selector, f"{panel['title']}: {selector}"

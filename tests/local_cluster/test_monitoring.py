@@ -87,7 +87,9 @@ async def test_series_of_a_fleet(tmp_path: Path) -> None:
             moved = 'swarmlab_rebalance_moves_total{outcome="moved",trigger="return"}'
             found = await until(session, {**running, moved: 1, 'swarmlab_service_skew_tasks{service="web"}': 0})
             assert list(found) == ["process", "m1", "m2", "m3", "w1", "w2", "w3", "w4"]
-            count = sum(map(len, found.values()))
+            of_arm = sum('arm="rebalance"' in name for each in found.values() for name in each)
+            assert 0 < of_arm <= 15 + 3 * 7 + 4 * 2
+            count = sum(map(len, found.values())) - of_arm
             assert count <= 50 + 20 * 7 + 10 * 2, "\n".join(f"{name} {len(each)}" for name, each in found.items())
             assert sum(each.get("swarmlab_raft_leader", 0) for each in found.values()) == 1
             assert (await session.get("/readyz")).status == 200

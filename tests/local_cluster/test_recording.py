@@ -260,6 +260,9 @@ async def test_strategies_in_the_shadow_are_compared() -> None:
                     break
         (found,) = cluster.lab.shadows()
         assert (found.strategy, found.tasks, found.same, found.error) == ("binpack", 6, 2, "")
+        async with asyncio.timeout(PATIENCE_SECONDS):
+            while not (found := cluster.lab.shadows()[0]).imbalance.get("tasks"):  # noqa: ASYNC110 - samples are no events
+                await asyncio.sleep(0.05)
         assert found.imbalance["tasks"] > found.live_imbalance["tasks"] == 0
         cluster.lab.set_shadows([])
         assert cluster.lab.shadows() == ()

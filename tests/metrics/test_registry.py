@@ -76,7 +76,7 @@ def test_a_series_has_a_second_family_for_its_swarmkit_name() -> None:
 
 
 def test_openmetrics_writer() -> None:
-    """Samples are grouped by family and have timestamps. A counter that appears later begins with 0."""
+    """Samples are grouped by family and have timestamps. A new counter begins with 0, and a gauge ends with 0."""
     writer = OpenMetricsWriter({"run": 'a "b"', "arm": "spread"})
     writer.add_snapshot(10, {"swarmlab_networks": {(): 1}}, instance="m1")
     writer.add_snapshot(10, {"swarmlab_agent_connected": {(): 1}}, instance="w1")
@@ -90,13 +90,16 @@ def test_openmetrics_writer() -> None:
         "# HELP swarmlab_networks Networks of the cluster",
         f"swarmlab_networks{labels} 1.0 1010.000",
         f"swarmlab_networks{labels} 1.0 1025.000",
+        f"swarmlab_networks{labels} 0.0 1040.000",
         "# TYPE swarm_manager_networks_total unknown",
         "# HELP swarm_manager_networks_total Networks of the cluster",
         f"swarm_manager_networks_total{labels} 1.0 1010.000",
         f"swarm_manager_networks_total{labels} 1.0 1025.000",
+        f"swarm_manager_networks_total{labels} 0.0 1040.000",
         "# TYPE swarmlab_agent_connected gauge",
         "# HELP swarmlab_agent_connected 1 while the agent of this node has a session with a manager",
         f"swarmlab_agent_connected{labels.replace('m1', 'w1')} 1.0 1010.000",
+        f"swarmlab_agent_connected{labels.replace('m1', 'w1')} 0.0 1025.000",
         "# TYPE swarmlab_rebalance_pingpong counter",
         "# HELP swarmlab_rebalance_pingpong Moves that returned a slot to a node that it had been moved away from",
         f"swarmlab_rebalance_pingpong_total{labels} 0.0 1010.000",

@@ -37,7 +37,9 @@ def show_shadows(shadows: Sequence[api.ShadowSummary], output: str) -> None:
         Column("TASKS", lambda one: str(one.tasks)),
         Column("ELSEWHERE", lambda one: moved_share(one)),
         Column("UNPLACED", lambda one: str(one.unplaced), wide=True),
-        Column("IMBALANCE", lambda one: _pair(_of_tasks(one.imbalance), _of_tasks(one.live_imbalance), one.tasks)),
+        Column(
+            "IMBALANCE", lambda one: _pair(_of_tasks(one.imbalance), _of_tasks(one.live_imbalance), len(one.imbalance))
+        ),
         Column("REGRET", lambda one: _pair(one.regret, one.live_regret, one.judged)),
         Column("CPU", lambda one: f"{one.seconds:.1f}s", wide=True),
         Column("MISSED", lambda one: str(one.missed)),

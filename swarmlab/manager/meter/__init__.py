@@ -9,5 +9,6 @@ Never: decides, proposes, or changes what another component decides.
 """
 
 from swarmlab.manager.meter.meter import ManagerMeter
+from swarmlab.manager.meter.node_loads import NodeLoads
 
-__all__ = ["ManagerMeter"]
+__all__ = ["ManagerMeter", "NodeLoads"]

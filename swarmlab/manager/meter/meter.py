@@ -1,21 +1,18 @@
 """Manager meter: the component that collects the metrics of a manager, and counts the objects in its store."""
 
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
-
-import numpy as np
-import numpy.typing as npt
 
 from swarmlab import api
 from swarmlab.component import Effect, Event
+from swarmlab.manager.meter.node_loads import NodeLoads
 from swarmlab.manager.rebalancer import Rebalancer
 from swarmlab.manager.rebalancer.state import MoveBudget
 from swarmlab.manager.scheduler import Scheduler
-from swarmlab.manager.scheduler.node_columns import CopyOnWriteArray, NodeColumns
-from swarmlab.metrics import quality
+from swarmlab.metrics.arm_sample import live_arm_labels
 from swarmlab.metrics.catalogue import HOOKS
-from swarmlab.metrics.registry import Distribution, Labels, LazyGauge, MetricRegistry, MetricsSnapshot
+from swarmlab.metrics.registry import Distribution, Labels, MetricRegistry, MetricsSnapshot
 from swarmlab.plugin import Host
 from swarmlab.store import BecameLeader, Committed, Snapshot
 
@@ -167,79 +164,6 @@ def _by_state(states: Counter[api.TaskState] | Counter[api.NodeState]) -> dict[t
     return {(state.name.lower(),): count for state, count in sorted(states.items()) if count}
 
 
-class NodeLoads:
-    """Load of all nodes at one instant, in the order of their ids."""
-
-    def __init__(self, columns: NodeColumns) -> None:
-        self._columns = columns
-        self._node_rows = columns.node_rows()
-        self.ready = self._of(columns.ready)
-        self.tasks = self._of(columns.tasks)
-        cpu, memory = self._of(columns.cpu_total), self._of(columns.memory_total)
-        #: {resource: (total, free)}
-        self.resources = {
-            "cpu": (cpu, cpu - self._of(columns.cpu_used)),
-            "memory": (memory, memory - self._of(columns.memory_used)),
-        }
-
-    def _of(self, column: CopyOnWriteArray) -> npt.NDArray[Any]:
-        return column.snapshot()[self._node_rows.rows]
-
-    def write_gauges(self, registry: MetricRegistry) -> None:
-        """Write the gauges for balance, allocation and fragmentation of the ready nodes."""
-        uneven: dict[Labels, float] = {("tasks",): quality.imbalance(self.tasks[self.ready].astype(np.float64))}
-        filled: dict[Labels, float] = {}
-        for resource, (total, free) in self.resources.items():
-            uneven[resource,] = quality.imbalance(quality.shares(total, free)[self.ready])
-            filled[resource,] = quality.allocation(total[self.ready], free[self.ready])
-        registry.set_gauges("swarmlab_placement_imbalance_ratio", uneven)
-        registry.set_gauges("swarmlab_placement_allocated_ratio", filled)
-        registry.set_gauges("swarmlab_placement_fragmentation_ratio", self._stranded())
-        registry.set_gauge("swarmlab_placement_nodes_used", int(np.count_nonzero(self.tasks[self.ready])))
-
-    def lazy_gauges(self, view: Snapshot, services: Mapping[api.ServiceId, str]) -> dict[str, LazyGauge]:
-        """Return the gauges of each node and each service, computed when they are read. `services`: {id: name}."""
-        ids, tasks = self._node_rows.ids, self.tasks.tolist()
-        shares = {name: quality.shares(total, free).tolist() for name, (total, free) in self.resources.items()}
-
-        def named() -> Iterator[tuple[str, str]]:
-            for key in ids:
-                node = view.node(key)
-                yield key, api.node_name(node) if node is not None else ""
-
-        def allocated() -> Iterator[tuple[Labels, float]]:
-            for resource, values in shares.items():
-                for name, value in zip(named(), values, strict=True):
-                    yield (*name, resource), value
-
-        return {
-            "swarmlab_node_tasks": LazyGauge(len(ids), lambda: zip(named(), tasks, strict=True)),
-            "swarmlab_node_allocated_ratio": LazyGauge(len(ids) * len(shares), allocated),
-            "swarmlab_service_skew_tasks": self._skew(services),
-        }
-
-    def _stranded(self) -> dict[Labels, float]:
-        """Return the share of the free resources that a task of mean size cannot use."""
-        tasks = int(self.tasks[self.ready].sum())
-        ready = {name: (total[self.ready], free[self.ready]) for name, (total, free) in self.resources.items()}
-        fits = [free >= (total - free).sum() / max(tasks, 1) for total, free in ready.values()]
-        fit = np.logical_and.reduce(fits)[None]
-        return {(name,): quality.stranded(free[None], fit) for name, (_, free) in ready.items()}
-
-    def _skew(self, services: Mapping[api.ServiceId, str]) -> LazyGauge:
-        """Return {(name,): tasks on the ready node with most of them, less those on the one with fewest}."""
-        nodes = int(np.count_nonzero(self.ready))
-        unready = set(self._node_rows.rows[~self.ready].tolist())
-        there = self._columns.services.snapshot()
-
-        def skew(key: api.ServiceId) -> int:
-            on = there.get(key, {})
-            counts = [count for row, count in on.items() if row not in unready] if unready else on.values()
-            return max(counts, default=0) - (min(counts, default=0) if len(counts) == nodes else 0)
-
-        return LazyGauge(len(services), lambda: (((name,), skew(key)) for key, name in services.items()))
-
-
 #: Limits: slots whose former nodes are stored, and plans whose triggers are.
 SLOTS, PLANS = 10_000, 100
 _HOOKS = {f"swarmlab_{hook}": hook for hook in HOOKS} | {hook: hook for hook in HOOKS}
@@ -269,6 +193,8 @@ class ManagerMeter:
         self._rebalancer = rebalancer
         self._store_counters: StoreCounters | None = None
         self._view: Snapshot | None = None
+        #: Tasks that were moved in this leader term. Shadows begin with the term, too.
+        self._moves = 0
         #: {plan: its trigger}
         self._triggers: OrderedDict[int, str] = OrderedDict()
         #: {(service, slot): nodes that its task was moved away from}
@@ -303,6 +229,7 @@ class ManagerMeter:
             case BecameLeader(view):
                 self._view = view
                 self._store_counters = StoreCounters(self.registry, view)
+                self._moves = 0
                 self._due.clear()
                 for name, labels in _FROM_THE_START:
                     self.registry.initialize(name, *labels)
@@ -374,7 +301,9 @@ class ManagerMeter:
             loads = NodeLoads(self._scheduler.columns)
             loads.write_gauges(self.registry)
             names = {key: service.name for key, service in self._store_counters.services.items()}
-            lazy = loads.lazy_gauges(self._view, names)
+            arm = loads.arm_sample(self._view, waiting=sum(pending.values()), moves=self._moves)
+            labels = live_arm_labels(self._host.strategy.name, "live", self._view.cluster())
+            lazy = {**loads.lazy_gauges(self._view, names), **arm.to_metrics(labels, 0)}
             self._fill_strategies()
             self._fill_rebalancer(now)
         return {**self.registry.snapshot(), **lazy}
@@ -430,6 +359,7 @@ class ManagerMeter:
         trigger = self._triggers.get(fields["plan"], "manual")
         self.registry.increment("swarmlab_rebalance_moves_total", 1, trigger, fields["outcome"])
         if fields["outcome"] == "moved":
+            self._moves += 1
             former = self._former_nodes.setdefault((fields["service"], fields["slot"]), set())
             if fields["to"] in former:
                 self.registry.increment("swarmlab_rebalance_pingpong_total")

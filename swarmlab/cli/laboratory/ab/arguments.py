@@ -3,6 +3,7 @@
 import argparse
 
 from swarmlab.cli.exit_codes import Exit, UsageError
+from swarmlab.cli.laboratory.export_flags import add_grafana, export_labels
 from swarmlab.cli.parser import Parser, add_limits, add_results, count, percentage, positive, span
 
 BACKENDS = ("local", "ray")
@@ -64,6 +65,12 @@ def ab_arguments(parser: Parser) -> None:
     parser.value("--junit", "FILE", "write the verdicts as JUnit test results to this file")
     parser.value("--json", "FILE", "write the output of -o json to this file")
     parser.value("--openmetrics", "FILE", "write the metrics of all runs for Prometheus to this file")
+    add_grafana(parser)
+    parser.many(
+        "--export-label",
+        "KEY=VALUE",
+        "with --openmetrics or --grafana: label of all series; may be repeated",
+    )
     parser.switch("--report-only", "end with exit code 0 for any verdict")
     add_results(parser)
     parser.checks.append(_check)
@@ -80,6 +87,8 @@ def _check(options: argparse.Namespace) -> None:
             "nothing to compare; add --candidate NAME or FILE:CLASS, or another difference such as --sweep",
             "swarmlab ab",
         )
+    if export_labels(options, "arm", "title") and not (options.openmetrics or options.grafana):
+        raise UsageError("--export-label needs --openmetrics or --grafana", "swarmlab ab")
     if options.windows and options.seeds:
         raise UsageError("--windows and --seeds cannot be combined: each window has one seed", "swarmlab ab")
     if options.confidence is not None and not 0.5 <= options.confidence < 1:

@@ -11,7 +11,9 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit, UsageError
-from swarmlab.cli.output.formats import output_file, plain, progress_bar, show, show_data, write_file
+from swarmlab.cli.laboratory.export_flags import export_labels
+from swarmlab.cli.laboratory.grafana_folder import prepare_folder, print_link, store_run
+from swarmlab.cli.output.formats import output_file, plain, print_line, progress_bar, show, show_data, write_file
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import labels, limits_of
 from swarmlab.experiment.backends import create_backend
@@ -39,6 +41,7 @@ from swarmlab.experiment.trial import Trial, TrialPlan, TrialReport
 from swarmlab.traces.sources import is_recorded, window_length
 
 if TYPE_CHECKING:
+    from swarmlab.experiment.run_series import RunSeries
     from swarmlab.experiment.versions import CodeVersion
 
 #: Default cluster and workload: tasks of mixed sizes for ten minutes that just fit.
@@ -46,7 +49,7 @@ CLUSTER = "20x8cpu/32GiB"
 WORKLOAD = "poisson:rate=1/s,span=10m,lifetime=exponential:2m,cpu=choice:0.5:1:2,memory=choice:1GiB:2GiB:8GiB"
 SEEDS = 30
 #: Flags that write a report to a file.
-FILES = ("markdown", "html", "junit", "json", "openmetrics")
+FILES = ("markdown", "html", "junit", "json")
 #: {verdict: its colour}
 _STYLES = {BETTER: "green", "kept": "green", WORSE: "red", "failed": "red", INCONCLUSIVE: "yellow", SAME: "dim"}
 
@@ -74,6 +77,9 @@ def ab(options: argparse.Namespace) -> int:
     """Run all arms; the exit code is the verdict."""
     plan = _plan(options)
     files = {name: output_file(f"--{name}", getattr(options, name)) for name in FILES}
+    series_file = output_file("--openmetrics", options.openmetrics)
+    if options.grafana:
+        prepare_folder()
     if files["html"]:
         from swarmlab.cli.laboratory.sim.results import can_draw
 
@@ -92,8 +98,15 @@ def ab(options: argparse.Namespace) -> int:
         for name, path in files.items():
             if path is not None:
                 write_file(f"--{name}", path, _report_text(name, report, trial))
+        series = _series(report, trial, options) if series_file or options.grafana else None
+        if series is not None and series_file is not None:
+            write_file("--openmetrics", series_file, "".join(series.lines()))
+        if series is not None and options.grafana:
+            store_run(series)
     finally:
         _print(report, options.output)
+    if series is not None and options.grafana:
+        print_link(series, options.output)
     for failure in report.failures:
         print(f"Failed: {failure.arm} at seed {failure.seed}: {failure.error}", file=sys.stderr)
     return _exit(report, report_only=bool(options.report_only))
@@ -223,14 +236,26 @@ def _report_text(name: str, report: TrialReport, trial: Trial) -> str:
 
         return junit_report(report)
     outcomes = {arm.name: trial.outcomes(arm.name) for arm in report.plan.arms}
-    if name == "openmetrics":
-        from swarmlab.experiment.openmetrics import openmetrics_report
-
-        return openmetrics_report(report, outcomes)
     from swarmlab.experiment.html_report import html_report
     from swarmlab.experiment.run_scenes import trial_scene
 
     return html_report(report, outcomes, trial_scene(report, outcomes))
+
+
+def _series(report: TrialReport, trial: Trial, options: argparse.Namespace) -> "RunSeries":
+    """Return the series of --openmetrics and --grafana."""
+    from swarmlab.experiment.openmetrics import comparison_series
+
+    series = comparison_series(
+        report.for_readers(),
+        {arm.name: trial.outcomes(arm.name) for arm in report.plan.arms},
+        export_labels(options),
+        lambda note: print_line(f"Note: {note}", error=True),
+        unique=bool(options.grafana),
+    )
+    if options.grafana:
+        series.shift_into_the_past()
+    return series
 
 
 def _print(report: TrialReport, output: str) -> None:

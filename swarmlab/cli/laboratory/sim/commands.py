@@ -3,6 +3,7 @@
 import argparse
 import sys
 import time
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -34,6 +35,7 @@ def run(options: argparse.Namespace) -> int:
     scenario = Path(options.scenario)
     if not scenario.is_file():
         raise InvalidInput(f"{scenario}: no such file")
+    from swarmlab.api.quantities import parse_duration
     from swarmlab.experiment.candidate_process import open_catalog
     from swarmlab.sim import load_scenario, run_scenario
 
@@ -46,26 +48,33 @@ def run(options: argparse.Namespace) -> int:
         seed, limits = options.seed or 0, limits_of(options)
         setting = Run(workload=str(scenario), strategy="", parameters=parameters, seed=seed, limits=limits)
         return show_page(record_scenario(setting, strategies), options)
-    used = open_catalog(strategies or [*load_scenario(scenario).strategies], limits_of(options))
+    loaded, seed = load_scenario(scenario), options.seed or 0
+    # As the page does, Grafana shows all strategies of the scenario side by side. The first one is reported.
+    played = strategies or [*loaded.strategies[: None if options.grafana and not parameters else 1]]
     export = None
-    if options.export is not None:
-        arm = " ".join([options.strategy or "as-the-scenario-says", *options.set])
-        export = MetricsExport(options, f"{scenario.stem}@{options.seed or 0}", arm)
+    if options.export is not None or options.grafana:
+        names = played if options.strategy or options.grafana else ["as-the-scenario-says"]
+        export = MetricsExport(options, f"{scenario.stem}@{seed}", [" ".join([name, *options.set]) for name in names])
+    used = open_catalog(strategies or [*loaded.strategies], limits_of(options))
     start = time.monotonic()
     with used as catalog, progress_bar(scenario.stem, quiet=bool(options.quiet)) as progress:
-        result = run_scenario(
-            scenario,
-            options.strategy,
-            options.seed or 0,
-            log,
-            parameters=parameters,
-            regret=_objective(options),
-            progress=progress,
-            follow=export.follow if export is not None else None,
-            catalog=catalog,
-        )
+        results = [
+            run_scenario(
+                scenario,
+                strategy,
+                seed,
+                None if place else log,
+                parameters=parameters,
+                regret="" if place else _objective(options),
+                progress=progress,
+                follow=partial(export.arms[place].follow, end=parse_duration(loaded.until)) if export else None,
+                catalog=catalog,
+            )
+            for place, strategy in enumerate(played)
+        ]
+    result = results[0]
     if export is not None:
-        export.write()
+        export.write([one.log_sha256 for one in results])
     if not show_data([result.scenario], result, options.output):
         for name, value in (
             ("scenario", result.scenario),
@@ -84,7 +93,10 @@ def run(options: argparse.Namespace) -> int:
             print(f"{service + ':':<14} " + " ".join(f"{node}={number}" for node, number in sorted(nodes.items())))
         if result.regret is not None:
             _show_regret(result.regret)
-    return report_failures(result.failures)
+    if export is not None:
+        export.print_link()
+    others = [f"{one.strategy}: {failure}" for one in results[1:] for failure in one.failures]
+    return report_failures([*result.failures, *others])
 
 
 def _objective(options: argparse.Namespace) -> str:
@@ -111,7 +123,6 @@ def format_figure(value: float) -> str:
 def run_workload(options: argparse.Namespace, regret: str, log: Path | None) -> int:
     """Run the workload, print the metrics, and write the results or the `log` if requested."""
     from swarmlab.edges.scratch import scratch_directory
-    from swarmlab.experiment.measures import ADVISORY
     from swarmlab.experiment.results import DECISIONS, make_results_directory, save
     from swarmlab.experiment.runs import Interrupted, Run
     from swarmlab.experiment.simulate import simulate
@@ -130,8 +141,8 @@ def run_workload(options: argparse.Namespace, regret: str, log: Path | None) -> 
         limits=limits_of(options),
     )
     export = None
-    if options.export is not None:
-        export = MetricsExport(options, f"{run.workload}@{run.seed}", " ".join([run.strategy, *options.set]))
+    if options.export is not None or options.grafana:
+        export = MetricsExport(options, f"{run.workload}@{run.seed}", [" ".join([run.strategy, *options.set])])
     directory = Path(options.results) if options.results else None
     if directory is not None and directory.exists() and not directory.is_dir():
         raise InvalidInput(f"{directory}: a file, wanted: a folder, which may not exist yet")
@@ -142,15 +153,16 @@ def run_workload(options: argparse.Namespace, regret: str, log: Path | None) -> 
         code = Exit.OK
         with progress_bar(f"{run.strategy} on {run.workload}"[:40], quiet=bool(options.quiet)) as progress:
             try:
-                outcome = simulate(run, log=log, progress=progress, watch=export.follow if export else None)
+                outcome = simulate(run, log=log, progress=progress, watch=export.arms[0].follow if export else None)
             except Interrupted as error:
                 outcome, code = error.outcome, Exit.INTERRUPTED
         if export is not None:
-            export.add_outcome({name: value for name, value in outcome.metrics.items() if name not in ADVISORY})
-            export.write()
+            export.write([outcome.log_sha256], outcome)
         if directory is not None:
             save(outcome, directory, log)
     _show(outcome, options.output)
+    if export is not None:
+        export.print_link()
     for note in outcome.notes:
         print_line(f"Note: {note}", error=True)
     if outcome.done < 1:

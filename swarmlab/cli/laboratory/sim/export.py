@@ -1,26 +1,31 @@
-"""`--export openmetrics FILE`: writes the metrics of a simulated run for Prometheus."""
+"""`--export openmetrics FILE` and `--grafana`: writes the metrics of a simulated run for Prometheus."""
 
 import argparse
-import os
-from collections.abc import Mapping
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from swarmlab.cli.exit_codes import CommandError, Exit, UsageError
-from swarmlab.cli.parser import Parser, labels, span
+from swarmlab.cli.laboratory.export_flags import add_grafana, export_labels
+from swarmlab.cli.parser import Parser, span
 
 if TYPE_CHECKING:
     from swarmlab import api
+    from swarmlab.experiment.run_series import RunSeries
+    from swarmlab.experiment.runs import RunResult
     from swarmlab.manager.virtual_cluster import VirtualCluster
-    from swarmlab.metrics.registry import MetricsSnapshot
+    from swarmlab.metrics.arm_sample import ArmSample
     from swarmlab.sim import SimCluster
+    from swarmlab.sim.arm_recorder import ArmRecorder
+    from swarmlab.sim.sample_timer import SampleTimer
 
 OPENMETRICS = "openmetrics"
 
 
 def add_export(parser: Parser) -> None:
-    """Add `--export FORMAT FILE` and its options."""
+    """Add `--grafana`, `--export FORMAT FILE` and their options."""
+    add_grafana(parser)
     parser.add_argument(
         "--export",
         nargs=2,
@@ -30,13 +35,13 @@ def add_export(parser: Parser) -> None:
     parser.value(
         "--export-every",
         "DURATION",
-        "with --export: virtual time between two samples (default 15s, in long runs up to 4m)",
+        "with --export or --grafana: virtual time between two samples (default 15s, in long runs up to 4m)",
         span,
     )
     parser.value(
         "--export-start", "TIME", "with --export: start time of the run in the file (default 2026-01-01T00:00Z)", moment
     )
-    parser.many("--export-label", "KEY=VALUE", "with --export: label of all series; may be repeated")
+    parser.many("--export-label", "KEY=VALUE", "with --export or --grafana: label of all series; may be repeated")
     parser.checks.append(_check)
 
 
@@ -51,50 +56,112 @@ def moment(text: str) -> datetime:
 
 def _check(options: argparse.Namespace) -> None:
     if options.export is None:
-        if options.export_every or options.export_start or options.export_label:
+        if options.export_start or (not options.grafana and (options.export_every or options.export_label)):
             raise UsageError("--export-every, --export-start and --export-label need --export")
     elif options.export[0] != OPENMETRICS:
         raise UsageError(f"--export: {options.export[0]!r}, wanted: {OPENMETRICS} FILE")
+    if options.grafana and options.export_start:
+        raise UsageError("--grafana and --export-start cannot be combined: a stored run must not reach the present")
+    if options.grafana and (options.page or options.html):
+        raise UsageError("--grafana cannot be combined with --page or --html")
+    export_labels(options)
+
+
+class ArmExport:
+    """Collects the metrics of one simulated cluster."""
+
+    # Available after `follow`.
+    _timer: "SampleTimer"
+    _recorder: "ArmRecorder"
+
+    def __init__(self, name: str, options: argparse.Namespace) -> None:
+        from swarmlab.metrics.openmetrics_writer import OpenMetricsWriter
+
+        self.name = name
+        self._options = options
+        self.scraped = OpenMetricsWriter({})
+
+    def follow(self, cluster: "SimCluster | VirtualCluster", end: "api.Duration") -> None:
+        """Sample the metrics of `cluster` from now on, less often in a long run."""
+        from swarmlab import api
+        from swarmlab.sim.arm_recorder import ArmRecorder, sample_interval
+        from swarmlab.sim.scraping import SCRAPES, scrape, scrape_interval
+
+        every = self._options.export_every
+        # A stored run of months would have a hundred thousand scrapes.
+        usual = (
+            scrape_interval(end) if self._options.export else max(scrape_interval(end), api.Duration(end // SCRAPES))
+        )
+        self._timer = scrape(cluster, self.scraped, every or usual)
+        self._recorder = ArmRecorder(cluster, every or sample_interval(end))
+
+    def finish(self) -> "dict[float, ArmSample]":
+        """Take the last samples after the run, and return those of the arm."""
+        self._timer.finish()
+        return self._recorder.finish()
 
 
 class MetricsExport:
-    """Collects the metrics of a run and writes them to a file."""
+    """Collects the metrics of a run, and writes them to the file of `--export` and for `--grafana`.
 
-    def __init__(self, options: argparse.Namespace, run: str, arm: str) -> None:
-        from swarmlab.metrics.openmetrics_writer import OpenMetricsWriter
+    Args:
+        options: The flags.
+        run: Name of the run in a file. Files of one workload and seed share it, so that their arms are compared.
+        arms: Names of the arms.
+    """
 
-        self.path = Path(options.export[1])
-        if not self.path.absolute().parent.is_dir():
-            raise CommandError(f"{self.path}: its directory does not exist", Exit.STATE)
-        self._every = options.export_every
-        self._start: datetime | None = options.export_start
-        self._labels = {"run": run, "arm": arm, **labels("--export-label", options.export_label)}
-        self.history = OpenMetricsWriter(self._labels)
+    def __init__(self, options: argparse.Namespace, run: str, arms: Sequence[str]) -> None:
+        from swarmlab.cli.laboratory.grafana_folder import prepare_folder
 
-    def follow(self, cluster: "SimCluster | VirtualCluster", end: "api.Duration | None" = None) -> None:
-        """Sample the metrics of `cluster` from now on, less often in a long run."""
-        from swarmlab import api
-        from swarmlab.sim.scraping import scrape, scrape_interval
+        self._options = options
+        self._path = Path(options.export[1]) if options.export else None
+        if self._path is not None and not self._path.absolute().parent.is_dir():
+            raise CommandError(f"{self._path}: its directory does not exist", Exit.STATE)
+        self._labels = export_labels(options, *(("arm", "cluster") if len(arms) > 1 else ()))
+        self._run = run
+        self.arms = [ArmExport(self._labels.get("arm", name), options) for name in arms]
+        self._stored: RunSeries | None = None
+        if options.grafana:
+            prepare_folder()
 
-        if self._start is not None:
-            self.history.shift = self._start.timestamp() - cluster.heap.start / 1e9
-        scrape(cluster, self.history, self._every or scrape_interval(end or api.Duration(0)))
+    def write(self, logs: Sequence[str], result: "RunResult | None" = None) -> None:
+        """Write the series, once all arms have run. `logs` are the digests of their decisions."""
+        from swarmlab.cli.laboratory.grafana_folder import store_run, write_lines
+        from swarmlab.experiment.measures import ADVISORY
+        from swarmlab.experiment.run_series import START, RunSeries, unique_run_name, with_series
+        from swarmlab.metrics.arm_sample import arm_labels
 
-    def add_outcome(self, metrics: Mapping[str, float]) -> None:
-        """Add the metrics of the whole run at its end."""
-        of = self._labels["run"], self._labels["arm"]
-        reading: MetricsSnapshot = {
-            "swarmlab_experiment_outcome": {(*of, name): metrics[name] for name in sorted(metrics)}
-        }
-        self.history.add_last(reading)
+        options, name = self._options, self._labels.get("run", self._run)
+        samples = [arm.finish() for arm in self.arms]
+        if options.grafana:
+            names = [arm.name for arm in self.arms]
+            words = self._labels.get("run") or "-".join([*names, self._run.split(":")[0].rpartition("/")[2]])
+            setting = result.run if result is not None else None
+            name = unique_run_name(words, self._run, names, setting, logs, samples, sorted(self._labels.items()))
+        run = RunSeries(name, self._labels)
+        for position, (arm, own) in enumerate(zip(self.arms, samples, strict=True)):
+            run.add_writer(arm.scraped, arm=arm.name, cluster=f"{name} {arm.name}")
+            run.add_arm(arm_labels(name, arm.name), position, with_series(own, result, ["packing"]) if result else own)
+            if result is not None:
+                metrics = sorted(item for item in result.metrics.items() if item[0] not in ADVISORY)
+                arm.scraped.add_last(
+                    {"swarmlab_experiment_outcome": {(name, arm.name, metric): value for metric, value in metrics}}
+                )
+        if options.export_start is not None:
+            run.shift = options.export_start.timestamp() - START
+        if options.grafana:
+            run.shift_into_the_past()
+            store_run(run)
+            self._stored = run
+        if self._path is not None:
+            try:
+                write_lines(self._path, run.lines())
+            except OSError as error:
+                raise CommandError(f"{self._path}: {error.strerror}", Exit.STATE) from error
 
-    def write(self) -> None:
-        """Write the file atomically."""
-        fresh = self.path.with_name(f".{self.path.name}.new")
-        try:
-            with fresh.open("w", encoding="utf-8") as file:
-                file.writelines(self.history.lines())
-            fresh.replace(self.path)
-        except OSError as error:
-            fresh.unlink(missing_ok=True)
-            raise CommandError(f"{self.path}: {error.strerror or os.strerror(error.errno or 0)}", Exit.STATE) from error
+    def print_link(self) -> None:
+        """Print the link to the run, if it was stored for Grafana."""
+        from swarmlab.cli.laboratory.grafana_folder import print_link
+
+        if self._stored is not None:
+            print_link(self._stored, self._options.output)

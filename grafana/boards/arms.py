@@ -1,0 +1,68 @@
+"""Panels of the arms of a comparison, for the dashboards "Compare placements" and "Shadow"."""
+
+from grafana_foundation_sdk.builders import heatmap, stat
+from grafana_foundation_sdk.builders.dashboard import QueryVariable
+from panels import node_heatmap, ordered_variable, repeated, sentences, with_all
+from promql import any_of, final, first_of, number_sentence, sampled, sentence, with_label
+
+#: Matchers of the selected arms, and of the arm of a repeated panel.
+CHOSEN, THIS = 'title=~"$arm"', "title=${arm:doublequote}"
+#: Most empty nodes that are named.
+_NAMED = 5
+ENDED = "This arm has ended"
+
+
+def arm_variable(scope: str) -> QueryVariable:
+    """Return the variable `arm`, the baseline first. Arms that have ended are left out, unless all have."""
+    earlier = f"last_over_time(swarmlab_arm_position{{{scope}}}[$__range])"
+    present = first_of(final("swarmlab_arm_position", scope), earlier)
+    return with_all(ordered_variable("arm", "Arm", f"sort(max by (title) ({present}))", "title"))
+
+
+def node_tasks(matchers: str, offset: str = "") -> str:
+    """Return the tasks of each node over time. In a stored run, a node that is away has NaN."""
+    return f"max by (hostname) ({sampled('swarmlab_arm_node_tasks', matchers, offset)} >= 0)"
+
+
+def final_node_tasks(matchers: str) -> str:
+    """Return the tasks of each node at the end."""
+    return f"max by (hostname) ({final('swarmlab_arm_node_tasks', matchers)} >= 0)"
+
+
+def empty_nodes(scope: str) -> stat.Panel:
+    """Return a panel for each arm with the number and the names of its empty nodes."""
+    own = f"{scope},{THIS}"
+    count = "max(" + final("swarmlab_arm_measure", f'{own},measure="nodes_empty"') + ")"
+    mean = f'max(avg_over_time(swarmlab_arm_measure{{{own},measure="nodes_empty"}}[$__range]))'
+    empty = f"({final_node_tasks(own)} == 0)"
+    return repeated(
+        sentences(
+            "Empty nodes: $arm",
+            f"Nodes that could run tasks, and have none. At most {_NAMED} are named. The average is over time.",
+            any_of(
+                sentence(f"{count} == 0", "text", "none at the end"),
+                number_sentence(f"{count} > 0", "blue", "$1 at the end:"),
+                sentence(f"topk({_NAMED}, {empty})", "blue", "$1", "hostname"),
+                sentence(f"{count} > {_NAMED}", "blue", "and more"),
+                number_sentence(f"round({mean}, 0.1)", "text", "$1 on average"),
+            ),
+            side_by_side=True,
+        ).no_value(ENDED),
+        "arm",
+    )
+
+
+def placements(scope: str) -> heatmap.Panel:
+    """Return a heat map for each arm. They share the row of the maximum, and with it one scale of colours."""
+    most = with_label(f"max({node_tasks(scope)})", "hostname", "(max)")
+    return repeated(
+        node_heatmap(
+            "Tasks on each node: $arm",
+            "A row for each node, time from left to right. An empty node has the colour of 0, and one that is away has "
+            "a gap. The row (max) is the fullest node of all arms, so all pictures have one scale. At most "
+            "200 nodes are shown.",
+            "short",
+            any_of(most, node_tasks(f"{scope},{THIS}")),
+        ),
+        "arm",
+    )

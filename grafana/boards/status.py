@@ -1,0 +1,87 @@
+"""What the dashboards of one cluster share: the choice of the cluster, and the line that says whether it is scraped."""
+
+from collections.abc import Sequence
+
+from grafana_foundation_sdk.builders.dashboard import Dashboard, QueryVariable
+from panels import CLUSTER_TAG, board, ordered_variable, sentences, window_variable
+from promql import ALWAYS, IS_SCRAPED, any_of, first_of, number_sentence, sentence
+
+TARGETS = 'up{job="swarmlab",@}'
+#: Text of panels that are empty for an attached swarm and for other reasons.
+NOT_ATTACHED = "Not measured in this time range. An attached swarm does not export it."
+
+
+def cluster_board(
+    uid: str, title: str, about: str, attached: str, variables: Sequence[QueryVariable] = (), note: str = ""
+) -> Dashboard:
+    """Return a dashboard with the choice of the cluster and its status.
+
+    Args:
+        uid: End of its id.
+        title: Its title.
+        about: The question that it answers.
+        attached: Says what it shows of an attached swarm.
+        variables: Its further variables.
+        note: A sentence that replaces the status of a healthy cluster, if it has a value.
+    """
+    # Each start of a local cluster may have a new id. So clusters that answer come first, and of them the newest.
+    started = 'max by (cluster) (last_over_time(process_start_time_seconds{job="swarmlab"}[$__range]))'
+    answers = f'2 * {started} and on (cluster) up{{job="swarmlab"}} == 1'
+    others = (
+        f"group by (cluster) (last_over_time({name}[$__range]))" for name in ('up{job="swarmlab"}', "swarmlab_services")
+    )
+    clusters = ordered_variable("cluster", "Cluster", f"sort_desc({any_of(answers, started, *others)})", "cluster")
+    status = sentences(
+        "Status",
+        "Whether Prometheus receives the series of this cluster, at the end of the time range.",
+        _status(attached, note),
+    )
+    return board(uid, title, about, [clusters, *variables, window_variable()], CLUSTER_TAG).with_panel(status)
+
+
+def present(name: str) -> str:
+    """Return a series of each node, with gaps while the node is down."""
+    return f"max by (hostname) ({name}{{@}} unless on (node) swarmlab_node_down{{@}} == 1)"
+
+
+def _status(attached: str, note: str) -> str:
+    down = f"count({TARGETS} == 0)"
+    return first_of(
+        any_of(
+            sentence(f"max({TARGETS}) == 0", "red", "This cluster does not answer. The graphs show its past."),
+            sentence(
+                f"max({TARGETS}) == 0",
+                "red",
+                "If it still runs, check its --metrics address and the firewall. Otherwise choose another cluster.",
+            ),
+        ),
+        sentence(
+            "swarmlab_attach_connected{@} == 0",
+            "red",
+            "'swarmlab attach' runs, but its Docker Swarm does not answer. Check 'docker node ls' on that manager.",
+        ),
+        number_sentence(
+            down, "red", "Targets that are down: $1. The dashboard 'Cluster and control plane' names them."
+        ),
+        sentence(
+            f"{TARGETS} unless on () {IS_SCRAPED}", "red", "No leader is scraped, so the cluster's state is unknown."
+        ),
+        *([note] if note else []),
+        sentence("swarmlab_attach_connected{@}", "blue", f"An attached Docker Swarm. {attached}"),
+        number_sentence(f"count({TARGETS})", "green", "All targets answer: $1."),
+        sentence('swarmlab_nodes{@,run!=""}', "blue", "A simulated run, in its virtual time."),
+        sentence(IS_SCRAPED, "yellow", "The series do not come from the job 'swarmlab', so its targets are unknown."),
+        any_of(
+            sentence(
+                ALWAYS,
+                "red",
+                "Prometheus reaches no cluster. Start one with 'swarmlab'. Stored runs are on 'Compare placements'.",
+            ),
+            sentence(
+                ALWAYS,
+                "red",
+                "If one runs: let the firewall pass port 9377 from Docker, or add its /sd to prometheus.yml. "
+                "Rootless Docker and Podman need --metrics 0.0.0.0 and SWARMLAB_HOST=ADDRESS for Compose.",
+            ),
+        ),
+    )

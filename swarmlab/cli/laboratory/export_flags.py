@@ -1,0 +1,23 @@
+"""Flags for Prometheus and Grafana that `ab` and `sim run` share."""
+
+import argparse
+import re
+
+from swarmlab.cli.exit_codes import UsageError
+from swarmlab.cli.parser import Parser, labels
+
+
+def add_grafana(parser: Parser) -> None:
+    """Add `--grafana`."""
+    parser.switch("--grafana", "store the run in grafana/runs for Docker Compose, and print the link to its dashboard")
+
+
+def export_labels(options: argparse.Namespace, *reserved: str) -> dict[str, str]:
+    """Return the labels of `--export-label`. Raises UsageError for a name that is not valid, or is `reserved`."""
+    found = labels("--export-label", options.export_label)
+    for name in found:
+        if not re.fullmatch(r"(?!__)[A-Za-z_][A-Za-z0-9_]*", name):
+            raise UsageError(f"--export-label: {name!r}, wanted: a name of letters, digits and _, such as team")
+        if name in reserved:
+            raise UsageError(f"--export-label: {name!r} tells the arms of this run apart, wanted: another name")
+    return found

@@ -1,0 +1,94 @@
+"""`--grafana`: stores a run where docker-compose.monitoring.yml imports it, and prints the link to its dashboard."""
+
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING
+from urllib.parse import urlencode
+
+from swarmlab import api
+from swarmlab.cli.output.formats import print_line
+
+if TYPE_CHECKING:
+    from swarmlab.experiment.run_series import RunSeries
+
+COMPOSE_FILE = Path("docker-compose.monitoring.yml")
+_FOLDER = Path("grafana")
+RUNS = _FOLDER / "runs"
+DASHBOARD = "http://localhost:3000/d/swarmlab-compare"
+#: The Compose file and the files that it mounts, as part of the package.
+_SHIPPED = Path(__file__).with_name("monitoring")
+#: Mode of files: the containers read them as other users.
+_READABLE = 0o644
+#: Users add their clusters to this one.
+_EDITABLE = _FOLDER / "prometheus" / "prometheus.yml"
+
+
+def prepare_folder() -> None:
+    """Write the Compose file and what it mounts into the working directory, as far as they are missing.
+
+    Raises:
+        StateError: A file cannot be written, or the folder `grafana` belongs to something else.
+    """
+    try:
+        shipped = dict(_shipped_files(_SHIPPED))
+        if not COMPOSE_FILE.exists():
+            for path in sorted(_FOLDER.rglob("*")):
+                if path.is_file() and RUNS not in path.parents and path.read_bytes() != shipped.get(path):
+                    raise api.StateError(
+                        f"--grafana: {path} is no file of this version of swarmlab, wanted: a working directory with "
+                        f"{COMPOSE_FILE}, or without a folder {_FOLDER}"
+                    )
+        for folder in sorted({RUNS, *(parent for path in shipped for parent in path.parents)}):
+            if not folder.is_dir():
+                folder.mkdir()
+                folder.chmod(_READABLE | 0o111)
+        missing = [path for path in shipped if not path.exists()]
+        for path in missing:
+            write_lines(path, [shipped[path].decode()], _READABLE)
+        other = [str(path) for path, data in shipped.items() if path != _EDITABLE and path.read_bytes() != data]
+    except OSError as error:
+        raise api.StateError(f"--grafana: {error.filename}: {error.strerror}") from error
+    if COMPOSE_FILE in missing:
+        print_line(f"Note: {COMPOSE_FILE} and the folder {_FOLDER} are new in this directory", error=True)
+    if other:
+        note = "differ from those of this version, and stay; delete them to get its files at the next --grafana"
+        print_line(f"Note: the files {', '.join(other)} {note}", error=True)
+
+
+def store_run(run: "RunSeries") -> None:
+    """Store a run with a unique name. Raises StateError."""
+    path = RUNS / f"{run.name}.om"
+    try:
+        write_lines(path, run.lines(), _READABLE)
+    except OSError as error:
+        raise api.StateError(f"--grafana: {path}: {error.strerror}") from error
+
+
+def print_link(run: "RunSeries", output: str) -> None:
+    """Print the link to a stored run; on standard error if the `output` is for programs."""
+    start, end = run.time_range
+    link = f"{DASHBOARD}?{urlencode({'var-run': run.name, 'from': 1000 * start, 'to': 1000 * end})}"
+    for line in (f"Grafana: {link}", f"If it does not run yet: docker compose -f {COMPOSE_FILE} up"):
+        print_line(line, error=output not in ("table", "wide"))
+
+
+def _shipped_files(folder: Path) -> Iterator[tuple[Path, bytes]]:
+    """Yield the relative path and the content of each file. In a clone, the folders are symbolic links."""
+    for path in sorted(folder.iterdir()):
+        if path.is_dir():
+            yield from _shipped_files(path)
+        else:
+            yield path.relative_to(_SHIPPED), path.read_bytes()
+
+
+def write_lines(path: Path, lines: Iterable[str], mode: int | None = None) -> None:
+    """Write a file, which gets its name when it is complete: it may be imported at once. Raises OSError."""
+    fresh = path.with_name(f".{path.name}.new")
+    try:
+        with fresh.open("w", encoding="utf-8") as file:
+            file.writelines(lines)
+        if mode is not None:
+            fresh.chmod(mode)
+        fresh.replace(path)
+    finally:
+        fresh.unlink(missing_ok=True)

@@ -1,0 +1,103 @@
+"""The series of a simulated run for Prometheus: its name, its arms, and its range of time."""
+
+import hashlib
+import math
+import re
+from bisect import bisect_right
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from swarmlab.component.virtual_time import EPOCH
+from swarmlab.experiment.runs import RunResult
+from swarmlab.metrics.arm_sample import ArmLabels, ArmSample
+from swarmlab.metrics.openmetrics_writer import OpenMetricsWriter
+
+#: Start of all simulated runs, in seconds since 1970.
+START = EPOCH / 1e9
+_DAY = 86_400
+#: Most characters of a name before its digest, and those of the digest.
+_NAME, _DIGEST = 48, 8
+
+
+def unique_run_name(words: str, *content: object) -> str:
+    """Return a name that is fit for a file and a query: the words, and a digest of all that makes up the run."""
+    digest = hashlib.sha256(repr((words, content)).encode()).hexdigest()[:_DIGEST]
+    return "-".join([*re.findall(r"[A-Za-z0-9_]+", words[:_NAME]), digest])
+
+
+def with_series(
+    samples: Mapping[float, ArmSample], result: RunResult, names: Collection[str]
+) -> dict[float, ArmSample]:
+    """Return the samples with these series of the result as further measures, as far as it has them."""
+    series = {name: result.series[name] for name in sorted(names) if result.series.get(name)}
+    found = {}
+    for seconds, sample in samples.items():
+        place = max(0, bisect_right(result.at, seconds - START) - 1)
+        found[seconds] = replace(
+            sample, measures={**sample.measures, **{name: values[place] for name, values in series.items()}}
+        )
+    return found
+
+
+class RunSeries:
+    """All series of one run.
+
+    Args:
+        name: Value of the label `run`.
+        labels: Added to all series.
+    """
+
+    def __init__(self, name: str, labels: Mapping[str, str]) -> None:
+        self.name = name
+        self._labels = {"run": name} | {key: value for key, value in labels.items() if key != "run"}
+        self._writers: list[OpenMetricsWriter] = []
+        #: Seconds that are added to all times.
+        self.shift = 0.0
+
+    def add_writer(self, writer: OpenMetricsWriter | None = None, **labels: str) -> OpenMetricsWriter:
+        """Add the series of a writer, or of a new one, with these labels and those of the run. Return the writer."""
+        writer = writer or OpenMetricsWriter({})
+        writer.labels = {"run": self.name, **labels, **self._labels}
+        self._writers.append(writer)
+        return writer
+
+    def add_arm(self, labels: ArmLabels, position: int, samples: Mapping[float, ArmSample]) -> None:
+        """Add the series of an arm. `samples` is {seconds since 1970: sample}; only the last has its services."""
+        writer, last = self.add_writer(arm=labels.arm), max(samples, default=None)
+        for seconds, sample in samples.items():
+            shown = sample if seconds == last else replace(sample, services={})
+            writer.add_snapshot(seconds, shown.to_metrics(labels, position))
+
+    @property
+    def last_time(self) -> float:
+        """Time of the last sample, without the shift."""
+        return max((writer.times[-1] for writer in self._writers if writer.times), default=START)
+
+    @property
+    def time_range(self) -> tuple[int, int]:
+        """Start and end in whole seconds since 1970."""
+        return math.floor(START + self.shift), math.ceil(max(self.last_time, START + 1) + self.shift)
+
+    def shift_into_the_past(self) -> None:
+        """Let a run of more than a day begin earlier, by whole days, so that it ends on the first day of all runs.
+
+        Prometheus drops scraped samples that are older than the end of an imported run.
+        """
+        self.shift = -_DAY * ((self.last_time - START) // _DAY)
+
+    def lines(self) -> Iterator[str]:
+        """Return the lines of the OpenMetrics text."""
+        start, end = self.time_range
+        own = OpenMetricsWriter(self._labels)
+        own.add_snapshot(
+            self.last_time,
+            {
+                "swarmlab_experiment_start_timestamp_seconds": {(self.name,): start},
+                "swarmlab_experiment_end_timestamp_seconds": {(self.name,): end},
+            },
+        )
+        writers: Sequence[OpenMetricsWriter] = (*self._writers, own)
+        for writer in writers:
+            writer.shift = self.shift
+        return writers[0].lines(*writers[1:])

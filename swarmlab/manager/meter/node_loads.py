@@ -1,0 +1,154 @@
+"""Load of the nodes of a cluster, from the scheduler's columns: as gauges, and as the sample of an arm."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from heapq import nlargest, nsmallest
+from typing import Any
+from zlib import crc32
+
+import numpy as np
+import numpy.typing as npt
+
+from swarmlab import api
+from swarmlab.manager.scheduler.node_columns import CopyOnWriteArray, NodeColumns
+from swarmlab.metrics import quality
+from swarmlab.metrics.arm_sample import ArmSample
+from swarmlab.metrics.registry import Labels, LazyGauge, MetricRegistry
+from swarmlab.store import Snapshot
+
+#: Most nodes and services in the sample of an arm. More do not fit on a dashboard.
+ARM_NODES, ARM_SERVICES = 200, 12
+#: Pairs of service and node in that sample, for each node and for each service. This keeps the number of series linear.
+PAIRS_PER_NODE, PAIRS_PER_SERVICE = 2, 4
+_DOWN = (api.NodeState.DOWN, api.NodeState.DISCONNECTED)
+
+
+class NodeLoads:
+    """Load of all nodes at one instant, in the order of their ids."""
+
+    def __init__(self, columns: NodeColumns) -> None:
+        self._columns = columns
+        self._node_rows = columns.node_rows()
+        self.ready = self._of(columns.ready)
+        self.tasks = self._of(columns.tasks)
+        cpu, memory = self._of(columns.cpu_total), self._of(columns.memory_total)
+        #: {resource: (total, free)}
+        self.resources = {
+            "cpu": (cpu, cpu - self._of(columns.cpu_used)),
+            "memory": (memory, memory - self._of(columns.memory_used)),
+        }
+
+    def _of(self, column: CopyOnWriteArray) -> npt.NDArray[Any]:
+        return column.snapshot()[self._node_rows.rows]
+
+    def write_gauges(self, registry: MetricRegistry) -> None:
+        """Write the gauges for balance, allocation and fragmentation of the ready nodes."""
+        uneven: dict[Labels, float] = {(name,): value for name, value in self.imbalances().items()}
+        filled: dict[Labels, float] = {}
+        for resource, (total, free) in self.resources.items():
+            filled[resource,] = quality.allocation(total[self.ready], free[self.ready])
+        registry.set_gauges("swarmlab_placement_imbalance_ratio", uneven)
+        registry.set_gauges("swarmlab_placement_allocated_ratio", filled)
+        registry.set_gauges("swarmlab_placement_fragmentation_ratio", self._stranded())
+        registry.set_gauge("swarmlab_placement_nodes_used", int(np.count_nonzero(self.tasks[self.ready])))
+
+    def lazy_gauges(self, view: Snapshot, services: Mapping[api.ServiceId, str]) -> dict[str, LazyGauge]:
+        """Return the gauges of each node and each service, computed when they are read. `services`: {id: name}."""
+        ids, tasks = self._node_rows.ids, self.tasks.tolist()
+        shares = {name: quality.shares(total, free).tolist() for name, (total, free) in self.resources.items()}
+
+        def named() -> Iterator[tuple[str, str]]:
+            return ((key, _hostname(view, key)) for key in ids)
+
+        def allocated() -> Iterator[tuple[Labels, float]]:
+            for resource, values in shares.items():
+                for name, value in zip(named(), values, strict=True):
+                    yield (*name, resource), value
+
+        unready = (view.node(ids[place]) for place in np.flatnonzero(~self.ready).tolist())
+        down = [node for node in unready if node is not None and node.status.state in _DOWN]
+        return {
+            "swarmlab_node_down": LazyGauge(len(down), lambda: (((one.id, api.node_name(one)), 1) for one in down)),
+            "swarmlab_node_tasks": LazyGauge(len(ids), lambda: zip(named(), tasks, strict=True)),
+            "swarmlab_node_allocated_ratio": LazyGauge(len(ids) * len(shares), allocated),
+            "swarmlab_service_skew_tasks": self._skew(services),
+        }
+
+    def _stranded(self) -> dict[Labels, float]:
+        """Return the share of the free resources that a task of mean size cannot use."""
+        tasks = int(self.tasks[self.ready].sum())
+        ready = {name: (total[self.ready], free[self.ready]) for name, (total, free) in self.resources.items()}
+        fits = [free >= (total - free).sum() / max(tasks, 1) for total, free in ready.values()]
+        fit = np.logical_and.reduce(fits)[None]
+        return {(name,): quality.stranded(free[None], fit) for name, (_, free) in ready.items()}
+
+    def _skew(self, services: Mapping[api.ServiceId, str]) -> LazyGauge:
+        """Return {(name,): tasks on the ready node with most of them, less those on the one with fewest}."""
+        nodes = int(np.count_nonzero(self.ready))
+        unready = set(self._node_rows.rows[~self.ready].tolist())
+        there = self._columns.services.snapshot()
+
+        def skew(key: api.ServiceId) -> int:
+            on = there.get(key, {})
+            counts = [count for row, count in on.items() if row not in unready] if unready else on.values()
+            return max(counts, default=0) - (min(counts, default=0) if len(counts) == nodes else 0)
+
+        return LazyGauge(len(services), lambda: (((name,), skew(key)) for key, name in services.items()))
+
+    def imbalances(self) -> dict[str, float]:
+        """Return {"tasks" or a resource: imbalance of the ready nodes}."""
+        found = {"tasks": quality.imbalance(self.tasks[self.ready].astype(np.float64))}
+        for resource, (total, free) in self.resources.items():
+            found[resource] = quality.imbalance(quality.shares(total, free)[self.ready])
+        return found
+
+    def arm_sample(self, view: Snapshot, *, waiting: int, moves: int) -> ArmSample:
+        """Return the placement as an arm of a comparison. `waiting` tasks have no node; `moves` were made so far."""
+        tasks = self.tasks[self.ready]
+        total, free = (np.array(amounts)[:, self.ready] for amounts in zip(*self.resources.values(), strict=True))
+        used = int(np.count_nonzero(tasks))
+        measures = {
+            "imbalance_tasks": quality.imbalance(tasks.astype(np.float64)),
+            "packing": quality.packing(total, free, tasks),
+            "nodes_used": used,
+            "nodes_empty": len(tasks) - used,
+            "waiting": waiting,
+            "moves": moves,
+        }
+        names = self._shown_nodes(view)
+        return ArmSample(
+            measures={name: float(value) for name, value in measures.items()},
+            nodes={name: int(self.tasks[place]) for place, name in names.items()},
+            services=self._service_tasks(view, {int(self._node_rows.rows[at]): name for at, name in names.items()}),
+        )
+
+    def _shown_nodes(self, view: Snapshot) -> dict[int, str]:
+        """Return {place of a node in the sample: its name}. Equal host names are followed by the node's id."""
+        ids = self._node_rows.ids
+        # All arms choose the same nodes. The lowest ids would be no fair sample, since ties go to them.
+        chosen = nsmallest(ARM_NODES, range(len(ids)), key=lambda place: crc32(ids[place].encode()))
+        names = {place: _hostname(view, ids[place]) for place in sorted(chosen)}
+        common = Counter(names.values())
+        return {
+            place: name if name and common[name] == 1 else f"{name}/{ids[place]}"
+            for place, name in names.items()
+            if self.ready[place] or self.tasks[place]
+        }
+
+    def _service_tasks(self, view: Snapshot, names: Mapping[int, str]) -> dict[str, dict[str, int]]:
+        """Return {service: {node: tasks}} of the largest services, each whole or not at all. `names`: {row: name}."""
+        there = self._columns.services.snapshot()
+        room = PAIRS_PER_NODE * len(self.tasks) + PAIRS_PER_SERVICE * view.count(api.Service)
+        found = {}
+        for key in nlargest(ARM_SERVICES, sorted(there), key=lambda key: sum(there[key].values())):
+            service, counts = view.service(key), there[key]
+            nodes = {name: counts[row] for row, name in names.items() if counts.get(row)}
+            if service is not None and 0 < len(nodes) <= room:
+                found[api.name_of(service)] = nodes
+                room -= len(nodes)
+        return found
+
+
+def _hostname(view: Snapshot, key: api.NodeId) -> str:
+    node = view.node(key)
+    return api.node_name(node) if node is not None else ""

@@ -1,0 +1,58 @@
+"""The series of one arm of a comparison. Simulated runs, live clusters and their shadows export the same ones."""
+
+from collections.abc import Mapping
+from typing import Literal, NamedTuple
+
+from swarmlab import api
+from swarmlab.metrics.catalogue import short_cluster_id
+from swarmlab.metrics.registry import Labels
+
+#: Value of the label `run` for a live cluster.
+LIVE = "live"
+#: First word of the series of arms.
+ARM_PREFIX = "swarmlab_arm_"
+#: Characters that Grafana does not escape in all queries.
+_PLAIN = str.maketrans({"\\": "/", '"': "'", "\n": " "})
+
+
+class ArmLabels(NamedTuple):
+    """Values of the labels that all series of an arm have."""
+
+    run: str
+    arm: str
+    #: Name on the dashboards. It is unique in a run, also if two live clusters have the same strategy.
+    title: str
+
+
+def arm_labels(run: str, arm: str, role: str = "") -> ArmLabels:
+    """Return the labels of an arm. Its `role`, such as "baseline", is part of the title."""
+    return ArmLabels(run, arm, (f"{arm} ({role})" if role else arm).translate(_PLAIN))
+
+
+def live_arm_labels(strategy: str, role: Literal["live", "shadow"], cluster: api.Cluster | None) -> ArmLabels:
+    """Return the labels of a live cluster, or of one of its shadows."""
+    return arm_labels(LIVE, strategy, f"{role} {short_cluster_id(cluster.id)}" if cluster is not None else role)
+
+
+class ArmSample(api.Value, frozen=True, kw_only=True):
+    """Placement of a cluster at one instant."""
+
+    #: {metric: value}, with the names of docs/metrics.md, and "nodes_empty".
+    measures: Mapping[str, float]
+    #: {name of a node: its tasks}, without the nodes that have no task and can get none.
+    nodes: Mapping[str, int]
+    #: {service: {name of a node: its tasks of the service}}, without zeros.
+    services: Mapping[str, Mapping[str, int]]
+
+    def to_metrics(self, labels: ArmLabels, position: int) -> dict[str, dict[Labels, float]]:
+        """Return the series. The dashboards order the arms by `position`."""
+        return {
+            "swarmlab_arm_position": {labels: position},
+            "swarmlab_arm_measure": {(*labels, name): value for name, value in self.measures.items()},
+            "swarmlab_arm_node_tasks": {(*labels, node): tasks for node, tasks in self.nodes.items()},
+            "swarmlab_arm_service_tasks": {
+                (*labels, service, node): tasks
+                for service, nodes in self.services.items()
+                for node, tasks in nodes.items()
+            },
+        }

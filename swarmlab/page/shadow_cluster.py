@@ -1,0 +1,154 @@
+"""What a shadow strategy would make of a live cluster: its decisions take effect on a virtual cluster of its own."""
+
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.manager.meter import NodeLoads
+from swarmlab.manager.recording.frames import (
+    AnyFrame,
+    CommitFrame,
+    SnapshotChunk,
+    SnapshotStart,
+    decode_frame,
+    snapshot_of,
+)
+from swarmlab.manager.virtual_cluster import DecisionState, VirtualCluster
+from swarmlab.metrics.arm_sample import ArmSample
+from swarmlab.plugin import parse_choice
+from swarmlab.process.message_socket import MessageSocket, time_limit
+from swarmlab.store import Snapshot, apply_entry
+from swarmlab.store.codec import count_objects
+
+#: Longest time between two looks at the clock.
+_PERIOD_SECONDS = 0.25
+#: Name of the record in which a process sends a `ShadowSample`.
+SAMPLE_RECORD = "shadow-sample"
+
+
+class ShadowSample(api.Value, frozen=True):
+    """Placement of a shadow's cluster at one instant."""
+
+    arm: ArmSample
+    #: {"tasks", "cpu" or "memory": imbalance of the ready nodes}
+    imbalance: Mapping[str, float]
+
+
+class ShadowCluster:
+    """A virtual cluster that gets the nodes, services and ends of tasks of a live one, and places its own tasks.
+
+    Args:
+        start: The start of the live manager's snapshot.
+        view: The snapshot.
+        strategy: The strategy, as "NAME" or "NAME KEY=VALUE".
+    """
+
+    def __init__(self, start: SnapshotStart, view: Snapshot, strategy: str) -> None:
+        choice = parse_choice(strategy)
+        host = start.cast.host().clone(choice.name, choice.parameters)
+        state = DecisionState(
+            view, start.at, {}, start.memory, debounce=start.debounce, latency=start.latency, settle=start.settle
+        )
+        self._moves = 0
+        self.cluster = VirtualCluster(state, host, self._on_record, afresh=True, explains=False)
+
+    def apply(self, changes: Sequence[api.Change], now: api.Instant) -> None:
+        """Take over what a live commit changed, except for the decisions in it."""
+        self.advance(now)
+        actions = [action for change in changes if (action := self._mirrored(change)) is not None]
+        if actions:
+            self.cluster.commit(api.Changes.each(actions))
+
+    def advance(self, now: api.Instant) -> None:
+        """Let the time pass."""
+        if now > self.cluster.heap.now:
+            self.cluster.heap.run_until(now)
+
+    def sample(self) -> ShadowSample:
+        """Return the present placement."""
+        scheduler = self.cluster.scheduler
+        loads, waiting = NodeLoads(scheduler.columns), sum(scheduler.count_pending().values())
+        return ShadowSample(loads.arm_sample(self.cluster.view, waiting=waiting, moves=self._moves), loads.imbalances())
+
+    def _on_record(self, _at: api.Duration, _component: str, event: str, _fields: Mapping[str, Any]) -> None:
+        self._moves += event == "moved"
+
+    def _mirrored(self, change: api.Change) -> api.Action | None:
+        live = change.object
+        if isinstance(live, api.Task):
+            return self._mirrored_end(live, change.old)
+        own: Any = self.cluster.view.get(type(live), live.id)
+        if change.kind is api.ChangeKind.REMOVED:
+            return api.Delete(type(live), live.id) if own is not None else None
+        if own is None:
+            return api.Create(live)
+        if isinstance(live, api.Service):
+            if live.spec == own.spec:
+                return None  # The progress of an update is that of the own tasks.
+            kept = replace(own, spec=live.spec, previous_spec=own.spec, spec_version=live.spec_version)
+            return api.Update(replace(kept, update_status=None))
+        return api.Update(replace(live, meta=own.meta))
+
+    def _mirrored_end(self, live: api.Task, old: api.StoreObject | None) -> api.Action | None:
+        """Return the same end for the own task in the slot, if the live one ended by itself."""
+        ended = live.status.state in (api.TaskState.COMPLETE, api.TaskState.FAILED)
+        ran = isinstance(old, api.Task) and old.status.state <= api.TaskState.RUNNING
+        if not (ended and ran) or live.desired_state > api.TaskState.COMPLETE:
+            return None
+        for own in self.cluster.view.tasks_of(live.service_id):
+            same_slot = own.slot == live.slot if live.slot else own.node_id == live.node_id
+            if same_slot and own.status.state == api.TaskState.RUNNING:
+                return api.Update(replace(own, status=replace(live.status, timestamp=self.cluster.heap.now)))
+        return None
+
+
+class ShadowClusters:
+    """The clusters of several shadow strategies, from the frames of a manager."""
+
+    def __init__(self, strategies: Sequence[str]) -> None:
+        self._strategies = strategies
+        self._start: SnapshotStart | None = None
+        self._chunks: list[SnapshotChunk] = []
+        self._view: Snapshot | None = None
+        #: In the order of the strategies; empty until the first snapshot is complete.
+        self.shadows: list[ShadowCluster] = []
+
+    def process(self, frame: AnyFrame) -> bool:
+        """Apply a frame. Return whether it completed a snapshot, from which all clusters begin again."""
+        if isinstance(frame, SnapshotStart):
+            self._start, self._chunks = frame, []
+        elif isinstance(frame, SnapshotChunk):
+            self._chunks.append(frame)
+        if self._start is not None and sum(count_objects(chunk.data) for chunk in self._chunks) == self._start.objects:
+            self._view = snapshot_of(self._start, self._chunks)
+            self.shadows = [ShadowCluster(self._start, self._view, name) for name in self._strategies]
+            self._start = None
+            return True
+        if isinstance(frame, CommitFrame) and self._view is not None:
+            self._view, changes = apply_entry(self._view, frame.data)
+            for shadow in self.shadows:
+                shadow.apply(changes, frame.at)
+        return False
+
+
+def read_frames(manager: MessageSocket) -> Iterator[tuple[AnyFrame | None, api.Instant]]:
+    """Yield each frame with its time, until the input ends. While none comes, yield None with the manager's time."""
+    # The time of the manager, as its last frame had it, and when that was read.
+    last, read_at = api.Instant(0), time.monotonic_ns()
+    limit = time_limit(_PERIOD_SECONDS)
+    while True:
+        try:
+            data = manager.receive(limit)
+        except TimeoutError:
+            yield None, api.Instant(last + time.monotonic_ns() - read_at)
+            limit = time_limit(_PERIOD_SECONDS)
+            continue
+        if data is None:
+            return
+        frame = decode_frame(data)
+        yield frame, frame.at
+        last, read_at = frame.at, time.monotonic_ns()
+        limit = time_limit(0)  # The time passes after the frames that have been read.

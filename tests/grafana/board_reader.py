@@ -1,0 +1,254 @@
+"""Reads a dashboard from a real Prometheus as Grafana does: with its variables, repeated panels and steps."""
+
+import json
+import math
+import re
+import shutil
+import subprocess
+import time
+import urllib.error
+import urllib.parse
+import urllib.request
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from http.client import HTTPException
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import pytest
+import yaml
+from board_files import BOARDS, GRAFANA, panels
+from free_ports import free_port
+from waiting import PATIENCE_SECONDS, wait_until
+
+needs_prometheus = pytest.mark.skipif(
+    shutil.which("prometheus") is None or shutil.which("promtool") is None,
+    reason="needs Prometheus (Debian: apt-get install prometheus)",
+)
+COMPOSE_FILE = "docker-compose.monitoring.yml"
+
+
+class Prometheus(NamedTuple):
+    """A running server."""
+
+    url: str
+    #: Its scrape interval in seconds, which is the smallest step of Grafana.
+    interval: int
+
+    def ask(self, path: str, **fields: Any) -> Any:
+        """Return the data of an answer. Raises OSError for a wrong query, and while the server starts or stops."""
+        data = urllib.parse.urlencode(fields).encode()
+        url = f"{self.url}/api/v1/{path}"
+        try:
+            with urllib.request.urlopen(url, data or None, timeout=PATIENCE_SECONDS) as answer:
+                return json.load(answer)["data"]
+        except urllib.error.HTTPError as error:
+            with error:
+                raise ConnectionError(f"{fields}: {error.code} {error.read().decode()}") from error
+
+    def wait_for(self, expr: str, **fields: Any) -> None:
+        """Wait until the server answers, and the expression has a value."""
+
+        problems = [f"no value: {expr}"]
+
+        def has_value() -> bool:
+            try:
+                return bool(self.ask("query", query=expr, **fields)["result"])
+            except (OSError, HTTPException) as error:
+                problems[1:] = [f"last error: {error}"]
+                return False
+
+        wait_until(has_value, lambda: problems, 0.1)
+
+
+@contextmanager
+def compose_prometheus(folder: Path, *ports: int) -> Iterator[Prometheus]:
+    """Run the service `prometheus` of the Compose file in `folder`, with paths of this machine in place of its mounts.
+
+    It scrapes the clusters at these ports of the loopback each second, in place of those of the Docker host.
+    """
+    service = yaml.safe_load((folder / COMPOSE_FILE).read_text())["services"]["prometheus"]
+    mounts = {volume.split(":")[1]: folder / volume.split(":")[0] for volume in service["volumes"]}
+    config = shutil.copytree(mounts["/etc/prometheus"], folder / "config", dirs_exist_ok=True)
+    mounts["/etc/prometheus"] = config
+    mounts["/prometheus"].mkdir(exist_ok=True)
+    settings = yaml.safe_load((config / "prometheus.yml").read_text())
+    settings["global"] = dict.fromkeys(settings["global"], "1s")
+    [job] = settings["scrape_configs"]
+    assert len(ports) <= len(job["http_sd_configs"])
+    job["http_sd_configs"] = [{"url": f"http://127.0.0.1:{port}/sd", "refresh_interval": "1s"} for port in ports]
+    (config / "prometheus.yml").write_text(yaml.safe_dump(settings))
+    mounted = re.compile(f"(?<![^=])({'|'.join(mounts)})(?![^/])")
+    words = [
+        mounted.sub(lambda path: str(mounts[path[0]]), word) for word in service["entrypoint"] + service["command"]
+    ]
+    address = f"127.0.0.1:{free_port()}"
+    with (folder / "prometheus.log").open("ab") as log:
+        process = subprocess.Popen([*words, f"--web.listen-address={address}"], stdout=log, stderr=log)
+    try:
+        server = Prometheus(f"http://{address}", 1 if ports else 5)
+        server.wait_for("vector(1)")
+        yield server
+    finally:
+        process.terminate()
+        process.wait(PATIENCE_SECONDS)
+
+
+def copy_of_the_clone(folder: Path) -> Path:
+    """Copy the Compose file and the configuration of Prometheus into the folder, and return that."""
+    shutil.copy(GRAFANA.parent / COMPOSE_FILE, folder)
+    shutil.copytree(GRAFANA / "prometheus", folder / "grafana" / "prometheus")
+    return folder
+
+
+def eventually(check: Callable[[], None]) -> None:
+    """Repeat a check until it passes: Prometheus follows a cluster after its next scrape."""
+    deadline = time.monotonic() + PATIENCE_SECONDS
+    while True:
+        try:
+            return check()
+        except (AssertionError, KeyError, ValueError):
+            if time.monotonic() > deadline:
+                raise
+        time.sleep(0.3)
+
+
+class ShownSeries(NamedTuple):
+    """A series of a panel."""
+
+    labels: Mapping[str, str]
+    legend: str
+    #: {time: value}, without NaN.
+    values: Mapping[float, float]
+
+    @property
+    def last(self) -> float:
+        return self.values[max(self.values)]
+
+
+class OpenBoard:
+    """A dashboard with a time range in seconds. `chosen` has the values of variables, as a link gives them."""
+
+    def __init__(self, server: Prometheus, name: str, start: float, end: float | None = None, **chosen: str) -> None:
+        self._server, self._start, self._end = server, start, end or time.time()
+        self.board = BOARDS[name]
+        #: {variable: its options}
+        self.options: dict[str, list[str]] = {}
+        #: {variable: its value}, and the variables whose value is a regular expression.
+        self._values: dict[str, str] = {}
+        self._patterns: set[str] = set()
+        for variable in self.board["templating"]["list"]:
+            if variable["type"] != "datasource":
+                self._resolve(variable, chosen.get(variable["name"]))
+        #: {title: (panel, the value of the variable that repeats it)}
+        self.panels: dict[str, tuple[dict[str, Any], dict[str, str]]] = {}
+        for panel in panels(self.board):
+            over = panel.get("repeat")
+            for local in [{over: value} for value in self.options[over] or [""]] if over else [{}]:
+                self.panels[panel["title"].replace(f"${over}", local.get(over, ""))] = panel, local
+
+    @classmethod
+    def of_link(cls, server: Prometheus, link: str) -> "OpenBoard":
+        """Open the link that a command has printed."""
+        parts = urllib.parse.urlsplit(link)
+        [name] = [name for name, board in BOARDS.items() if parts.path == f"/d/{board['uid']}"]
+        fields = dict(urllib.parse.parse_qsl(parts.query))
+        return cls(server, name, int(fields["from"]) / 1000, int(fields["to"]) / 1000, run=fields["var-run"])
+
+    def _resolve(self, variable: dict[str, Any], chosen: str | None) -> None:
+        name = variable["name"]
+        if variable["type"] == "custom":
+            self.options[name], self._values[name] = variable["query"].split(","), variable["current"]["value"]
+            return
+        text = self._filled(variable["query"]["query"], {}, 0)
+        if found := re.fullmatch(r"label_values\((.*), (\w+)\)", text):
+            series = self._server.ask("series", start=self._start, end=self._end, **{"match[]": found[1]})
+            options = sorted({labels[found[2]] for labels in series if found[2] in labels})
+        else:
+            result = self._server.ask("query", query=text.removeprefix("query_result"), time=self._end)["result"]
+            lines = (",".join(f'{key}="{value}"' for key, value in one["metric"].items()) for one in result)
+            options = [found[1] for line in lines if (found := re.search(variable["regex"].strip("/"), line))]
+        self.options[name] = options
+        assert chosen is None or chosen in options, f"{name} has no option {chosen!r}: {options}"
+        if variable.get("includeAll"):
+            self._patterns.add(name)
+        default = variable["allValue"] if variable.get("includeAll") else next(iter(options), "")
+        self._values[name] = chosen or default
+
+    def _filled(self, expr: str, local: Mapping[str, str], step: int) -> str:
+        values = {**self._values, **local}
+        values |= {"__range": f"{round(self._end - self._start)}s", "__interval": f"{step}s"}
+        values["__rate_interval"] = f"{max(step + self._server.interval, 4 * self._server.interval)}s"
+
+        def value(found: re.Match[str]) -> str:
+            name = found[1] or found[2]
+            if found[1]:
+                return '"' + values[name].replace('"', '\\"') + '"'
+            is_pattern = name in local and name in self._patterns
+            return re.sub(r"[$^*{}\[\]+?.()|]", r"\\\\\g<0>", values[name]) if is_pattern else values[name]
+
+        return re.sub(r"\$\{(\w+):doublequote\}|\$([a-z_]\w*)", value, expr)
+
+    def _query(self, target: Mapping[str, Any], local: Mapping[str, str], points: float) -> list[ShownSeries]:
+        step = max(self._server.interval, math.ceil((self._end - self._start) / points))
+        expr = self._filled(target["expr"], local, step)
+        if target.get("instant"):
+            result = self._server.ask("query", query=expr, time=self._end)["result"]
+        else:
+            start, end = (at // step * step for at in (self._start, self._end))
+            result = self._server.ask("query_range", query=expr, start=start, end=end, step=step)["result"]
+        found = []
+        for one in result:
+            labels = one["metric"]
+            legend = re.sub(
+                r"\{\{(\w+)\}\}", lambda name, of=labels: of.get(name[1], ""), target.get("legendFormat", "")
+            )
+            values = {at: float(text) for at, text in one.get("values") or [one["value"]] if text != "NaN"}
+            if values:
+                found.append(ShownSeries(labels, legend, values))
+        return found
+
+    def _queries(self, title: str) -> list[list[ShownSeries]]:
+        panel, local = self.panels[title]
+        return [self._query(target, local, panel.get("maxDataPoints", 700)) for target in panel["targets"]]
+
+    def series(self, title: str) -> list[ShownSeries]:
+        """Return what a panel shows."""
+        return [series for found in self._queries(title) for series in found]
+
+    def empty_panels(self) -> set[str]:
+        """Return the titles of the panels with a query that has no value."""
+        return {title for title in self.panels if not all(self._queries(title))}
+
+    def annotations(self, name: str) -> list[ShownSeries]:
+        [mark] = [mark for mark in self.board["annotations"]["list"] if mark["name"] == name]
+        return self._query(mark, {}, 100)
+
+    def last(self, title: str) -> dict[str, float]:
+        """Return {legend: last value} of a panel."""
+        return {series.legend: series.last for series in self.series(title)}
+
+    def number(self, title: str) -> float:
+        [series] = self.series(title)
+        return series.last
+
+    def cells(self, title: str) -> dict[str, dict[str, float]]:
+        """Return {row: {column: value}} of a table."""
+        found: dict[str, dict[str, float]] = {}
+        for series in self.series(title):
+            found.setdefault(series.labels["row"], {})[series.labels["column"]] = series.last
+        return found
+
+    def colours(self, title: str) -> dict[str, str]:
+        """Return {legend: colour} of a stat, without the shade. Without a series, the legend is its text for that."""
+        defaults = self.panels[title][0]["fieldConfig"]["defaults"]
+        steps = defaults["thresholds"]["steps"]
+        found = {
+            legend: [step["color"] for step in steps if step["value"] is None or step["value"] <= value][-1]
+            for legend, value in self.last(title).items()
+        }
+        special = [
+            one["options"]["result"]["color"] for one in defaults.get("mappings", ()) if one["type"] == "special"
+        ]
+        found = found or {defaults.get("noValue", "No data"): [*special, steps[0]["color"]][0]}
+        return {legend: colour.removeprefix("dark-") for legend, colour in found.items()}

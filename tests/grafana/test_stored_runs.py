@@ -1,0 +1,224 @@
+"""From `--grafana` to the dashboard: the import of Compose, a real Prometheus, and the printed link."""
+
+import json
+import os
+import re
+import stat
+import tomllib
+from pathlib import Path
+
+import pytest
+from board_files import GRAFANA
+from board_reader import COMPOSE_FILE, OpenBoard, Prometheus, compose_prometheus, needs_prometheus
+from command_line import run_command
+
+from swarmlab.cli.laboratory import grafana_folder
+from swarmlab.experiment import openmetrics
+
+SCENARIOS = GRAFANA.parent / "examples" / "scenarios"
+REJOIN = str(SCENARIOS / "rejoin.yml")
+AB = ("ab", "--seeds", "6", "--jobs", "1", "-q", "--report-only")
+#: Tasks wait at times, so a further event in the simulation would change its decisions.
+TASKS = "poisson:rate=0.5/s,span=2m,lifetime=exponential:40s,cpu=choice:0.5:1:2"
+PACKING = (*AB, "--candidate", "binpack", "--metric", "packing", "--workload", TASKS)
+
+
+@pytest.fixture(autouse=True)
+def outside_of_a_clone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def store(*words: str) -> str:
+    """Run a command with --grafana, and return its link."""
+    result = run_command([*words, "--grafana"])
+    assert result.code == 0, result.out + result.err
+    assert "in place of names" not in result.err
+    [link] = re.findall(r"http://\S+", result.out + result.err)
+    return link
+
+
+def open_link(server: Prometheus, link: str) -> OpenBoard:
+    """Open the link as soon as its run is imported. No panel may be empty."""
+    [(run, end)] = re.findall(r"var-run=([^&]+).*&to=(\d+)", link)
+    server.wait_for(f'{{run="{run}"}}', time=int(end) / 1000)
+    board = OpenBoard.of_link(server, link)
+    assert board.empty_panels() == set()
+    return board
+
+
+@needs_prometheus
+def test_ab_on_a_generator_shows_the_values_of_its_json(tmp_path: Path) -> None:
+    link = store(*PACKING, "--cluster", "5x4cpu/16GiB", "--json", "ab.json", "--openmetrics", "ab.om")
+    [comparison] = json.loads(Path("ab.json").read_text())["comparisons"]
+    assert [path.read_text() for path in Path("grafana/runs").iterdir()] == [Path("ab.om").read_text()]
+    with compose_prometheus(tmp_path) as server:
+        board = open_link(server, link)
+        assert board.options["arm"] == ["spread (baseline)", "binpack"]
+        assert board.options["measure"] == ["packing"]
+        assert board.colours("Verdict") == {comparison["summary"]: "green"}
+        [conditions] = board.last("How sure")
+        assert re.search("95 % confidence.*6 seeds", conditions)
+        rows = {re.split(r"[ ,]", row)[1]: cells for row, cells in board.cells("Scorecard").items()}
+        [verdicts] = [
+            setting["value"][0]["options"]
+            for override in board.panels["Scorecard"][0]["fieldConfig"]["overrides"]
+            for setting in override["properties"]
+            if setting["id"] == "mappings"
+        ]
+        assert rows["packing"]["Position"] == 0
+        names = {"Baseline": "baseline", "Candidate": "candidate", "Change": "change"}
+        names |= {"Interval from": "change_low", "Interval to": "change_high"}
+        effects = [one for one in comparison["effects"] if one.get("verdict")]
+        assert len(effects) > 10
+        for effect in effects:
+            cells = rows[effect["metric"]]
+            assert {name: cells.get(name) for name in names} == {name: effect.get(key) for name, key in names.items()}
+            judged = "" if effect["counts"] else "not judged: "
+            assert verdicts[f"{cells['Verdict']:.0f}"]["text"] == judged + effect["verdict"]
+        spread, binpack = (board.series(f"Tasks on each node: {arm}") for arm in board.options["arm"])
+        assert [row.legend for row in binpack] == ["(max)", *(f"node-{number}" for number in range(1, 6))]
+        # One scale: both pictures have the highest value of all.
+        assert spread[0].values == binpack[0].values
+        assert max(spread[0].values.values()) == max(max(row.values.values()) for row in spread[1:] + binpack[1:])
+
+
+@needs_prometheus
+@pytest.mark.parametrize(
+    ("words", "spread", "verdict"),
+    [
+        ((*AB, "--candidate", "rebalance", "--workload", REJOIN), "spread (baseline)", "rebalance is better than"),
+        (("sim", "run", "-q", "--scenario", REJOIN), "spread", "rebalance spreads the tasks most evenly"),
+    ],
+    ids=["ab", "sim run"],
+)
+def test_a_scenario_shows_the_node_that_stays_empty(
+    tmp_path: Path, words: tuple[str, ...], spread: str, verdict: str
+) -> None:
+    link = store(*words)
+    with compose_prometheus(tmp_path) as server:
+        board = open_link(server, link)
+        [sentence] = board.last("Verdict")
+        assert sentence.startswith(verdict)
+        assert list(board.last(f"Empty nodes: {spread}"))[:2] == ["1 at the end:", "w4"]
+        assert "none at the end" in board.last("Empty nodes: rebalance")
+        rows = {row.legend: row for row in board.series(f"Tasks on each node: {spread}")}
+        assert rows["w4"].last == 0
+        away = sorted(rows["w1"].values.keys() - rows["w4"].values.keys())
+        [left] = board.annotations("Nodes that leave")
+        assert (left.labels["text"], list(left.values)) == ("w4", away[:1])
+        [came] = board.annotations("Nodes that come")
+        assert (came.labels["text"], list(came.values)) == ("w4", [away[-1] + 5])
+        services = board.cells("Services on each node: rebalance")
+        assert {node: cells["web"] for node, cells in services.items()} == dict.fromkeys(("w1", "w2", "w3", "w4"), 1)
+        assert board.last("Moves") == {spread: 0, "rebalance": 2}
+
+
+@needs_prometheus
+def test_a_run_of_months_has_no_gaps_and_does_not_reach_the_present(tmp_path: Path) -> None:
+    workload = "poisson:rate=0.00001/s,span=9000h,lifetime=exponential:100h,tasks=320"
+    link = store("sim", "run", "-q", "--cluster", "2x4cpu/16GiB", "--workload", workload)
+    assert int(link.rpartition("=")[2]) < 1000 * 1_767_312_000  # 2026-01-02
+    with compose_prometheus(tmp_path) as server:
+        board = open_link(server, link)
+        assert {len(row.values) for row in board.series("Tasks on each node: spread")} <= {99, 100}
+        assert "placed of the whole run" in board.cells("Scorecard")
+
+
+@needs_prometheus
+def test_a_simulated_change_of_leader_counts_nothing_twice(tmp_path: Path) -> None:
+    link = store("sim", "run", "-q", "--scenario", str(SCENARIOS / "leader-cut-off.yml"), "--strategy", "spread")
+    start, end = (int(at) / 1000 for at in re.findall(r"=(\d{13})", link))
+    with compose_prometheus(tmp_path) as server:
+        tasks = sum(
+            cells["all tasks"] for cells in open_link(server, link).cells("Services on each node: spread").values()
+        )
+        server.wait_for("count(swarmlab_nodes{state='ready'}) > 1", time=end)
+        cluster = OpenBoard(server, "cluster", start, end)
+        assert cluster.colours("Status") == {"A simulated run, in its virtual time.": "blue"}
+        assert (cluster.number("Leading managers"), cluster.number("Running tasks")) == (1, tasks)
+
+
+@needs_prometheus
+def test_each_run_is_imported_once_also_while_prometheus_runs(tmp_path: Path) -> None:
+    """Two runs differ only in their cluster. A damaged file keeps neither from Prometheus."""
+    small = store(*PACKING, "--cluster", "5x4cpu/16GiB")
+    Path("grafana/runs/a-damaged.om").write_text("no metrics\n")
+
+    def nodes(server: Prometheus, link: str) -> int:
+        return len(open_link(server, link).cells("Services on each node: binpack"))
+
+    with compose_prometheus(tmp_path) as server:
+        assert nodes(server, small) == 5
+        large = store(*PACKING, "--cluster", "7x4cpu/16GiB")
+        assert (nodes(server, large), nodes(server, small)) == (7, 5)
+    with compose_prometheus(tmp_path) as server:
+        assert (nodes(server, large), nodes(server, small)) == (7, 5)
+        listed = open_link(server, small).cells("Runs")
+    links = {f"var-run={run}&from={cells['From']:.0f}&to={cells['To']:.0f}" for run, cells in listed.items()}
+    assert links == {link.partition("?")[2] for link in (small, large)}
+    log = Path("prometheus.log").read_text()
+    assert sorted(re.findall(r"^imported (.*)\.om$", log, re.MULTILINE)) == sorted(listed)
+    assert log.count("a-damaged.om cannot be imported") == 2
+
+
+@needs_prometheus
+def test_an_arm_that_cannot_be_repeated_has_numbered_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    simulate = openmetrics.simulate
+    monkeypatch.setattr(openmetrics, "simulate", lambda run, watch: simulate(openmetrics.replace(run, seed=99)))
+    result = run_command([*PACKING, "--cluster", "5x4cpu/16GiB", "--grafana"])
+    assert "binpack have numbers in place of names: its repeated run makes other decisions" in result.err
+    with compose_prometheus(tmp_path) as server:
+        board = open_link(server, re.findall(r"http://\S+", result.out)[0])
+        assert "node-004" in board.last("Tasks on each node: binpack")
+
+
+def test_an_export_does_not_change_the_run() -> None:
+    words = ["sim", "run", "-q", "-o", "json", "--cluster", "3x4cpu/16GiB", "--workload", TASKS]
+    flags = [], ["--grafana"], ["--export", "openmetrics", "file", "--export-every", "1s"]
+    assert len({json.loads(run_command([*words, *more]).out)["log_sha256"] for more in flags}) == 1
+
+
+def test_files_are_readable_in_containers_and_those_of_the_user_stay() -> None:
+    words = ["sim", "run", "-q", "--scenario", REJOIN, "--strategy", "spread", "--grafana"]
+    before = os.umask(0o077)
+    try:
+        assert f"{COMPOSE_FILE} and the folder grafana are new" in run_command(words).err
+    finally:
+        os.umask(before)
+    assert all(path.stat().st_mode & stat.S_IROTH for path in Path().rglob("*"))
+    for name in ("grafana/prometheus/prometheus.yml", "grafana/dashboards/compare.json"):
+        Path(name).write_text("mine")
+    assert "the files grafana/dashboards/compare.json differ" in run_command(words).err
+    assert Path("grafana/dashboards/compare.json").read_text() == "mine"
+    Path(COMPOSE_FILE).unlink()
+    result = run_command(words)
+    assert result.code != 0
+    assert "compare.json is no file of this version of swarmlab" in result.err
+    assert not Path(COMPOSE_FILE).exists()
+
+
+def test_the_distribution_has_all_files_of_compose() -> None:
+    project = tomllib.loads((GRAFANA.parent / "pyproject.toml").read_text())
+    package = Path(grafana_folder.__file__).parent
+    patterns = project["tool"]["setuptools"]["package-data"]["swarmlab.cli.laboratory"]
+    packed = {path.resolve() for pattern in patterns for path in package.glob(pattern)}
+    mounted = {path for name in ("dashboards", "prometheus", "provisioning") for path in (GRAFANA / name).rglob("*.*")}
+    assert packed == {GRAFANA.parent / COMPOSE_FILE, *mounted}
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [
+        ("ab --candidate binpack --export-label team=a", "--export-label needs --openmetrics or --grafana"),
+        ("ab --candidate binpack --grafana --export-label arm=a", "'arm' tells the arms of this run apart"),
+        ("ab --candidate binpack --grafana --export-label a-b=c", "'a-b', wanted: a name of letters"),
+        (f"sim run --scenario {REJOIN} --grafana --export-label arm=a", "'arm' tells the arms of this run apart"),
+        (f"sim run --scenario {REJOIN} --grafana --page", "--grafana cannot be combined with --page"),
+        ("sim run --grafana --export openmetrics f --export-start 2026-01-02", "cannot be combined"),
+    ],
+)
+def test_wrong_flags_store_nothing(words: str, error: str) -> None:
+    result = run_command(words.split())
+    assert result.code == 2
+    assert error in result.err
+    assert not list(Path().iterdir())

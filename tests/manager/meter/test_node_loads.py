@@ -1,0 +1,64 @@
+"""The sample of an arm: which nodes and services it has, and its limits."""
+
+from collections.abc import Mapping, Sequence
+
+from swarmlab import api
+from swarmlab.manager.meter import NodeLoads
+from swarmlab.manager.meter.node_loads import ARM_NODES, ARM_SERVICES
+from swarmlab.manager.scheduler.node_columns import NodeColumns
+from swarmlab.metrics.arm_sample import ArmSample
+from swarmlab.store import ImmediateProposer, Store
+
+
+def a_node(key: str, name: str, state: api.NodeState = api.NodeState.READY) -> api.Node:
+    return api.Node(
+        id=api.NodeId(key), status=api.NodeStatus(state=state), description=api.NodeDescription(hostname=name)
+    )
+
+
+def sample_of(nodes: Sequence[api.Node], services: Mapping[str, Sequence[api.Node]]) -> ArmSample:
+    """`services` is {name: the node of each task}."""
+    objects: list[api.StoreObject] = [*nodes]
+    for name, places in services.items():
+        key = api.ServiceId(name)
+        objects.append(api.Service(id=key, spec=api.ServiceSpec(annotations=api.Annotations(name=name))))
+        objects += [
+            api.Task(
+                id=api.TaskId(f"{name}.{slot}"),
+                service_id=key,
+                slot=slot,
+                node_id=node.id,
+                status=api.TaskStatus(state=api.TaskState.RUNNING),
+                desired_state=api.TaskState.RUNNING,
+            )
+            for slot, node in enumerate(places, 1)
+        ]
+    store = Store(ImmediateProposer(), lambda: api.Instant(0))
+    store.commit(api.Changes.each(map(api.Create, objects)))
+    columns = NodeColumns()
+    columns.reset(store.view)
+    return NodeLoads(columns).arm_sample(store.view, waiting=0, moves=0)
+
+
+def test_a_node_that_is_down_is_not_empty_and_equal_names_stay_apart() -> None:
+    nodes = [a_node("a", "twin"), a_node("b", "twin"), a_node("c", "idle"), a_node("d", "gone", api.NodeState.DOWN)]
+    sample = sample_of(nodes, {"web": [nodes[0], nodes[0], nodes[1]]})
+    assert sample.nodes == {"twin/a": 2, "twin/b": 1, "idle": 0}
+    assert sample.services == {"web": {"twin/a": 2, "twin/b": 1}}
+    assert (sample.measures["nodes_used"], sample.measures["nodes_empty"]) == (2, 1)
+
+
+def test_a_large_cluster_has_a_fair_choice_of_nodes_and_measures_of_all() -> None:
+    """A strategy that packs fills the nodes with the lowest ids."""
+    nodes = [a_node(f"n{number:06}", f"w{number}") for number in range(5 * ARM_NODES)]
+    sample = sample_of(nodes, {"web": nodes[:ARM_NODES]})
+    assert len(sample.nodes) == ARM_NODES
+    assert 0.1 < sum(sample.nodes.values()) / ARM_NODES < 0.3
+    assert sample.measures["nodes_empty"] == 4 * ARM_NODES
+
+
+def test_services_are_whole_or_left_out_and_the_largest_come_first() -> None:
+    nodes = [a_node(f"n{number}", f"w{number}") for number in range(20)]
+    sample = sample_of(nodes, {f"s{size}": nodes * size for size in range(1, 6)})
+    assert {name: len(on) for name, on in sample.services.items()} == {"s5": 20, "s4": 20, "s3": 20}
+    assert len(sample_of(nodes, {f"s{number}": nodes[:1] for number in range(30)}).services) == ARM_SERVICES
