@@ -21,8 +21,10 @@ def swarmlab_add_options() -> Sequence[Option]:
 
 @hookimpl
 def swarmlab_gang(group: Group, options: Mapping[str, Any]) -> str:
-    """Return the label's value; for "true" the name of the service."""
+    """Return the label's value; for "true" the name of the service. A job is placed whole without a gang."""
     value = group.labels.get(options["gang.label"], "").strip()
     if value.lower() in ("", "false", "no", "0"):
         return ""
-    return group.service_name if value.lower() in ("true", "yes", "1") else value
+    if value.lower() in ("true", "yes", "1"):
+        return "" if group.job else group.service_name
+    return value

@@ -89,6 +89,10 @@ def open_catalog(specs: Sequence[str], limits: CandidateLimits) -> Iterator[Cata
     if all(spec in names and not may_be_replaced(spec, shipped) for spec in specs):
         yield shipped
         return
+    if limits.in_process:
+        assert not limits.confined, "only another process can be confined"
+        yield load_installed()
+        return
     if limits.confined:
         from swarmlab.edges.confinement import check_confinement
 

@@ -468,7 +468,10 @@ def _overall_verdict(effects: Sequence[MetricChange]) -> tuple[str, str]:
         return WORSE, "; ".join(parts)
     if open_:
         return INCONCLUSIVE, "; ".join([f"inconclusive: {', '.join(open_)}", *parts])
-    return (BETTER, parts[0]) if by[BETTER] else (SAME, "no relevant difference")
+    if by[BETTER]:
+        return BETTER, parts[0]
+    maybe = [effect.metric for effect in effects if effect.verdict == INCONCLUSIVE]
+    return SAME, f"not worse; may be better: {', '.join(maybe)}" if maybe else "no relevant difference"
 
 
 def _harmless(effect: MetricChange) -> bool:

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from swarmlab import api
-from swarmlab.experiment.trace_player import node_of, service_spec
+from swarmlab.experiment.trace_objects import node_of, service_spec
 from swarmlab.manager.scheduler import SchedulerColumns
 from swarmlab.plugin import Host
 from swarmlab.store import ImmediateProposer, Store

@@ -23,7 +23,7 @@ from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ESTIMATES, SAMPLE_COUNT, ClusterSample, resources_of
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate_trace
-from swarmlab.experiment.trace_player import node_of
+from swarmlab.experiment.trace_objects import node_of
 from swarmlab.plugin import CallCancelled, Flags, Host, with_default_plugins
 from swarmlab.plugin.loading import load_installed
 from swarmlab.traces.sources import open_machines, open_trace

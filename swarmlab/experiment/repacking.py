@@ -45,7 +45,7 @@ class PackingEstimate:
             if occupies_node(task) and is_active(task):
                 found.setdefault(group_key(task), []).append(task)
         self._groups = [
-            to_group(f"repacked:{number}", tasks[0], snapshot.service(tasks[0].service_id), len(tasks))
+            replace(to_group(f"repacked:{number}", tasks[0], snapshot.service(tasks[0].service_id), len(tasks)), job="")
             for number, tasks in enumerate(found.values())
         ]
         cpus = sum(_size(node)[0] for node in self._nodes) or 1

@@ -4,6 +4,7 @@ manifest.json        versions, settings of the run, hashes of its input files, n
 metrics.csv          metric, value, better: "lower", "higher" or empty
 series.csv           a row for each sample: seconds, then each series
 heat.csv             a row for each sample: seconds, then the tasks on each node
+jobs.csv             a row for each job, if the workload has jobs
 decisions.jsonl[.gz] decision log, one JSON object per line
 """
 
@@ -22,11 +23,12 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.experiment.measures import better_direction
-from swarmlab.experiment.runs import Run, RunResult
+from swarmlab.experiment.runs import JobResult, Run, RunResult
 from swarmlab.plugin.loading import is_file
 from swarmlab.traces.sources import path_of
 
 MANIFEST, METRICS, SERIES, HEAT, DECISIONS = "manifest.json", "metrics.csv", "series.csv", "heat.csv", "decisions.jsonl"
+JOBS = "jobs.csv"
 #: Version of the directory's format. Later versions are rejected.
 FORMAT = 1
 #: Size in bytes above which the log is compressed.
@@ -83,6 +85,9 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
         _write(directory / SERIES, ("seconds", *names), zip(*(map(repr, column) for column in columns), strict=True))
         numbers = [f"node-{place}" for place in range(len(outcome.heat))]
         _write(directory / HEAT, ("seconds", *numbers), zip(map(repr, outcome.at), *outcome.heat, strict=True))
+        (directory / JOBS).unlink(missing_ok=True)
+        if outcome.jobs:
+            _write(directory / JOBS, JobResult._fields, outcome.jobs)
         if log is not None:
             _move_log(log, directory)
     except OSError as error:
@@ -115,9 +120,18 @@ def load(directory: Path) -> RunResult:
             heat=tuple(tuple(map(int, row)) for row in list(zip(*counts, strict=True))[1:]),
             notes=manifest.notes,
             done=manifest.done,
+            jobs=_read_jobs(directory / JOBS) if (directory / JOBS).exists() else (),
         )
     except (OSError, ValueError, IndexError, msgspec.MsgspecError) as error:
         raise api.InvalidSpec(f"{directory}: cannot read the results: {error}") from error
+
+
+def _read_jobs(path: Path) -> tuple[JobResult, ...]:
+    """Read the rows of jobs. An empty time is None."""
+    head, *rows = _read(path)
+    columns = [(head.index(name), name.endswith("_seconds")) for name in JobResult._fields]
+    cells = [[row[place] or None if is_time else row[place] for place, is_time in columns] for row in rows]
+    return msgspec.convert(cells, tuple[JobResult, ...], strict=False)
 
 
 def _versions() -> Iterable[tuple[str, str]]:

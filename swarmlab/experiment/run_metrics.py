@@ -1,12 +1,8 @@
-"""Measures the metrics of a run: placements, restarts and waiting times of tasks, the load of nodes, and batch work.
-
-A job is a batch of tasks that end and belong to no service. Source of its slowdown: Feitelson et al., "Theory and
-Practice in Parallel Job Scheduling", JSSPP 1997.
-"""
+"""Measures the metrics of a run: placements, restarts and waiting times of tasks, and the load of nodes."""
 
 import time
 from array import array
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import chain, zip_longest
 from statistics import fmean
 from typing import NamedTuple
@@ -26,8 +22,6 @@ from swarmlab.metrics import quality
 from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import NOT_SEARCHED, Group, Host, NodeTable, split_device_request
 from swarmlab.store import Committed, Snapshot
-from swarmlab.traces import ENDLESS, Trace
-from swarmlab.traces.trace import amounts
 
 #: Number of samples of a run.
 SAMPLE_COUNT = 300
@@ -178,7 +172,7 @@ class RunMetrics:
         seen: Returns the scheduler's current view.
         specs: Kinds of tasks in the workload.
         counts: Number of tasks of each kind. The most frequent kinds define usable capacity.
-        end: Duration of the run.
+        end: Duration of the run. If it lasts longer, call `continue_sampling` then.
         moves: Returns the number of moves so far.
         on_sample: Called with each sample of the cluster.
     """
@@ -226,9 +220,10 @@ class RunMetrics:
         #: Number of evaluated plans when the next evaluation was requested.
         self._evaluated = 0
         host.evaluator.paused = True
-        rng = derived_rng(run.decision_seed, "meter")
+        self._rng = derived_rng(run.decision_seed, "meter")
+        self._interval = end / SAMPLE_COUNT
         for number in range(SAMPLE_COUNT):
-            self._schedule((number + rng.random()) * end / SAMPLE_COUNT, self._sample)
+            self._schedule((number + self._rng.random()) * end / SAMPLE_COUNT, self._sample)
         if run.warmup:
             self._schedule(run.warmup, self._end_warmup)
         for number in range(EVALUATIONS if run.regret else 0):
@@ -243,6 +238,21 @@ class RunMetrics:
         self._has_changed = True
         if not self._host.evaluator.paused and len(self._host.evaluator.proofs) > self._evaluated:
             self._host.evaluator.paused = True
+
+    def count_restarts(self, tasks: int) -> None:
+        """Count running tasks that were deleted to start again, which no commit shows."""
+        self._task_counter.restarts += tasks
+
+    def continue_sampling(self) -> None:
+        """Sample after `end`, too. At twice `SAMPLE_COUNT` samples, half are dropped and the interval doubles."""
+        if len(self._samples) >= 2 * SAMPLE_COUNT:
+            self._samples, self._interval = self._samples[1::2], 2 * self._interval
+
+        def sample() -> None:
+            self._sample()
+            self.continue_sampling()
+
+        self._schedule((len(self._samples) + self._rng.random()) * self._interval, sample)
 
     def _end_warmup(self) -> None:
         self._task_counter.end_warmup()
@@ -380,53 +390,3 @@ def _regrets(host: Host) -> list[float]:
     """Return the extra cost of each evaluated plan over the best one, divided by the best cost if that is above 1."""
     proofs = [proof for proof in host.evaluator.proofs if proof is not None and proof.goal != NOT_SEARCHED]
     return [proof.regret / max(1.0, abs(proof.value)) for proof in proofs]
-
-
-#: Shorter jobs count as this long in the slowdown, which they would dominate otherwise.
-SHORTEST = 10 * api.SECOND
-#: Value for tasks that have not started.
-NOT_STARTED = -1
-
-
-def job_metrics(
-    trace: Trace,
-    ends: NDArray[np.int64],
-    capacity: Mapping[str, float],
-    warmup: api.Duration,
-    now: api.Duration,
-    left_out: Collection[int],
-) -> dict[str, float]:
-    """Return the metrics of the jobs that arrived from `warmup` until `now`; empty if there are none.
-
-    Args:
-        trace: The workload.
-        ends: Time at which each task ends, as far as it is known, or `NOT_STARTED`: such a task could start at `now`.
-        capacity: {resource: amount of all machines}
-        warmup: Duration at the start that is not measured.
-        now: End of the run.
-        left_out: Kinds that do not count, such as services.
-    """
-    kinds = np.isin(trace.kind, list(left_out), invert=True)
-    jobs = np.flatnonzero(kinds & (trace.lifetime != ENDLESS) & (trace.at >= warmup) & (trace.at <= now))
-    if not len(jobs):
-        return {}
-    lifetime, batch = trace.lifetime[jobs], trace.batch[jobs]
-    first = np.flatnonzero(np.diff(batch, prepend=-1))
-    arrival = trace.at[jobs][first]
-    end = np.maximum.reduceat(np.where(ends[jobs] == NOT_STARTED, now + lifetime, ends[jobs]), first)
-    completion = end - arrival
-    slowdown = np.maximum(completion / np.maximum(np.maximum.reduceat(lifetime, first), SHORTEST), 1.0)
-    makespan = int(end.max() - arrival.min())
-    found = {
-        "completion_seconds_mean": float(completion.mean()) / 1e9,
-        "completion_seconds_p99": percentile(completion / 1e9, 0.99),
-        "slowdown_mean": float(slowdown.mean()),
-        "makespan_seconds": makespan / 1e9,
-    }
-    times = np.bincount(trace.kind[jobs], weights=lifetime, minlength=len(trace.kinds))
-    requests = [amounts(kind.resources) for kind in trace.kinds]
-    for name, total in capacity.items():
-        used = float(np.dot(times, [request.get(name, 0.0) for request in requests]))
-        if used and total and makespan:
-            found[f"use_{'cpu' if name == 'cpus' else name}"] = used / total / makespan
-    return found

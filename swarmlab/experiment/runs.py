@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Literal
+from typing import Literal, NamedTuple
 
 from msgspec import field
 from msgspec.structs import replace
@@ -22,6 +22,8 @@ class CandidateLimits(api.Value, frozen=True, kw_only=True):
     #: Whether the process may only compute: it reads Python, the installed packages and its own file, writes no file,
     #: opens no connection and starts no process. If the system cannot ensure that, the run is refused.
     confined: bool = False
+    #: Whether they run in the caller's process, where a debugger reaches them and no limit holds.
+    in_process: bool = False
 
 
 #: Limits for files of the user, who can stop a long run.
@@ -47,7 +49,7 @@ class Run(api.Value, frozen=True, kw_only=True):
     luck: int = 0
     #: Time at the start that is not measured.
     warmup: api.Duration = api.Duration(0)
-    #: Virtual time at which the run ends; 0: at the end of the workload.
+    #: Virtual time at which the run ends; 0: at the end of the workload. Jobs alone end it with the last one.
     horizon: api.Duration = api.Duration(0)
     #: Objective for the comparison of plans with optimal ones: "spread", "pack" or "load"; empty: no comparison.
     regret: str = ""
@@ -65,6 +67,30 @@ class Run(api.Value, frozen=True, kw_only=True):
         and so foresee the workload. Therefore these do not depend on the run's seed then.
         """
         return (0 if self.limits.confined else self.seed) + (self.luck << 40)
+
+
+class JobResult(NamedTuple):
+    """Result of a job: a row of `jobs.csv`. Times count from the start of the run."""
+
+    #: Its number in the log.
+    job: str
+    user: str
+    queue: str
+    priority: int
+    tasks: int
+    #: Of all tasks together.
+    cpus: float
+    gpus: float
+    requested_seconds: float | None
+    arrival_seconds: float
+    #: The first start; None if it has not started.
+    start_seconds: float | None
+    #: None if it has not ended.
+    end_seconds: float | None
+    #: How often it lost a machine and waited again.
+    restarts: int
+    #: How often it was stopped for another job. Strategies cannot do that.
+    preemptions: int = 0
 
 
 class RunResult(api.Value, frozen=True, kw_only=True):
@@ -85,6 +111,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     #: Completed share of the run; below 1 after an interruption.
     done: float = 1.0
+    #: In the order of their arrivals; empty if the workload has no jobs.
+    jobs: tuple[JobResult, ...] = ()
 
 
 class FailedRun(api.Value, frozen=True, kw_only=True):

@@ -11,26 +11,33 @@ from random import Random
 from typing import IO, TYPE_CHECKING, Any
 
 import numpy as np
+from msgspec.structs import replace
+from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.api.quantities import parse_duration
+from swarmlab.api.quantities import format_duration, parse_duration
 from swarmlab.component import Component, Effect, Event, Propose, TimerFired, derived_rng
 from swarmlab.component.virtual_time import EPOCH, LogLine
+from swarmlab.experiment.admission import find_rejected
 from swarmlab.experiment.candidate_process import open_catalog
-from swarmlab.experiment.repacking import find_unplaceable
+from swarmlab.experiment.job_metrics import JOB_METRICS, count_waiting, job_metrics, job_results
+from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ClusterSample, RunMetrics
 from swarmlab.experiment.runs import Interrupted, Run, RunResult
-from swarmlab.experiment.trace_player import TracePlayer, node_of, task_spec
+from swarmlab.experiment.trace_objects import node_of, task_spec
+from swarmlab.experiment.trace_player import LONG_QUEUE, REPORT_PERIOD, TracePlayer
+from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.manager.scheduler import SchedulerColumns
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.virtual_cluster import VirtualCluster, found_virtual_cluster
 from swarmlab.metrics.quality import percentile
-from swarmlab.plugin import Host, with_default_plugins
+from swarmlab.plugin import Group, Host, Strategy, with_default_plugins
 from swarmlab.plugin.circuit_breaker import LimitExceeded
+from swarmlab.plugin.validation import require_decisions
 from swarmlab.store import Snapshot
-from swarmlab.traces import MachineEvent, Trace, TraceMachine
+from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
 from swarmlab.traces.sources import is_scenario, open_machines, open_trace
-from swarmlab.traces.trace import report_notes
+from swarmlab.traces.trace import NO_JOB, amounts, report_notes
 
 if TYPE_CHECKING:
     from swarmlab.sim import SimCluster
@@ -77,6 +84,7 @@ Watcher = Callable[["VirtualCluster | SimCluster", api.Duration], None]
 _NAMED_GROUPS = 3
 #: Number of calls of `progress`.
 STEPS = 200
+_USE_JOBS = "; with the step `| jobs`, a run has each end at its time"
 
 
 def simulate(
@@ -85,6 +93,7 @@ def simulate(
     log: Path | None = None,
     progress: Callable[[float], None] | None = None,
     watch: Watcher | None = None,
+    strategy: type[Strategy] | None = None,
 ) -> RunResult:
     """Run a workload or scenario, and return its metrics.
 
@@ -93,6 +102,7 @@ def simulate(
         log: File for the decision log, one JSON object per line; compressed if its name ends in ".gz".
         progress: Called with the completed share of the virtual time.
         watch: Called with the cluster and the duration of the run before it begins. It must not change the cluster.
+        strategy: A class that replaces the strategy which `run` names.
 
     Raises:
         LimitExceeded: A strategy or plugin reached one of `run.limits`. It ended with its process.
@@ -105,7 +115,7 @@ def simulate(
     plugins = with_default_plugins(run.plugins)
     with open_catalog([run.strategy, *plugins], run.limits) as catalog:
         host = Host.load(
-            run.strategy,
+            strategy or run.strategy,
             plugins,
             parameters=dict(run.parameters),
             strict=True,
@@ -113,6 +123,7 @@ def simulate(
             yardstick="optimal" if run.regret else "",
             measure={"objective": run.regret} if run.regret else {},
         )
+        require_decisions(host.strategy, has_scorers=bool(host.hooks.scorers))
         if is_scenario(run.workload):
             return simulate_scenario(run, host, log, progress, watch)
         trace = open_trace(run.workload, run.seed)
@@ -144,29 +155,26 @@ def simulate_trace(
         )
     if not machines:
         raise api.InvalidSpec(f"{trace.name} has no machines, wanted: a cluster such as 100x16cpu/64GiB")
-    end = run.horizon or api.Duration(trace.span + AFTER)
-    _check_times(run, end)
     specs = [task_spec(kind) for kind in trace.kinds]
     own_machines = tuple(machines) == trace.machines
     nodes = _nodes(machines, trace.events if own_machines else (), run.decision_seed)
-    counts = np.bincount(trace.kind[trace.at <= end], minlength=len(specs)).astype(np.int64)
-    if not counts.any():
+    arrives = trace.at <= (run.horizon if run.horizon > 0 else trace.span)
+    if not arrives.any():
         raise api.InvalidSpec(
-            f"no task of {trace.name} arrives within the run of {end / 1e9:g} s, wanted: a longer one"
+            f"no task of {trace.name} arrives within the run of {run.horizon / 1e9:g} s, wanted: a longer one"
         )
-    refused = find_unplaceable(
-        [spec if count else None for spec, count in zip(specs, counts, strict=True)], nodes, host
-    )
-    notes = [
-        *notes,
-        *(
-            f"{counts[kind]} tasks of {trace.kinds[kind].name} fit on no machine: {why}"
-            for kind, why in refused.items()
-        ),
-    ]
+    rejected = find_rejected(trace, specs, arrives, nodes, host)
+    end = _planned_end(run, trace, rejected.mask)
+    _check_times(run, end)
+    notes = [*notes, *rejected.notes, *_unused_input_notes(trace, arrives, host, own_machines=own_machines)]
     decision_log, spans = DecisionLog(log), list[int]()
     cluster = found_virtual_cluster(
-        run.decision_seed, host, nodes, decision_log, lambda scheduler: TimedComponent(scheduler, spans)
+        run.decision_seed,
+        host,
+        nodes,
+        decision_log,
+        lambda scheduler: TimedComponent(scheduler, spans, debounces=not trace.jobs),
+        exact=bool(trace.jobs),
     )
     run_metrics = RunMetrics(
         run,
@@ -174,7 +182,7 @@ def simulate_trace(
         cluster.heap,
         cluster.current_view,
         specs,
-        counts,
+        np.bincount(trace.kind[arrives], minlength=len(specs)).astype(np.int64),
         end,
         lambda: decision_log.counts.get("moved", 0),
         on_sample,
@@ -182,26 +190,99 @@ def simulate_trace(
     cluster.subscribe(run_metrics.on_commit)
     if watch is not None:
         watch(cluster, end)
-    player = TracePlayer(trace, specs, cluster, [node.id for node in nodes] if own_machines else (), refused)
+    own_nodes = [node.id for node in nodes] if own_machines else ()
+    player = TracePlayer(trace, specs, cluster, own_nodes, rejected.mask, run_metrics.count_restarts)
 
     def finish(done: float) -> RunResult:
-        rejected = sum(int(counts[kind]) for kind in refused) / max(int(counts.sum()), 1)
         times = {f"decision_ms_p{share}": percentile(np.array(spans), share / 100) / 1e6 for share in (50, 99)}
-        more = {"rejected": rejected, **player.job_metrics(run.warmup), **times}
-        return run_metrics.result(cluster.view, decision_log.sha256, more, notes, done)
+        more = {"rejected": int(rejected.mask.sum()) / int(arrives.sum()), **times}
+        found = run_metrics.result(cluster.view, decision_log.sha256, more, [*notes, *_idle_notes(run, cluster)], done)
+        return _with_work(found, trace, player, cluster)
 
     step = 0
     with closing(decision_log):
         try:
             for step in range(1, STEPS + 1):
                 player.run_until(api.Duration(end * step // STEPS))
+                if step == STEPS and trace.jobs:
+                    run_metrics.continue_sampling()
+                    player.run_until_jobs_end(run.horizon)
                 if progress is not None:
                     progress(step / STEPS)
+            return finish(1.0)
         except KeyboardInterrupt as error:
             raise Interrupted(finish((step - 1) / STEPS)) from error
         except LimitExceeded as error:
             raise _with_decision(error, cluster.view, cluster.heap.now) from error
-    return finish(1.0)
+
+
+def _planned_end(run: Run, trace: Trace, rejected: NDArray[np.bool_]) -> api.Duration:
+    """Return the duration of the run. One with jobs lasts longer if the last of them ends later because of waits."""
+    is_job = (trace.job != NO_JOB) & (trace.lifetime != ENDLESS)
+    last = int((trace.at + np.where(rejected, 0, trace.lifetime))[is_job].max(initial=0))
+    if is_job.all() and last:
+        return api.Duration(min(last, run.horizon or last))
+    return run.horizon or api.Duration(max(last, trace.span + AFTER))
+
+
+def _with_work(result: RunResult, trace: Trace, player: TracePlayer, cluster: VirtualCluster) -> RunResult:
+    """Return the result with the metrics of batch work, the notes about them, and the jobs.
+
+    Tasks without a job may still wait at the end of a run. For these metrics alone, it goes on until they have started.
+    """
+    run, notes = result.run, list(result.notes)
+    jobs = job_results(trace, player.times, cluster.elapsed)
+    is_wanted = not run.metrics or any(name.partition("_")[0] in JOB_METRICS for name in run.metrics)
+    is_cut = bool(run.horizon) or result.done < 1
+    is_long = not is_cut and not trace.jobs and player.unstarted > LONG_QUEUE
+    if is_wanted and not is_cut and not is_long:
+        cluster.on_record = lambda *_: None
+        player.run_until_all_start()
+    elif not is_wanted and player.unstarted and not trace.jobs:
+        return result
+    if waiting := count_waiting(trace, player.times, cluster.elapsed):
+        why = "the run ended" if is_long or result.done < 1 or cluster.elapsed == run.horizon else "nothing could start"
+        notes.append(
+            f"{'Jobs' if trace.jobs else 'Batches'} that still waited when {why}: {waiting:,}. They count as started "
+            f"then, so completion, slowdown and makespan are too low{_USE_JOBS if is_long else ''}"
+        )
+    if player.longest_delay > REPORT_PERIOD and is_wanted:
+        late = format_duration(api.Duration(-(-player.longest_delay // api.SECOND) * api.SECOND))
+        notes.append(f"Ends were noticed up to {late} late while over {LONG_QUEUE:,} tasks waited{_USE_JOBS}")
+    capacity: Counter[str] = Counter()
+    for node in cluster.view.nodes():
+        if node.description is not None and node.description.resources is not None:
+            capacity.update(amounts(node.description.resources))
+    metrics = job_metrics(trace, player.times, capacity, run.warmup, cluster.elapsed)
+    return replace(result, metrics={**result.metrics, **metrics}, notes=tuple(notes), jobs=jobs)
+
+
+def _unused_input_notes(trace: Trace, arrives: NDArray[np.bool_], host: Host, *, own_machines: bool) -> list[str]:
+    """Return notes about the parts of a trace that the run leaves out."""
+    notes = []
+    if late := len(trace) - int(arrives.sum()):
+        notes.append(f"Tasks left out, since they arrive after the horizon: {late:,} of {len(trace):,}")
+    if trace.events and not own_machines:
+        notes.append(f"Events of machines left out, since the cluster has other machines: {len(trace.events):,}")
+    of_jobs = arrives & (trace.job != NO_JOB)
+    if endless := len(np.unique(trace.job[of_jobs & (trace.lifetime == ENDLESS)])):
+        notes.append(f"Jobs without an end, which keep their machines and count in no metric of jobs: {endless:,}")
+    labelled = [trace.kinds[kind] for kind in np.unique(trace.kind[of_jobs]).tolist() if trace.kinds[kind].labels]
+    if labelled and host.hooks.affinities:
+        view = empty_view((), (), host, EPOCH)
+        for kind in labelled:
+            terms = host.affinity(Group(id=kind.name, service_name=kind.name, labels=kind.labels), view)
+            if any(term.is_about_tasks for _, term in terms):
+                notes.append(f"Jobs are no services, so no affinity term counts the tasks of {kind.name}")
+    return notes
+
+
+def _idle_notes(run: Run, cluster: VirtualCluster) -> list[str]:
+    """Return a note if the cluster was empty for more than the last tenth of the time until the horizon."""
+    busy = cluster.last_change - cluster.heap.start
+    if cluster.elapsed != run.horizon or busy >= 0.9 * run.horizon or any(map(is_live, cluster.view.tasks())):
+        return []
+    return [f"The last task ended after {busy / 1e9:,.0f} s. Means over time include the idle rest until the horizon"]
 
 
 def _with_decision(error: LimitExceeded, view: Snapshot, now: api.Instant) -> LimitExceeded:
@@ -284,16 +365,20 @@ def simulate_scenario(
 
 
 class TimedComponent:
-    """Wraps a component, and adds the nanoseconds of each step in which it decides to `spans`."""
+    """Wraps a component, and adds the nanoseconds of each step in which it decides to `spans`.
 
-    def __init__(self, inner: Component, spans: list[int]) -> None:
+    One that `debounces` decides only after timers.
+    """
+
+    def __init__(self, inner: Component, spans: list[int], *, debounces: bool = True) -> None:
+        self._debounces = debounces
         self._inner = inner
         self.name = inner.name
         self._spans = spans
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         """Call the component's `step`."""
-        if not isinstance(event, TimerFired):
+        if self._debounces and not isinstance(event, TimerFired):
             return self._inner.step(event, now)
         begin = time.perf_counter_ns()
         effects = self._inner.step(event, now)

@@ -1,98 +1,52 @@
-"""Plays a trace on a simulated cluster: its machines and tasks as objects of the store, their arrivals and ends."""
+"""Plays a trace on a simulated cluster: the arrivals and ends of its tasks and jobs, and the events of its machines."""
 
 import heapq
-from collections import Counter, deque
-from collections.abc import Callable, Collection, Sequence
+from collections import Counter
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import numpy as np
+from msgspec.structs import replace
+from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.experiment.run_metrics import FAILED, NOT_STARTED, job_metrics
-from swarmlab.manager.constraint import Constraints
-from swarmlab.manager.controlapi import create_service, scale_service
-from swarmlab.manager.virtual_cluster import VirtualCluster
+from swarmlab.component.virtual_time import ScheduledEvent
+from swarmlab.experiment.job_metrics import NOT_STARTED, TaskTimes
+from swarmlab.experiment.replica_player import ReplicaPlayer
+from swarmlab.experiment.run_metrics import FAILED
+from swarmlab.experiment.trace_objects import pending_task
+from swarmlab.manager.virtual_cluster import LOST_AFTER, VirtualCluster
 from swarmlab.store import Committed
-from swarmlab.traces import MachineEvent, TaskKind, Trace, TraceMachine
-from swarmlab.traces.machines import USUAL_LABELS
-from swarmlab.traces.trace import amounts, is_service
+from swarmlab.traces import ENDLESS, MachineEvent, Trace
+from swarmlab.traces.trace import NO_JOB, is_service
 
-
-def node_of(machine: TraceMachine, node_id: api.NodeId, state: api.NodeState = api.NodeState.READY) -> api.Node:
-    """Convert a machine to a node, with the labels that nodes usually have.
-
-    Raises:
-        InvalidSpec: A resource is negative.
-    """
-    resources = machine.resources
-    if min(resources.nano_cpus, resources.memory_bytes) < 0:
-        raise api.InvalidSpec(
-            f"machine {machine.name}: {resources.nano_cpus / 1e9:g} CPUs and {resources.memory_bytes} bytes of memory, "
-            "wanted: 0 or more"
-        )
-    return api.Node(
-        id=node_id,
-        spec=api.NodeSpec(annotations=api.Annotations(labels={**USUAL_LABELS, **machine.labels})),
-        status=api.NodeStatus(state=state),
-        description=api.NodeDescription(hostname=machine.name, resources=resources),
-    )
-
-
-def task_spec(kind: TaskKind) -> api.TaskSpec:
-    """Convert a task kind to a task spec.
-
-    Raises:
-        InvalidSpec: A resource is negative, or a constraint is invalid.
-    """
-    resources = kind.resources
-    if min(resources.nano_cpus, resources.memory_bytes, kind.max_replicas) < 0:
-        raise api.InvalidSpec(
-            f"tasks of {kind.name}: {resources.nano_cpus / 1e9:g} CPUs, {resources.memory_bytes} bytes of memory, at "
-            f"most {kind.max_replicas} on a node; wanted: 0 or more"
-        )
-    if kind.constraints:
-        try:
-            Constraints.parse(kind.constraints)
-        except api.InvalidSpec as error:
-            raise api.InvalidSpec(f"tasks of {kind.name}: {error}") from error
-    return api.TaskSpec(
-        container=api.ContainerSpec(image="workload"),
-        resources=api.ResourceRequirements(reservations=resources),
-        placement=api.Placement(constraints=kind.constraints, max_replicas=kind.max_replicas),
-    )
-
-
-def service_spec(kind: TaskKind, replicas: int) -> api.ServiceSpec:
-    """Convert a task kind to a service with this number of replicas. Raises the same exceptions as `task_spec`."""
-    return api.ServiceSpec(
-        annotations=api.Annotations(name=kind.name, labels=kind.labels),
-        task=task_spec(kind),
-        replicated=api.ReplicatedService(replicas),
-    )
-
-
-_PENDING = api.TaskStatus(state=api.TaskState.PENDING)
 # Read for every task of every commit: a name of the module is faster than one of the class.
 _ASSIGNED, _RUNNING = api.TaskState.ASSIGNED, api.TaskState.RUNNING
 _UPDATED, _REMOVED = api.ChangeKind.UPDATED, api.ChangeKind.REMOVED
 
-#: Maximum number of times at which ends of tasks are reported while decisions depend on them.
-REPORTS = 10_000
+#: While tasks without a job are pending, ends are reported at least this often.
+REPORT_PERIOD = api.SECOND
+#: With more pending tasks than this, or with none, they are reported at most `REPORTS` times: a round reads them all.
+LONG_QUEUE, REPORTS = 1000, 10_000
+#: Time after which the cluster has handled each change of the player, also the loss of a machine.
+_SETTLED = api.Duration(2 * LOST_AFTER)
+_NEVER = api.Instant(2**63 - 1)
 
 
 class TracePlayer:
     """Client that creates and removes the tasks of a trace.
 
     Tasks that arrive together are one request. A task without a service is deleted at the end of its lifetime. If it is
-    lost with its machine, it is created again at once for the remaining time. A service grows with each arrival, and
-    shrinks at the end of each lifetime; the orchestrator selects the replica that stops.
+    lost with its machine, it is created again at once for the remaining time, and so are the other tasks of its job.
+    The lifetimes of a job begin when all its tasks run. `ReplicaPlayer` has the tasks that are replicas.
 
     Args:
         trace: The trace.
         specs: The task spec of each kind of the trace.
         control_plane: The simulated cluster.
         nodes: The node of each machine of the trace; empty: ignore the machine events.
-        hopeless: Kinds that fit on no machine.
+        rejected: Whether each task can never start. Those of jobs are not created.
+        on_restarts: Called with the number of running tasks that are deleted because their job has lost another one.
     """
 
     def __init__(
@@ -101,134 +55,151 @@ class TracePlayer:
         specs: Sequence[api.TaskSpec],
         control_plane: VirtualCluster,
         nodes: Sequence[api.NodeId],
-        hopeless: Collection[int] = frozenset(),
+        rejected: NDArray[np.bool_] | None = None,
+        on_restarts: Callable[[int], None] = lambda _: None,
     ) -> None:
         self._trace = trace
         self._control_plane = control_plane
         self._nodes = nodes
-        self._hopeless = hopeless
+        self._rejected = np.zeros(len(trace), np.bool_) if rejected is None else rejected
+        self._on_restarts = on_restarts
         self._specs = specs
+        replicas = np.array([kind.service for kind in trace.kinds], np.bool_)[trace.kind]
+        is_work = (trace.lifetime != ENDLESS) & ~replicas & ~self._rejected
+        unknown = np.full(len(trace), NOT_STARTED, np.int64)
+        self.times = TaskTimes(is_work, unknown, unknown.copy(), np.zeros(len(trace), np.int32))
+        #: Number of tasks with `is_work` that do not run yet or again, and of those in jobs that have not ended.
+        self.unstarted = int(is_work.sum())
+        self._open_job_tasks = int((is_work & (trace.job != NO_JOB)).sum())
+        #: Longest time by which the report of an end was late while tasks were pending.
+        self.longest_delay = 0
         #: Index of the first task of each arrival time, then the number of tasks.
         self._batch_starts = [*np.flatnonzero(np.diff(trace.at, prepend=-1)).tolist(), len(trace)]
-        #: {kind: its service}, and {service: lifetimes of replicas that have not started yet}.
-        self._services: dict[int, api.ServiceId] = {}
-        self._lifetimes: dict[api.ServiceId, deque[int]] = {}
+        #: Place of the next arrivals in that list, and their event.
+        self._next_batch = 0
+        self._next_arrival: ScheduledEvent | None = None
+        self._replicas = ReplicaPlayer(trace, control_plane, self._set_times)
+        #: {job that has arrived and not ended: its tasks, as an ordered set}
+        self._job_tasks: dict[int, dict[api.TaskId, None]] = {}
+        #: {job of which a part runs: the number of these tasks}
+        self._starting: Counter[int] = Counter()
         #: {task that was created again: its remaining lifetime}
         self._remaining: dict[api.TaskId, int] = {}
-        #: When each task without a service ends, since the start of the run.
-        self._end_times = np.full(len(trace), NOT_STARTED, dtype=np.int64)
         #: {running task without a service: end of its lifetime}
         self._end_of: dict[api.TaskId, api.Instant] = {}
         #: Heap of (end, task without a service). A task that was lost is created again with another id.
         self._ends: list[tuple[api.Instant, api.TaskId]] = []
-        #: {time: {service: number of replicas to remove}}
-        self._shrinks: dict[api.Instant, dict[api.ServiceId, int]] = {}
         #: Number of pending tasks, without those that fit on no machine.
         self._pending = 0
         self._period = max(1, trace.span // REPORTS)
+        #: Time of the last arrival, machine event or reported end.
+        self._last_change = api.after(control_plane.heap.start, trace.span)
         control_plane.subscribe(self._on_commit)
-        if len(trace):
-            self._schedule(int(trace.at[0]), lambda: self._arrive(0))
+        self._schedule_arrival()
         for event in trace.events if nodes else ():
             self._schedule(event.at, partial(self._run_event, event))
 
     def run_until(self, elapsed: api.Duration) -> None:
-        """Run the simulation until `elapsed`.
+        """Run the simulation until `elapsed`."""
+        until = api.after(self._control_plane.heap.start, elapsed)
+        while self._step(until):
+            pass
+        self._control_plane.heap.run_until(until)
 
-        Without pending tasks and rebalancing, no decision depends on the exact end of a task. Then all ends are
-        reported together, just before the next event. Otherwise they are reported at the next of `REPORTS` times, so
-        that a cluster that is full for days does not schedule at each end. If run times are counted and no task is
-        pending, each end is reported at its time.
-        """
-        heap, until = self._control_plane.heap, api.after(self._control_plane.heap.start, elapsed)
-        while True:
-            due = heap.next_due()
-            limit = until if due is None else min(due, until)
-            if self._ends and (report_time := self._report_time(self._ends[0][0], limit)) <= limit:
-                self._end(report_time)
-            elif due is None or due > until:
-                break
-            else:
-                heap.step()
-        heap.run_until(until)
+    def run_until_jobs_end(self, horizon: api.Duration) -> None:
+        """Run until the last job has ended or nothing can start any more, at most until `horizon` unless that is 0."""
+        limit = api.after(self._control_plane.heap.start, horizon) if horizon else _NEVER
+        self._run_while(lambda: self._open_job_tasks > 0, limit)
 
-    def job_metrics(self, warmup: api.Duration) -> dict[str, float]:
-        """Return the metrics of the jobs so far, which `docs/metrics.md` defines; empty without any."""
-        services = {number for number, kind in enumerate(self._trace.kinds) if is_service(kind)}
-        capacity: Counter[str] = Counter()
-        for node in self._control_plane.view.nodes():
-            if node.description is not None and node.description.resources is not None:
-                capacity.update(amounts(node.description.resources))
-        now = api.Duration(self._control_plane.heap.now - self._control_plane.heap.start)
-        return job_metrics(self._trace, self._end_times, capacity, warmup, now, services | set(self._hopeless))
+    def run_until_all_start(self) -> None:
+        """Run until the end of each task with `is_work` is known, or nothing can start any more."""
+        self._run_while(lambda: self.unstarted > 0, _NEVER)
+
+    def _run_while(self, is_open: Callable[[], bool], limit: api.Instant) -> None:
+        while is_open():
+            last = max(self._last_change, self._replicas.last_end)
+            until = limit if self._ends else min(limit, api.after(last, _SETTLED))
+            if not self._step(until):
+                self._control_plane.heap.run_until(until)
+                return
+
+    def _step(self, until: api.Instant) -> bool:
+        """Report the next ends, or run the next event. Return False if there is none until then."""
+        heap = self._control_plane.heap
+        due = heap.next_due()
+        limit = until if due is None else min(due, until)
+        if self._ends and (report_time := self._report_time(self._ends[0][0], limit)) <= limit:
+            self._end(report_time)
+            return True
+        return due is not None and due <= until and heap.step()
 
     def _report_time(self, end: api.Instant, limit: api.Instant) -> api.Instant:
+        """Return when an end is reported. `limit`: time of the next event.
+
+        With jobs, each end is reported at its time; also if run times are counted and no task is pending. Otherwise,
+        without pending tasks and rebalancing, no decision depends on it, and all ends are reported just before the next
+        event. With them, ends are reported at the next multiple of a period.
+        """
         host = self._control_plane.host
-        if host.reads_run_times and not self._pending:
+        if self._trace.jobs or (host.reads_run_times and not self._pending):
             return end
         if end > limit or not (self._pending or host.registry.rebalance_strategy is not None):
             return max(end, limit)
         start = self._control_plane.heap.start
-        return api.after(start, api.Duration(-(-(end - start) // self._period) * self._period))
+        period = min(self._period, REPORT_PERIOD) if 0 < self._pending <= LONG_QUEUE else self._period
+        return api.after(start, api.Duration(-(-(end - start) // period) * period))
 
-    def _schedule(self, elapsed: int, action: Callable[[], None]) -> None:
-        self._control_plane.heap.schedule_at(api.after(self._control_plane.heap.start, api.Duration(elapsed)), action)
+    def _schedule(self, elapsed: int, action: Callable[[], None]) -> ScheduledEvent:
+        heap = self._control_plane.heap
+        return heap.schedule_at(api.after(heap.start, api.Duration(elapsed)), action)
 
     # --- arrivals
 
-    def _arrive(self, batch: int) -> None:
-        """Create all tasks that arrive at the same time."""
-        first, end = self._batch_starts[batch : batch + 2]
-        if end < len(self._trace):
-            self._schedule(int(self._trace.at[end]), lambda: self._arrive(batch + 1))
-        kinds = self._trace.kind[first:end].tolist()
-        actions: list[api.Action] = []
-        lifetimes_by_kind: dict[int, list[int]] = {}
-        for number, kind in enumerate(kinds, first):
-            if is_service(self._trace.kinds[kind]):
-                lifetimes_by_kind.setdefault(kind, []).append(int(self._trace.lifetime[number]))
-            else:
-                actions.append(api.Create(self._task(api.TaskId(f"t{number:09}"), kind)))
-        changes = api.Changes.each(actions)
-        for kind, lifetimes in lifetimes_by_kind.items():
-            changes += self._grow(kind, lifetimes)
-        self._control_plane.commit(changes)
+    def _schedule_arrival(self) -> None:
+        first = self._batch_starts[self._next_batch]
+        self._next_arrival = None
+        if first < len(self._trace):
+            at = int(self._trace.at[first])
+            self._next_arrival = self._schedule(at, lambda: self._control_plane.commit(self._pop_arrivals()))
 
-    def _task(self, name: api.TaskId, kind: int) -> api.Task:
-        annotations = api.Annotations(name=self._trace.kinds[kind].name)
-        return api.Task(
-            id=name,
-            spec=self._specs[kind],
-            service_annotations=annotations,
-            desired_state=api.TaskState.RUNNING,
-            # The task needs no network, so the allocator can be skipped.
-            status=_PENDING,
-        )
-
-    def _grow(self, kind: int, lifetimes: list[int]) -> api.Changes:
-        known = self._services.get(kind)
-        if known is not None:
-            self._lifetimes[known].extend(lifetimes)
-            return self._scale(known, len(lifetimes))
-        spec = service_spec(self._trace.kinds[kind], len(lifetimes))
-        changes, service = create_service(
-            self._control_plane.view, spec, self._control_plane.ids, self._control_plane.heap.now
-        )
-        self._services[kind] = service.id
-        self._lifetimes[service.id] = deque(lifetimes)
+    def _pop_arrivals(self) -> api.Changes:
+        """Return the changes that create the next tasks, which arrive at the same time."""
+        trace = self._trace
+        first, end = self._batch_starts[self._next_batch : self._next_batch + 2]
+        self._next_batch += 1
+        self._schedule_arrival()
+        names: list[api.TaskId] = []
+        replicas: dict[int, list[int]] = {}
+        columns = trace.kind[first:end].tolist(), trace.job[first:end].tolist()
+        for number, (kind, job) in enumerate(zip(*columns, strict=True), first):
+            if job == NO_JOB and is_service(trace.kinds[kind]):
+                replicas.setdefault(kind, []).append(number)
+            elif job == NO_JOB or not self._rejected[number]:
+                names.append(api.TaskId(f"t{number:09}"))
+        changes = api.Changes.each(self._create(names))
+        for kind, numbers in replicas.items():
+            changes += self._replicas.grow(kind, numbers)
         return changes
 
-    def _scale(self, service_id: api.ServiceId, by: int) -> api.Changes:
-        view = self._control_plane.view
-        service = view.service(service_id)
-        assert service is not None, "the player created it"
-        assert service.spec.replicated is not None, "the player created it"
-        return scale_service(view, service, service.spec.replicated.replicas + by)[0]
+    def _create(self, names: Sequence[api.TaskId]) -> list[api.Action]:
+        """Return the actions that create these tasks without a service."""
+        numbers = list(map(_number, names))
+        columns = self._trace.kind[numbers].tolist(), self._trace.job[numbers].tolist()
+        #: {(kind, job): a task without an id}. Tasks that share their parts are grouped faster.
+        models: dict[tuple[int, int], api.Task] = {}
+        actions: list[api.Action] = []
+        for name, kind, job in zip(names, *columns, strict=True):
+            if (kind, job) not in models:
+                own = None if job == NO_JOB else self._trace.jobs[job]
+                models[kind, job] = pending_task(self._trace.kinds[kind], self._specs[kind], own)
+            if job != NO_JOB:
+                self._job_tasks.setdefault(job, {})[name] = None
+            actions.append(api.Create(replace(models[kind, job], id=name)))
+        return actions
 
-    # --- ends and losses
+    # --- starts, ends and losses
 
     def _on_commit(self, event: Committed) -> None:
-        now = self._control_plane.heap.now
         lost: list[api.Task] = []
         for change in event.changes:
             task, old = change.object, change.old
@@ -238,80 +209,105 @@ class TracePlayer:
                 state = task.status.state
                 if change.kind is _UPDATED and type(old) is api.Task and state is not old.status.state:
                     if state is _RUNNING:
-                        self._started(task, now)
+                        self._on_running(task)
                     elif state in FAILED and not task.service_id:
                         lost.append(task)
             elif type(task) is api.Node and task.status.state is api.NodeState.DOWN and change.kind is _UPDATED:
                 lost += [each for each in event.view.tasks_on(task.id) if not each.service_id]
         if lost:
-            self._control_plane.heap.schedule_at(now, lambda: self._create_again(lost))
+            self._control_plane.heap.schedule_at(self._control_plane.heap.now, lambda: self._create_again(lost))
 
     def _is_pending(self, task: api.Task) -> bool:
         if task.status.state >= _ASSIGNED:
             return False
-        return bool(task.service_id) or int(self._trace.kind[_number(task.id)]) not in self._hopeless
+        return bool(task.service_id) or not self._rejected[_number(task.id)]
 
-    def _started(self, task: api.Task, now: api.Instant) -> None:
+    def _job_of(self, name: api.TaskId) -> int:
+        return int(self._trace.job[_number(name)]) if self._trace.jobs else NO_JOB
+
+    def _on_running(self, task: api.Task) -> None:
         if task.service_id:
-            waiting = self._lifetimes.get(task.service_id)
-            # A replacement has no lifetime of its own: that of the lost replica continues.
-            lifetime = waiting.popleft() if waiting else -1
+            self._replicas.on_running(task)
+        elif (job := self._job_of(task.id)) == NO_JOB:
+            self._begin_lifetime(task.id)
         else:
-            lifetime = self._lifetime(task.id)
-        if lifetime < 0:
-            return
-        end = api.after(now, api.Duration(lifetime))
-        if not task.service_id:
-            self._end_of[task.id] = end
-            self._end_times[_number(task.id)] = end - self._control_plane.heap.start
-            heapq.heappush(self._ends, (end, task.id))
-            return
-        if end not in self._shrinks:
-            self._shrinks[end] = {}
-            self._control_plane.heap.schedule_at(end, lambda: self._shrink(end))
-        shrinks = self._shrinks[end]
-        shrinks[task.service_id] = shrinks.get(task.service_id, 0) + 1
+            self._starting[job] += 1
+            if self._starting[job] == len(self._job_tasks[job]):
+                del self._starting[job]
+                for name in self._job_tasks[job]:
+                    self._begin_lifetime(name)
+
+    def _begin_lifetime(self, name: api.TaskId) -> None:
+        lifetime = self._lifetime(name)
+        self._set_times(_number(name), lifetime)
+        if lifetime != ENDLESS:
+            end = self._end_of[name] = api.after(self._control_plane.heap.now, api.Duration(lifetime))
+            heapq.heappush(self._ends, (end, name))
+
+    def _set_times(self, number: int, lifetime: int) -> None:
+        """Record that a task of the trace runs from now on."""
+        times, now = self.times, self._control_plane.heap.now - self._control_plane.heap.start
+        if times.starts[number] == NOT_STARTED:
+            times.starts[number] = now
+        if times.is_work[number]:
+            times.ends[number] = now + lifetime
+            self.unstarted -= 1
 
     def _lifetime(self, name: api.TaskId) -> int:
         remaining = self._remaining.get(name)
         return int(self._trace.lifetime[_number(name)]) if remaining is None else remaining
 
     def _end(self, until: api.Instant) -> None:
-        """Delete all tasks whose lifetime has ended."""
+        """Delete all tasks whose lifetime has ended. With jobs, arrivals of that instant are in the same commit."""
+        heap = self._control_plane.heap
         ended: list[api.TaskId] = []
-        last = until
+        first = last = self._ends[0][0]
         while self._ends and self._ends[0][0] <= until:
             last, name = heapq.heappop(self._ends)
             # A task that was lost continues under another id.
             if self._end_of.pop(name, None) is not None:
-                self._remaining.pop(name, None)
+                self._open_job_tasks -= self._forget(name) and bool(self.times.is_work[_number(name)])
                 ended.append(name)
-        self._control_plane.heap.now = max(self._control_plane.heap.now, last)
-        self._control_plane.commit(api.Changes.each([api.Delete(api.Task, name) for name in ended]))
-
-    def _shrink(self, at: api.Instant) -> None:
-        """Scale down the services whose replicas have reached the end of their lifetime."""
-        changes = api.Changes()
-        for service, count in self._shrinks.pop(at).items():
-            changes += self._scale(service, -count)
+        heap.now = max(heap.now, last)
+        self._last_change = max(self._last_change, heap.now)
+        if self._pending:
+            self.longest_delay = max(self.longest_delay, heap.now - first)
+        changes = api.Changes.each([api.Delete(api.Task, name) for name in ended])
+        if self._trace.jobs and self._next_arrival is not None and self._next_arrival.at == heap.now:
+            self._next_arrival.cancel()
+            changes += self._pop_arrivals()
         self._control_plane.commit(changes)
 
+    def _forget(self, name: api.TaskId) -> bool:
+        """Drop the entries of a task that is deleted. Return whether it belongs to a job."""
+        self._remaining.pop(name, None)
+        job = self._job_of(name)
+        if job != NO_JOB:
+            del self._job_tasks[job][name]
+            if not self._job_tasks[job]:
+                del self._job_tasks[job]
+        return job != NO_JOB
+
     def _create_again(self, lost: Sequence[api.Task]) -> None:
-        """Create lost tasks again. No orchestrator does this for tasks without a service."""
-        now = self._control_plane.heap.now
+        """Create lost tasks again, with the others of their jobs. No orchestrator does this without a service."""
+        view, now = self._control_plane.view, self._control_plane.heap.now
+        names = dict.fromkeys(task.id for task in lost if view.task(task.id) is not None)
+        for job in dict.fromkeys(map(self._job_of, names)):
+            self._starting.pop(job, None)
+            others = [view.task(name) for name in self._job_tasks.get(job, ()) if name not in names]
+            self._on_restarts(sum(task is not None and task.status.state is _RUNNING for task in others))
+            names |= self._job_tasks.get(job, {})
         actions: list[api.Action] = []
-        for task in lost:
-            if self._control_plane.view.task(task.id) is None:
-                continue
-            base, _, turn = task.id.partition(".")
-            name = api.TaskId(f"{base}.{int(turn or 0) + 1}")
-            until = self._end_of.pop(task.id, None)
-            self._remaining[name] = self._lifetime(task.id) if until is None else max(0, until - now)
-            self._remaining.pop(task.id, None)
-            actions += [
-                api.Delete(api.Task, task.id),
-                api.Create(self._task(name, int(self._trace.kind[_number(name)]))),
-            ]
+        for old in names:
+            number, until = _number(old), self._end_of.pop(old, None)
+            self.times.restarts[number] += 1
+            name = api.TaskId(f"{old.partition('.')[0]}.{self.times.restarts[number]}")
+            self._remaining[name] = self._lifetime(old) if until is None else max(0, until - now)
+            if self.times.ends[number] != NOT_STARTED:
+                self.times.ends[number] = NOT_STARTED
+                self.unstarted += 1
+            self._forget(old)
+            actions += [api.Delete(api.Task, old), *self._create([name])]
         self._control_plane.commit(api.Changes.each(actions))
 
     # --- machines

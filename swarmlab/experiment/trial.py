@@ -235,6 +235,8 @@ def verdict_sentence(comparison: Comparison, baseline: str) -> str:
         return _gate_sentence(comparison, baseline)
     judged = comparison.judged
     if comparison.verdict == SAME:
+        if maybe := [_describe_possible_gain(effect) for effect in judged if effect.verdict == INCONCLUSIVE]:
+            return f"{name} is not worse than {baseline}, and may be better: {_join(maybe)}. More seeds can decide."
         return f"{name} is as good as {baseline}: no judged metric differs by an amount that matters."
     reasons = [effect for effect in judged if effect.verdict == comparison.verdict]
     if comparison.verdict == INCONCLUSIVE:
@@ -248,6 +250,14 @@ def verdict_sentence(comparison: Comparison, baseline: str) -> str:
     if comparison.verdict == BETTER and price is not None and price.verdict == WORSE:
         text += f". For that, it moves {_number(price.candidate)} tasks instead of {_number(price.baseline)}"
     return f"{text}."
+
+
+def _describe_possible_gain(effect: MetricChange) -> str:
+    """Return the best end of a metric's interval, such as `nodes_used by up to 7.8 %`."""
+    share, amount = (effect.change_low, effect.low) if effect.better == "lower" else (effect.change_high, effect.high)
+    if share is not None:
+        return f"{effect.metric} by up to {100 * abs(share):.1f} %"
+    return effect.metric if amount is None else f"{effect.metric} by up to {_number(abs(amount))}"
 
 
 def _gate_sentence(comparison: Comparison, baseline: str) -> str:

@@ -346,12 +346,14 @@ def found_virtual_cluster(
     nodes: Sequence[api.Node],
     on_record: Recorder,
     wrap_scheduler: Callable[[Component], Component] = lambda component: component,
+    *,
+    exact: bool = False,
 ) -> VirtualCluster:
     """Return a new cluster with these nodes. Those that are READY are up.
 
     The random generators are those of the first manager of a `SimCluster` with the same seed, so both make the same
     choices. The scheduler keeps no reasons, which nothing reads here. Nobody requests moves, so there is a rebalancer
-    only if a strategy plans them.
+    only if a strategy plans them. If `exact`, a round follows each commit at once, and tasks start and stop in no time.
     """
     rng = cache(lambda name: derived_rng(seed, f"manager@0/{name}"))
     store = Store(ImmediateProposer(), lambda: EPOCH, history=0)
@@ -359,9 +361,10 @@ def found_virtual_cluster(
     store.commit(api.Changes.each(map(api.Create, nodes)))
     state = DecisionState(store.view, EPOCH, {})
     return VirtualCluster(
-        state,
+        state._replace(debounce=api.Duration(0)) if exact else state,
         host,
         on_record,
+        pace=api.Duration(0) if exact else STEP_DELAY,
         rng=rng,
         afresh=True,
         explains=False,

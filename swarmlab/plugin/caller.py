@@ -210,7 +210,7 @@ class PluginCaller:
         else:
             fault = api.PluginError(plugin, hook, f"raised {summarize_exception(error)}")
         if self.strict:
-            raise fault from (None if isinstance(error, api.PluginError | InvalidResult) else error)
+            raise fault from (error.__cause__ if isinstance(error, api.PluginError | InvalidResult) else error)
         self._faults.append(fault)
         self._blocked.add((plugin, hook))
         if self.watch is not None:

@@ -25,8 +25,8 @@ class Reservation(api.Value, frozen=True):
 class Group(api.Value, frozen=True, kw_only=True):
     """A task group: equal tasks of one service and one version of its spec, placed together.
 
-    Tasks without a service form groups of equal specs. The other fields contain everything that filters need from
-    `spec`.
+    Tasks without a service form groups of equal specs, one for each job. The other fields contain everything that
+    filters need from `spec`.
     """
 
     #: Unique in a view: "<service id>@<spec version>", or "one-off:<first task id>".
@@ -56,3 +56,8 @@ class Group(api.Value, frozen=True, kw_only=True):
     drivers: tuple[tuple[str, str], ...] = ()
     #: Higher priorities are placed first.
     priority: int = 0
+    #: Name of the job of the tasks; empty if they have none. The groups of a job are placed whole or not at all.
+    job: str = ""
+    #: User and queue of the job; empty if unknown.
+    user: str = ""
+    queue: str = ""

@@ -118,7 +118,7 @@ class Host:
     @classmethod
     def load(
         cls,
-        strategy: str = "spread",
+        strategy: str | type[Strategy] = "spread",
         plugins: Sequence[str] = (),
         parameters: Mapping[str, Any] | None = None,
         *,
@@ -135,7 +135,7 @@ class Host:
         """Return a host with the named strategy and plugins.
 
         Args:
-            strategy: Name of a strategy, or "./file.py:Class".
+            strategy: Name of a strategy, "./file.py:Class", or a class.
             plugins: Names of plugins, "./file.py" or "./file.py:Class"; called in this order.
             parameters: {"parameter": value} of the strategy, {"plugin.option": value} of the plugins; strings are
                 converted.
@@ -155,6 +155,7 @@ class Host:
         """
         catalog = load_installed(watch if isinstance(watch, PluginLoader) else None) if catalog is None else catalog
         chosen, origin = load_strategy_class(strategy, catalog)
+        strategy = strategy if isinstance(strategy, str) else chosen.name
         given = dict(parameters or {})
         own = {name: given.pop(name) for name in list(given) if "." not in name}
         loaded: dict[str, Any] = {}
@@ -195,11 +196,11 @@ class Host:
             sources=PluginSources(strategy if is_file(strategy) else "", own, files, mover),
         )
 
-    def clone(self, strategy: str = "", parameters: Mapping[str, Any] | None = None) -> Self:
+    def clone(self, strategy: str | type[Strategy] = "", parameters: Mapping[str, Any] | None = None) -> Self:
         """Return a host that decides as this one does and shares no state with it. It has no observers.
 
         Args:
-            strategy: Another strategy for the cluster, by name or "./file.py:Class"; empty: a new instance of the same.
+            strategy: Another strategy for the cluster, as for `load`; empty: a new instance of the same.
             parameters: {"parameter": value} of the other strategy.
 
         Raises:
@@ -211,9 +212,12 @@ class Host:
         if watch is None:
             return work()
         caller = PluginCaller(strict=True, watch=watch, limits=self.caller.limits)
-        return caller.call_with_timeout(work, strategy or self.strategy.name, "import", caller.limits.decision)
+        name = strategy if isinstance(strategy, str) else strategy.name
+        return caller.call_with_timeout(work, name or self.strategy.name, "import", caller.limits.decision)
 
-    def _clone(self, strategy: str, parameters: Mapping[str, Any] | None, watch: DeadlineRunner | None) -> Self:
+    def _clone(
+        self, strategy: str | type[Strategy], parameters: Mapping[str, Any] | None, watch: DeadlineRunner | None
+    ) -> Self:
         own = self.registry
 
         def renew(old: Strategy, given: Mapping[str, Any]) -> Strategy:
@@ -224,7 +228,7 @@ class Host:
         origin, sources = own.origin, own.sources
         if strategy:  # It overrides the cluster's choice.
             cls, origin = load_strategy_class(strategy, own.catalog)
-            initial = create_strategy(cls, parameters or {}, strategy)
+            initial = create_strategy(cls, parameters or {}, strategy if isinstance(strategy, str) else cls.name)
             sources = PluginSources(parameters=dict(parameters or {}))
         else:
             initial = renew(own.initial, sources.parameters)

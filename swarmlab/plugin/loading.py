@@ -362,13 +362,15 @@ def member_of(module: ModuleType, path: str, name: str) -> Any:
     raise UnknownPlugin(f"{path}:{name}", f"the file has no {name}{did_you_mean(near)}", near)
 
 
-def load_strategy_class(spec: str, catalog: Catalog) -> tuple[type[Strategy], str]:
-    """Return the class that `spec` names, a strategy's name or "./file.py:Class", and its origin.
+def load_strategy_class(spec: str | type[Strategy], catalog: Catalog) -> tuple[type[Strategy], str]:
+    """Return the class that `spec` is or names, by a strategy's name or "./file.py:Class", and its origin.
 
     Raises:
         UnknownPlugin: There is no strategy of that name.
         PluginError: The file does not exist or raises, has no such class, or the class is not a strategy.
     """
+    if not isinstance(spec, str):
+        return validate_strategy_class(spec, getattr(spec, "__name__", "strategy")), spec.__module__
     if not is_file(spec):
         offer: tuple[type[Strategy], str] = look_up(spec, catalog.strategies, "strategy", catalog)
         return offer

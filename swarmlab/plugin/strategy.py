@@ -74,7 +74,7 @@ class Strategy(RenamedMembers):
 
         The inherited method places the groups in the given order. Each task goes to the node with room that has the
         best score at that point; the lower id wins a tie. If the group has spread preferences, they choose the branch
-        first. Tasks without room are left out of the plan.
+        first. Tasks without room are left out of the plan, and with them all tasks of their group if it has a `job`.
 
         Args:
             groups: Groups to place, in this order; oldest first.
@@ -157,6 +157,8 @@ class Strategy(RenamedMembers):
         """Return a plan that places one group after the other, each in the room that the earlier ones leave."""
         placements = []
         for group in groups:
+            if group.job and view.capacity(group).sum() < group.count:
+                continue
             placement = placed(group, view)
             if placement is not None and len(placement.nodes):
                 placements.append(placement)

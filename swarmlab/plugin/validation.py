@@ -4,6 +4,7 @@ import inspect
 import math
 import re
 from collections.abc import Mapping, Sequence
+from difflib import get_close_matches
 from typing import Any, TypeVar
 
 import numpy as np
@@ -43,6 +44,21 @@ _METHODS = {
 }
 
 
+_DECIDING = ("score", "place", "rebalance", "evaluate")
+
+
+def can_decide(cls: type[Strategy]) -> bool:
+    """Return whether a strategy has a method that decides. Without one, only plugins prefer a node to the lowest id."""
+    return any(getattr(cls, name) is not getattr(Strategy, name) for name in _DECIDING)
+
+
+def require_decisions(strategy: Strategy, *, has_scorers: bool) -> None:
+    """Raise PluginError if neither the strategy of a simulation nor a plugin prefers any node."""
+    if not has_scorers and not can_decide(type(strategy)):
+        wanted = "def score(self, group, nodes, view), or a plugin that scores"
+        raise api.PluginError(strategy.name, "", f"has neither score nor place, wanted: {wanted}")
+
+
 def validate_strategy_class(offer: Any, origin: str) -> type[Strategy]:
     """Return `offer` if it is a valid strategy class. Raises PluginError."""
     if not (isinstance(offer, type) and issubclass(offer, Strategy)):
@@ -79,6 +95,11 @@ def validate_strategy_class(offer: Any, origin: str) -> type[Strategy]:
         if not isinstance(parameter, bool | int | float | str):
             fault = f"has a parameter whose default is no bool, int, float or str: {name}={parameter!r}"
             raise error(fault, "; give it one", at=offer.__init__)
+    if not can_decide(offer):
+        own = [name for name in sorted({*dir(offer)} - {*dir(Strategy)}) if callable(getattr(offer, name))]
+        for name in _DECIDING:
+            if near := get_close_matches(name, own, 1):
+                raise error("has neither score nor place", f"; rename {near[0]} to {name}")
     return offer
 
 

@@ -16,6 +16,7 @@ from swarmlab.component.virtual_time import RandomDuration
 from swarmlab.manager.controlapi import create_service, remove_node, remove_service, update_node, update_service
 from swarmlab.manager.rebalancer import configure, pause, resume
 from swarmlab.plugin import NOT_SEARCHED, Catalog, Host, Proof, with_default_plugins
+from swarmlab.plugin.validation import require_decisions
 from swarmlab.sim.checkers import InvariantViolation, is_running, is_schedulable, running_by_node
 from swarmlab.sim.cluster import SimCluster, SimClusterConfig
 from swarmlab.sim.expectations import failed_expectations, find_service
@@ -147,6 +148,7 @@ def run_scenario(
         yardstick="optimal" if regret else "",
         measure={"objective": regret} if regret else {},
     )
+    require_decisions(host.strategy, has_scorers=bool(host.hooks.scorers))
     result = play_scenario(scenario, host, str(path), seed, log, progress=progress, follow=follow)
     return replace(result, regret=Regret.of(regret, host.evaluator.proofs)) if regret else result
 

@@ -78,7 +78,7 @@ def _read_machines_2018(path: Path) -> Trace:
 
 def _read_batch_2018(path: Path, settings: TableSettings) -> Trace:
     """Read `batch_task.csv`. Tasks of a job that start in the same second are a batch."""
-    table = read_table(path, BATCH_COLUMNS, settings, headless=BATCH_COLUMNS, key="job_name")
+    table = read_table(path, BATCH_COLUMNS, settings, headless=BATCH_COLUMNS, keys=("job_name",))
     table.use_columns(arrival="start_time", count="instance_num", batch="job_name", cpus="plan_cpu:%")
     # An end at 0 is one that is not known yet.
     table.add_column("end", ["" if cell in ("0", "0.0") else cell for cell in table.texts("end_time")])
@@ -88,7 +88,7 @@ def _read_batch_2018(path: Path, settings: TableSettings) -> Trace:
 
 def _read_containers_2018(path: Path, settings: TableSettings) -> Trace:
     """Read `container_meta.csv`. The containers of an application are the replicas of a service."""
-    table = read_table(path, CONTAINER_COLUMNS, settings, headless=CONTAINER_COLUMNS, key="app_du")
+    table = read_table(path, CONTAINER_COLUMNS, settings, headless=CONTAINER_COLUMNS, keys=("app_du",))
     seen: set[str] = set()
     repeated = np.zeros(len(table), dtype=np.bool_)
     names = table.texts("container_id")

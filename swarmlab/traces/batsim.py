@@ -1,13 +1,13 @@
 """Reads workloads of the simulator Batsim: JSON with jobs and the profiles that say how long they run."""
 
 import re
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from swarmlab import api
+from swarmlab.traces.cells import is_endless
 from swarmlab.traces.column_names import TableSettings
 from swarmlab.traces.formats import TraceReader
 from swarmlab.traces.jobs import NODES, PROCESSORS
@@ -36,24 +36,19 @@ def read_batsim(path: Path, settings: TableSettings) -> Trace:
         columns = {
             "arrival": [str(job["subtime"]) for job, _ in jobs],
             "cpus": [str(job["res"]) for job, _ in jobs],
-            "lifetime": [_seconds(job, profile) for job, profile in jobs],
-            "batch": [str(job["id"]) for job, _ in jobs],
+            "lifetime": [str(profile.get("delay", job.get("expected_execution_time", ""))) for job, profile in jobs],
+            "job": [str(job["id"]) for job, _ in jobs],
+            "requested": [str(job.get("walltime") or "") for job, _ in jobs],
         }
         machines = name_machines([(api.Resources(10**9, _MEMORY), {})] * int(found["nb_res"]))
     except (msgspec.DecodeError, KeyError, TypeError, ValueError) as error:
         raise api.InvalidSpec(f"{path}: {error!r}, wanted: a workload of Batsim") from error
     table = TextTable(path, columns, range(1, len(jobs) + 1), left_out, settings)
     for row, (_, profile) in enumerate(jobs):
-        if not columns["lifetime"][row]:
+        if is_endless(columns["lifetime"][row]):
             wanted = "delay, or a job with expected_execution_time"
             table.skip_row(row, f"the profile is {profile.get('type')!r}, wanted: {wanted}")
     return read_tasks(path, "batsim", table, split=settings.split or PROCESSORS, machines=machines)
-
-
-def _seconds(job: Mapping[str, Any], profile: Mapping[str, Any]) -> str:
-    """Return how long a job runs, at most its `walltime`; empty if only the platform knows it."""
-    seconds = profile.get("delay", job.get("expected_execution_time"))
-    return "" if seconds is None else str(min(seconds, job.get("walltime") or seconds))
 
 
 READERS = {

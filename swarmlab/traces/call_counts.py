@@ -36,7 +36,7 @@ def read_calls(path: Path, settings: TableSettings, rng: PortableRandom) -> Trac
     """
     path = _table(path)
     left_out = SkippedRows()
-    table = read_table(path, _SURE, settings, left_out, key="hashfunction")
+    table = read_table(path, _SURE, settings, left_out, keys=("hashfunction",))
     table.skip_chosen()
     minutes = list(takewhile(table.__contains__, map(str, count(1))))
     columns = [table.numbers(minute, 0, MAX_TASKS, empty=0, whole=True).astype(np.int64) for minute in minutes]

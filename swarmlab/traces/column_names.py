@@ -32,6 +32,11 @@ TASK_NAMES: Mapping[str, Sequence[str]] = {
     "count": ("instances", "instancenum", "numinstances", "workernum", "replicas"),
     "node_count": ("nodenum", "numnodes", "nnodes", "nodesalloc"),
     "kind": ("name", "jobname", "taskname"),
+    "job": ("jobid", "jobnumber"),
+    "user": ("username", "userid", "organization"),
+    "queue": ("queuename", "partition"),
+    "priority": (),
+    "requested": ("requestedtime", "timerequested", "timelimit"),
     **_COMMON,
 }
 MACHINE_NAMES: Mapping[str, Sequence[str]] = {
@@ -39,7 +44,7 @@ MACHINE_NAMES: Mapping[str, Sequence[str]] = {
     **_COMMON,
 }
 _UNITS: Mapping[str, Mapping[str, object]] = {
-    **dict.fromkeys(("arrival", "lifetime", "start", "end", "at"), TIME_UNITS),
+    **dict.fromkeys(("arrival", "lifetime", "start", "end", "at", "requested"), TIME_UNITS),
     "memory": BYTE_UNITS,
     "cpus": CPU_UNITS,
     "gpu": CPU_UNITS,

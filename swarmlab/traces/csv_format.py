@@ -14,10 +14,11 @@ from swarmlab import api
 from swarmlab.traces.cells import LEAST_BYTES, parse_instant
 from swarmlab.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings
 from swarmlab.traces.formats import TraceReader
+from swarmlab.traces.job_columns import JOB_COLUMNS
 from swarmlab.traces.tables import TextTable, has_columns, read_table
 from swarmlab.traces.task_table import SIZES, TIME_WANTED, read_labels, read_sizes, read_tasks
 from swarmlab.traces.text_files import find_file, read_text
-from swarmlab.traces.trace import ENDLESS, MachineEvent, SkippedRows, Trace, TraceMachine, machine_trace
+from swarmlab.traces.trace import ENDLESS, NO_JOB, MachineEvent, SkippedRows, Trace, TraceMachine, machine_trace
 
 TASKS = ("arrival", "lifetime", "batch", "service", "kind", *SIZES, "constraints", "max_replicas", "labels")
 MACHINES = ("name", *SIZES, "labels")
@@ -31,6 +32,8 @@ NEEDED = {
 _NAMES = {"tasks.csv": TASK_NAMES, "machines.csv": MACHINE_NAMES, "events.csv": {}}
 #: Columns that a user may name, in `csv:FILE?COLUMN=HEADER`.
 CHOICES = tuple(dict.fromkeys((*TASKS, *TASK_NAMES, *MACHINES)))
+#: Columns whose equal values keep rows together.
+_KEYS = ("job", "batch")
 #: Rows below a table that are no machines.
 _TOTALS = frozenset({"total", "totals", "sum", "average", "mean", "summe", "gesamt"})
 
@@ -50,7 +53,7 @@ def read_csv(path: Path, settings: TableSettings) -> Trace:
     for name, file in files.items():
         names = ColumnNames(_NAMES[name], chosen)
         own = settings if name == "tasks.csv" else settings._replace(share=1.0)
-        table = read_table(file, NEEDED[name], own, left_out, rename=names, numbered=names.by_number)
+        table = read_table(file, NEEDED[name], own, left_out, rename=names, numbered=names.by_number, keys=_KEYS)
         table.units = {column: names.unit(column, header) for column, header in table.headers.items()}
         # Numbers are for tables without a header, so there are no names to report.
         table.is_public = names.by_number
@@ -107,7 +110,7 @@ def _tables(trace: Trace) -> dict[str, str]:
     """Return {file: its text} for the tables that have rows."""
     texts = {}
     for name, columns, rows in (
-        ("tasks.csv", TASKS, _task_rows(trace)),
+        ("tasks.csv", (*TASKS, *JOB_COLUMNS) if trace.jobs else TASKS, _task_rows(trace)),
         ("machines.csv", MACHINES, _machine_rows(trace)),
         ("events.csv", EVENTS, _event_rows(trace)),
     ):
@@ -133,9 +136,14 @@ def _task_rows(trace: Trace) -> Iterable[Sequence[object]]:
         )
         for kind in trace.kinds
     ]
-    columns = (trace.at.tolist(), trace.lifetime.tolist(), trace.batch.tolist(), trace.kind.tolist())
-    for at, lifetime, batch, kind in zip(*columns, strict=True):
-        yield _seconds(at), "" if lifetime == ENDLESS else _seconds(lifetime), batch, *kinds[kind]
+    jobs: dict[int, Sequence[object]] = {
+        number: (job.name, job.user, job.queue, job.priority or "", _seconds(job.requested) if job.requested else "")
+        for number, job in enumerate(trace.jobs)
+    }
+    jobs[NO_JOB] = ("",) * len(JOB_COLUMNS) if trace.jobs else ()
+    columns = (trace.at, trace.lifetime, trace.batch, trace.kind, trace.job)
+    for at, lifetime, batch, kind, job in zip(*(column.tolist() for column in columns), strict=True):
+        yield _seconds(at), "" if lifetime == ENDLESS else _seconds(lifetime), batch, *kinds[kind], *jobs[job]
 
 
 def _machine_rows(trace: Trace) -> Iterable[Sequence[object]]:

@@ -38,9 +38,9 @@ def read_pai(path: Path, settings: TableSettings) -> Trace:
         if settings.text:
             raise api.InvalidSpec(f"{path}?{settings.text}: machines have no settings")
         return _read_machines(path)
-    table = read_table(path, TASKS, settings, headless=TASKS, key="job_name")
+    table = read_table(path, TASKS, settings, headless=TASKS, keys=("job_name",))
     table.leave_out([not start for start in table.texts("start_time")], "tasks that have not started")
-    table.use_columns(arrival="start_time", end="end_time", count="inst_num", batch="job_name")
+    table.use_columns(arrival="start_time", end="end_time", count="inst_num", job="job_name")
     table.use_columns(cpus="plan_cpu:%", memory="plan_mem:gb", gpu="plan_gpu:%")
     return read_tasks(path, "pai", table)
 
@@ -78,7 +78,7 @@ def read_philly(path: Path, settings: TableSettings) -> Trace:
     if not rows:
         raise api.InvalidSpec(f"{path}: none of the {len(jobs)} jobs ran")
     lines, *cells = zip(*rows, strict=True)
-    columns = dict(zip(("arrival", "lifetime", "count", "gpu", "batch"), cells, strict=True))
+    columns = dict(zip(("arrival", "lifetime", "count", "gpu", "job", "user", "queue"), cells, strict=True))
     return read_tasks(path, "philly", TextTable(path, columns, lines, left_out, settings))
 
 
@@ -94,8 +94,9 @@ def _job_rows(path: Path, number: int, job: Mapping[str, Any], left_out: Skipped
     except ValueError:
         left_out.add(path, number, f"job {job['jobid']} ended at {max(ends)!r}, wanted: a date")
         return
+    properties = job["jobid"], job.get("user") or "", job.get("vc") or ""
     for gpus, machines in Counter(len(machine["gpus"]) for machine in ran[0]["detail"]).items():
-        yield number, job["submitted_time"], str(seconds), str(machines), str(gpus), job["jobid"]
+        yield number, job["submitted_time"], str(seconds), str(machines), str(gpus), *properties
 
 
 READERS = {

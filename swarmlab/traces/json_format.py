@@ -12,7 +12,17 @@ from msgspec import Meta, field
 from swarmlab import api
 from swarmlab.traces.formats import TraceReader
 from swarmlab.traces.text_files import read_text
-from swarmlab.traces.trace import ENDLESS, LONGEST, MachineEvent, TaskKind, Trace, TraceMachine, build_trace
+from swarmlab.traces.trace import (
+    ENDLESS,
+    LONGEST,
+    NO_JOB,
+    MachineEvent,
+    TaskKind,
+    Trace,
+    TraceJob,
+    TraceMachine,
+    build_trace,
+)
 
 VERSION = 1
 
@@ -56,11 +66,20 @@ class _MachineEventJson(_Sized, frozen=True, kw_only=True):
     event: Literal["start", "stop", "resize"]
 
 
+class _JobJson(api.Value, frozen=True, kw_only=True):
+    name: Annotated[str, Meta(min_length=1)]
+    user: str = ""
+    queue: str = ""
+    priority: Annotated[int, Meta(ge=-(2**53), le=2**53)] = 0
+    requested: _Time = 0
+
+
 class _TasksJson(api.Value, frozen=True, kw_only=True):
     at: list[_Time]
     kind: list[_Count]
     lifetime: list[Annotated[int, Meta(ge=ENDLESS, le=LONGEST)]]
     batch: list[_Count]
+    job: list[Annotated[int, Meta(ge=NO_JOB)]] | None = None
 
 
 class _TraceJson(api.Value, frozen=True, kw_only=True):
@@ -71,6 +90,7 @@ class _TraceJson(api.Value, frozen=True, kw_only=True):
     machines: tuple[_MachineJson, ...] = ()
     events: tuple[_MachineEventJson, ...] = ()
     kinds: tuple[_KindJson, ...] = ()
+    jobs: tuple[_JobJson, ...] = ()
     tasks: _TasksJson = _TasksJson(at=[], kind=[], lifetime=[], batch=[])
 
 
@@ -88,11 +108,12 @@ def read_json(path: Path) -> Trace:
     if found.version != VERSION:
         raise api.InvalidSpec(f"{path}: version is {found.version}, wanted: {VERSION}")
     tasks = found.tasks
-    lengths = {name: len(getattr(tasks, name)) for name in tasks.__struct_fields__}
+    lengths = {name: len(column) for name, column in msgspec.structs.asdict(tasks).items() if column is not None}
     if len(set(lengths.values())) > 1:
         raise api.InvalidSpec(f"{path}: tasks have columns of {lengths} entries, wanted: equal lengths")
     if max(tasks.kind, default=-1) >= len(found.kinds):
         raise api.InvalidSpec(f"{path}: a task has kind {max(tasks.kind)}, wanted: below {len(found.kinds)}")
+    _check_jobs(path, found)
     places = {machine.name: place for place, machine in enumerate(found.machines)}
     for what, names in (("machines", len(places)), ("kinds", len({kind.name for kind in found.kinds}))):
         if names != len(getattr(found, what)):
@@ -118,7 +139,29 @@ def read_json(path: Path) -> Trace:
             for event in found.events
         ],
         about=found.about,
+        jobs=msgspec.convert(found.jobs, tuple[TraceJob, ...], from_attributes=True),
+        job=None if tasks.job is None else np.array(tasks.job, dtype=np.int32),
     )
+
+
+def _check_jobs(path: Path, found: _TraceJson) -> None:
+    """Raise `InvalidSpec` unless the tasks of each job are one batch, and no replicas."""
+    tasks = found.tasks
+    if tasks.job is None:
+        if found.jobs:
+            raise api.InvalidSpec(f"{path}: {len(found.jobs)} jobs, but no task has one; wanted: a column `job`")
+        return
+    batches: dict[int, tuple[int, int]] = {}
+    for job, kind, at, batch in zip(tasks.job, tasks.kind, tasks.at, tasks.batch, strict=True):
+        if job == NO_JOB:
+            continue
+        if job >= len(found.jobs):
+            raise api.InvalidSpec(f"{path}: a task has job {job}, wanted: below {len(found.jobs)}")
+        name = found.jobs[job].name
+        if found.kinds[kind].service:
+            raise api.InvalidSpec(f"{path}: job {name} has a replica of {found.kinds[kind].name}, wanted: no service")
+        if batches.setdefault(job, (at, batch)) != (at, batch):
+            raise api.InvalidSpec(f"{path}: the tasks of job {name} differ in `at` or `batch`, wanted: one batch")
 
 
 def _decode(text: str) -> _TraceJson:
@@ -150,8 +193,13 @@ def write_json(trace: Trace, path: Path) -> None:
             for event in trace.events
         ),
         kinds=tuple(_KindJson(**_fields(kind)) for kind in trace.kinds),
+        jobs=tuple(_JobJson(**msgspec.structs.asdict(job)) for job in trace.jobs),
         tasks=_TasksJson(
-            at=trace.at.tolist(), kind=trace.kind.tolist(), lifetime=trace.lifetime.tolist(), batch=trace.batch.tolist()
+            at=trace.at.tolist(),
+            kind=trace.kind.tolist(),
+            lifetime=trace.lifetime.tolist(),
+            batch=trace.batch.tolist(),
+            job=trace.job.tolist() if trace.jobs else None,
         ),
     )
     data = msgspec.json.encode(found)

@@ -28,12 +28,15 @@ FIELDS: Mapping[str, Sequence[str]] = {
     "reqmem": ("memreq",),
     "nnodes": ("nodesalloc",),
     "alloctres": ("tresalloc",),
+    "user": ("iduser", "uid"),
+    "queue": ("partition",),
+    "timelimit": ("timelimitraw",),
 }
 #: Sets of columns of which a file of Slurm has one. Other schedulers have `ncpus`, too.
 _SIGNS = ("alloccpus",), ("reqcpus",), ("alloctres",), ("reqmem",), ("ncpus", "elapsed", "state")
 _SURE_NAMES = ColumnNames({**FIELDS, "alloccpus": ()})
 #: The command that prints all that is needed.
-COMMAND = "sacct -P --format=JobID,State,Submit,Start,End,NNodes,AllocCPUS,ReqMem,AllocTRES"
+COMMAND = "sacct -P --format=JobID,User,Partition,Timelimit,State,Submit,Start,End,NNodes,AllocCPUS,ReqMem,AllocTRES"
 #: {number of a resource in the database: its name}. Numbers above 1000 are generic resources, which are GPUs.
 _TRES = {"1": "cpu", "2": "mem", "4": "node"}
 _FIRST_GENERIC = 1001
@@ -41,6 +44,8 @@ _GPU = re.compile(r"gres/gpu(:.*)?")
 _MEMORY = re.compile(r"([0-9.]+)([KMGTP]?)([cn]?)", re.IGNORECASE)
 #: Added to the database's memory in MB if it is for each CPU.
 _PER_CPU = 1 << 63
+#: Time limits in the database that stand for none, and for that of the partition.
+_NO_LIMITS = (str(2**32 - 1), str(2**32 - 2))
 #: The line below the header of columns with a fixed width.
 _DASHES = re.compile(r"^[ \t]*-+(?: +-+)+[ \t\r]*$", re.MULTILINE)
 
@@ -52,7 +57,7 @@ def read_slurm(path: Path, settings: TableSettings) -> Trace:
     """
     names = ColumnNames(FIELDS)
     try:
-        table = read_table(path, ("jobid",), settings, rename=names, prepare=_split_columns, key="jobid")
+        table = read_table(path, ("jobid",), settings, rename=names, prepare=_split_columns, keys=("jobid",))
         _add_arrival(table)
     except api.InvalidSpec as error:
         raise api.InvalidSpec(f"{error}; this command prints all that is needed: {COMMAND}") from error
@@ -115,7 +120,12 @@ def _split_columns(text: str) -> str:
 
 
 def _add_columns(table: TextTable) -> None:
-    """Add the columns of tasks: times, and the sizes of whole jobs."""
+    """Add the columns of tasks: names, times, and the sizes of whole jobs."""
+    table.add_column("job", [cell.removesuffix(".0") for cell in table.texts("jobid")])
+    table.add_column("requested", [_to_time_limit(cell) for cell in table.texts("timelimit")], "min")
+    if any(map(_known, table.texts("priority"))):
+        table.remark("Priority is not used: Slurm computes it from the waits and the use of its own schedule")
+    table.add_column("priority", [""] * len(table))
     for column in ("start", "end"):
         if column in table:
             table.add_column(column, [_known(cell) for cell in table.texts(column)])
@@ -142,6 +152,13 @@ def _add_columns(table: TextTable) -> None:
     table.add_column("node_count", nodes)
     table.add_column("memory", memory)
     table.add_column("gpu", [found.get("gpu", "") for found in tres])
+
+
+def _to_time_limit(cell: str) -> str:
+    """Return a limit in minutes or with hours; empty if there is none. `sacct` may leave out the hours."""
+    if cell.removesuffix(".0") in _NO_LIMITS:
+        return ""
+    return f"0:{cell}" if cell.count(":") == 1 else cell
 
 
 def _known(cell: str) -> str:

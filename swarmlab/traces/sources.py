@@ -18,7 +18,7 @@ from swarmlab import api
 from swarmlab.traces.distributions import PortableRandom, read_settings, suggest_names
 from swarmlab.traces.generators import GENERATORS
 from swarmlab.traces.machines import parse_machines
-from swarmlab.traces.trace import Trace, TraceMachine, build_trace, merge_reports, report_notes
+from swarmlab.traces.trace import NO_JOB, Trace, TraceMachine, build_trace, merge_reports, report_notes
 
 #: Source for a running Docker swarm: `swarm`, or `swarm:ADDRESS` of a manager.
 SWARM = "swarm"
@@ -235,4 +235,6 @@ def _join(one: Trace, other: Trace) -> Trace:
         machines=host.machines,
         events=host.events,
         about={**other.about, **one.about, **merge_reports((one.about, other.about))},
+        jobs=(*one.jobs, *other.jobs),
+        job=np.concatenate([one.job, np.where(other.job == NO_JOB, other.job, other.job + len(one.jobs))]),
     )

@@ -54,6 +54,9 @@ class Summary(api.Value, frozen=True, kw_only=True):
     span_seconds: float
     tasks: int
     batches: int
+    #: Batches that are jobs, and their different users.
+    jobs: int
+    users: int
     kinds: int
     services: int
     #: Number of tasks that do not end.
@@ -97,6 +100,8 @@ def summarize(trace: Trace, machines: Sequence[TraceMachine] = ()) -> Summary:
         span_seconds=trace.span / 10**9,
         tasks=len(trace),
         batches=int(trace.batch[-1]) + 1 if len(trace) else 0,
+        jobs=len(trace.jobs),
+        users=len({job.user for job in trace.jobs} - {""}),
         kinds=len(trace.kinds),
         services=sum(kind.service for kind in trace.kinds),
         endless=len(trace) - len(ended),

@@ -6,6 +6,7 @@ Source: Feitelson, "The Standard Workload Format", Parallel Workloads Archive.
 
 import re
 from collections.abc import Sequence
+from itertools import compress
 from pathlib import Path
 
 import numpy as np
@@ -35,7 +36,7 @@ _FIRST = re.compile(r"(?:[ \t]*(?:[;#][^\n]*|\r)?\n)*[ \t]*(-?[0-9.]+(?:[ \t]+-?
 
 
 def read_swf(path: Path, settings: TableSettings) -> Trace:
-    """Read a log. Its jobs become tasks that start together, by default one for each processor.
+    """Read a log. Its jobs become tasks, by default one for each processor.
 
     Raises InvalidSpec also if the header lacks the size of a node for `per=node`.
     """
@@ -85,6 +86,11 @@ def _add_columns(table: TextTable) -> int:
     table.add_column("lifetime", ran)
     table.add_column("cpus", processors)
     table.add_column("memory", memory, "kb", "cpu")
+    table.add_column("requested", known("time_requested"))
+    for column in ("user", "queue"):
+        table.add_column(column, known(column))
+    if dependent := sum(cell not in ("", "0") for cell in compress(known("previous_job"), table.good)):
+        table.remark(f"jobs that depend on an earlier one, but arrive at their own time: {dependent:,}")
     sizes = np.array([float(cell or 0) for cell in set(memory)])
     return int(np.ceil(sizes.max(initial=0)))
 

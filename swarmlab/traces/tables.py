@@ -102,8 +102,10 @@ class TextTable:
     def texts(self, column: str) -> Sequence[str]:
         """Return the stripped cells of a column. They are empty if the file has no such column."""
         self._used.add(column)
+        if column not in self._columns:
+            return [""] * len(self)
         if column not in self._clean:
-            self._columns[column] = [cell.strip() for cell in self._columns.get(column, [""] * len(self))]
+            self._columns[column] = [cell.strip() for cell in self._columns[column]]
             self._clean.add(column)
         return self._columns[column]
 
@@ -249,7 +251,7 @@ def read_table(
     rename: Renaming = list,
     numbered: bool = False,
     prepare: Callable[[str], str] = str,
-    key: str = "batch",
+    keys: Sequence[str] = ("batch",),
 ) -> TextTable:
     """Read a table: CSV with commas, semicolons, tabs or "|", or JSON objects, one per line or in a list.
 
@@ -262,7 +264,7 @@ def read_table(
         rename: Returns the names of the columns for the headers. Nested JSON fields are `field.field`.
         numbered: `rename` knows columns by their numbers, so the file may lack a header.
         prepare: Converts the text of the file to a table with as many lines.
-        key: Rows with the same value in this column are kept or dropped together.
+        keys: Rows with the same value in the first of these columns that the table has are kept or dropped together.
 
     Raises:
         NotFound: The file does not exist.
@@ -301,9 +303,9 @@ def read_table(
             fine = [place for place, row in enumerate(some) if len(row) == len(columns)]
             some, numbers = [some[place] for place in fine], [numbers[place] for place in fine]
         if share < 1:
-            together = columns.index(key) if key in columns else None
-            keys = map(str, numbers) if together is None else (row[together].strip() for row in some)
-            fine = [place for place, cell in enumerate(keys) if crc32(cell.encode()) < share * 2**32]
+            together = next((columns.index(key) for key in keys if key in columns), None)
+            values = map(str, numbers) if together is None else (row[together].strip() for row in some)
+            fine = [place for place, cell in enumerate(values) if crc32(cell.encode()) < share * 2**32]
             some, numbers = [some[place] for place in fine], [numbers[place] for place in fine]
         kept += numbers
         for column, more in zip(cells, zip(*some, strict=True), strict=False):

@@ -19,10 +19,12 @@ from swarmlab.traces.cells import (
 )
 from swarmlab.traces.distributions import expected_value
 from swarmlab.traces.generators import MAX_TASKS
+from swarmlab.traces.job_columns import cut_at_requests, read_jobs
 from swarmlab.traces.jobs import MOST_TASKS, NODES, JobSplit, split_job
 from swarmlab.traces.tables import TextTable
 from swarmlab.traces.trace import (
     ENDLESS,
+    NO_JOB,
     MachineEvent,
     TaskKind,
     Trace,
@@ -62,18 +64,20 @@ def read_tasks(
     names = table.texts("kind")
     if "name" in table.headers.get("kind", "") and len(set(names)) > _MOST_NAMES:
         names = [""] * len(names)
-    jobs = read_sizes(table)
+    sizes = read_sizes(table)
     nodes = table.numbers("node_count", 1, MOST_TASKS, empty=1, whole=True).astype(np.int64).tolist()
     columns = [
         table.texts("service"),
         names,
-        jobs,
+        sizes,
         nodes,
         table.read("constraints", _parts, "constraints separated by |", ()),
         table.numbers("max_replicas", 0, 10**9, empty=0, whole=True).astype(np.int64).tolist(),
         table.read("labels", read_labels, "LABEL=VALUE separated by |", ()),
     ]
     batches = table.texts("batch")
+    jobs, job = read_jobs(table, at)
+    lifetime = cut_at_requests(table, lifetime, jobs, job)
     table.report()
     if table.unused_headers and not has_sizes:
         raise api.InvalidSpec(
@@ -85,14 +89,17 @@ def read_tasks(
     kinds: dict[tuple[Any, ...], int] = {}
     # A row becomes tasks of one kind, or of several if its job cannot be divided evenly.
     pieces: list[list[tuple[int, int]]] = []
-    for service, kind, job, parts, constraints, most, labels in different:
+    for service, kind, size, parts, constraints, most, labels in different:
         pieces.append([])
-        for resources, tasks in split_job(job, parts, split or table.settings.split or NODES).items():
+        for resources, tasks in split_job(size, parts, split or table.settings.split or NODES).items():
             label = service or kind or _name(resources)
             key = (label, resources, constraints, most, labels, bool(service))
             pieces[-1].append((kinds.setdefault(key, len(kinds)), tasks))
-    # Each row without a batch number is a separate batch.
-    batch, _ = factorize((cell or row) for row, cell in enumerate(batches))
+    # Each row without a job and a batch number is a separate batch.
+    batch, _ = factorize(
+        (cell or row) if of == NO_JOB else -1 - of
+        for row, (cell, of) in enumerate(zip(batches, job.tolist(), strict=True))
+    )
     count = np.where(table.good, count, 0)
     total = int(np.dot(np.array([sum(tasks for _, tasks in some) for some in pieces])[number], count))
     if total > MAX_TASKS:
@@ -121,6 +128,8 @@ def read_tasks(
         machines=machines,
         events=events,
         about={"format": form, "file": str(path), **table.left_out.about()},
+        jobs=jobs,
+        job=job[rows],
     )
 
 

@@ -1,4 +1,4 @@
-"""Data model of traces: machines, task kinds, tasks as columns, and the rows that a reader skipped."""
+"""Data model of traces: machines, task kinds, jobs, tasks as columns, and the rows that a reader skipped."""
 
 import re
 from collections.abc import Hashable, Iterable, Mapping, Sequence
@@ -14,6 +14,8 @@ from swarmlab import api
 
 #: Lifetime of a task that does not end.
 ENDLESS = -1
+#: Value in `Trace.job` for a task that belongs to no job.
+NO_JOB = -1
 #: Latest arrival and longest lifetime, 100 years: the sum of two fits into 64 bits.
 LONGEST = api.Duration(100 * 365 * 24 * api.HOUR)
 
@@ -60,8 +62,22 @@ class TaskKind(api.Value, frozen=True, kw_only=True):
     service: bool = False
 
 
+class TraceJob(api.Value, frozen=True, kw_only=True):
+    """Job: a batch whose tasks start all at once or not at all."""
+
+    #: Its number in the log; unique in the trace.
+    name: str
+    #: Empty if unknown.
+    user: str = ""
+    queue: str = ""
+    #: Higher priorities are placed first.
+    priority: int = 0
+    #: Requested running time; 0: unknown.
+    requested: api.Duration = api.Duration(0)
+
+
 def is_service(kind: TaskKind) -> bool:
-    """Return whether the tasks become replicas of a service, as limits per node and affinity terms require."""
+    """Return whether tasks without a job become replicas of a service, as limits per node and affinity terms need."""
     return kind.service or bool(kind.labels) or kind.max_replicas > 0
 
 
@@ -84,10 +100,17 @@ class Trace(Struct, eq=False):
     events: tuple[MachineEvent, ...] = ()
     #: Source, seed and skipped rows, as plain values. None becomes an empty one.
     about: dict[str, Any] = field(default_factory=dict)
+    #: In the order of their arrivals. Each is one batch.
+    jobs: tuple[TraceJob, ...] = ()
+    #: Index in `jobs` of each task, or `NO_JOB`. Without jobs, it may be left out.
+    job: NDArray[np.int32] = field(default_factory=lambda: np.zeros(0, np.int32))
 
     def __post_init__(self) -> None:
         self.about = dict(self.about or {})
-        assert len(self.at) == len(self.kind) == len(self.lifetime) == len(self.batch), "the columns differ in length"
+        if not self.jobs:
+            self.job = np.full(len(self.at), NO_JOB, np.int32)
+        columns = (self.kind, self.lifetime, self.batch, self.job)
+        assert all(len(column) == len(self.at) for column in columns), "the columns differ in length"
 
     def __len__(self) -> int:
         return len(self.at)
@@ -124,16 +147,21 @@ def factorize(keys: Iterable[K]) -> tuple[NDArray[np.int32], list[K]]:
     return found, list(places)
 
 
-def deduplicate_names(kinds: Iterable[TaskKind]) -> list[TaskKind]:
-    """Return the kinds with unique names: the second kind called `name` becomes `name-2`."""
-    taken: set[str] = set()
+Named = TypeVar("Named", TaskKind, TraceJob)
+
+
+def deduplicate_names(items: Iterable[Named]) -> list[Named]:
+    """Return the kinds or jobs with unique names: the second one called `name` becomes `name-2`."""
+    #: {name in use: the last number that was added to it}
+    taken: dict[str, int] = {}
     found = []
-    for kind in kinds:
-        name, number = kind.name, 2
+    for item in items:
+        name = item.name
         while name in taken:
-            name, number = f"{kind.name}-{number}", number + 1
-        taken.add(name)
-        found.append(replace(kind, name=name) if name != kind.name else kind)
+            taken[item.name] += 1
+            name = f"{item.name}-{taken[item.name]}"
+        taken[name] = 1
+        found.append(replace(item, name=name) if name != item.name else item)
     return found
 
 
@@ -148,15 +176,21 @@ def build_trace(
     machines: Sequence[TraceMachine] = (),
     events: Sequence[MachineEvent] = (),
     about: Mapping[str, Any] | None = None,
+    jobs: Sequence[TraceJob] = (),
+    job: NDArray[np.int32] | None = None,
 ) -> Trace:
-    """Build a trace from tasks in any order. Tasks with equal `at` and `batch` start together.
+    """Build a trace from tasks in any order. Tasks with equal `at`, `batch` and `job` are one batch.
 
-    Tasks are sorted by `at`, then by `batch`. Kinds are sorted by their first task, and unused kinds are left out.
+    Tasks are sorted by these. Kinds are sorted by their first task, and unused kinds are left out. Each batch of a job
+    becomes a job of its own.
     """
-    order = np.lexsort((batch, at))
-    at, kind, batch = at[order], kind[order], batch[order]
+    if job is None or not jobs:
+        job = np.full(len(at), NO_JOB, np.int32)
+    order = np.lexsort((job, batch, at))
+    at, kind, batch, job = at[order], kind[order], batch[order], job[order]
     first = np.ones(len(at), dtype=np.bool_)
-    first[1:] = (at[1:] != at[:-1]) | (batch[1:] != batch[:-1])
+    first[1:] = (at[1:] != at[:-1]) | (batch[1:] != batch[:-1]) | (job[1:] != job[:-1])
+    begins_job = first & (job != NO_JOB)
     used, firsts = np.unique(kind, return_index=True)
     used = used[np.argsort(firsts)]
     place = np.zeros(len(kinds), dtype=np.int32)
@@ -171,6 +205,8 @@ def build_trace(
         machines=tuple(machines),
         events=tuple(sorted(events, key=lambda event: (event.at, event.machine))),
         about=dict(about or {}),
+        jobs=tuple(deduplicate_names([jobs[number] for number in job[begins_job].tolist()])),
+        job=np.where(job == NO_JOB, job, np.cumsum(begins_job, dtype=np.int32) - np.int32(1)),
     )
 
 
@@ -255,8 +291,20 @@ def report_notes(about: Mapping[str, Any]) -> list[str]:
     return notes
 
 
+def with_note(trace: Trace, text: str) -> Trace:
+    """Return a copy of the trace with a further remark."""
+    return replace(trace, about={**trace.about, "notes": [*trace.about.get("notes", ()), text]})
+
+
+def job_bounds(trace: Trace) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
+    """Return the index of each job's first task, and the index after its last one."""
+    inside = trace.job != NO_JOB
+    first = np.flatnonzero(inside & (np.diff(trace.job, prepend=NO_JOB) != 0))
+    return first, first + np.bincount(trace.job[inside], minlength=len(first))
+
+
 def with_columns(trace: Trace, *, tasks: NDArray[Any] | None = None, **changes: Any) -> Trace:
     """Return a copy of the trace with changed fields. Columns have an entry for each task in `tasks`."""
     chosen = slice(None) if tasks is None else tasks
-    columns = {name: getattr(trace, name)[chosen] for name in ("at", "kind", "lifetime", "batch")}
+    columns = {name: getattr(trace, name)[chosen] for name in ("at", "kind", "lifetime", "batch", "job")}
     return build_trace(**{**asdict(trace), **columns, **changes})

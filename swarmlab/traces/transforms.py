@@ -1,4 +1,4 @@
-"""Transforms of traces, the steps after `|`: slice, scale, thin, inflate, replace machines, add failures."""
+"""Transforms of traces, the steps after `|`: slice, scale, thin, inflate, replace machines, add failures, make jobs."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -11,6 +11,8 @@ from swarmlab import api
 from swarmlab.traces.distributions import (
     PortableRandom,
     Setting,
+    count,
+    distribution_parser,
     draw_lifetimes,
     factor,
     parse_lifetime,
@@ -22,18 +24,24 @@ from swarmlab.traces.distributions import (
 from swarmlab.traces.machines import parse_machines
 from swarmlab.traces.trace import (
     ENDLESS,
+    LONGEST,
+    NO_JOB,
     MachineEvent,
     TaskKind,
     Trace,
+    TraceJob,
     TraceMachine,
     check_time_limit,
     is_service,
+    job_bounds,
     with_columns,
+    with_note,
 )
 
 Settings = Mapping[str, Any]
 #: Beginning of the names that the step `services` gives, and their labels.
 TASK_SERVICE = "task-"
+_UNKNOWN = api.Duration(0)
 _MOVABLE = {"swarmlab.rebalance.allow": "one-replica"}
 
 
@@ -95,7 +103,61 @@ def _scale(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
         lifetime=lifetime.astype(np.int64),
         kinds=[replace(kind, resources=_scale_resources(kind.resources, size)) for kind in trace.kinds],
         events=[replace(event, at=api.Duration(round(event.at * arrivals))) for event in trace.events],
+        jobs=[_with_request(job, job.requested * lives) for job in trace.jobs],
     )
+
+
+def _with_request(job: TraceJob, nanoseconds: float) -> TraceJob:
+    """Return the job with another requested time. If it has none, it gets none."""
+    return replace(job, requested=api.Duration(min(max(round(nanoseconds), 1), LONGEST))) if job.requested else job
+
+
+def _draw_other_lifetimes(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
+    """Replace the lifetimes. A job gets one for all its tasks, and its requested time changes by the same factor."""
+    lifetime = draw_lifetimes(settings["law"], rng, len(trace))
+    jobs = []
+    for job, first, end in zip(trace.jobs, *job_bounds(trace), strict=True):
+        old, new = int(trace.lifetime[first:end].max()), int(lifetime[first])
+        lifetime[first:end] = new
+        is_known = old > 0 and new > 0
+        jobs.append(_with_request(job, job.requested / old * new) if is_known else replace(job, requested=_UNKNOWN))
+    return with_columns(trace, lifetime=lifetime, jobs=jobs)
+
+
+def _keep_first(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
+    """Keep the first tasks, and the rest of the last one's job."""
+    number = min(settings["tasks"], len(trace))
+    if number and trace.job[number - 1] != NO_JOB:
+        number = int(job_bounds(trace)[1][trace.job[number - 1]])
+    return with_columns(trace, tasks=np.arange(number))
+
+
+def _to_jobs(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
+    """Make a job of each batch without one, apart from replicas. Its tasks get the lifetime of the first one."""
+    replicas = np.array([kind.service for kind in trace.kinds], np.bool_)[trace.kind]
+    tasks = np.flatnonzero((trace.job == NO_JOB) & ~replicas)
+    if not len(tasks):
+        raise api.InvalidSpec("jobs: each task belongs to a job or a service, wanted: a workload with other tasks")
+    _, first, number = np.unique(trace.batch[tasks], return_index=True, return_inverse=True)
+    lifetimes, size = trace.lifetime[tasks[first]], len(first)
+    users, queues, priorities = (
+        rng.integers(max(settings[name], 1), size).tolist() for name in ("users", "queues", "priorities")
+    )
+    times = np.maximum(settings["request"].draw(rng, size), 1.0) if settings["request"] else np.zeros(size)
+    requests = np.clip(np.ceil(lifetimes * times / api.MILLISECOND) * api.MILLISECOND, 0, LONGEST)
+    jobs = [
+        TraceJob(
+            name=str(len(trace.jobs) + place + 1),
+            user=f"user-{users[place] + 1}" if settings["users"] else "",
+            queue=f"queue-{queues[place] + 1}" if settings["queues"] else "",
+            priority=priorities[place],
+            requested=api.Duration(int(requests[place])),
+        )
+        for place in range(size)
+    ]
+    job, lifetime = trace.job.copy(), trace.lifetime.copy()
+    job[tasks], lifetime[tasks] = number + len(trace.jobs), lifetimes[number]
+    return with_columns(trace, job=job, jobs=(*trace.jobs, *jobs), lifetime=lifetime)
 
 
 def _scale_resources(resources: api.Resources, size: float) -> api.Resources:
@@ -185,7 +247,8 @@ def _to_services(trace: Trace, _: Settings, __: PortableRandom) -> Trace:
         if kind[number] == len(kinds):
             kinds.append(own if is_service(own) else replace(own, name=f"{TASK_SERVICE}{number}", labels=_MOVABLE))
     at = trace.at + np.arange(len(trace)) - np.searchsorted(trace.at, trace.at)
-    return replace(trace, kinds=tuple(kinds), kind=kind, at=np.maximum.accumulate(at))
+    found = replace(trace, kinds=tuple(kinds), kind=kind, at=np.maximum.accumulate(at), jobs=())
+    return with_note(found, "services: the tasks of jobs now start one by one") if trace.jobs else found
 
 
 def _when(text: str) -> tuple[api.Duration, api.Duration | None]:
@@ -230,7 +293,7 @@ STEPS: dict[str, TraceTransform] = {
     "lifetimes": TraceTransform(
         "Replace the lifetimes",
         (Setting("law", parse_lifetime, None, "a distribution such as exponential:10m, or `endless`"),),
-        lambda trace, settings, rng: with_columns(trace, lifetime=draw_lifetimes(settings["law"], rng, len(trace))),
+        _draw_other_lifetimes,
     ),
     "thin": TraceTransform(
         "Keep a share of the batches, chosen at random",
@@ -250,7 +313,7 @@ STEPS: dict[str, TraceTransform] = {
     "first": TraceTransform(
         "Keep the first tasks",
         (Setting("tasks", parse_positive, None, "number of tasks"),),
-        lambda trace, settings, _: with_columns(trace, tasks=np.arange(min(settings["tasks"], len(trace)))),
+        _keep_first,
     ),
     "jitter": TraceTransform(
         "Delay each batch randomly, for sources with coarse times",
@@ -259,6 +322,18 @@ STEPS: dict[str, TraceTransform] = {
     ),
     "services": TraceTransform(
         "Give each task without a service one of its own, so that it can be moved", (), _to_services
+    ),
+    "jobs": TraceTransform(
+        "Make a job of each batch, with the lifetime of its first task",
+        (
+            Setting("users", count, "0", "number of users, drawn for each job; 0: none"),
+            Setting("queues", count, "0", "number of queues, drawn for each job; 0: none"),
+            Setting("priorities", parse_positive, "1", "number of priorities from 0 on, drawn for each job"),
+            Setting(
+                "request", distribution_parser(factor), "", "requested time / lifetime, at least 1: a distribution"
+            ),
+        ),
+        _to_jobs,
     ),
     "machines": TraceTransform(
         "Replace the workload's machines",

@@ -34,7 +34,7 @@ _ROW = re.compile(
 
 def read_vmtable(path: Path, settings: TableSettings) -> Trace:
     """Read the VMs. Those of a deployment that are created in the same step are a batch."""
-    table = read_table(path, COLUMNS, settings, headless=COLUMNS, key="deploymentid")
+    table = read_table(path, COLUMNS, settings, headless=COLUMNS, keys=("deploymentid",))
     created, deleted = (
         [cell.removesuffix(".0") for cell in table.texts(column)] for column in ("vmcreated", "vmdeleted")
     )
@@ -56,7 +56,7 @@ def read_vmtable(path: Path, settings: TableSettings) -> Trace:
 
 def read_huawei(path: Path, settings: TableSettings) -> Trace:
     """Read the VMs of Huawei-East-1. Those without a deletion stay."""
-    table = read_table(path, HUAWEI_COLUMNS, settings, key="vmid")
+    table = read_table(path, HUAWEI_COLUMNS, settings, keys=("vmid",))
     names, times, types = (table.texts(column) for column in ("vmid", "time", "type"))
     ends = {name: time for name, time, kind in zip(names, times, types, strict=True) if kind == "1"}
     table.leave_out([kind == "1" for kind in types], "deletions, which are the ends of other rows")

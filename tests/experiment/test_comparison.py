@@ -21,7 +21,7 @@ from swarmlab.experiment.comparison import (
 from swarmlab.experiment.measures import parse_measures
 from swarmlab.experiment.report_text import describe_conditions
 from swarmlab.experiment.runs import FailedRun
-from swarmlab.experiment.trial import FailedSeed, Trial
+from swarmlab.experiment.trial import FailedSeed, Trial, verdict_sentence
 
 
 def _compare(baseline: list[float], candidate: list[float], metric: str = "moves", **rules: object) -> Comparison:
@@ -78,6 +78,13 @@ def test_metric_that_is_better_or_the_same_does_not_delay_the_verdict() -> None:
     assert (found.effects[0].verdict, found.verdict) == ("inconclusive", "inconclusive")
     found = _compare(BASE, [value - step for value, step in zip(BASE, (0, 0, 9, 0, 0, 8, 0, 0), strict=True)])
     assert (found.effects[0].verdict, found.verdict) == ("inconclusive", "same")
+    assert found.reason == "not worse; may be better: moves"
+    gain = f"moves by up to {-100 * found.effects[0].change_low:.1f} %"
+    assert (
+        verdict_sentence(found, "old")
+        == f"new is not worse than old, and may be better: {gain}. More seeds can decide."
+    )
+    assert verdict_sentence(_compare(BASE, BASE), "old").startswith("new is as good as old")
 
 
 @pytest.mark.parametrize(

@@ -214,5 +214,6 @@ def test_action_and_examples_match_the_command(step: ModuleType, env: dict[str, 
     build_call(
         step.command({f"AB_{name.upper().replace('-', '_')}": text for name, text in given.items()}, tmp_path)[1:]
     )
+    assert build_call(step.command({"AB_CANDIDATE": "a", "AB_ARGUMENTS": "--seeds=4"}, tmp_path)[1:]).options.seeds == 4
     job = yaml.safe_load((ROOT / "examples/ci/gitlab-ab.yml").read_text())["compare-strategy"]
     build_call(shlex.split(job["script"][-1])[1:])

@@ -11,7 +11,7 @@ import pytest
 
 from swarmlab.api import NodeId, Service, ServiceId, TaskState, Version
 from swarmlab.cli.laboratory.reproduce.commands import DATA
-from swarmlab.experiment.trace_player import node_of, service_spec, task_spec
+from swarmlab.experiment.trace_objects import node_of, service_spec, task_spec
 from swarmlab.manager.scheduler.demand import to_group
 from swarmlab.plugin import Host, with_default_plugins
 from swarmlab.testing import SchedulerHarness, a_task

@@ -10,7 +10,7 @@ import pytest
 from swarmlab.api import InvalidSpec, NodeId, Resources, generic_amount
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate
-from swarmlab.experiment.trace_player import node_of
+from swarmlab.experiment.trace_objects import node_of
 from swarmlab.manager.constraint import Constraints
 from swarmlab.traces import TaskKind, Trace
 from swarmlab.traces.docker_swarm import read_docker

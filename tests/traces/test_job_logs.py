@@ -56,7 +56,10 @@ def test_public_logs_are_read_completely(name: str, real: Path) -> None:
     rows = [[float(cell) for cell in line.split()] for line in file.read_text().splitlines() if line[:1] not in ";"]
     trace = open_trace(str(file))
     # A job of 0 s is one of a nanosecond.
-    wanted = [(row[1], row[3] or 1e-9, int(row[7] if row[7] > 0 else row[4]), Resources(S)) for row in rows]
+    ran = [min(row[3], row[8] if row[8] > 0 else row[3]) or 1e-9 for row in rows]
+    sizes = [int(row[7] if row[7] > 0 else row[4]) for row in rows]
+    wanted = [(row[1], time, size, Resources(S)) for row, time, size in zip(rows, ran, sizes, strict=True)]
+    assert [job.name for job in trace.jobs] == [f"{row[0]:.0f}" for row in rows]
     assert sorted(jobs(trace), key=repr) == sorted(wanted, key=repr)
     assert len(rows) > 4
     assert len(trace.machines) == {"CTC-SP2-1996": 0, "NASA-iPSC-1993": 128, "lublin_256": 256}[name]
@@ -77,6 +80,7 @@ def test_jobs_become_tasks_for_processors_or_nodes(tmp_path: Path) -> None:
         "machines have 1GiB for each processor; the log has no sizes",
         "rows left out: 1, parts of a job that has a line of its own; the first in line 6",
         "rows left out: 1, jobs that were cancelled before they started; the first in line 5",
+        "jobs that depend on an earlier one, but arrive at their own time: 1",
     ]
     last = (90, 30, 1, Resources(S))
     nodes = [(5, 600, 2, Resources(8 * S, 8 * GIB)), (5, 600, 1, Resources(4 * S, 4 * GIB)), last]

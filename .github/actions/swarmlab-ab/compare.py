@@ -26,18 +26,22 @@ IGNORED_CODES = (1, 3)
 
 def command(env: Mapping[str, str], folder: Path) -> list[str]:
     """Return the command for the inputs of the action."""
-    words = ["swarmlab", "ab", "--candidate", env["AB_CANDIDATE"], "--seeds", env.get("AB_SEEDS") or "30"]
+    words = ["swarmlab", "ab", "--candidate", env["AB_CANDIDATE"]]
+    arguments = shlex.split(env.get("AB_ARGUMENTS", ""))
+    # `ab` refuses a flag with two values, so one of the further arguments replaces its input.
+    given = {argument.partition("=")[0] for argument in arguments}
     baseline = env.get("AB_BASELINE") or (env["AB_CANDIDATE"] if env.get("AB_BASELINE_REF") else "")
     for flag, value in (
+        ("--seeds", env.get("AB_SEEDS") or "30"),
         ("--baseline", baseline),
         ("--baseline-ref", env.get("AB_BASELINE_REF")),
         ("--cluster", env.get("AB_CLUSTER")),
         ("--workload", env.get("AB_WORKLOAD")),
     ):
-        words += [flag, value] if value else []
+        words += [flag, value] if value and flag not in given else []
     for gate in filter(None, map(str.strip, env.get("AB_GATES", "").splitlines())):
         words += ["--gate", gate]
-    words += shlex.split(env.get("AB_ARGUMENTS", ""))
+    words += arguments
     for flag, name in (("markdown", "md"), ("html", "html"), ("junit", "xml"), ("json", "json")):
         words += [f"--{flag}", str(folder / f"report.{name}")]
     return words

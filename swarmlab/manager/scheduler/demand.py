@@ -9,6 +9,7 @@ from operator import attrgetter, itemgetter
 from typing import NamedTuple, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.orchestrator.slot_reconciler import MOVE_TO
@@ -24,6 +25,10 @@ from swarmlab.plugin import (
     family_asked,
 )
 from swarmlab.store import Snapshot
+
+#: Labels of a task without a service that belongs to a job: the job's unique name, user, queue and priority.
+JOB_LABEL, USER_LABEL, QUEUE_LABEL = "swarmlab.job", "swarmlab.user", "swarmlab.queue"
+PRIORITY_LABEL = "swarmlab.priority"
 
 _NO_RESOURCES = api.Resources()
 _ANYWHERE = api.Placement()
@@ -195,7 +200,7 @@ def to_group(group_id: str, first: api.Task, service: api.Service | None, count:
     """Return the group of `count` tasks equal to `first`."""
     annotations = service.spec.annotations if service is not None else first.service_annotations
     placement = first.spec.placement or _ANYWHERE
-    return Group(
+    group = Group(
         id=group_id,
         service=first.service_id,
         service_name=annotations.name,
@@ -211,6 +216,16 @@ def to_group(group_id: str, first: api.Task, service: api.Service | None, count:
         host_ports=host_ports(first.endpoint),
         drivers=required_drivers(first.spec, first.networks),
     )
+    labels = first.annotations.labels
+    if not labels or not job_of(first):
+        return group
+    user, queue, priority = labels.get(USER_LABEL, ""), labels.get(QUEUE_LABEL, ""), labels.get(PRIORITY_LABEL, 0)
+    return replace(group, job=labels[JOB_LABEL], user=user, queue=queue, priority=int(priority))
+
+
+def job_of(task: api.Task) -> str:
+    """Return the name of the task's job; empty if it has none."""
+    return "" if task.service_id else task.annotations.labels.get(JOB_LABEL, "")
 
 
 def group_of_service(service: api.Service, count: int, networks: Iterable[api.NetworkAttachment] = ()) -> Group:
@@ -242,7 +257,7 @@ def _preferences(placement: api.Placement) -> tuple[str, ...]:
     )
 
 
-#: Key of equal tasks: service and spec version. Without a version (-1), all that the filters read, as bytes.
+#: Key of equal tasks: service and spec version. Without a version (-1), all that the filters read and the job.
 Key = tuple[api.ServiceId, int, bytes]
 _PENDING, _REMOVE = api.TaskState.PENDING, api.TaskState.REMOVE
 
@@ -303,7 +318,7 @@ class PendingTasks:
         preassigned: defaultdict[Key, list[api.Task]] = defaultdict(list)
         moving: list[api.Task] = []
         ending: list[api.Task] = []
-        spec, spec_key = None, (api.ServiceId(""), -1, b"")
+        spec, annotations, spec_key = None, None, (api.ServiceId(""), -1, b"")
         first = next(iter(self.tasks.values())).meta.created_at if self.tasks else None
         has_one_age = True
         #: {service: (spec version, tasks) of its latest unassigned one}, which is faster to find than a key
@@ -324,12 +339,18 @@ class PendingTasks:
                 continue
             if version is not None and task.service_id:
                 key = (task.service_id, version.index, b"")
-            elif task.spec is spec and not task.service_id and task.endpoint is None and not task.networks:
+            elif (
+                task.spec is spec
+                and task.annotations is annotations
+                and not task.service_id
+                and task.endpoint is None
+                and not task.networks
+            ):
                 key = spec_key  # Encoding is slow, and tasks without a service often share their spec.
             else:
                 key = group_key(task)
                 if not task.service_id and task.endpoint is None and not task.networks:
-                    spec, spec_key = task.spec, key
+                    spec, annotations, spec_key = task.spec, task.annotations, key
             tasks = (preassigned if task.node_id else unassigned)[key]
             tasks.append(task)
             if not task.node_id and task.service_id and version is not None:
@@ -367,7 +388,7 @@ def group_key(task: api.Task) -> Key:
     """Return the key of the task's group."""
     if task.service_id and task.spec_version is not None:
         return task.service_id, task.spec_version.index, b""
-    content = (task.spec, task.endpoint, required_drivers(task.spec, task.networks))
+    content = (task.spec, task.endpoint, required_drivers(task.spec, task.networks), job_of(task))
     return task.service_id, -1, msgspec.msgpack.encode(content)
 
 

@@ -19,7 +19,7 @@ from swarmlab.manager.scheduler.decision_history import (
 )
 from swarmlab.manager.scheduler.demand import is_active, occupies_node, to_group
 from swarmlab.manager.scheduler.filters import count_shortages, pending_reason, refusal_texts
-from swarmlab.manager.scheduler.round import GANG
+from swarmlab.manager.scheduler.gangs import GANG
 from swarmlab.manager.scheduler.suggestions import suggest_changes
 from swarmlab.manager.scheduler.view import SchedulerView, to_service_view
 from swarmlab.plugin import Group, Ints, Proof, Refusals

@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import repeat
-from typing import Any, Final, NamedTuple
+from typing import Any
 
 import numpy as np
 from msgspec.structs import replace
@@ -32,6 +32,7 @@ from swarmlab.manager.scheduler.demand import (
 )
 from swarmlab.manager.scheduler.devices import DeviceChoice
 from swarmlab.manager.scheduler.filters import count_shortages, pending_code, pending_reason
+from swarmlab.manager.scheduler.gangs import GANG, job_shortage, plan_with_gangs
 from swarmlab.manager.scheduler.node_columns import NodeColumns
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import (
@@ -40,7 +41,6 @@ from swarmlab.plugin import (
     Host,
     Ints,
     Placement,
-    Plan,
     Proof,
     Refusals,
     Strategy,
@@ -176,10 +176,14 @@ class SchedulingRound:
             self._execute(parts, groups, left, recorded)
         for own, _, strategy in parts:
             for group in [group for group in own if left[group.id].tasks]:
+                if group.job and self._history is None and left[group.id].tasks[-1].status.err:
+                    continue  # It keeps its first reason, and a queue of jobs can be long.
                 found = count_shortages(self._view.refusals(group))
                 code: api.PendingCode | None = None
                 if group.id in held:
                     found, code = (held[group.id], *found), GANG
+                elif group.job and 0 < (room := int(self._view.capacity(group).sum())) < group.count:
+                    found, code = (job_shortage(group.job, room, group.count), *found), GANG
                 elif self._view.capacity(group).any():
                     found = (api.Shortage(strategy.name, f"strategy {strategy.name} held it back", 0), *found)
                     code = "strategy"
@@ -455,7 +459,8 @@ def _proof_fields(proof: Proof) -> dict[str, Any]:
 
 
 def _group_fields(group: Group, strategy: Strategy | None) -> dict[str, Any]:
-    return {"strategy": _strategy_name(strategy), "group": group.id, "service": group.service_name}
+    fields = {"strategy": _strategy_name(strategy), "group": group.id, "service": group.service_name}
+    return {**fields, "job": group.job} if group.job else fields
 
 
 def _refusal_reason(refused: Sequence[Refusals], place: int) -> api.Reason:
@@ -465,69 +470,3 @@ def _refusal_reason(refused: Sequence[Refusals], place: int) -> api.Reason:
     if not found:
         return api.Reason("plugin", "the other tasks of the group take what is left")
     return api.Reason(pending_code(found), "; ".join(shortage.text for shortage in found))
-
-
-#: Name of the shortage that explains why a gang waits.
-GANG: Final = "gang"
-
-
-class GangPlan(NamedTuple):
-    """Plans that place no gang in part."""
-
-    #: The plan of each strategy.
-    parts: tuple[StrategyPlan, ...]
-    #: {group: why its gang waits}
-    waiting: Mapping[str, api.Shortage]
-
-
-def plan_with_gangs(requested: Sequence[Group], view: SchedulerView, host: Host) -> GangPlan:
-    """Return the strategies' plans for `requested`, without the gangs that cannot be placed as a whole.
-
-    The strategies plan again without these gangs, so that other groups can use the room that a part of a gang would
-    take. A gang also waits until all tasks of its replicated services exist.
-    """
-    if not host.hooks.gangs:
-        return GangPlan(host.plan_groups(requested, view), {})
-    gangs: dict[str, list[Group]] = {}
-    for group in requested:
-        name = host.gang(group)
-        if name:
-            gangs.setdefault(name, []).append(group)
-    waiting: dict[str, api.Shortage] = {}
-    all_groups = requested
-    incomplete = {name: why for name, why in _incomplete(gangs, view, host).items() if why}
-    while True:
-        for name, why in incomplete.items():
-            waiting |= {group.id: api.Shortage(GANG, f"gang {name}: {why}", 0) for group in gangs.pop(name)}
-        requested = [group for group in requested if group.id not in waiting]
-        parts = host.plan_groups(requested, view)
-        placed: dict[str, int] = {}
-        for placement in (placement for part in parts for placement in part.plan.placements):
-            placed[placement.group] = placed.get(placement.group, 0) + placement.total
-        incomplete = {}
-        for name, groups in gangs.items():
-            wanted, found = sum(group.count for group in groups), sum(placed.get(group.id, 0) for group in groups)
-            if found < wanted:
-                incomplete[name] = f"room for {found} of {wanted} tasks"
-        if not incomplete:
-            held = [group for group in all_groups if group.id in waiting]
-            without = [StrategyPlan((group,), Plan(), host.registry.select(group).strategy) for group in held]
-            return GangPlan((*parts, *without), waiting)
-
-
-def _incomplete(gangs: Mapping[str, Sequence[Group]], view: SchedulerView, host: Host) -> dict[str, str]:
-    """Return {gang: how many of its tasks exist} for the gangs with missing tasks."""
-    if not gangs:
-        return {}
-    missing: dict[str, int] = {}
-    for service in view.services.values():
-        name = host.gang(view.group_of(service.id)) if service.mode == "replicated" else ""
-        if name in gangs:
-            active = int(view.nodes.tasks_of(service.id).sum())
-            missing[name] = missing.get(name, 0) + max(0, service.replicas - active)
-    found = {}
-    for name, groups in gangs.items():
-        there = sum(group.count for group in groups)
-        if there < missing.get(name, 0):
-            found[name] = f"{there} of {missing[name]} tasks have come"
-    return found

@@ -132,6 +132,8 @@ def _show_summary(found: "Summary") -> None:
         "span": _span(found.span_seconds),
         "tasks": f"{found.tasks:,}",
         "batches": f"{found.batches:,}",
+        "jobs": f"{found.jobs:,}" if found.jobs else "",
+        "users": f"{found.users:,}" if found.users else "",
         "kinds": f"{found.kinds:,}",
         "services": f"{found.services:,}" if found.services else "",
         "lifetimes": lives,

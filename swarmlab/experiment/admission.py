@@ -1,0 +1,60 @@
+"""Admission: finds the tasks and jobs of a trace that the machines cannot hold, even if all are empty."""
+
+from collections import Counter
+from collections.abc import Sequence
+from functools import cache
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from swarmlab import api
+from swarmlab.component.virtual_time import EPOCH
+from swarmlab.experiment.repacking import empty_view, find_unplaceable
+from swarmlab.manager.scheduler.demand import to_group
+from swarmlab.plugin import Host
+from swarmlab.traces import Trace
+from swarmlab.traces.trace import LISTED_IN_NOTE, job_bounds
+
+
+class RejectedTasks(NamedTuple):
+    """Tasks that can never start. Those of jobs are left out, as batch systems refuse them; others stay pending."""
+
+    #: A flag for each task of the trace.
+    mask: NDArray[np.bool_]
+    notes: Sequence[str] = ()
+
+
+def find_rejected(
+    trace: Trace, specs: Sequence[api.TaskSpec], arrives: NDArray[np.bool_], nodes: Sequence[api.Node], host: Host
+) -> RejectedTasks:
+    """Return the tasks that fit on no machine, and all tasks of the jobs that do not fit as a whole.
+
+    `specs` has the spec of each kind, `arrives` whether each task arrives within the run.
+    """
+    counts = np.bincount(trace.kind[arrives], minlength=len(specs))
+    wanted = [spec if count else None for spec, count in zip(specs, counts, strict=True)]
+    refused = find_unplaceable(wanted, nodes, host)
+    notes = [
+        f"{counts[kind]} tasks of {trace.kinds[kind].name} fit on no machine: {why}" for kind, why in refused.items()
+    ]
+    mask = np.isin(trace.kind, list(refused)) & arrives
+    if not trace.jobs:
+        return RejectedTasks(mask, notes)
+    view = empty_view(nodes, (), host, EPOCH)
+
+    @cache
+    def fits(kind: int, count: int) -> bool:
+        group = view.register_group(to_group(f"kind:{kind}x{count}", api.Task(spec=specs[kind]), None, count))
+        return bool(view.capacity(group).sum() >= count)
+
+    kinds, names = trace.kind.tolist(), []
+    firsts, afters = job_bounds(trace)
+    for job, first, after in zip(trace.jobs, firsts.tolist(), afters.tolist(), strict=True):
+        if arrives[first] and not all(fits(kind, count) for kind, count in Counter(kinds[first:after]).items()):
+            mask[first:after] = True
+            names.append(job.name)
+    if names:
+        listed = ", ".join(names[:LISTED_IN_NOTE]) + ", ..." * (len(names) > LISTED_IN_NOTE)
+        notes.append(f"Jobs left out, since they do not fit on the empty machines: {len(names):,} ({listed})")
+    return RejectedTasks(mask, notes)

@@ -1,0 +1,86 @@
+"""Converts the machines, task kinds and jobs of a trace to objects of the store."""
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.api.quantities import format_duration
+from swarmlab.manager.constraint import Constraints
+from swarmlab.manager.scheduler.demand import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL
+from swarmlab.plugin.run_times import RUN_TIME_LABEL
+from swarmlab.traces import TaskKind, TraceJob, TraceMachine
+from swarmlab.traces.machines import USUAL_LABELS
+
+_PENDING = api.TaskStatus(state=api.TaskState.PENDING)
+
+
+def node_of(machine: TraceMachine, node_id: api.NodeId, state: api.NodeState = api.NodeState.READY) -> api.Node:
+    """Convert a machine to a node, with the labels that nodes usually have.
+
+    Raises:
+        InvalidSpec: A resource is negative.
+    """
+    resources = machine.resources
+    if min(resources.nano_cpus, resources.memory_bytes) < 0:
+        raise api.InvalidSpec(
+            f"machine {machine.name}: {resources.nano_cpus / 1e9:g} CPUs and {resources.memory_bytes} bytes of memory, "
+            "wanted: 0 or more"
+        )
+    return api.Node(
+        id=node_id,
+        spec=api.NodeSpec(annotations=api.Annotations(labels={**USUAL_LABELS, **machine.labels})),
+        status=api.NodeStatus(state=state),
+        description=api.NodeDescription(hostname=machine.name, resources=resources),
+    )
+
+
+def task_spec(kind: TaskKind) -> api.TaskSpec:
+    """Convert a task kind to a task spec.
+
+    Raises:
+        InvalidSpec: A resource is negative, or a constraint is invalid.
+    """
+    resources = kind.resources
+    if min(resources.nano_cpus, resources.memory_bytes, kind.max_replicas) < 0:
+        raise api.InvalidSpec(
+            f"tasks of {kind.name}: {resources.nano_cpus / 1e9:g} CPUs, {resources.memory_bytes} bytes of memory, at "
+            f"most {kind.max_replicas} on a node; wanted: 0 or more"
+        )
+    if kind.constraints:
+        try:
+            Constraints.parse(kind.constraints)
+        except api.InvalidSpec as error:
+            raise api.InvalidSpec(f"tasks of {kind.name}: {error}") from error
+    return api.TaskSpec(
+        container=api.ContainerSpec(image="workload"),
+        resources=api.ResourceRequirements(reservations=resources),
+        placement=api.Placement(constraints=kind.constraints, max_replicas=kind.max_replicas),
+    )
+
+
+def service_spec(kind: TaskKind, replicas: int) -> api.ServiceSpec:
+    """Convert a task kind to a service with this number of replicas. Raises the same exceptions as `task_spec`."""
+    return api.ServiceSpec(
+        annotations=api.Annotations(name=kind.name, labels=kind.labels),
+        task=task_spec(kind),
+        replicated=api.ReplicatedService(replicas),
+    )
+
+
+def pending_task(kind: TaskKind, spec: api.TaskSpec, job: TraceJob | None) -> api.Task:
+    """Return a task without an id and a service. A job's requested time is its declared run time."""
+    task = api.Task(
+        spec=spec,
+        service_annotations=api.Annotations(name=kind.name),
+        desired_state=api.TaskState.RUNNING,
+        # The task needs no network, so the allocator can be skipped.
+        status=_PENDING,
+    )
+    if job is None:
+        return task
+    own = {JOB_LABEL: job.name, USER_LABEL: job.user, QUEUE_LABEL: job.queue, PRIORITY_LABEL: str(job.priority)}
+    labels = {**kind.labels, RUN_TIME_LABEL: format_duration(job.requested)} if job.requested else kind.labels
+    return replace(
+        task,
+        annotations=api.Annotations(labels=own),
+        service_annotations=api.Annotations(name=kind.name, labels=labels),
+    )
