@@ -139,15 +139,30 @@ def single_exception(error: Exception) -> Exception:
     return error
 
 
+#: Folders of swarmlab and of Python's standard library.
+_PACKAGE, _PYTHON = (f"{folder}/" for folder in (Path(__file__).parents[1], Path(traceback.__file__).parent))
+
+
+def _is_library(file: str) -> bool:
+    """Return whether a file belongs to Python, swarmlab or an installed package. Compiled ones have relative names."""
+    is_installed = "/site-packages/" in file or "/dist-packages/" in file
+    return is_installed or file.startswith((_PACKAGE, _PYTHON, "<frozen")) or file.endswith((".pyx", ".pxd"))
+
+
 def summarize_exception(error: BaseException, path: str = "") -> str:
-    """Return an exception in one line, with its last line in `path`, or else in any file.
+    """Return an exception in one line, with its last line in `path`, or else in a file of the user.
+
+    If a library raised it below that line, the library's line follows. Without a file of the user, it is the last line.
 
     The error for a missing attribute names the nearest public ones, if the class has a text `__missing_member__`. A
     `__getattr__` could do that too, but would slow down the access to every attribute.
     """
     frames = traceback.extract_tb(error.__traceback__)
-    own = [frame for frame in frames if path and Path(frame.filename).name == Path(path).name] or frames
-    at = f" ({Path(own[-1].filename).name}, line {own[-1].lineno})" if own else ""
+    own = [frame for frame in frames if path and Path(frame.filename).name == Path(path).name]
+    own = own or [frame for frame in frames if not _is_library(frame.filename)] or frames
+    below = [frame for frame in frames[-1:] if frame is not own[-1] and not frame.filename.startswith((_PACKAGE, "<"))]
+    lines = [f"{Path(frame.filename).name}, line {frame.lineno}" for frame in (*own[-1:], *below)]
+    at = f" ({', then '.join(lines)})" if lines else ""
     if isinstance(error, SyntaxError) and error.lineno is not None:
         at = f" ({Path(error.filename or path).name}, line {error.lineno})"
         return f"{type(error).__name__}: {error.msg}{at}"

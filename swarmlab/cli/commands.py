@@ -46,6 +46,8 @@ class Command(NamedTuple):
         if declare.__doc__:
             start, _, rest = declare.__doc__.partition("\n")
             parser.explain(f"{start}\n{dedent(rest)}".rstrip())
+        # A result of an experiment would hide that a value was dropped.
+        parser.refuses_repetitions = declare.__module__.startswith("swarmlab.cli.laboratory.")
         declare(parser)
 
     def function(self) -> Callable[..., Any]:

@@ -95,10 +95,24 @@ def _run(words: list[str], on_loaded: Callable[[], None] | None) -> int:
     function = call.command.function()
     if on_loaded is not None:
         on_loaded()
-    result = function(call.options)
+    try:
+        result = function(call.options)
+    except Exception as error:
+        if getattr(call.options, "debug", None) and error.__cause__ is not None:
+            _print_cause(error)
+        raise
     if isinstance(result, Coroutine):
         result = _awaited(result)
     return Exit.OK if result is None else int(result)
+
+
+def _print_cause(error: BaseException) -> None:
+    """Print the traceback of the first exception that led to this one."""
+    import traceback
+
+    while error.__cause__ is not None:
+        error = error.__cause__
+    traceback.print_exception(error)
 
 
 class ParsedCommand(NamedTuple):

@@ -22,6 +22,17 @@ FORMATS = ("table", "wide", "json", "jsonl", "yaml", "name")
 DEFAULT_TIMEOUT = "30s"
 
 
+class SingleValue(argparse.Action):
+    """Stores the value of a flag that has one, and reports a second one to the parser."""
+
+    def __call__(
+        self, parser: argparse.ArgumentParser, options: argparse.Namespace, value: object, flag: str | None = None
+    ) -> None:
+        if flag is not None and isinstance(parser, Parser):
+            parser.check_repetition(self, value)
+        setattr(options, self.dest, value)
+
+
 class Parser(argparse.ArgumentParser):
     """Argument parser that suggests similar flags, accepts no abbreviations, and reads `--flag=false`."""
 
@@ -38,6 +49,20 @@ class Parser(argparse.ArgumentParser):
         self.checks: list[Callable[[argparse.Namespace], object]] = []
         #: Exit codes that mean something else for this command than for most; an empty text removes one.
         self.own_exits: dict[int, str] = {}
+        #: Whether a flag with two different values is refused. Otherwise a warning says that the last one counts.
+        self.refuses_repetitions = False
+        #: {flag with one value: the one that was given}
+        self._given: dict[argparse.Action, object] = {}
+        self.register("action", None, SingleValue)
+
+    def check_repetition(self, action: argparse.Action, value: object) -> None:
+        """Raise UsageError, or warn, if the flag already has another value."""
+        if self._given.get(action, value) != value:
+            text = f"{action.option_strings[-1]} is given twice with different values"
+            if self.refuses_repetitions:
+                raise UsageError(f"{text}, wanted: once", self.prog)
+            print(f"Warning: {text}; the last one counts", file=sys.stderr)
+        self._given[action] = value
 
     def read(self, arguments: list[str]) -> argparse.Namespace:
         """Return the parsed and checked options.
@@ -45,6 +70,7 @@ class Parser(argparse.ArgumentParser):
         Raises:
             UsageError: A flag or an argument is unknown, missing or has an invalid value.
         """
+        self._given.clear()
         # The rest of a command line cannot have flags in between.
         mixed = all(action.nargs not in (argparse.REMAINDER, argparse.PARSER) for action in self._actions)
         options = self.parse_intermixed_args(arguments) if mixed else self.parse_args(arguments)
@@ -368,8 +394,11 @@ def limits_of(options: argparse.Namespace) -> "CandidateLimits":
     from swarmlab import api
     from swarmlab.experiment.runs import OWN_FILES, CandidateLimits
 
-    decision = options.decision_timeout
+    decision, is_debugged = options.decision_timeout, bool(getattr(options, "debug", None))
+    if is_debugged and (decision, options.run_timeout, options.memory_limit) != (None, None, None):
+        raise UsageError("--debug cannot be combined with --decision-timeout, --run-timeout or --memory-limit")
     return CandidateLimits(
+        in_process=is_debugged,
         decision=OWN_FILES.decision if decision is None else api.Duration(decision),
         run=api.Duration(options.run_timeout or 0),
         memory=options.memory_limit or 0,

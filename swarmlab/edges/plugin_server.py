@@ -9,6 +9,7 @@ import random
 import resource
 import signal
 import socket
+import sys
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cache, cached_property
@@ -92,6 +93,8 @@ class PluginServer(PluginConnection):
 
     def run(self) -> None:
         """Answer calls until the manager ends."""
+        if os.environ.get("PYTHONBREAKPOINT", "") == "":  # Otherwise it is turned off, or a remote debugger.
+            sys.breakpointhook = _refuse_breakpoint
         while True:
             call = self.receive()
             assert isinstance(call, Call), "nothing was called"
@@ -205,6 +208,11 @@ class PluginServer(PluginConnection):
     @cached_property
     def _installed(self) -> Catalog:
         return load_installed()
+
+
+def _refuse_breakpoint(*_: object, **__: object) -> None:
+    """Replace `breakpoint()`: this process has no terminal."""
+    raise RuntimeError("breakpoint() has no terminal in the plugin process; `swarmlab sim run --debug` has a debugger")
 
 
 def _check_object(found: Any, result: Any) -> Any:

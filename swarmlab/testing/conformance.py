@@ -14,6 +14,7 @@ from swarmlab.plugin import Catalog, Host, Move, Strategy, Trigger
 from swarmlab.plugin.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hook_implementations import require_hooks
 from swarmlab.plugin.loading import Offers, load_installed, load_plugin, load_strategy_class, raw_offers
+from swarmlab.plugin.validation import validate_strategy_class
 from swarmlab.testing.cases import Case, service_name
 from swarmlab.testing.desk import SchedulerHarness
 from swarmlab.testing.hash_seed import find_hash_differences
@@ -134,7 +135,7 @@ class Report(api.Value, frozen=True, kw_only=True):
 
 
 def conformance(
-    strategy: str,
+    strategy: str | type[Strategy],
     plugins: Sequence[str] = (),
     parameters: Mapping[str, Any] | None = None,
     *,
@@ -147,7 +148,7 @@ def conformance(
     """Run every check on the corner cases and on `cases` random clusters.
 
     Args:
-        strategy: A name, or "./file.py:Class".
+        strategy: A name, "./file.py:Class", or a class at the top level of a file.
         plugins: Plugins to load with it, as for `Host.load`.
         parameters: Parameters of the strategy and options of the plugins.
         cases: Number of random clusters.
@@ -162,6 +163,7 @@ def conformance(
         LimitExceeded: It was too slow or too large for the process of `catalog`.
     """
     known = load_installed() if catalog is None else catalog
+    strategy = to_spec(strategy, known)
     subject = StrategyUnderTest.load(strategy, plugins, dict(parameters or {}), known)
     subject.fresh()
     unknown = sorted({*allow, *checks} - set(CHECKS))
@@ -190,7 +192,7 @@ def conformance(
     return report
 
 
-def assert_conforms(strategy: str, plugins: Sequence[str] = (), **options: Any) -> None:
+def assert_conforms(strategy: str | type[Strategy], plugins: Sequence[str] = (), **options: Any) -> None:
     """Fail with the whole report unless `conformance` with these arguments passes."""
     report = conformance(strategy, plugins, **options)
     assert report.passed, f"\n{report}"
@@ -199,6 +201,24 @@ def assert_conforms(strategy: str, plugins: Sequence[str] = (), **options: Any) 
 def class_spec(cls: type[Strategy]) -> str:
     """Return the spec of a class in a file: "/path/file.py:Class"."""
     return f"{inspect.getsourcefile(cls)}:{cls.__name__}"
+
+
+def to_spec(strategy: str | type[Strategy], catalog: Catalog) -> str:
+    """Return the name or "/path/file.py:Class" of a strategy. Other processes load it by that.
+
+    Raises:
+        PluginError: It is no strategy, or no other process can import it.
+    """
+    if isinstance(strategy, str):
+        return strategy
+    validate_strategy_class(strategy, getattr(strategy, "__name__", "strategy"))
+    if strategy.name in catalog.strategies and load_strategy_class(strategy.name, catalog)[0] is strategy:
+        return strategy.name
+    if strategy.__qualname__ != strategy.__name__ or not getattr(inspect.getmodule(strategy), "__file__", None):
+        raise api.PluginError(
+            strategy.name, "", "the checks load it in other processes, wanted: a class at the top level of a file"
+        )
+    return class_spec(strategy)
 
 
 def _result(

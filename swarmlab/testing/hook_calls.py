@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 
 from swarmlab import api
-from swarmlab.plugin import Catalog, Group, Host, Moves, Plan, Refusals, Scores, Trigger
+from swarmlab.plugin import Catalog, Group, Host, Moves, Plan, Refusals, Scores, Strategy, Trigger
 from swarmlab.testing.cases import Case, Machine, ServiceCase
 from swarmlab.testing.random_clusters import random_case
 
@@ -26,7 +26,7 @@ class HookCall(api.Value, frozen=True, kw_only=True):
 
 
 def trace_hook_calls(
-    strategy: str,
+    strategy: str | type[Strategy],
     plugins: Sequence[str] = (),
     parameters: Mapping[str, Any] | None = None,
     *,

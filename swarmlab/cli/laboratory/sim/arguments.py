@@ -25,6 +25,9 @@ def run_arguments(parser: Parser) -> None:
         "--horizon", "DURATION", "with --workload: end at this virtual time (default: the end of the trace)", span
     )
     add_limits(parser)
+    parser.switch(
+        "--debug", "run your strategy and plugins in this process: breakpoint() works, errors have tracebacks"
+    )
     parser.switch("--regret", "compare each plan with the best possible one, which OR-Tools computes")
     parser.value("--objective", "NAME", "with --regret: spread, pack or load (default spread)")
     parser.value("--log", "FILE", "write the decision log to this file, one JSON object a line")

@@ -57,7 +57,7 @@ def run(options: argparse.Namespace) -> int:
         export = MetricsExport(options, f"{scenario.stem}@{seed}", [" ".join([name, *options.set]) for name in names])
     used = open_catalog(strategies or [*loaded.strategies], limits_of(options))
     start = time.monotonic()
-    with used as catalog, progress_bar(scenario.stem, quiet=bool(options.quiet)) as progress:
+    with used as catalog, progress_bar(scenario.stem, quiet=bool(options.quiet or options.debug)) as progress:
         results = [
             run_scenario(
                 scenario,
@@ -151,7 +151,9 @@ def run_workload(options: argparse.Namespace, regret: str, log: Path | None) -> 
     with scratch_directory() as scratch:
         log = scratch / DECISIONS if directory is not None else log
         code = Exit.OK
-        with progress_bar(f"{run.strategy} on {run.workload}"[:40], quiet=bool(options.quiet)) as progress:
+        with progress_bar(
+            f"{run.strategy} on {run.workload}"[:40], quiet=bool(options.quiet or options.debug)
+        ) as progress:
             try:
                 outcome = simulate(run, log=log, progress=progress, watch=export.arms[0].follow if export else None)
             except Interrupted as error:
