@@ -55,9 +55,12 @@ class DecisionLog:
             self._file = gzip.GzipFile("", "wb", 6, self._raw, 0)  # type: ignore[assignment]
         #: {event: number of lines}
         self.counts: dict[str, int] = {}
+        self._is_closed = False
 
     def __call__(self, at: api.Duration, component: str, event: str, fields: Mapping[str, Any]) -> None:
-        """Add a line to the log."""
+        """Add a line to the log, unless it is closed."""
+        if self._is_closed:
+            return
         self.counts[event] = self.counts.get(event, 0) + 1
         line = LogLine(at=at, component=component, event=event, fields=fields).encode() + b"\n"
         self._hash.update(line)
@@ -70,7 +73,8 @@ class DecisionLog:
         return self._hash.hexdigest()
 
     def close(self) -> None:
-        """Close the file."""
+        """End the log, and close the file."""
+        self._is_closed = True
         if self._file is not None and self._raw is not None:
             self._file.close()
             self._raw.close()
@@ -194,6 +198,7 @@ def simulate_trace(
     player = TracePlayer(trace, specs, cluster, own_nodes, rejected.mask, run_metrics.count_restarts)
 
     def finish(done: float) -> RunResult:
+        decision_log.close()  # It does not depend on the metrics that are wanted, for which the run may go on.
         times = {f"decision_ms_p{share}": percentile(np.array(spans), share / 100) / 1e6 for share in (50, 99)}
         more = {"rejected": int(rejected.mask.sum()) / int(arrives.sum()), **times}
         found = run_metrics.result(cluster.view, decision_log.sha256, more, [*notes, *_idle_notes(run, cluster)], done)
@@ -236,7 +241,6 @@ def _with_work(result: RunResult, trace: Trace, player: TracePlayer, cluster: Vi
     is_cut = bool(run.horizon) or result.done < 1
     is_long = not is_cut and not trace.jobs and player.unstarted > LONG_QUEUE
     if is_wanted and not is_cut and not is_long:
-        cluster.on_record = lambda *_: None
         player.run_until_all_start()
     elif not is_wanted and player.unstarted and not trace.jobs:
         return result

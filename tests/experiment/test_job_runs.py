@@ -244,6 +244,8 @@ def test_metrics_of_batches_do_not_depend_on_the_end_of_the_run():
     short, long = (run_workload(workload, "1x4cpu/64GiB", horizon=horizon) for horizon in ("0", "9m"))
     names = ("completion_seconds_mean", "slowdown_mean", "makespan_seconds", "use_cpu")
     assert short.metrics["unplaced"] > 0.5
+    cheap = simulate(Run(workload=workload, cluster="1x4cpu/64GiB", strategy="spread", metrics=("placed",)))
+    assert (cheap.log_sha256, "slowdown_mean" in cheap.metrics) == (short.log_sha256, False)
     assert [short.metrics[name] for name in names] == [long.metrics[name] for name in names]
 
 
