@@ -101,8 +101,10 @@ def lines(
 
     `empty` is its text if they have no value.
     """
+    # A quantile or a mean of nothing is NaN. Without it, Grafana shows the text in place of an empty graph.
+    numbers = [(f"({expr}) >= 0", legend) for expr, legend in queries]
     panel = (
-        _panel(timeseries.Panel(), title, about, unit, queries, width, 8)
+        _panel(timeseries.Panel(), title, about, unit, numbers, width, 8)
         .line_width(1)
         .fill_opacity(30 if stacked else 6)
         .no_value(empty)
@@ -158,19 +160,16 @@ def number(
 
 
 def sentences(
-    title: str, about: str, expr: str, *, height: int = 3, size: int | None = 15, side_by_side: bool = False
+    title: str, about: str, expr: str, *, height: int = 3, size: int = 15, side_by_side: bool = False
 ) -> stat.Panel:
-    """Return a panel with the sentences of `promql.sentence`, each in its colour, with letters of `size` pixels.
-
-    None: as large as they fit.
-    """
+    """Return a panel with the sentences of `promql.sentence`, each in its colour, with letters of `size` pixels."""
     steps = [
         (value or None, "transparent" if colour == "text" else f"dark-{colour}") for value, colour in enumerate(COLOURS)
     ]
     return (
         _stat(title, about, "none", expr, "{{text}}", 24, height, steps)
         .text_mode(BigValueTextMode.NAME)
-        .text(VizTextDisplayOptions().value_size(size) if size else VizTextDisplayOptions())
+        .text(VizTextDisplayOptions().value_size(size))
         .color_mode(BigValueColorMode.BACKGROUND_SOLID)
         .orientation(VizOrientation.VERTICAL if side_by_side else VizOrientation.HORIZONTAL)
         .no_value("unknown")

@@ -17,6 +17,8 @@ from promql import ALWAYS, first_of, or_zero, sentence
 from boards.status import NOT_ATTACHED, TARGETS, cluster_board
 
 _DAY = 86_400
+#: `swarmlab attach` counts the commits to its copy of the state, which say nothing about Docker's consensus.
+_OWN_MANAGERS = " unless on () swarmlab_attach_connected{@}"
 #: {legend: colour}. On this dashboard only the present state is green, never the past of a graph.
 _COLOURS = {
     **dict.fromkeys(("failed", "dropped"), "red"),
@@ -112,7 +114,7 @@ def create_board() -> Dashboard:
                 "s",
                 "min(swarmlab_certificate_expiry_timestamp_seconds{@}) - time()",
                 ((None, "red"), (3 * _DAY, "yellow"), (14 * _DAY, "green")),
-                empty="not exported",
+                empty="unknown",
             )
         )
         .with_row(Row("Tasks and services"))
@@ -174,12 +176,12 @@ def create_board() -> Dashboard:
                 "s",
                 (
                     "histogram_quantile(0.5, sum by (le) "
-                    "(rate(swarmlab_raft_commit_duration_seconds_bucket{@}[$window])))",
+                    "(rate(swarmlab_raft_commit_duration_seconds_bucket{@}[$window])))" + _OWN_MANAGERS,
                     "half",
                 ),
                 (
                     "histogram_quantile(0.99, sum by (le) "
-                    "(rate(swarmlab_raft_commit_duration_seconds_bucket{@}[$window])))",
+                    "(rate(swarmlab_raft_commit_duration_seconds_bucket{@}[$window])))" + _OWN_MANAGERS,
                     "99 %",
                 ),
                 empty=NOT_ATTACHED,
@@ -190,7 +192,7 @@ def create_board() -> Dashboard:
                 "Proposals",
                 "Changes to the cluster's state. Dropped ones were not committed; unknown ones may have been.",
                 "ops",
-                ("sum by (outcome) (rate(swarmlab_raft_proposals_total{@}[$window]))", "{{outcome}}"),
+                ("sum by (outcome) (rate(swarmlab_raft_proposals_total{@}[$window]))" + _OWN_MANAGERS, "{{outcome}}"),
                 empty=NOT_ATTACHED,
             )
         )

@@ -18,7 +18,7 @@ from panels import (
     value_texts,
     with_all,
 )
-from promql import ALWAYS, Colour, any_of, final, first_of, sampled, sentence, stored, with_label
+from promql import ALWAYS, Colour, any_of, final, first_of, number_sentence, sampled, sentence, stored, with_label
 
 from boards.arms import CHOSEN, ENDED, THIS, arm_variable, empty_nodes, final_node_tasks, node_tasks, placements
 
@@ -109,17 +109,23 @@ def _node_events(*, leave: bool) -> str:
 
 
 def _verdict() -> stat.Panel:
-    verdicts = (
-        sentence(stored("swarmlab_experiment_info", f'{_ARMS},verdict="{verdict}"'), colour, "$1", "summary")
-        for verdict, colour in _VERDICTS.items()
+    verdicts = any_of(
+        *(
+            sentence(stored("swarmlab_experiment_info", f'{_ARMS},verdict="{verdict}"'), colour, "$1", "summary")
+            for verdict, colour in _VERDICTS.items()
+        )
     )
+    # Three lines fit.
+    more = f"count({stored('swarmlab_experiment_info', _ARMS)}) - 2 > 1"
+    rest = number_sentence(more, "text", "There are $1 more candidates. Choose them under 'Arm', or see the scorecard.")
     imbalances = "max by (title) (" + final("swarmlab_arm_measure", f'{_ARMS},measure="imbalance_tasks"') + ")"
     least = f"({imbalances} == scalar(min({imbalances})))"
     return sentences(
         "Verdict",
         "The sentence of 'swarmlab ab' for each candidate. Green: better. Red: worse. Yellow: more seeds are needed.",
         first_of(
-            any_of(*verdicts),
+            any_of(f"bottomk(2, {verdicts}) and on () {more}", rest),
+            verdicts,
             sentence(
                 f"{imbalances} and on () count({imbalances}) == 1",
                 "blue",
@@ -135,7 +141,7 @@ def _verdict() -> stat.Panel:
             ),
         ),
         height=4,
-        size=None,
+        size=18,
     )
 
 

@@ -1,7 +1,8 @@
 """Dashboard of shadow strategies: what another strategy would have done with the same tasks."""
 
+from grafana_foundation_sdk.builders.common import VizTextDisplayOptions
 from grafana_foundation_sdk.builders.dashboard import Dashboard, Row
-from grafana_foundation_sdk.models.common import BigValueTextMode, VizOrientation
+from grafana_foundation_sdk.models.common import BigValueTextMode
 from panels import (
     lines,
     number,
@@ -44,7 +45,8 @@ def create_board() -> Dashboard:
                 width=12,
             )
             .decimals(2)
-            .orientation(VizOrientation.HORIZONTAL)
+            .wide_layout(False)
+            .text(VizTextDisplayOptions().title_size(14))
         )
         .with_panel(
             number(

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from swarmlab import api
 from swarmlab.daemon.lab_service import LabService
 from swarmlab.edges.prometheus import MetricsSource, ScrapeTarget, cluster_targets, process_metrics, with_cluster
-from swarmlab.metrics.registry import MetricsSnapshot, merge_snapshots
+from swarmlab.metrics.registry import Labels, MetricsSnapshot, merge_snapshots
 from swarmlab.node import DecisionCore
 from swarmlab.store import Snapshot
 
@@ -33,10 +33,9 @@ def _managers(view: Snapshot) -> MetricsSnapshot:
         for node in view.nodes()
         if node.manager_status is not None
     )
-    return {
-        "swarmlab_raft_leader": {(): 1},
-        "swarmlab_raft_managers": {("reachable",): reachable[True], ("unreachable",): reachable[False]},
-    }
+    managers: dict[Labels, float] = {("reachable",): reachable[True], ("unreachable",): reachable[False]}
+    # Without the status of any manager, the numbers would say that the quorum is lost.
+    return {"swarmlab_raft_leader": {(): 1}, "swarmlab_raft_managers": managers if reachable else {}}
 
 
 def attached_targets(view: Snapshot, address: str, *, is_https: bool) -> Iterator[ScrapeTarget]:

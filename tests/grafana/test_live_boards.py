@@ -207,6 +207,7 @@ NOT_OF_AN_ATTACHED_SWARM = {
         *("New connections", "Open connections", "Time to connect and to learn of changes"),
         *("Sessions", "Lateness of heartbeats", "Failed operations on nodes"),
         *("First certificate to expire", "Certificates", "Time to start a task"),
+        "Tolerated manager failures",  # The only manager of a local cluster is no node.
     },
     "scheduler": {"Distance from the optimum", "Why tasks wait", "Time until a task has a node"},
     "rebalancing": {
@@ -238,6 +239,7 @@ def test_an_attached_swarm_is_on_all_boards_without_an_alert(tmp_path: Path) -> 
                     board = OpenBoard(server, name, start)
                     empty = board.empty_panels()
                     assert empty <= NOT_OF_AN_ATTACHED_SWARM.get(name, set()), name
+                    assert name != "cluster" or "Proposals" in empty
                     for title in empty:
                         assert "the line at the top" not in board.panels[title][0]["fieldConfig"]["defaults"]["noValue"]
                     if name != "compare":

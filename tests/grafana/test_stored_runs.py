@@ -114,6 +114,16 @@ def test_a_scenario_shows_the_node_that_stays_empty(
 
 
 @needs_prometheus
+def test_the_verdict_counts_the_candidates_that_it_has_no_room_for(tmp_path: Path) -> None:
+    others = [word for name in ("random", "balanced", "spread") for word in ("--candidate", name)]
+    link = store(*PACKING, *others, "--cluster", "5x4cpu/16GiB", "--horizon", "20s")
+    with compose_prometheus(tmp_path) as server:
+        best, _, rest = open_link(server, link).last("Verdict")
+    assert best.startswith("binpack is better")
+    assert rest.startswith("There are 2 more candidates.")
+
+
+@needs_prometheus
 def test_a_run_of_months_has_no_gaps_and_does_not_reach_the_present(tmp_path: Path) -> None:
     workload = "poisson:rate=0.00001/s,span=9000h,lifetime=exponential:100h,tasks=320"
     link = store("sim", "run", "-q", "--cluster", "2x4cpu/16GiB", "--workload", workload)
