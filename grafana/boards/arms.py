@@ -33,7 +33,9 @@ def empty_nodes(scope: str) -> stat.Panel:
     """Return a panel for each arm with the number and the names of its empty nodes."""
     own = f"{scope},{THIS}"
     count = "max(" + final("swarmlab_arm_measure", f'{own},measure="nodes_empty"') + ")"
-    mean = f'max(avg_over_time(swarmlab_arm_measure{{{own},measure="nodes_empty"}}[$__range]))'
+    # Each leader of a live cluster has a series of its own, for its part of the time.
+    samples = f'swarmlab_arm_measure{{{own},measure="nodes_empty"}}[$__range]'
+    mean = f"sum(sum_over_time({samples})) / sum(count_over_time({samples}))"
     empty = f"({final_node_tasks(own)} == 0)"
     return repeated(
         sentences(

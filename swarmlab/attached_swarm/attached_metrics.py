@@ -33,9 +33,10 @@ def _managers(view: Snapshot) -> MetricsSnapshot:
         for node in view.nodes()
         if node.manager_status is not None
     )
-    managers: dict[Labels, float] = {("reachable",): reachable[True], ("unreachable",): reachable[False]}
-    # Without the status of any manager, the numbers would say that the quorum is lost.
-    return {"swarmlab_raft_leader": {(): 1}, "swarmlab_raft_managers": managers if reachable else {}}
+    found: dict[str, dict[Labels, float]] = {"swarmlab_raft_leader": {(): 1}}
+    if reachable:  # Without the status of any manager, the numbers would say that the quorum is lost.
+        found["swarmlab_raft_managers"] = {("reachable",): reachable[True], ("unreachable",): reachable[False]}
+    return found
 
 
 def attached_targets(view: Snapshot, address: str, *, is_https: bool) -> Iterator[ScrapeTarget]:

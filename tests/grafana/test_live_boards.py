@@ -102,7 +102,8 @@ def test_a_shadow_leaves_the_returned_node_empty_and_an_ended_cluster_is_not_gre
             assert OpenBoard(server, "cluster", start).number("Running tasks") == 8
             for title in ("Tasks on each node", "Reserved on each node"):
                 rows = {row.legend: row for row in OpenBoard(server, "scheduler", start).series(title)}
-                assert max(rows["w4"].values) < max(rows["w1"].values)
+                # Its time before the stop may lie between two steps.
+                assert "w4" not in rows or max(rows["w4"].values) < max(rows["w1"].values)
             nodes = OpenBoard(server, "compare", start).cells(f"Services on each node: {shadow}")
             assert ("w4" in nodes, sum(cells["web"] for cells in nodes.values())) == (False, 8)
 

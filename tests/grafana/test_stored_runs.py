@@ -99,7 +99,7 @@ def test_a_scenario_shows_the_node_that_stays_empty(
         board = open_link(server, link)
         [sentence] = board.last("Verdict")
         assert sentence.startswith(verdict)
-        assert list(board.last(f"Empty nodes: {spread}"))[:2] == ["1 at the end:", "w4"]
+        assert list(board.last(f"Empty nodes: {spread}")) == ["1 at the end:", "w4", "0.5 on average"]
         assert "none at the end" in board.last("Empty nodes: rebalance")
         rows = {row.legend: row for row in board.series(f"Tasks on each node: {spread}")}
         assert rows["w4"].last == 0
