@@ -2,7 +2,9 @@
 
 from collections.abc import Mapping
 
-from swarmlab.plugin import hookimpl
+from swarmlab.plugin import QUEUE_PREFIX, hookimpl
+
+from .queues import QUEUES
 
 #: {name: its module and class}, imported at first use.
 STRATEGIES = {
@@ -35,3 +37,9 @@ STRATEGIES = {
 def swarmlab_register_strategies() -> Mapping[str, str]:
     """Return the shipped strategies."""
     return {name: f"{__name__}.{path}" for name, path in STRATEGIES.items()}
+
+
+@hookimpl
+def swarmlab_register_plugins() -> Mapping[str, str]:
+    """Return the shipped queues."""
+    return {f"{QUEUE_PREFIX}{name}": f"{__name__}.queues.{module}" for name, module in QUEUES.items()}

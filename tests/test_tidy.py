@@ -230,11 +230,7 @@ def test_failed_seeds_belong_to_searches() -> None:
 def test_the_distribution_lists_every_package() -> None:
     """pyproject.toml lists the packages, since two top-level folders install under longer names."""
     listed = set(tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["setuptools"]["packages"])
-    present = {".".join(path.parent.relative_to(ROOT).parts) for path in (ROOT / "swarmlab").rglob("__init__.py")} | {
-        "swarmlab_plugins",
-        "swarmlab_strategies",
-    }
-    assert listed == present
+    assert listed == {_module_name(path) for path in MODULES if path.name == "__init__.py"}
 
 
 def test_the_distribution_requires_what_is_imported() -> None:

@@ -389,6 +389,22 @@ def add_limits(parser: Parser) -> None:
     )
 
 
+def add_preemption_cost(parser: Parser) -> None:
+    """Add `--preemption-cost`."""
+
+    def parse(text: str) -> object:
+        from swarmlab import api
+        from swarmlab.experiment.runs import parse_preemption_cost
+
+        try:
+            return parse_preemption_cost(text)
+        except api.InvalidSpec as error:
+            raise ValueError(str(error)) from error
+
+    what = "with a queue: time that a preemption adds to a job; after a comma, to one of several tasks (default 0)"
+    parser.value("--preemption-cost", "DURATION[,DURATION]", what, parse)
+
+
 def limits_of(options: argparse.Namespace) -> "CandidateLimits":
     """Return the limits that the user chose."""
     from swarmlab import api

@@ -26,6 +26,7 @@ from swarmlab.edges.plugin_wire import (
     LoadedStrategy,
     PluginConnection,
     RngState,
+    hook_signature,
     members_of,
     types_of,
 )
@@ -42,9 +43,9 @@ from swarmlab.plugin import (
     PluginError,
     Strategy,
     hookimpl,
-    hookspecs,
 )
 from swarmlab.plugin.circuit_breaker import CodeInterrupted, LimitExceeded
+from swarmlab.plugin.jobs import JobPlacer
 from swarmlab.process.message_socket import MessageSocket, OversizedMessage
 from swarmlab.process.owned_process import OwnedProcess, Program, StartProcess
 
@@ -299,6 +300,8 @@ _HOOK_NAMES = {"plan_in_background": "think", "rank": "standing", "evaluate": "j
 class _ProcessConnection(PluginConnection):
     """A running process. It may read the views that it was called with, until the outermost call ends."""
 
+    ending_errors = (CallCancelled, KeyboardInterrupt)
+
     def __init__(self, start: StartProcess, seconds_left: Callable[[], float]) -> None:
         super().__init__()
         #: Whether the process has answered.
@@ -409,6 +412,8 @@ class _ProcessConnection(PluginConnection):
         for number in call.released:
             self._objects.pop(number, None)
         target, name = self._objects[call.target], call.name
+        if isinstance(target, JobPlacer):
+            return getattr(target, name)(*self.decode(call.arguments, types_of(members_of(JobPlacer)[name][0])[0]))
         if name in BRANCHES:
             return self._register(target.after(self.same(*self.decode(call.arguments, (BRANCHES[name],)))))
         if name == "rng":
@@ -494,15 +499,17 @@ def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: Loade
     """Return an object with the hook implementations of the plugin."""
 
     def hook(name: str, names: Sequence[str]) -> Callable[..., Any]:
-        result = types_of(getattr(hookspecs, name))[1]
+        result = types_of(hook_signature(name))[1]
 
         def call(*arguments: Any) -> Any:
             found = (_ACTIVE.get() or loader).call(remote, name, arguments, result)
             return _to_limits(found) if name == "swarmlab_limit" else found
 
         call.arguments = tuple(names)  # type: ignore[attr-defined]
+        # The arguments of a queue are not those of its hook.
+        declared = () if name == "swarmlab_schedule" else names
         call.__signature__ = inspect.Signature(  # type: ignore[attr-defined]
-            [inspect.Parameter(name, inspect.Parameter.POSITIONAL_OR_KEYWORD) for name in names]
+            [inspect.Parameter(name, inspect.Parameter.POSITIONAL_OR_KEYWORD) for name in declared]
         )
         return hookimpl(call)
 

@@ -30,12 +30,13 @@ from swarmlab.edges.plugin_wire import (
     LoadedStrategy,
     PluginConnection,
     RngState,
+    hook_signature,
     members_of,
     types_of,
 )
 from swarmlab.plugin import API, Catalog, ClusterView, NodeTable, Option, Strategy
-from swarmlab.plugin import hookspecs as specs
 from swarmlab.plugin.hook_implementations import HookFunction, collect_hook_implementations
+from swarmlab.plugin.jobs import JobPlacer
 from swarmlab.plugin.loading import (
     is_file,
     is_strategy,
@@ -60,6 +61,7 @@ _HOOKS = {
     "usages": "swarmlab_usage",
     "limits": "swarmlab_limit",
     "gangs": "swarmlab_gang",
+    "queues": "swarmlab_schedule",
 }
 #: Arguments of these types are compared by value.
 _PLAIN_TYPES = (str, int, float)
@@ -114,6 +116,8 @@ class PluginServer(PluginConnection):
         return value.number
 
     def from_number(self, kind: type, number: int) -> object:
+        if kind is JobPlacer:
+            return RemotePlacer(self, number)
         found = (RemoteView if kind is ClusterView else RemoteNodeTable)(self, number)
         found.sent = self._values.get(number, {})
         return found
@@ -136,9 +140,11 @@ class PluginServer(PluginConnection):
             types, result = types_of(getattr(Strategy, call.name))
         else:
             _, function, names = self._plugins[call.target][call.name]
-            spec = getattr(specs, call.name)
+            spec = hook_signature(call.name)
             types, result = types_of(spec)
-            known = dict(zip(inspect.signature(spec).parameters, types, strict=True))
+            known = dict(
+                zip([name for name in inspect.signature(spec).parameters if name != "self"], types, strict=True)
+            )
             types = tuple(known[name] for name in names)
         arguments = self.decode(call.arguments, types)
         before, self._rng = self._rng, None
@@ -340,6 +346,23 @@ class RemoteView(_ViewMembers):  # type: ignore[misc]
     def after(self, change: Any) -> "RemoteView":
         name = next(name for name, kind in BRANCHES.items() if isinstance(change, kind))
         return RemoteView(self._server, self._server.call(self.number, name, (change,), int), self._shared)
+
+
+class RemotePlacer(JobPlacer):
+    """The placer of a turn, which is in the manager."""
+
+    def __init__(self, server: PluginServer, number: int) -> None:
+        self._server, self._number = server, number
+
+    def find_victims(self, job: str, candidates: list[str]) -> list[str] | None:
+        found: list[str] | None = self._server.call(self._number, "find_victims", (job, candidates), list[str] | None)
+        return found
+
+    def start(self, job: str, victims: list[str]) -> bool:
+        return bool(self._server.call(self._number, "start", (job, victims), bool))
+
+    def preempt(self, job: str) -> None:
+        self._server.call(self._number, "preempt", (job,), None)
 
 
 def default_memory() -> int:

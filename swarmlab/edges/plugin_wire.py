@@ -14,7 +14,9 @@ import msgspec
 import numpy as np
 
 from swarmlab import api
-from swarmlab.plugin import CallCancelled, ClusterView, Moves, NodeTable, Option, Placement, Plan
+from swarmlab.plugin import CallCancelled, ClusterView, Moves, NodeTable, Option, Placement, Plan, hookspecs
+from swarmlab.plugin.jobs import JobPlacer
+from swarmlab.plugin.turn import QueueState
 from swarmlab.plugin.validation import InvalidResult
 
 #: Extension types of msgpack: an array of numbers, and one of strings.
@@ -133,6 +135,12 @@ def types_of(function: Callable[..., Any]) -> tuple[tuple[Any, ...], Any]:
     return tuple(hints.get(name, Any) for name in names), hints.get("return", Any)
 
 
+def hook_signature(hook: str) -> Callable[..., Any]:
+    """Return the function whose annotations are the types of a hook's call. A turn itself stays in the process."""
+    found: Callable[..., Any] = QueueState.run_turn if hook == "swarmlab_schedule" else getattr(hookspecs, hook)
+    return found
+
+
 @cache
 def members_of(cls: type) -> Mapping[str, tuple[Callable[..., Any], bool]]:
     """Return {name: (function, whether it is a property)} of the public members of a class of the plugin API."""
@@ -147,6 +155,9 @@ def members_of(cls: type) -> Mapping[str, tuple[Callable[..., Any], bool]]:
 
 class PluginConnection(ABC):
     """One end of the connection. Subclasses say how messages travel, and which objects the other end may call."""
+
+    #: Exceptions that are no answer to a call, but end the work of this end.
+    ending_errors: tuple[type[BaseException], ...] = (CallCancelled,)
 
     def __init__(self) -> None:
         self._encoder = msgspec.msgpack.Encoder(enc_hook=self._encode_object)
@@ -215,7 +226,7 @@ class PluginConnection(ABC):
         """Execute a call of the other end and send the result, or the exception."""
         try:
             answer: Answer | CallError = Answer(self.encode(self.execute(call)))
-        except CallCancelled:
+        except self.ending_errors:
             raise
         except BaseException as error:  # sys.exit() of a plugin is an error of this call only.
             answer = _to_failure(error)
@@ -244,7 +255,7 @@ class PluginConnection(ABC):
             if value.dtype == np.object_:
                 return msgspec.msgpack.Ext(_TEXTS, _PLAIN.encode(value.tolist()))
             return msgspec.msgpack.Ext(_NUMBERS, _PLAIN.encode((value.dtype.str, value.shape, value.tobytes())))
-        if isinstance(value, ClusterView | NodeTable):
+        if isinstance(value, ClusterView | NodeTable | JobPlacer):
             return self.to_number(value)
         if isinstance(value, np.generic):
             return value.item()
@@ -255,7 +266,7 @@ class PluginConnection(ABC):
         raise NotImplementedError(f"{type(value).__name__} cannot be sent")
 
     def _decode_object(self, kind: type, value: Any) -> Any:
-        return self.from_number(kind, value) if kind in (ClusterView, NodeTable) else value
+        return self.from_number(kind, value) if kind in (ClusterView, NodeTable, JobPlacer) else value
 
 
 def _decode_array(code: int, data: memoryview) -> Any:

@@ -17,7 +17,7 @@ from swarmlab.traces import Trace
 from swarmlab.traces.trace import amounts, job_bounds
 
 #: First words of the metrics of batch work.
-JOB_METRICS = ("completion", "slowdown", "makespan", "use", "wait")
+JOB_METRICS = ("completion", "slowdown", "makespan", "use", "wait", "preemptions")
 #: Shorter jobs count as this long in the slowdown, which they would dominate otherwise.
 SHORTEST = 10 * api.SECOND
 #: Value for tasks that have not started.
@@ -33,8 +33,9 @@ class TaskTimes(NamedTuple):
     starts: NDArray[np.int64]
     #: Its end, which may lie ahead; `NOT_STARTED` while it waits, or if it has none.
     ends: NDArray[np.int64]
-    #: How often it was lost and created again.
+    #: How often it was created again, after a loss and after a preemption.
     restarts: NDArray[np.int32]
+    preemptions: NDArray[np.int32]
 
 
 def job_metrics(
@@ -68,6 +69,7 @@ def job_metrics(
     if trace.jobs:
         waits = np.maximum.reduceat(np.where(starts == NOT_STARTED, now, starts), first) - arrival
         found |= {"wait_seconds_mean": float(waits.mean()) / 1e9, "wait_seconds_max": int(waits.max()) / 1e9}
+        found["preemptions"] = float(np.maximum.reduceat(times.preemptions[tasks], first).sum())
         users = [trace.jobs[job].user if job >= 0 else "" for job in trace.job[tasks][first].tolist()]
         if any(users):
             names, user = np.unique(users, return_inverse=True)
@@ -92,8 +94,8 @@ def job_results(trace: Trace, times: TaskTimes, now: api.Duration) -> tuple[JobR
     sizes = [amounts(kind.resources) for kind in trace.kinds]
     cpus = [kind.resources.nano_cpus for kind in trace.kinds]
     gpus = [size.get("gpu", 0) + size.get("gpu_any", 0) / 1000 for size in sizes]
-    columns = (trace.kind, trace.at, times.starts, times.ends, times.restarts)
-    kinds, arrivals, starts, ends, restarts = (column.tolist() for column in columns)
+    columns = (trace.kind, trace.at, times.starts, times.ends, times.restarts, times.preemptions)
+    kinds, arrivals, starts, ends, restarts, preemptions = (column.tolist() for column in columns)
     firsts, afters = job_bounds(trace)
     return tuple(
         JobResult(
@@ -109,6 +111,7 @@ def job_results(trace: Trace, times: TaskTimes, now: api.Duration) -> tuple[JobR
             start_seconds=None if starts[first] == NOT_STARTED else starts[first] / 1e9,
             end_seconds=last / 1e9 if (last := max(ends[first:after])) <= now and min(ends[first:after]) >= 0 else None,
             restarts=max(restarts[first:after]),
+            preemptions=max(preemptions[first:after]),
         )
         for job, first, after in zip(trace.jobs, firsts.tolist(), afters.tolist(), strict=True)
         if arrivals[first] <= now

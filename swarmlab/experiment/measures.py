@@ -61,6 +61,7 @@ _METRICS: Mapping[str, MetricInfo] = {
     "moves": MetricInfo("lower", 0.5, True, "the number of moved tasks"),
     "disruption": MetricInfo("lower", 0.001, False, "the number of moves and restarts for each placement"),
     "completion": MetricInfo("lower", 0.1),
+    "preemptions": MetricInfo("lower", 0.5),
     "wait": MetricInfo("lower", 0.1),
     "slowdown": MetricInfo("lower", 0.01),
     "makespan": MetricInfo("lower", 0.1),

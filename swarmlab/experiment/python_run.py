@@ -2,17 +2,21 @@
 
 import os
 from collections.abc import Callable, Mapping, Sequence
+from types import SimpleNamespace
 from typing import Any
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
-from swarmlab.experiment.runs import CandidateLimits, Run, RunResult
+from swarmlab.experiment.runs import CandidateLimits, Run, RunResult, parse_preemption_cost
 from swarmlab.experiment.simulate import simulate
-from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Strategy
+from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Strategy, Turn, hookimpl
 from swarmlab.plugin.validation import validate_strategy_class
 
 #: The method `score` of a strategy, as a function.
 ScoreFunction = Callable[[Group, NodeTable, ClusterView], Scores | None]
+#: The hook `swarmlab_schedule` without options, and the name that it has in results.
+QueueFunction = Callable[[Turn], None]
+_QUEUE_NAME = "function"
 
 
 def run_workload(
@@ -22,13 +26,16 @@ def run_workload(
     *,
     parameters: Mapping[str, Any] | None = None,
     plugins: Sequence[str] = (),
+    queue: str | QueueFunction = "",
+    preemption_cost: str = "0",
     seed: int = 0,
     warmup: str = "0",
     horizon: str = "0",
 ) -> RunResult:
     """Return the result of `swarmlab sim run` with these flags: its `metrics`, `notes`, and a row for each of `jobs`.
 
-    `strategy` is a name, a class, or a function `score(group, nodes, view)`. `parameters` are the values of `--set`.
+    `strategy` is a name, a class, or a function `score(group, nodes, view)`. `queue` is a name, a file, or a
+    function of a turn. `parameters` are the values of `--set`.
 
     Raises:
         NotFound: A file does not exist.
@@ -42,12 +49,22 @@ def run_workload(
         strategy=chosen if isinstance(chosen, str) else chosen.name,
         parameters={name: str(value) for name, value in (parameters or {}).items()},
         plugins=tuple(plugins),
+        queue=queue if isinstance(queue, str) else _QUEUE_NAME,
+        preemption_cost=parse_preemption_cost(preemption_cost),
         seed=seed,
         warmup=parse_duration(warmup),
         horizon=parse_duration(horizon),
         limits=CandidateLimits(in_process=True),
     )
-    return simulate(run, strategy=None if isinstance(chosen, str) else chosen)
+    plugin = None if isinstance(queue, str) else _to_plugin(queue)
+    return simulate(run, strategy=None if isinstance(chosen, str) else chosen, queue=plugin)
+
+
+def _to_plugin(function: QueueFunction) -> object:
+    """Return a plugin with the function as its hook."""
+    if isinstance(function, type) or not callable(function):
+        raise api.InvalidSpec(f"queue is {function!r}, wanted: a name, a file, or a function (turn)")
+    return SimpleNamespace(swarmlab_schedule=hookimpl(lambda turn: function(turn)))
 
 
 def _to_class(given: type[Strategy] | ScoreFunction) -> type[Strategy]:

@@ -117,6 +117,7 @@ def describe_arm(arm: Arm) -> str:
         [
             arm.strategy,
             *(f"{key}={value}" for key, value in arm.parameters.items()),
+            *([f"queue {arm.queue}"] if arm.queue else []),
             *(f"plugin {plugin}" for plugin in arm.plugins),
             *([f"at {arm.ref}"] if arm.ref else []),
         ]

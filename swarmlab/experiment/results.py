@@ -145,7 +145,7 @@ def _versions() -> Iterable[tuple[str, str]]:
 def _inputs(run: Run) -> dict[str, str]:
     """Return {file: hash} for all files of the run: traces, scenarios, strategies, plugins."""
     # A name such as "spread" is not a file, even if a directory has the same name.
-    code = filter(is_file, (run.strategy, *run.plugins))
+    code = filter(is_file, (run.strategy, run.queue, *run.plugins))
     words = [*re.split(r"\s*\|\s*|\s+\+\s+", f"{run.workload} + {run.cluster}"), *code]
     found: dict[str, str] = {}
     for word in words:

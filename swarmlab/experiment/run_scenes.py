@@ -19,6 +19,7 @@ from swarmlab.manager.virtual_cluster import VirtualCluster
 from swarmlab.page import Scene, SceneRecorder, join_scenes, strategy_rule
 from swarmlab.page.scene import Saying, SlotChange
 from swarmlab.plugin import Host, with_default_plugins
+from swarmlab.plugin.loading import queue_specs
 from swarmlab.sim import load_scenario
 from swarmlab.sim.scenes import ScenarioRecording
 from swarmlab.store import Committed
@@ -124,8 +125,8 @@ def _repeat(run: Run) -> _RecordedRun:
 @contextmanager
 def _open_host(run: Run) -> Iterator[Host]:
     plugins = with_default_plugins(run.plugins)
-    with open_catalog([run.strategy, *plugins], run.limits) as catalog:
-        yield Host.load(run.strategy, plugins, dict(run.parameters), strict=True, catalog=catalog)
+    with open_catalog([run.strategy, *plugins, *queue_specs(run.queue)], run.limits) as catalog:
+        yield Host.load(run.strategy, plugins, dict(run.parameters), strict=True, catalog=catalog, queue=run.queue)
 
 
 def _record_scenario(run: Run) -> _RecordedRun:

@@ -29,6 +29,18 @@ class CandidateLimits(api.Value, frozen=True, kw_only=True):
 #: Limits for files of the user, who can stop a long run.
 OWN_FILES = CandidateLimits(run=api.Duration(0), memory=0)
 
+NO_COST = (api.Duration(0), api.Duration(0))
+_LARGEST_COST = 24 * api.HOUR
+
+
+def parse_preemption_cost(text: str) -> tuple[api.Duration, api.Duration]:
+    """Parse `40s`, or `40s,60s` for jobs of one task and of several. Raises InvalidSpec."""
+    costs = [api.parse_duration(part) for part in text.split(",")]
+    if len(costs) > len(NO_COST) or not all(0 <= cost <= _LARGEST_COST for cost in costs):
+        raise api.InvalidSpec(f"preemption cost {text!r}, wanted: one or two durations from 0 to 24h, such as 40s,60s")
+    return costs[0], costs[-1]
+
+
 #: Why a run has no result. "refused": a strategy or plugin raised an exception, or returned something invalid.
 FailureStatus = Literal["failed", "refused", "too-slow", "too-large"]
 
@@ -44,6 +56,10 @@ class Run(api.Value, frozen=True, kw_only=True):
     #: Parameters of the strategy, and of plugins as PLUGIN.KEY.
     parameters: Mapping[str, str] = field(default_factory=dict)
     plugins: tuple[str, ...] = ()
+    #: Name or file of the queue of jobs; empty: each job starts as soon as it fits.
+    queue: str = ""
+    #: Running time that a preemption adds to a job of one task, and to one of several.
+    preemption_cost: tuple[api.Duration, api.Duration] = NO_COST
     seed: int = 0
     #: Changes all random choices except the workload. This shows how much the metrics vary by chance.
     luck: int = 0
@@ -89,8 +105,8 @@ class JobResult(NamedTuple):
     end_seconds: float | None
     #: How often it lost a machine and waited again.
     restarts: int
-    #: How often it was stopped for another job. Strategies cannot do that.
-    preemptions: int = 0
+    #: How often the queue stopped it.
+    preemptions: int
 
 
 class RunResult(api.Value, frozen=True, kw_only=True):
@@ -140,20 +156,27 @@ class Arm(api.Value, frozen=True, kw_only=True):
     strategy: str
     parameters: Mapping[str, str] = field(default_factory=dict)
     plugins: tuple[str, ...] = ()
+    queue: str = ""
     #: Commit, tag or branch whose code runs the arm; empty: the current code.
     ref: str = ""
     #: As in `Run`.
     luck: int = 0
 
     def run(self, setting: Run, seed: int) -> Run:
-        """Return the run of this arm. Everything but strategy, plugins and seed comes from `setting`."""
+        """Return the run of this arm. Everything but strategy, plugins, queue and seed comes from `setting`."""
         return replace(
-            setting, strategy=self.strategy, parameters=self.parameters, plugins=self.plugins, seed=seed, luck=self.luck
+            setting,
+            strategy=self.strategy,
+            parameters=self.parameters,
+            plugins=self.plugins,
+            queue=self.queue,
+            seed=seed,
+            luck=self.luck,
         )
 
 
 def name_arms(arms: Iterable[Arm]) -> tuple[Arm, ...]:
-    """Return the arms with unique names: strategy, version, and the parameters in which they differ."""
+    """Return the arms with unique names: strategy, version, and the queues and parameters in which they differ."""
     arms = tuple(arms)
     common = {
         key: value for key, value in arms[0].parameters.items() if all(arm.parameters.get(key) == value for arm in arms)
@@ -161,6 +184,8 @@ def name_arms(arms: Iterable[Arm]) -> tuple[Arm, ...]:
     found: list[Arm] = []
     for arm in arms:
         own = [f"{key}={value}" for key, value in arm.parameters.items() if key not in common]
+        if arm.queue and any(other.queue != arm.queue for other in arms):
+            own.insert(0, _short(arm.queue))
         name = " ".join([_short(arm.strategy) + (f"@{arm.ref}" if arm.ref else ""), *own])
         taken = {other.name for other in found}
         number = 2

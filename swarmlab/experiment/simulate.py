@@ -33,6 +33,7 @@ from swarmlab.manager.virtual_cluster import VirtualCluster, found_virtual_clust
 from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import Group, Host, Strategy, with_default_plugins
 from swarmlab.plugin.circuit_breaker import LimitExceeded
+from swarmlab.plugin.loading import Offers, queue_specs, raw_offers
 from swarmlab.plugin.validation import require_decisions
 from swarmlab.store import Snapshot
 from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
@@ -98,6 +99,7 @@ def simulate(
     progress: Callable[[float], None] | None = None,
     watch: Watcher | None = None,
     strategy: type[Strategy] | None = None,
+    queue: object = None,
 ) -> RunResult:
     """Run a workload or scenario, and return its metrics.
 
@@ -107,6 +109,7 @@ def simulate(
         progress: Called with the completed share of the virtual time.
         watch: Called with the cluster and the duration of the run before it begins. It must not change the cluster.
         strategy: A class that replaces the strategy which `run` names.
+        queue: A plugin that replaces the queue which `run` names.
 
     Raises:
         LimitExceeded: A strategy or plugin reached one of `run.limits`. It ended with its process.
@@ -117,18 +120,24 @@ def simulate(
         Interrupted: The user pressed Ctrl-C. The exception has the result so far.
     """
     plugins = with_default_plugins(run.plugins)
-    with open_catalog([run.strategy, *plugins], run.limits) as catalog:
+    with open_catalog([run.strategy, *plugins, *queue_specs(run.queue)], run.limits) as catalog:
+        own = {} if queue is None else dict.fromkeys(queue_specs(run.queue), (queue, ""))
         host = Host.load(
             strategy or run.strategy,
             plugins,
             parameters=dict(run.parameters),
             strict=True,
-            catalog=catalog,
+            queue=run.queue,
+            catalog=replace(catalog, plugins=Offers({**raw_offers(catalog.plugins), **own}, "plugin"))
+            if own
+            else catalog,
             yardstick="optimal" if run.regret else "",
             measure={"objective": run.regret} if run.regret else {},
         )
         require_decisions(host.strategy, has_scorers=bool(host.hooks.scorers))
         if is_scenario(run.workload):
+            if run.queue:
+                raise api.InvalidSpec(f"{run.workload}: a scenario has no jobs for the queue {run.queue}")
             return simulate_scenario(run, host, log, progress, watch)
         trace = open_trace(run.workload, run.seed)
         machines, notes = open_machines(run.cluster) if run.cluster else (trace.machines, [])
@@ -159,6 +168,10 @@ def simulate_trace(
         )
     if not machines:
         raise api.InvalidSpec(f"{trace.name} has no machines, wanted: a cluster such as 100x16cpu/64GiB")
+    if run.queue and not trace.jobs:
+        raise api.InvalidSpec(
+            f"{trace.name} has no jobs for the queue {run.queue}, wanted: a log of jobs, or the step `| jobs`"
+        )
     specs = [task_spec(kind) for kind in trace.kinds]
     own_machines = tuple(machines) == trace.machines
     nodes = _nodes(machines, trace.events if own_machines else (), run.decision_seed)
@@ -195,7 +208,9 @@ def simulate_trace(
     if watch is not None:
         watch(cluster, end)
     own_nodes = [node.id for node in nodes] if own_machines else ()
-    player = TracePlayer(trace, specs, cluster, own_nodes, rejected.mask, run_metrics.count_restarts)
+    player = TracePlayer(
+        trace, specs, cluster, own_nodes, rejected.mask, run_metrics.count_restarts, run.preemption_cost
+    )
 
     def finish(done: float) -> RunResult:
         decision_log.close()  # It does not depend on the metrics that are wanted, for which the run may go on.
@@ -250,6 +265,8 @@ def _with_work(result: RunResult, trace: Trace, player: TracePlayer, cluster: Vi
             f"{'Jobs' if trace.jobs else 'Batches'} that still waited when {why}: {waiting:,}. They count as started "
             f"then, so completion, slowdown and makespan are too low{_USE_JOBS if is_long else ''}"
         )
+    if player.times.preemptions.any() and not any(run.preemption_cost):
+        notes.append("Preempted jobs lose no time here; --preemption-cost adds some")
     if player.longest_delay > REPORT_PERIOD and is_wanted:
         late = format_duration(api.Duration(-(-player.longest_delay // api.SECOND) * api.SECOND))
         notes.append(f"Ends were noticed up to {late} late while over {LONG_QUEUE:,} tasks waited{_USE_JOBS}")
@@ -271,6 +288,11 @@ def _unused_input_notes(trace: Trace, arrives: NDArray[np.bool_], host: Host, *,
     of_jobs = arrives & (trace.job != NO_JOB)
     if endless := len(np.unique(trace.job[of_jobs & (trace.lifetime == ENDLESS)])):
         notes.append(f"Jobs without an end, which keep their machines and count in no metric of jobs: {endless:,}")
+    if host.hooks.queues and (unknown := sum(not job.requested for job in trace.jobs)):
+        notes.append(
+            f"Jobs without a requested time, which a queue expects to run for 100 years: {unknown:,}. "
+            "The step `| requests:1` shows it the true run times"
+        )
     labelled = [trace.kinds[kind] for kind in np.unique(trace.kind[of_jobs]).tolist() if trace.kinds[kind].labels]
     if labelled and host.hooks.affinities:
         view = empty_view((), (), host, EPOCH)

@@ -15,6 +15,7 @@ from swarmlab.experiment.job_metrics import NOT_STARTED, TaskTimes
 from swarmlab.experiment.replica_player import ReplicaPlayer
 from swarmlab.experiment.run_metrics import FAILED
 from swarmlab.experiment.trace_objects import pending_task
+from swarmlab.manager.scheduler.round import PREEMPTED
 from swarmlab.manager.virtual_cluster import LOST_AFTER, VirtualCluster
 from swarmlab.store import Committed
 from swarmlab.traces import ENDLESS, MachineEvent, Trace
@@ -30,6 +31,8 @@ REPORT_PERIOD = api.SECOND
 LONG_QUEUE, REPORTS = 1000, 10_000
 #: Time after which the cluster has handled each change of the player, also the loss of a machine.
 _SETTLED = api.Duration(2 * LOST_AFTER)
+#: Limits for a queue whose timers go on for ever: events while no end is in sight, and preemptions without any end.
+MOST_IDLE_EVENTS = MOST_PREEMPTIONS = 100_000
 _NEVER = api.Instant(2**63 - 1)
 
 
@@ -47,6 +50,7 @@ class TracePlayer:
         nodes: The node of each machine of the trace; empty: ignore the machine events.
         rejected: Whether each task can never start. Those of jobs are not created.
         on_restarts: Called with the number of running tasks that are deleted because their job has lost another one.
+        preemption_cost: Time that a preemption adds to the run and the request of a job of one task, and of several.
     """
 
     def __init__(
@@ -57,17 +61,23 @@ class TracePlayer:
         nodes: Sequence[api.NodeId],
         rejected: NDArray[np.bool_] | None = None,
         on_restarts: Callable[[int], None] = lambda _: None,
+        preemption_cost: tuple[int, int] = (0, 0),
     ) -> None:
         self._trace = trace
         self._control_plane = control_plane
         self._nodes = nodes
         self._rejected = np.zeros(len(trace), np.bool_) if rejected is None else rejected
         self._on_restarts = on_restarts
+        self._preemption_cost = preemption_cost
+        #: {job: the cost of its preemptions so far}
+        self._costs: Counter[int] = Counter()
+        #: Number of turns with preemptions since the last end.
+        self._preemptions = 0
         self._specs = specs
         replicas = np.array([kind.service for kind in trace.kinds], np.bool_)[trace.kind]
         is_work = (trace.lifetime != ENDLESS) & ~replicas & ~self._rejected
         unknown = np.full(len(trace), NOT_STARTED, np.int64)
-        self.times = TaskTimes(is_work, unknown, unknown.copy(), np.zeros(len(trace), np.int32))
+        self.times = TaskTimes(is_work, unknown, unknown.copy(), *np.zeros((2, len(trace)), np.int32))
         #: Number of tasks with `is_work` that do not run yet or again, and of those in jobs that have not ended.
         self.unstarted = int(is_work.sum())
         self._open_job_tasks = int((is_work & (trace.job != NO_JOB)).sum())
@@ -116,8 +126,11 @@ class TracePlayer:
         self._run_while(lambda: self.unstarted > 0, _NEVER)
 
     def _run_while(self, is_open: Callable[[], bool], limit: api.Instant) -> None:
+        idle = 0
         while is_open():
-            last = max(self._last_change, self._replicas.last_end)
+            idle = 0 if self._ends else idle + 1
+            timer = self._control_plane.scheduler.next_turn if idle < MOST_IDLE_EVENTS else None
+            last = max(self._last_change, self._replicas.last_end, timer or self._last_change)
             until = limit if self._ends else min(limit, api.after(last, _SETTLED))
             if not self._step(until):
                 self._control_plane.heap.run_until(until)
@@ -131,7 +144,13 @@ class TracePlayer:
         if self._ends and (report_time := self._report_time(self._ends[0][0], limit)) <= limit:
             self._end(report_time)
             return True
-        return due is not None and due <= until and heap.step()
+        if due is None or due > until:
+            return False
+        if self._trace.jobs and self._next_arrival is not None and self._next_arrival.at == due:
+            heap.now = due  # Arrivals come before the timer of a queue.
+            self._control_plane.commit(self._pop_arrivals())
+            return True
+        return heap.step()
 
     def _report_time(self, end: api.Instant, limit: api.Instant) -> api.Instant:
         """Return when an end is reported. `limit`: time of the next event.
@@ -167,6 +186,8 @@ class TracePlayer:
         trace = self._trace
         first, end = self._batch_starts[self._next_batch : self._next_batch + 2]
         self._next_batch += 1
+        if self._next_arrival is not None:
+            self._next_arrival.cancel()
         self._schedule_arrival()
         names: list[api.TaskId] = []
         replicas: dict[int, list[int]] = {}
@@ -191,6 +212,8 @@ class TracePlayer:
         for name, kind, job in zip(names, *columns, strict=True):
             if (kind, job) not in models:
                 own = None if job == NO_JOB else self._trace.jobs[job]
+                if own is not None and own.requested and job in self._costs:
+                    own = replace(own, requested=api.Duration(own.requested + self._costs[job]))
                 models[kind, job] = pending_task(self._trace.kinds[kind], self._specs[kind], own)
             if job != NO_JOB:
                 self._job_tasks.setdefault(job, {})[name] = None
@@ -201,6 +224,7 @@ class TracePlayer:
 
     def _on_commit(self, event: Committed) -> None:
         lost: list[api.Task] = []
+        preempted: list[api.Task] = []
         for change in event.changes:
             task, old = change.object, change.old
             if type(task) is api.Task:
@@ -212,10 +236,15 @@ class TracePlayer:
                         self._on_running(task)
                     elif state in FAILED and not task.service_id:
                         lost.append(task)
+                elif task.status.message == PREEMPTED and change.kind is _UPDATED:
+                    preempted.append(task)
             elif type(task) is api.Node and task.status.state is api.NodeState.DOWN and change.kind is _UPDATED:
                 lost += [each for each in event.view.tasks_on(task.id) if not each.service_id]
+        heap = self._control_plane.heap
         if lost:
-            self._control_plane.heap.schedule_at(self._control_plane.heap.now, lambda: self._create_again(lost))
+            heap.schedule_at(heap.now, lambda: self._create_again(lost))
+        if preempted:
+            heap.schedule_at(heap.now, lambda: self._requeue(preempted))
 
     def _is_pending(self, task: api.Task) -> bool:
         if task.status.state >= _ASSIGNED:
@@ -269,12 +298,12 @@ class TracePlayer:
                 self._open_job_tasks -= self._forget(name) and bool(self.times.is_work[_number(name)])
                 ended.append(name)
         heap.now = max(heap.now, last)
+        self._preemptions = 0 if ended else self._preemptions
         self._last_change = max(self._last_change, heap.now)
         if self._pending:
             self.longest_delay = max(self.longest_delay, heap.now - first)
         changes = api.Changes.each([api.Delete(api.Task, name) for name in ended])
         if self._trace.jobs and self._next_arrival is not None and self._next_arrival.at == heap.now:
-            self._next_arrival.cancel()
             changes += self._pop_arrivals()
         self._control_plane.commit(changes)
 
@@ -288,21 +317,35 @@ class TracePlayer:
                 del self._job_tasks[job]
         return job != NO_JOB
 
-    def _create_again(self, lost: Sequence[api.Task]) -> None:
+    def _requeue(self, preempted: Sequence[api.Task]) -> None:
+        """Let preempted jobs wait again. Raises PluginError if the queue does nothing else any more."""
+        self._preemptions += 1
+        if self._preemptions > MOST_PREEMPTIONS:
+            queue = self._control_plane.host.hooks.queues[0].plugin
+            raise api.PluginError(queue, "", f"preempted jobs in {MOST_PREEMPTIONS:,} turns, and none has ended since")
+        self._create_again(preempted, is_preemption=True)
+
+    def _create_again(self, lost: Sequence[api.Task], *, is_preemption: bool = False) -> None:
         """Create lost tasks again, with the others of their jobs. No orchestrator does this without a service."""
         view, now = self._control_plane.view, self._control_plane.heap.now
         names = dict.fromkeys(task.id for task in lost if view.task(task.id) is not None)
+        costs: Counter[int] = Counter()
         for job in dict.fromkeys(map(self._job_of, names)):
+            if is_preemption:
+                costs[job] = self._preemption_cost[len(self._job_tasks[job]) > 1]
             self._starting.pop(job, None)
             others = [view.task(name) for name in self._job_tasks.get(job, ()) if name not in names]
             self._on_restarts(sum(task is not None and task.status.state is _RUNNING for task in others))
             names |= self._job_tasks.get(job, {})
+        self._costs.update(costs)
         actions: list[api.Action] = []
         for old in names:
             number, until = _number(old), self._end_of.pop(old, None)
-            self.times.restarts[number] += 1
-            name = api.TaskId(f"{old.partition('.')[0]}.{self.times.restarts[number]}")
-            self._remaining[name] = self._lifetime(old) if until is None else max(0, until - now)
+            (self.times.preemptions if is_preemption else self.times.restarts)[number] += 1
+            base, _, turn = old.partition(".")
+            name = api.TaskId(f"{base}.{int(turn or 0) + 1}")
+            rest = self._lifetime(old) if until is None else max(0, until - now)
+            self._remaining[name] = rest if rest == ENDLESS else rest + costs[self._job_of(old)]
             if self.times.ends[number] != NOT_STARTED:
                 self.times.ends[number] = NOT_STARTED
                 self.unstarted += 1

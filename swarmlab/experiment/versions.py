@@ -42,7 +42,10 @@ class CodeVersion(api.Value, frozen=True, kw_only=True):
     def run(self, run: Run) -> Run:
         """Return the run with the files of strategy and plugins from the commit. Workloads stay the same."""
         return replace(
-            run, strategy=self._file_at_commit(run.strategy), plugins=tuple(map(self._file_at_commit, run.plugins))
+            run,
+            strategy=self._file_at_commit(run.strategy),
+            queue=self._file_at_commit(run.queue),
+            plugins=tuple(map(self._file_at_commit, run.plugins)),
         )
 
     def _file_at_commit(self, spec: str) -> str:

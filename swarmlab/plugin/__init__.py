@@ -65,7 +65,8 @@ from swarmlab.plugin.filling import fill, level, spread_keys, spread_over
 from swarmlab.plugin.groups import Group, Reservation
 from swarmlab.plugin.hookspecs import Option, hookimpl, hookspec
 from swarmlab.plugin.host import Host, StrategyPlan
-from swarmlab.plugin.loading import Catalog, with_default_plugins
+from swarmlab.plugin.jobs import UNKNOWN_RUN_TIME, QueuedJob, ResourceAmounts
+from swarmlab.plugin.loading import QUEUE_PREFIX, Catalog, with_default_plugins
 from swarmlab.plugin.nodes import (
     PERCENTILE,
     WHOLE,
@@ -100,6 +101,7 @@ from swarmlab.plugin.renamed import serve_old_names
 from swarmlab.plugin.run_times import AGE_CLASSES, RUN_TIME_LABEL, RunTimeHistory, RunTimes, declared_run_time
 from swarmlab.plugin.strategy import API, Strategy, are_opposed
 from swarmlab.plugin.terms import AFFINITY_LABEL, NODE_KEYS, affinity_labels, affinity_terms, format_term, parse_term
+from swarmlab.plugin.turn import Turn
 from swarmlab.plugin.views import ClusterView, MoveRules, ServiceView, TaskView
 from swarmlab.process.function_process import FunctionProcess
 
@@ -117,9 +119,11 @@ __all__ = [
     "OWN",
     "PERCENTILE",
     "POOL_LABELS",
+    "QUEUE_PREFIX",
     "RUN_TIME_LABEL",
     "SECOND",
     "STRATEGY_LABEL",
+    "UNKNOWN_RUN_TIME",
     "WHOLE",
     "WINDOW",
     "Availability",
@@ -160,9 +164,11 @@ __all__ = [
     "PlanEvaluation",
     "PluginError",
     "Proof",
+    "QueuedJob",
     "Refusals",
     "Reservation",
     "ResolvedTerm",
+    "ResourceAmounts",
     "RunTimeHistory",
     "RunTimes",
     "Sample",
@@ -182,6 +188,7 @@ __all__ = [
     "Terms",
     "Texts",
     "Trigger",
+    "Turn",
     "UnknownPlugin",
     "UnmovedService",
     "Usage",

@@ -11,10 +11,13 @@ import pluggy
 from swarmlab.api import PluginError, summarize_exception
 from swarmlab.plugin import hookspecs
 from swarmlab.plugin.hookspecs import Option
+from swarmlab.plugin.turn import QueueState
 from swarmlab.plugin.validation import check_api, source_location, validate_options
 
 #: Attribute that pluggy sets on functions marked with `hookimpl`.
 _MARK = "swarmlab_impl"
+#: Arguments of `QueueState.run_turn`.
+QUEUE_ARGUMENTS = ("update", "placer", "options")
 
 
 class HookFunction(NamedTuple):
@@ -113,6 +116,15 @@ class HookImplementations(NamedTuple):
     gangs: tuple[HookFunction, ...]
     #: The options that were set.
     given: Mapping[str, Any]
+    #: Each takes the arguments of `QueueState.run_turn`.
+    queues: tuple[HookFunction, ...] = ()
+
+
+def _to_queue(hook: HookFunction) -> HookFunction:
+    """Return a function with the jobs of one cluster. One that stands for another process has them there."""
+    if hook.arguments == QUEUE_ARGUMENTS:
+        return hook
+    return HookFunction(hook.plugin, QueueState(hook.function, hook.arguments).run_turn, QUEUE_ARGUMENTS)
 
 
 def collect_hook_implementations(plugins: Mapping[str, Any], parameters: Mapping[str, Any]) -> HookImplementations:
@@ -155,4 +167,5 @@ def collect_hook_implementations(plugins: Mapping[str, Any], parameters: Mapping
         functions("swarmlab_limit"),
         functions("swarmlab_gang"),
         dict(parameters),
+        tuple(map(_to_queue, functions("swarmlab_schedule"))),
     )

@@ -21,6 +21,7 @@ from swarmlab.plugin.decisions import Decision, Limit, Refusals, Scores, Terms
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import NodeTable, Samples
 from swarmlab.plugin.strategy import Strategy
+from swarmlab.plugin.turn import Turn
 from swarmlab.plugin.views import ClusterView
 
 
@@ -93,6 +94,15 @@ def swarmlab_gang(group: Group, options: Mapping[str, Any]) -> str | None:
     The pending tasks of a gang are placed all or none. Called for pending groups, and for services, because a gang
     waits until all tasks of its replicated services exist. So the result must depend on `group` and `options` only. The
     first plugin that returns a name decides.
+    """
+
+
+@hookspec
+def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
+    """Start, reserve for and preempt jobs; the strategy places those that start. Provisional.
+
+    A plugin with this hook is a queue, and a simulation has at most one. It is called while jobs wait: after arrivals,
+    ends, changes of nodes, and its timers. A package registers the queue NAME as the plugin "queue-NAME".
     """
 
 

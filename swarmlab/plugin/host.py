@@ -27,8 +27,17 @@ from swarmlab.plugin.decisions import (
 )
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hook_implementations import HookFunction, HookImplementations, collect_hook_implementations
+from swarmlab.plugin.jobs import JobPlacer, TurnUpdate
 from swarmlab.plugin.listing import list_plugins, list_strategies
-from swarmlab.plugin.loading import Catalog, PluginLoader, is_file, load_installed, load_plugin, load_strategy_class
+from swarmlab.plugin.loading import (
+    Catalog,
+    PluginLoader,
+    is_file,
+    load_installed,
+    load_plugin,
+    load_queue,
+    load_strategy_class,
+)
 from swarmlab.plugin.nodes import Samples
 from swarmlab.plugin.plan_evaluator import NO_EVALUATION, PlanEvaluator
 from swarmlab.plugin.registry import (
@@ -63,6 +72,7 @@ _T = TypeVar("_T")
 _U = TypeVar("_U")
 #: Default limits of a live host.
 LIMITS = FaultPolicy()
+_ONLY_AS_QUEUE = "is a queue, and only simulated workloads have jobs; wanted: with --queue of `sim run` or `ab`"
 
 
 class StrategyPlan(NamedTuple):
@@ -106,6 +116,8 @@ class Host:
     ) -> None:
         catalog = catalog or Catalog()
         hooks = collect_hook_implementations(plugins or {}, parameters or {})
+        if hooks.queues and watch is not None:
+            raise api.PluginError(hooks.queues[0].plugin, "", _ONLY_AS_QUEUE)
         self.caller = PluginCaller(strict=strict, watch=watch, limits=limits)
         self.registry = PluginRegistry(strategy, hooks, catalog, origin, mover, sources, self.caller.add_fault)
         self.evaluator = yardstick or NO_EVALUATION
@@ -131,6 +143,7 @@ class Host:
         mover: str = "",
         watch: DeadlineRunner | None = None,
         limits: FaultPolicy = LIMITS,
+        queue: str = "",
     ) -> Self:
         """Return a host with the named strategy and plugins.
 
@@ -148,6 +161,7 @@ class Host:
             mover: Rebalance strategy, if another strategy than `strategy` moves tasks.
             watch: Runs calls with a deadline in a live cluster; without it there are no timeouts and circuit breakers.
             limits: Timeouts and circuit breaker settings for the watch.
+            queue: Name or file of the plugin that decides when jobs start; empty: each one as soon as it fits.
 
         Raises:
             UnknownPlugin: There is no strategy or plugin of that name.
@@ -167,6 +181,11 @@ class Host:
             loaded[name] = plugin
             if is_file(spec):
                 files[name] = spec
+        if queue:
+            plugin, queue = load_queue(queue, catalog)
+            if queue in loaded:
+                raise api.PluginError(queue, "", "is the name of the queue and of a plugin, wanted: different names")
+            loaded[queue] = plugin
 
         def create(name: str, parameters: Mapping[str, Any]) -> Strategy:
             return create_strategy(load_strategy_class(name, catalog)[0], parameters, name)
@@ -181,7 +200,7 @@ class Host:
             if "objective" in constructor_parameters(load_strategy_class(yardstick, catalog)[0], yardstick):
                 goal.setdefault("objective", "pack" if placing.aim == "pack" else "spread")
             evaluator = PlanEvaluator(create(yardstick, goal), str(goal.get("objective", "")), sample)
-        return cls(
+        host = cls(
             placing,
             loaded,
             fallback=None if strict or fallback == strategy else create(fallback, {}),
@@ -195,6 +214,12 @@ class Host:
             limits=limits,
             sources=PluginSources(strategy if is_file(strategy) else "", own, files, mover),
         )
+        queues = [hook.plugin for hook in host.hooks.queues]
+        if others := [name for name in queues if name != queue]:
+            raise api.PluginError(others[0], "", _ONLY_AS_QUEUE)
+        if queue and not queues:
+            raise api.PluginError(queue, "", "is no queue, wanted: a function swarmlab_schedule(turn) with @hookimpl")
+        return host
 
     def clone(self, strategy: str | type[Strategy] = "", parameters: Mapping[str, Any] | None = None) -> Self:
         """Return a host that decides as this one does and shares no state with it. It has no observers.
@@ -300,6 +325,11 @@ class Host:
         """Return the gang of the group, from the first plugin that names one; "" if it has none."""
         found = self._call_hooks(self.hooks.gangs, "swarmlab_gang", validate_gang, group)
         return next((name for _, name in found if name), "")
+
+    def schedule(self, update: TurnUpdate, placer: JobPlacer) -> int | None:
+        """Give the queue a turn. Return the time of its timer, if it has set one."""
+        found = self._call_hooks(self.hooks.queues, "swarmlab_schedule", _check_timer, update=update, placer=placer)
+        return next((timer for _, timer in found), None)
 
     def score(self, group: Group, view: ClusterView) -> tuple[Scores, ...]:
         """Return the scores of the group's strategy, then those of each plugin."""
@@ -503,6 +533,10 @@ def _call_hook(hook: HookFunction, arguments: Mapping[str, Any], check: Callable
         return None
     nodes = arguments["nodes"]
     return check(result, 0 if nodes is None else len(nodes), hook.plugin)
+
+
+def _check_timer(result: object, _: int, __: str) -> int:
+    return check_type(result, int)
 
 
 def _check_observer(result: object, _: int, __: str) -> None:

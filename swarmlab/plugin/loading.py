@@ -38,6 +38,8 @@ _RESERVED = frozenset(
     )
 )
 
+#: Beginning of the names under which queues are registered as plugins.
+QUEUE_PREFIX = "queue-"
 #: Plugins that every cluster uses.
 DEFAULT_PLUGINS = ("affinity",)
 
@@ -419,6 +421,21 @@ def load_plugin(spec: str, catalog: Catalog) -> tuple[Any, str]:
     if is_file(spec):
         require_hooks(plugin, name)
     return plugin, name
+
+
+def queue_specs(queue: str) -> tuple[str, ...]:
+    """Return the name or file of a queue as that of a plugin; nothing for an empty text."""
+    return (queue if is_file(queue) else f"{QUEUE_PREFIX}{queue}",) if queue else ()
+
+
+def load_queue(queue: str, catalog: Catalog) -> tuple[Any, str]:
+    """Return the plugin of a queue's name or file, and the queue's name. Raises the same errors as `load_plugin`."""
+    [spec] = queue_specs(queue)
+    if not is_file(spec) and spec not in catalog.plugins:
+        names = [name.removeprefix(QUEUE_PREFIX) for name in catalog.plugins if name.startswith(QUEUE_PREFIX)]
+        look_up(queue, dict.fromkeys(names, (None, "")), "queue", catalog)
+    plugin, name = load_plugin(spec, catalog)
+    return plugin, name if is_file(spec) else queue
 
 
 def with_default_plugins(plugins: Sequence[str]) -> tuple[str, ...]:

@@ -10,6 +10,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.traces.distributions import (
     PortableRandom,
+    RandomLaw,
     Setting,
     count,
     distribution_parser,
@@ -124,6 +125,24 @@ def _draw_other_lifetimes(trace: Trace, settings: Settings, rng: PortableRandom)
     return with_columns(trace, lifetime=lifetime, jobs=jobs)
 
 
+def _draw_requests(lifetimes: NDArray[np.int64], law: RandomLaw, rng: PortableRandom) -> list[api.Duration]:
+    """Draw a requested time for each lifetime, as a factor. An endless one gets none."""
+    more = np.ceil(lifetimes * np.maximum(law.draw(rng, len(lifetimes)) - 1, 0) / api.MILLISECOND) * api.MILLISECOND
+    requests = np.minimum(lifetimes + np.clip(more, 0, LONGEST).astype(np.int64), LONGEST)
+    found: list[api.Duration] = np.where(lifetimes == ENDLESS, _UNKNOWN, requests).tolist()
+    return found
+
+
+def _replace_requests(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
+    if not trace.jobs:
+        raise api.InvalidSpec("requests: the workload has no jobs, wanted: a log of jobs, or the step `jobs` before")
+    lifetimes = np.array([trace.lifetime[first:end].max() for first, end in zip(*job_bounds(trace), strict=True)])
+    requests = _draw_requests(lifetimes, settings["factor"], rng)
+    return replace(
+        trace, jobs=tuple(replace(job, requested=own) for job, own in zip(trace.jobs, requests, strict=True))
+    )
+
+
 def _keep_first(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
     """Keep the first tasks, and the rest of the last one's job."""
     number = min(settings["tasks"], len(trace))
@@ -143,15 +162,14 @@ def _to_jobs(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
     users, queues, priorities = (
         rng.integers(max(settings[name], 1), size).tolist() for name in ("users", "queues", "priorities")
     )
-    times = np.maximum(settings["request"].draw(rng, size), 1.0) if settings["request"] else np.zeros(size)
-    requests = np.clip(np.ceil(lifetimes * times / api.MILLISECOND) * api.MILLISECOND, 0, LONGEST)
+    requests = _draw_requests(lifetimes, settings["request"], rng) if settings["request"] else [_UNKNOWN] * size
     jobs = [
         TraceJob(
             name=str(len(trace.jobs) + place + 1),
             user=f"user-{users[place] + 1}" if settings["users"] else "",
             queue=f"queue-{queues[place] + 1}" if settings["queues"] else "",
             priority=priorities[place],
-            requested=api.Duration(int(requests[place])),
+            requested=requests[place],
         )
         for place in range(size)
     ]
@@ -334,6 +352,15 @@ STEPS: dict[str, TraceTransform] = {
             ),
         ),
         _to_jobs,
+    ),
+    "requests": TraceTransform(
+        "Replace the requested times of jobs",
+        (
+            Setting(
+                "factor", distribution_parser(factor), None, "requested time / lifetime, at least 1: a distribution"
+            ),
+        ),
+        _replace_requests,
     ),
     "machines": TraceTransform(
         "Replace the workload's machines",

@@ -31,6 +31,7 @@ ELSEWHERE = dict.fromkeys(("--socket", "--wait", "--timeout", "--detach", "--qui
     "stable=": "tests/manager/rebalancer",
     "swarmlab.move.paused": "a swarm of others: tests/attached_swarm",
     "swarmlab.move.restore": "a swarm of others: tests/attached_swarm",
+    "def swarmlab_schedule(": "only workloads have jobs: tests/experiment/test_job_queues.py",
     "swarmlab.cluster": "Engine: tests/executors/docker",
     "swarmlab.service": "a file name",
     "swarmlab.sock": "a file name",

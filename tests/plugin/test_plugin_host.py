@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 import pytest
 from plugin_fixtures import WEB, FixedStrategy, PlainStrategy, a_host, a_view, flags, plugin
+from swarmlab_strategies.queues import QUEUES
 
 from swarmlab.api import MILLISECOND, Annotations, Duration, Instant, ServiceId, Task
 from swarmlab.plugin import (
@@ -34,6 +35,7 @@ from swarmlab.plugin import (
     hookspecs,
     merge_scores,
 )
+from swarmlab.plugin.jobs import TurnUpdate
 from swarmlab.plugin.loading import Catalog, load_installed
 from swarmlab.testing import ManualProposer, SchedulerHarness, a_node, a_task, tasks_of
 
@@ -88,7 +90,7 @@ def test_swarmlab_register_plugins() -> None:
         "usage_prometheus",
         "zone",
     }
-    assert set(load_installed().plugins) == known
+    assert set(load_installed().plugins) == known | {f"queue-{name}" for name in QUEUES}
 
 
 def test_swarmlab_limit() -> None:
@@ -113,6 +115,14 @@ def test_swarmlab_gang() -> None:
     )
     assert host.gang(a_view(host).group_of(WEB.id)) == "web"
     assert not a_host().hooks.gangs
+
+
+def test_swarmlab_schedule() -> None:
+    """The host returns the timer of the turn."""
+    seen = []
+    host = a_host(own=plugin(schedule=lambda turn: seen.append((turn.total.cpus, turn.every(10)))))
+    assert host.schedule(TurnUpdate(now=25, total=(2 * 10**9, 0, 0), free=(0, 0, 0)), None) == 30
+    assert seen == [(2, False)]
 
 
 def test_swarmlab_add_options() -> None:
@@ -216,7 +226,7 @@ def test_the_reference_names_each_hook_with_its_signature(hook: str) -> None:
 
 @pytest.mark.parametrize("hook", HOOKS)
 def test_each_hook_has_a_shipped_plugin(hook: str) -> None:
-    files = [*(ROOT / "plugins").glob("*.py"), *(ROOT / "strategies").glob("*.py")]
+    files = [*(ROOT / "plugins").glob("*.py"), *(ROOT / "strategies").rglob("*.py")]
     assert any(f"def {hook}(" in file.read_text() for file in files)
 
 

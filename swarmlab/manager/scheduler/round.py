@@ -26,6 +26,7 @@ from swarmlab.manager.scheduler.demand import (
     choose_units,
     held_units,
     is_active,
+    job_of,
     merge_holdings,
     occupies_node,
     to_group,
@@ -50,6 +51,7 @@ from swarmlab.plugin import (
 
 ASSIGNED = "scheduler assigned task to node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"
+PREEMPTED = "task was preempted"
 ENDED = "task was stopped before it had a node"
 #: A move whose old task stopped first waits so long for the next move to begin, which makes room for it.
 RELEASE_TIMEOUT = api.Duration(30 * api.SECOND)
@@ -88,13 +90,15 @@ class SchedulingRound:
     def decide(self, pending_tasks: PendingTasks, deferred: Collection[str] = ()) -> None:
         """Decide about preassigned tasks first, then about all others, then about moves, which are optional.
 
-        `deferred`: ids of the groups that a later round decides.
+        `deferred`: ids of the groups that a later round decides. Jobs are left to the queue, if the host has one.
         """
         unassigned, preassigned, moving, ending = pending_tasks.for_round()
         for task in ending:
             self._end_task(task)
         for batch in preassigned:
             self._confirm(batch, pending_tasks)
+        if self._host.hooks.queues:
+            unassigned = [batch for batch in unassigned if not job_of(batch.tasks[0])]
         self._place([batch for batch in unassigned if batch.id not in deferred], pending_tasks)
         for task in moving:
             self._move(task)
@@ -103,6 +107,25 @@ class SchedulingRound:
     def changes(self) -> api.Changes:
         """The decisions, as changes of tasks."""
         return api.Changes(tuple(self.actions), tuple(self.assignments))
+
+    @property
+    def view(self) -> SchedulerView:
+        """The branch after the decisions so far."""
+        return self._view
+
+    def assign_job(self, parts: Sequence[StrategyPlan], groups: Sequence[Group], batches: Sequence[TaskBatch]) -> None:
+        """Assign the tasks of a job as planned. `batches` has the tasks of each group."""
+        by_id = {group.id: group for group in groups}
+        self._execute(parts, by_id, dict(zip(by_id, batches, strict=True)), by_id)
+
+    def preempt_job(self, job: str, tasks: Collection[api.Task]) -> None:
+        """Request that all tasks of a job stop."""
+        stopped = [
+            replace(task, desired_state=api.TaskState.SHUTDOWN, status=replace(task.status, message=PREEMPTED))
+            for task in tasks
+        ]
+        self.actions.append(tuple(map(api.Update, stopped)))
+        self.records.append(Record("preempted", {"job": job, "tasks": len(tasks)}))
 
     def _end_task(self, task: api.Task) -> None:
         """End a task that never had a node: no agent does it, and a stop-first update waits for it."""

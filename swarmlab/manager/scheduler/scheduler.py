@@ -11,6 +11,7 @@ from swarmlab.component import CancelTimer, Effect, Event, ProposalQueue, Propos
 from swarmlab.manager.scheduler.decision_history import DecisionHistory, DecisionRecord
 from swarmlab.manager.scheduler.demand import AffinityIndex, PendingTasks, is_active, occupies_node, to_group
 from swarmlab.manager.scheduler.explain import explain_observed_task, explain_service, explain_task
+from swarmlab.manager.scheduler.job_queue import JobQueue
 from swarmlab.manager.scheduler.node_columns import FailureHistory, NodeColumns, RepeatedFailure
 from swarmlab.manager.scheduler.node_table import BaseColumns
 from swarmlab.manager.scheduler.round import SchedulingRound
@@ -49,6 +50,8 @@ TICK = "tick"
 _PENDING, _REMOVED = api.TaskState.PENDING, api.ChangeKind.REMOVED  # Compared for every task of every commit.
 #: Timer that checks whether the plan evaluation has finished.
 EVALUATION_TICK = "judged"
+#: Timer of the queue.
+QUEUE_TICK = "queue"
 
 
 class Scheduler:
@@ -101,6 +104,7 @@ class Scheduler:
     def _reset(self) -> None:
         self._columns = SchedulerColumns()
         self._pending_tasks = PendingTasks()
+        self._queue = JobQueue(self._host) if self._host.hooks.queues else None
         self._decision_history = DecisionHistory() if self._explains else None
         self._view: Snapshot | None = None
         #: A change may have helped a pending task.
@@ -122,6 +126,9 @@ class Scheduler:
             case TimerFired(name) if name == TICK:
                 self._deadline = None
                 self._dirty |= self._strategy_busy
+                return self._round(now)
+            case TimerFired(name) if name == QUEUE_TICK:
+                self._dirty = True
                 return self._round(now)
             case TimerFired(name) if name == EVALUATION_TICK:
                 return self._on_evaluation_tick(now)
@@ -163,6 +170,11 @@ class Scheduler:
     def columns(self) -> NodeColumns:
         """Columns of the nodes and their load, as of the last commit. Read only."""
         return self._columns
+
+    @property
+    def next_turn(self) -> api.Instant | None:
+        """Time of the last timer that the queue has set."""
+        return None if self._queue is None else self._queue.next_turn
 
     def count_pending(self) -> Counter[api.ReasonCode]:
         """Return the number of tasks without a node by the reason of the last decision."""
@@ -217,6 +229,8 @@ class Scheduler:
     def _on_commit(self, view: Snapshot, changes: Sequence[api.Change], now: api.Instant) -> Sequence[Effect]:
         if self._view is None:
             return ()
+        if self._queue is not None:
+            self._queue.index.apply_commit(changes, now)
         effects: list[Effect] = []
         #: Tasks that were pending and are not any more. A commit may have 100,000, so their old states are not read.
         assigned: list[api.Task] = []
@@ -298,11 +312,11 @@ class Scheduler:
         view = self._columns.cluster_view(self._view, now, self._rng, self._host)
         scheduling_round = SchedulingRound(self._columns, view, self._host, self._decision_history)
         started = self._host.caller.now_if_timed()
-        scheduling_round.decide(self._pending_tasks)
+        timers = self._decide(scheduling_round)
         self._host.caller.record_duration("", "round", started)
         if self._on_round is not None:
             self._on_round(now, scheduling_round.deferred)
-        effects: list[Effect] = [*self._usage_records(view), *fault_records(self._host)]
+        effects: list[Effect] = [*self._usage_records(view), *fault_records(self._host), *timers]
         if self._places:
             effects += scheduling_round.records
         if self._host.evaluator.is_busy:
@@ -316,6 +330,19 @@ class Scheduler:
             self._deadline = api.after(now, scheduling_round.retry_after)
             effects.append(SetTimer(TICK, self._deadline))
         return effects
+
+    def _decide(self, scheduling_round: SchedulingRound) -> Sequence[Effect]:
+        """Decide about all pending tasks: jobs last, if there is a queue. Return the change of its timer."""
+        queue = self._queue
+        if queue is None:
+            scheduling_round.decide(self._pending_tasks)
+            return ()
+        if queue.finish_turn(scheduling_round):
+            return ()
+        if len(self._pending_tasks) > queue.index.pending:
+            scheduling_round.decide(self._pending_tasks)
+        queue.run_turn(scheduling_round)
+        return [CancelTimer(QUEUE_TICK) if queue.next_turn is None else SetTimer(QUEUE_TICK, queue.next_turn)]
 
     def _usage_records(self, view: SchedulerView) -> Sequence[Effect]:
         """Return records of the nodes whose usage is no longer known, or known again."""

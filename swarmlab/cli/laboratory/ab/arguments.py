@@ -4,7 +4,7 @@ import argparse
 
 from swarmlab.cli.exit_codes import Exit, UsageError
 from swarmlab.cli.laboratory.export_flags import add_grafana, export_labels
-from swarmlab.cli.parser import Parser, add_limits, add_results, count, percentage, positive, span
+from swarmlab.cli.parser import Parser, add_limits, add_preemption_cost, add_results, count, percentage, positive, span
 
 BACKENDS = ("local", "ray")
 
@@ -41,6 +41,12 @@ def ab_arguments(parser: Parser) -> None:
     parser.many("--plugin", "NAME|FILE", "plugin for baseline and candidates; may be repeated")
     parser.many("--baseline-plugin", "NAME|FILE", "plugin for the baseline only; may be repeated")
     parser.many("--candidate-plugin", "NAME|FILE", "plugin for the candidates only; may be repeated")
+    parser.value(
+        "--queue", "NAME|FILE", "queue of jobs for baseline and candidates (default: each job as soon as it fits)"
+    )
+    parser.value("--baseline-queue", "NAME|FILE", "queue for the baseline only")
+    parser.many("--candidate-queue", "NAME|FILE", "queue for the candidates only; if repeated, a candidate for each")
+    add_preemption_cost(parser)
     parser.value("--baseline-ref", "GITREF", "run the baseline with the code of this commit, tag or branch")
     parser.value("--candidate-ref", "GITREF", "run the candidates with the code of this commit, tag or branch")
     parser.value("--seeds", "N", "maximum number of seeds, at least 6 for a verdict (default 30)", positive)
@@ -80,7 +86,7 @@ def _check(options: argparse.Namespace) -> None:
     ways = (
         "candidate",
         "sweep",
-        *(f"{arm}_{way}" for arm in ("baseline", "candidate") for way in ("set", "plugin", "ref")),
+        *(f"{arm}_{way}" for arm in ("baseline", "candidate") for way in ("set", "plugin", "queue", "ref")),
     )
     if not any(getattr(options, way) for way in ways):
         raise UsageError(
@@ -89,6 +95,10 @@ def _check(options: argparse.Namespace) -> None:
         )
     if export_labels(options, "arm", "title") and not (options.openmetrics or options.grafana):
         raise UsageError("--export-label needs --openmetrics or --grafana", "swarmlab ab")
+    if options.preemption_cost is not None and not (options.queue or options.baseline_queue or options.candidate_queue):
+        raise UsageError("--preemption-cost needs a queue", "swarmlab ab")
+    if options.queue and options.baseline_queue and options.candidate_queue:
+        raise UsageError("--queue has no effect beside --baseline-queue and --candidate-queue", "swarmlab ab")
     if options.windows and options.seeds:
         raise UsageError("--windows and --seeds cannot be combined: each window has one seed", "swarmlab ab")
     if options.confidence is not None and not 0.5 <= options.confidence < 1:

@@ -36,7 +36,7 @@ from swarmlab.experiment.report_text import (
     format_number,
     reader_notes,
 )
-from swarmlab.experiment.runs import Arm, CandidateLimits, Run, name_arms
+from swarmlab.experiment.runs import NO_COST, Arm, CandidateLimits, Run, name_arms
 from swarmlab.experiment.trial import Trial, TrialPlan, TrialReport
 from swarmlab.traces.sources import is_recorded, window_length
 
@@ -147,6 +147,7 @@ def _plan(options: argparse.Namespace) -> TrialPlan:
             strategy="",
             warmup=api.Duration(options.warmup or 0),
             horizon=api.Duration(options.horizon or 0),
+            preemption_cost=options.preemption_cost or NO_COST,
             limits=limits_of(options),
         ),
         seeds=options.windows or options.seeds or SEEDS,
@@ -170,6 +171,7 @@ def _arms(options: argparse.Namespace) -> tuple[tuple[Arm, ...], str]:
         strategy=options.baseline or "spread",
         parameters={**common, **labels("--baseline-set", options.baseline_set)},
         plugins=(*options.plugin, *options.baseline_plugin),
+        queue=options.baseline_queue or options.queue or "",
         ref=options.baseline_ref or "",
     )
     candidates = [
@@ -177,9 +179,11 @@ def _arms(options: argparse.Namespace) -> tuple[tuple[Arm, ...], str]:
             strategy=strategy,
             parameters={**common, **labels("--candidate-set", options.candidate_set), **point},
             plugins=(*options.plugin, *options.candidate_plugin),
+            queue=queue,
             ref=options.candidate_ref or "",
         )
         for strategy in options.candidate or [baseline.strategy]
+        for queue in options.candidate_queue or [options.queue or ""]
         for point in _points(options.sweep)
     ]
     arms = name_arms([baseline, *candidates])
@@ -191,10 +195,12 @@ def _load_aim(arm: Arm, limits: CandidateLimits) -> str:
     """Return the aim of a strategy. Raise an error now, not at each seed, if something of the arm is unknown."""
     from swarmlab.experiment.candidate_process import open_catalog
     from swarmlab.plugin import Host, with_default_plugins
+    from swarmlab.plugin.loading import queue_specs
 
     plugins = with_default_plugins(arm.plugins)
-    with open_catalog([arm.strategy, *plugins], limits) as catalog:
-        return Host.load(arm.strategy, plugins, dict(arm.parameters), strict=True, catalog=catalog).strategy.aim
+    with open_catalog([arm.strategy, *plugins, *queue_specs(arm.queue)], limits) as catalog:
+        host = Host.load(arm.strategy, plugins, dict(arm.parameters), strict=True, catalog=catalog, queue=arm.queue)
+        return host.strategy.aim
 
 
 def _points(sweeps: Sequence[str]) -> list[Mapping[str, str]]:

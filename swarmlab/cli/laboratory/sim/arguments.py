@@ -2,7 +2,17 @@
 
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.sim.export import add_export
-from swarmlab.cli.parser import Parser, add_limits, add_output, add_page, add_results, count, positive, span
+from swarmlab.cli.parser import (
+    Parser,
+    add_limits,
+    add_output,
+    add_page,
+    add_preemption_cost,
+    add_results,
+    count,
+    positive,
+    span,
+)
 
 
 def run_arguments(parser: Parser) -> None:
@@ -19,6 +29,10 @@ def run_arguments(parser: Parser) -> None:
     parser.value("--strategy", "NAME|FILE:CLASS", "placement strategy (default: that of the scenario, else spread)")
     parser.many("--set", "KEY=VALUE", "parameter of the strategy; may be repeated")
     parser.many("--plugin", "NAME|FILE", "with --workload: plugin to load; may be repeated")
+    parser.value(
+        "--queue", "NAME|FILE", "with --workload: queue that starts the jobs (default: each as soon as it fits)"
+    )
+    add_preemption_cost(parser)
     parser.value("--seed", "N", "seed of all random choices (default 0)", count)
     parser.value("--warmup", "DURATION", "with --workload: measure only after this virtual time (default 0)", span)
     parser.value(

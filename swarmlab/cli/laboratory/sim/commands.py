@@ -22,13 +22,15 @@ if TYPE_CHECKING:
 def run(options: argparse.Namespace) -> int:
     """Run a workload or a scenario; exit code 1 if an expectation of the scenario fails."""
     log = output_file("--log", options.log)
+    if options.preemption_cost is not None and not options.queue:
+        raise UsageError("--preemption-cost needs --queue", "swarmlab sim run")
     if options.workload is not None:
         if wants_page(options):
             raise UsageError("--page and --html need --scenario", "swarmlab sim run")
         return run_workload(options, _objective(options), log)
     if options.scenario is None:
         raise UsageError("--scenario FILE or --workload TRACE is missing", "swarmlab sim run")
-    for flag in ("cluster", "plugin", "warmup", "horizon", "results"):
+    for flag in ("cluster", "plugin", "queue", "warmup", "horizon", "results"):
         if getattr(options, flag):
             name = "output" if flag == "results" else flag
             raise UsageError(f"--{name} needs --workload; it accepts scenario files too", "swarmlab sim run")
@@ -142,7 +144,9 @@ def run_workload(options: argparse.Namespace, regret: str, log: Path | None) -> 
     )
     export = None
     if options.export is not None or options.grafana:
-        export = MetricsExport(options, f"{run.workload}@{run.seed}", [" ".join([run.strategy, *options.set])])
+        export = MetricsExport(
+            options, f"{run.workload}@{run.seed}", [" ".join(filter(None, [run.strategy, run.queue, *options.set]))]
+        )
     directory = Path(options.results) if options.results else None
     if directory is not None and directory.exists() and not directory.is_dir():
         raise InvalidInput(f"{directory}: a file, wanted: a folder, which may not exist yet")

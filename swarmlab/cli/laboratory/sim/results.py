@@ -87,6 +87,8 @@ def _tables(runs: Mapping[str, "RunResult"], names: Sequence[str], output: str) 
         ("seed", *(str(run.run.seed) for run in runs.values())),
         ("done", *(f"{run.done:.0%}" for run in runs.values())),
     ]
+    if any(run.run.queue for run in runs.values()):
+        facts.insert(1, ("queue", *(run.run.queue or "none" for run in runs.values())))
 
     def columns(title: str) -> list[Column[tuple[str, ...]]]:
         heads = ["VALUE"] if len(runs) == 1 else [Path(name).name for name in runs]

@@ -1,0 +1,15 @@
+"""The shipped queues. They use only `swarmlab.plugin`, as queues of users do."""
+
+#: {name: its module}, imported at first use.
+QUEUES = {
+    "conservative": "conservative",
+    "drf": "drf",
+    "easy": "easy",
+    "easy++": "easy_plus_plus",
+    "fcfs": "fcfs",
+    "learned": "learned",
+    "priority": "priority",
+    "sjf": "sjf",
+    "srtf": "srtf",
+    "tiresias": "tiresias",
+}

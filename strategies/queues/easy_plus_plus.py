@@ -1,0 +1,34 @@
+"""Queue `easy++`: EASY backfilling with predicted run times, shortest first."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from swarmlab.plugin import MINUTE, UNKNOWN_RUN_TIME, Option, Turn, hookimpl
+
+#: Minutes that are added to the first prediction, one after the other, when a job exceeds its estimate.
+STEPS = (0, 1, 5, 15, 30, 60, 120, 300, 600, 1200, 3000, 6000)
+
+
+@hookimpl
+def swarmlab_add_options() -> Sequence[Option]:
+    """Return the option: how an estimate is corrected."""
+    return (Option("steps", True, "raise an exceeded estimate in steps; false: to the request at once"),)
+
+
+@hookimpl
+def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
+    """Predict the mean of the user's last two run times at the arrival of a job, at most its request."""
+    steps = STEPS if options["easy++.steps"] else STEPS[:1]
+    for job in turn.waiting + turn.running:
+        limit = job.requested or UNKNOWN_RUN_TIME
+        if "first" not in job.data:
+            last = [ended.ran for ended in turn.ended(job.user)[-2:]]
+            job.data["first"] = sum(last) // 2 if len(last) == 2 else limit
+        raised = (job.data["first"] + minutes * MINUTE for minutes in steps)
+        job.estimate = min(limit, next((time for time in raised if time > job.ran), limit))
+    for job in turn.waiting:
+        # The end of a prediction is no reason for a turn.
+        if not turn.start(job) and turn.reserve(job, timer=False):
+            break
+    for job in sorted(turn.waiting, key=lambda job: job.estimate):
+        turn.start(job)

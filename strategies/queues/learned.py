@@ -1,0 +1,46 @@
+"""Queue `learned`: backfilling in an order that follows from the last run times of each user."""
+
+from bisect import bisect_left
+from itertools import accumulate
+
+from swarmlab.plugin import SECOND, UNKNOWN_RUN_TIME, QueuedJob, Turn, hookimpl
+
+#: Jobs that have waited longer come first, and only requested times may backfill before them.
+OVERDUE = 200_000 * SECOND
+
+
+@hookimpl
+def swarmlab_schedule(turn: Turn) -> None:
+    """Sort by CPUs x E[run] / E[1 / run], reserve for the first job without room, and backfill by the median."""
+    users = {job.user for job in turn.just_ended}
+    for job in turn.waiting:
+        if not job.data or job.user in users:
+            _predict(job, turn.ended(job.user))
+    for job in sorted(turn.waiting, key=lambda job: 0 if turn.now - job.arrived > OVERDUE else job.data["index"]):
+        if not turn.start(job) and turn.reserve(job):
+            trusts_guesses = turn.now - job.arrived <= OVERDUE
+            break
+    else:
+        return
+    for job in sorted(turn.waiting, key=lambda job: job.data["index"]):
+        requested = job.estimate
+        job.estimate = job.data["guess"] if trusts_guesses else requested
+        turn.start(job)
+        job.estimate = requested
+
+
+def _predict(job: QueuedJob, ended: list[QueuedJob]) -> None:
+    """Weight the request, and the last 16 run times by recency, equal request and equal size."""
+    limit = job.requested or UNKNOWN_RUN_TIME
+    runs = [(limit, 1.0)] if job.requested or not ended else []
+    for age, other in enumerate(ended[:-17:-1]):
+        likeness = (8 if other.requested == job.requested else 1) * (4 if other.need.cpus == job.need.cpus else 1)
+        runs.append((min(other.ran, limit), 0.8**age * likeness))
+    runs.sort()
+    sums = list(accumulate(weight for _, weight in runs))
+    job.data["guess"] = runs[bisect_left(sums, sums[-1] / 2)][0]
+    mean, inverse = (
+        sum(weight * run for run, weight in runs),
+        sum(weight / max(run, 10 * SECOND) for run, weight in runs),
+    )
+    job.data["index"] = job.need.cpus * mean / inverse

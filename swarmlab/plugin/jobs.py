@@ -1,0 +1,133 @@
+"""Jobs as a queue sees them, and the messages between a queue and the scheduler."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple
+
+from swarmlab import api
+
+#: Estimate of a job without a requested time: 100 years.
+UNKNOWN_RUN_TIME = api.Duration(100 * 365 * 24 * api.HOUR)
+#: Nano-CPUs, bytes of memory and thousandths of GPUs. Sums of them have no rounding errors.
+Units = tuple[int, int, int]
+
+
+class ResourceAmounts(NamedTuple):
+    """CPUs, bytes of memory and GPUs; or a share of each."""
+
+    cpus: float = 0.0
+    memory: float = 0.0
+    gpus: float = 0.0
+
+
+def to_amounts(units: Sequence[int]) -> ResourceAmounts:
+    """Convert `Units`."""
+    return ResourceAmounts(units[0] / 10**9, units[1], units[2] / 1000)
+
+
+class JobState(api.Value, frozen=True, kw_only=True):
+    """State of a job in the scheduler. `QueuedJob` describes the fields."""
+
+    name: str
+    user: str = ""
+    queue: str = ""
+    priority: int = 0
+    tasks: int = 0
+    units: Units = (0, 0, 0)
+    requested: api.Duration | None = None
+    arrived: api.Instant
+    started: api.Instant | None = None
+    #: Time that it ran before `started`.
+    ran: api.Duration = api.Duration(0)
+    has_ended: bool = False
+
+
+class TurnUpdate(api.Value, frozen=True, kw_only=True):
+    """Input of a turn. It has only the jobs that have changed, so a turn does not read the whole queue."""
+
+    now: api.Instant
+    #: Of the nodes that accept tasks.
+    total: Units
+    free: Units
+    #: In the order of their changes.
+    jobs: tuple[JobState, ...] = ()
+
+
+class JobPlacer(ABC):
+    """Port of a turn to the scheduler, which checks each request and collects the decisions."""
+
+    @abstractmethod
+    def find_victims(self, job: str, candidates: list[str]) -> list[str] | None:
+        """Return the candidates that must stop for the job; None if all of them are not enough. Changes nothing."""
+
+    @abstractmethod
+    def start(self, job: str, victims: list[str]) -> bool:
+        """Stop the victims and place all tasks of the job. If the strategy does not place all, do neither."""
+
+    @abstractmethod
+    def preempt(self, job: str) -> None:
+        """Stop a running job."""
+
+
+class QueuedJob:
+    """A job that waits, runs or has ended. It is the same object in all turns. Set only `estimate` and `data`."""
+
+    __slots__ = (
+        *("_clock", "_estimate", "_ran", "_units", "arrived", "data", "name", "need", "priority", "queue"),
+        *("requested", "reserved", "started", "tasks", "user"),
+    )
+    #: Begins the error for a misspelled member; see `summarize_exception`.
+    __missing_member__ = "a job has no"
+
+    def __init__(self, state: JobState, clock: Callable[[], api.Instant]) -> None:
+        self._clock = clock
+        #: Its number in the log.
+        self.name = state.name
+        #: Empty if unknown.
+        self.user, self.queue = state.user, state.queue
+        self.priority = state.priority
+        #: None if unknown. It grows by the cost of each preemption.
+        self.requested = state.requested
+        self.arrived = state.arrived
+        #: Start of its latest reservation; None without one, and after a start.
+        self.reserved: api.Instant | None = None
+        #: Values of the queue, which stay between turns.
+        self.data: dict[str, Any] = {}
+        self._estimate = state.requested or UNKNOWN_RUN_TIME
+        self._apply(state)
+
+    def _apply(self, state: JobState) -> None:
+        if state.requested and self.requested:
+            self._estimate = api.Duration(self._estimate + state.requested - self.requested)
+        self.requested, self.tasks = state.requested, state.tasks
+        #: Of all tasks together.
+        self.need = to_amounts(state.units)
+        #: Its latest start; None unless it runs.
+        self.started = state.started
+        self._units, self._ran = state.units, state.ran
+
+    @property
+    def ran(self) -> api.Duration:
+        """Time that it has run so far, over all starts."""
+        return self._ran if self.started is None else api.Duration(self._ran + self._clock() - self.started)
+
+    @property
+    def estimate(self) -> api.Duration:
+        """Expected time of the whole run: `requested` or `UNKNOWN_RUN_TIME`, unless the queue sets it."""
+        return self._estimate
+
+    @estimate.setter
+    def estimate(self, duration: float) -> None:
+        if not duration >= 1:
+            raise ValueError(f"the estimate of job {self.name} is {duration!r}, wanted: nanoseconds, at least 1")
+        self._estimate = api.Duration(int(min(duration, UNKNOWN_RUN_TIME)))
+
+    @property
+    def remaining(self) -> api.Duration:
+        """Expected rest of the run. Beyond its estimate, its request counts; beyond that, `UNKNOWN_RUN_TIME`."""
+        ran = self.ran
+        whole = self._estimate if self._estimate > ran else self.requested or 0
+        return api.Duration(whole - ran) if whole > ran else UNKNOWN_RUN_TIME
+
+    def __repr__(self) -> str:
+        return f"<job {self.name}>"
