@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from swarmlab import api
+from swarmlab.process.system_calls import pidfd_open, pidfd_send_signal
 
 PROC = Path("/proc")
 #: Environment variable of every task process: the task's directory, followed after a colon by those of the tasks in
@@ -153,12 +154,12 @@ def _is_selected(pid: int, marks: tuple[bytes, ...], sessions: frozenset[int]) -
 
 def _kill(pid: int, marks: tuple[bytes, ...], sessions: frozenset[int]) -> None:
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = pidfd_open(pid)
     except ProcessLookupError:
         return
     try:
         if _is_selected(pid, marks, sessions):  # the pid may have been reused before the pidfd was opened
-            signal.pidfd_send_signal(descriptor, signal.SIGKILL)
+            pidfd_send_signal(descriptor, signal.SIGKILL)
     except (ProcessLookupError, PermissionError):
         return
     finally:

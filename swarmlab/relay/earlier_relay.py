@@ -5,7 +5,6 @@ duplicated, and it is ended at a moment without a client.
 """
 
 import asyncio
-import ctypes
 import os
 import signal
 import socket
@@ -16,13 +15,12 @@ from contextlib import suppress
 from pathlib import Path
 
 from swarmlab import api
+from swarmlab.process.system_calls import pidfd_getfd, pidfd_open
 from swarmlab.relay.control import connect_in_directory
 from swarmlab.relay.port_holder import PortKey
 
 #: Name of its socket in the directory of the relay.
 EARLIER_SOCKET = "relay.sock"
-#: Number of the system call that duplicates a file of another process, on all architectures.
-_PIDFD_GETFD = 438
 #: It ends by itself after a minute. Until then, this is the longest wait for a moment without a client.
 _WAIT_SECONDS, _PAUSE = 45.0, 0.005
 
@@ -90,16 +88,13 @@ class EarlierRelay:
 
     def _sockets(self) -> Iterator[socket.socket]:
         """Yield duplicates of its sockets; none without the permission."""
-        library = ctypes.CDLL(None, use_errno=True)
         with suppress(OSError):
-            process = os.pidfd_open(self._pid)
+            process = pidfd_open(self._pid)
             try:
                 for file in Path(f"/proc/{self._pid}/fd").iterdir():
-                    with suppress(OSError):  # It has just closed the file.
+                    with suppress(OSError):  # It has just closed the file, or the permission is missing.
                         if str(file.readlink()).startswith("socket:"):
-                            found = library.syscall(_PIDFD_GETFD, process, int(file.name), 0)
-                            if found >= 0:
-                                yield socket.socket(fileno=found)
+                            yield socket.socket(fileno=pidfd_getfd(process, int(file.name)))
             finally:
                 os.close(process)
 

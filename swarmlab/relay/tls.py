@@ -5,6 +5,7 @@ import socket
 import ssl
 from collections.abc import Callable
 
+from swarmlab.process.system_calls import memfd_create
 from swarmlab.relay.control import RelayCredentials
 from swarmlab.relay.poller import READ, WRITE, Poller
 
@@ -34,7 +35,7 @@ def _context(protocol: int, credentials: RelayCredentials) -> ssl.SSLContext:
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(cadata=credentials.roots.decode("ascii"))
     context.set_alpn_protocols([STREAMS_PROTOCOL])
-    file = os.memfd_create("credentials", os.MFD_CLOEXEC)  # The library reads only files.
+    file = memfd_create("credentials")  # The library reads only files.
     try:
         os.write(file, credentials.key + credentials.certificate)
         context.load_cert_chain(f"/proc/self/fd/{file}")

@@ -12,6 +12,7 @@ from swarmlab.ca import Identity
 from swarmlab.edges.tls.compatibility import probe_manager
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.tunnel import TlsTunnel
+from swarmlab.process.system_calls import memfd_create
 
 #: Names in the certificates of managers. Clients verify them in place of the host name.
 MANAGER_NAME, CA_NAME = "swarm-manager", "swarm-ca"
@@ -193,7 +194,7 @@ def trust(context: ssl.SSLContext, roots: bytes) -> None:
 
 def _load_chain(context: ssl.SSLContext, credentials: Credentials) -> None:
     """Load certificate and key. The library reads only files; this one is in memory and has no name."""
-    file = os.memfd_create("credentials", os.MFD_CLOEXEC)
+    file = memfd_create("credentials")
     try:
         with os.fdopen(file, "wb", closefd=False) as stream:
             stream.write(credentials.key + credentials.certificate)

@@ -12,6 +12,7 @@ from typing import IO
 
 from swarmlab import api
 from swarmlab.edges.process_table import start_time
+from swarmlab.process.system_calls import pidfd_open
 
 #: Most bytes that are read from a pipe at once.
 CHUNK_BYTES = 65536
@@ -82,7 +83,7 @@ class ChildProcess:
             _Pipe(process.stdout, lambda data: sink(api.LogStream.LOG_STREAM_STDOUT, data)),
             _Pipe(process.stderr, lambda data: sink(api.LogStream.LOG_STREAM_STDERR, data)),
         ]
-        return cls(process, os.pidfd_open(process.pid), pipes)
+        return cls(process, pidfd_open(process.pid), pipes)
 
     def signal_group(self, number: int) -> None:
         if not self.ended.done():
