@@ -67,7 +67,7 @@ class ManagerMembership(NamedTuple):
     on_failed: Callable[[], None]
     #: Called when the Raft group has removed this manager.
     on_removed: Callable[[], None]
-    #: Called with the cluster's unlock key, at the start and after each change of the cluster.
+    #: Called with the cluster's unlock key, at the start and after each change of the cluster; not with a former one.
     on_unlock_key: Callable[[bytes | None], None]
     #: Called after a standalone manager has got another root.
     on_root_changed: Callable[[], None]
@@ -379,6 +379,9 @@ class ManagerRunner(StackedContext):
             self._membership.on_root_changed()
 
     def _seal_log(self, cluster: api.Cluster) -> None:
+        if cluster.meta.version.index < self._keys.version:
+            # A start applies the log again. Its earlier versions of the cluster have a former unlock key, or none.
+            return
         key = next((key.key for key in cluster.unlock_keys if key.subsystem == api.UNLOCK_SUBSYSTEM), None)
         was_open = self._keys.set_unlock_key(key, cluster.meta.version.index)
         self._membership.on_unlock_key(key)

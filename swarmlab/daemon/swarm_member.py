@@ -198,7 +198,8 @@ class SwarmMember(StackedContext):
 
     def _on_unlock_key(self, key: bytes | None) -> None:
         """Seal the node's private key with the cluster's new unlock key."""
-        if key != self.unlock_key:
+        # After a crash, the log may be sealed while the private key is not.
+        if key != self.unlock_key or (key is not None and not self._files.is_sealed()):
             self.unlock_key = key
             self._files.save(self.security.credentials, key or b"")
             # The private key was readable on the disk, so it is replaced.
