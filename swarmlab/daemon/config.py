@@ -219,13 +219,27 @@ def is_free(address: Address) -> bool:
         return False
 
 
+def check_listen_address(address: Address, own_port: int | None = None) -> None:
+    """Raise `StateError` if a manager cannot listen on the address. `own_port` is this node's, and counts as free."""
+    try:
+        _probe_port(address.host, 0 if address.port == own_port else address.port)
+    except OSError as error:
+        raise api.StateError(
+            f"cannot listen on {address.text}: {error.strerror}; another address is set with --listen-addr"
+        ) from error
+
+
 def _free_port(host: str, port: int = 0) -> int:
+    try:
+        return _probe_port(host, port)
+    except OSError as error:
+        raise api.InvalidSpec(f"listen address: {host!r}: {error.strerror}") from error
+
+
+def _probe_port(host: str, port: int) -> int:
     with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((host, port))
-        except OSError as error:
-            raise api.InvalidSpec(f"listen address: {host!r}: {error.strerror}") from error
+        probe.bind((host, port))
         return int(probe.getsockname()[1])
 
 

@@ -31,7 +31,7 @@ from swarmlab.daemon.process_context import EMBEDDED_GRACE, ProcessContext, Stac
 from swarmlab.daemon.recovery import change_settings
 from swarmlab.daemon.relay_runner import RelayRunner, node_relay
 from swarmlab.daemon.state_directory import SOCKET, NodeRecord, StateDirectory
-from swarmlab.daemon.stored_member import only_manager_start, stored_start
+from swarmlab.daemon.stored_member import check_recovery, only_manager_start, stored_start
 from swarmlab.daemon.swarm_member import MemberStart, SwarmMember
 from swarmlab.docker_api.process import GatewayProcess
 from swarmlab.edges.grpc.socket_server import SocketServer
@@ -112,6 +112,8 @@ class Daemon(StackedContext):
         self._changing = asyncio.Lock()
         #: Set after each change of the state.
         self._changed = asyncio.Event()
+        #: Starts the stored member, and retries.
+        self._resuming: asyncio.Task[None] | None = None
 
     @property
     def manager(self) -> ManagerRunner | None:
@@ -175,9 +177,9 @@ class Daemon(StackedContext):
             on_manager_started=self._on_manager_started,
         )
         stack.push_async_callback(self._stop_member)
+        stack.callback(self._cancel_resume)
         if record is not None:
-            resuming = group.create_task(self._resume(), name="resume")
-            stack.callback(resuming.cancel)
+            self._begin_resume()
 
     async def kill(self) -> None:
         """Simulate a power loss: send nothing more, transfer nothing, and kill the tasks.
@@ -416,6 +418,14 @@ class Daemon(StackedContext):
                 "continue in the background. Use 'swarmlab swarm status' to see the current swarm status of your node"
             ) from None
 
+    def _begin_resume(self) -> None:
+        self._cancel_resume()
+        self._resuming = self.context.group.create_task(self._resume(), name="resume")
+
+    def _cancel_resume(self) -> None:
+        if self._resuming is not None:
+            self._resuming.cancel()
+
     async def _resume(self) -> None:
         """Start the stored member. Retry after a failure: its address may appear later, or its port become free.
 
@@ -427,16 +437,20 @@ class Daemon(StackedContext):
                 record = self.directory.record()
                 if record is None or self.member is not None:
                     return
-                try:
-                    await self._resume_member(record, None)
-                except api.Locked as error:
-                    self._set_state(api.DaemonState.LOCKED, str(error))
-                except api.SwarmlabError as error:
-                    self._set_state(api.DaemonState.FAILED, str(error))
+                await self._try_resume(record, None)
                 if self.state is not api.DaemonState.FAILED:
                     return
             await asyncio.sleep(delay)
             delay = min(2 * delay, RETRY_LONGEST_SECONDS)
+
+    async def _try_resume(self, record: NodeRecord, unlock_key: bytes | None) -> None:
+        """Start the stored member once. After a failure, the node's state has the error."""
+        try:
+            await self._resume_member(record, unlock_key)
+        except api.Locked as error:
+            self._set_state(api.DaemonState.LOCKED, str(error))
+        except api.SwarmlabError as error:
+            self._set_state(api.DaemonState.FAILED, str(error))
 
     async def _resume_member(self, record: NodeRecord, unlock_key: bytes | None) -> None:
         """Start the member that the state directory contains.
@@ -462,12 +476,17 @@ class Daemon(StackedContext):
             await member.__aexit__()
 
     async def _force_new_cluster(self, request: api.SwarmInitRequest) -> api.SwarmInitResponse:
-        """Recover the cluster with this manager as its only member, and change the given settings."""
+        """Recover the cluster with this manager as its only member, and change the given settings.
+
+        The checks come before the running member stops. If the recovery fails later, that member starts again.
+        """
         check_cluster_spec(request.spec)
         record = self.directory.record()
         assert record is not None, "the caller has checked that the node belongs to a swarm"
         if self.state is api.DaemonState.LOCKED:
             raise local_services.LOCKED
+        check_recovery(record, self.directory, self.config, self.member, request)
+        was_running, state_before = self.member is not None, (self.state, self._error)
         unlock_key = self.member.unlock_key if self.member is not None else None
         await self._stop_member()
         self._set_state(api.DaemonState.PENDING)
@@ -481,11 +500,17 @@ class Daemon(StackedContext):
                 listen_addr=request.listen_addr,
                 advertise_addr=request.advertise_addr,
             )
+            await self._start_member(start_state)
             self.directory.save_record(start_state.record)
             self.directory.save_remotes(start_state.remotes)
-            await self._start_member(start_state)
-        except api.SwarmlabError as error:
-            self._set_state(api.DaemonState.FAILED, str(error))
+        except api.SwarmlabError:
+            await self._stop_member()
+            if not was_running:
+                self._set_state(*state_before)
+                raise
+            await self._try_resume(record, unlock_key)
+            if self.state is api.DaemonState.FAILED:
+                self._begin_resume()
             raise
         self._set_state(api.DaemonState.ACTIVE)
         await self._wait_ready()

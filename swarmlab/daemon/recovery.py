@@ -17,6 +17,9 @@ from swarmlab.store import Snapshot
 
 V = TypeVar("V", bound=api.Value)
 
+#: Why a worker cannot recover a cluster.
+NO_MANAGER = "this node has no log of a manager; use --force-new-cluster on a node that was a manager"
+
 
 def issue_credentials(cluster: api.Cluster, node_id: api.NodeId, role: api.NodeRole, now: api.Instant) -> Credentials:
     """Return new credentials for a node, signed by the cluster's root. Raises `StateError` if that fails."""
@@ -58,7 +61,7 @@ def single_member_cluster(recovered: RecoveredState | None, cluster_id: api.Clus
         StateError: There is no log, or it belongs to another cluster.
     """
     if recovered is None:
-        raise api.StateError("this node has no log of a manager; use --force-new-cluster on a node that was a manager")
+        raise api.StateError(NO_MANAGER)
     single = single_member_state(recovered)
     cluster = single.image.view.cluster()
     if cluster is None or cluster.id != cluster_id:

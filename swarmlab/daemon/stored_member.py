@@ -3,12 +3,21 @@
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.daemon.config import LOOPBACK, DaemonConfig, change_addresses, default_host, is_free, resolve_addresses
+from swarmlab.daemon.config import (
+    LOOPBACK,
+    DaemonConfig,
+    change_addresses,
+    check_listen_address,
+    default_host,
+    is_free,
+    resolve_addresses,
+)
 from swarmlab.daemon.process_context import ProcessContext
-from swarmlab.daemon.recovery import reissue_credentials, single_member_cluster, view_with_log
+from swarmlab.daemon.recovery import NO_MANAGER, reissue_credentials, single_member_cluster, view_with_log
 from swarmlab.daemon.state_directory import NodeRecord, StateDirectory
 from swarmlab.daemon.stored_logs import open_raft_log
-from swarmlab.daemon.swarm_member import MemberStart
+from swarmlab.daemon.swarm_member import MemberStart, SwarmMember
+from swarmlab.edges.disk import has_raft_log
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 
 
@@ -47,18 +56,46 @@ def only_manager_start(
     """Return the start of the stored manager `record` as the only member of its cluster. Addresses may change.
 
     Raises:
-        Locked, StateError: As for `stored_start`; StateError also if there is no log of a manager.
+        Locked, StateError: As for `stored_start`; StateError also if there is no log of a manager, or if the
+            listen address is not free.
         InvalidSpec: An address has a wrong form.
     """
-    record = _with_present_addresses(record, config)
-    if listen_addr or advertise_addr:
-        listen, advertise = change_addresses(record.addresses, listen_addr, advertise_addr)
-        record = replace(record, listen_addr=listen.text, advertise_addr=advertise.text, detected=False)
+    record = _with_given_addresses(record, config, listen_addr, advertise_addr)
+    # The manager drops the other members from its log before it opens its port.
+    check_listen_address(record.addresses[0])
     with open_raft_log(directory, unlock_key) as recovered:
         initial_state = single_member_cluster(recovered, record.cluster_id, record.advertise_addr)
     credentials = _load_credentials(directory, config, context, unlock_key)
+    if credentials.identity().role is not api.NodeRole.MANAGER:
+        raise api.StateError(NO_MANAGER)
     remotes = (api.Peer(record.node_id, record.advertise_addr),)
     return MemberStart(record, credentials, remotes, manager=initial_state, unlock_key=unlock_key)
+
+
+def check_recovery(
+    record: NodeRecord,
+    directory: StateDirectory,
+    config: DaemonConfig,
+    member: SwarmMember | None,
+    request: api.SwarmInitRequest,
+) -> None:
+    """Raise those errors of `only_manager_start` that can be found while `member` runs. Nothing is changed."""
+    is_worker = member is not None and member.security.identity.role is not api.NodeRole.MANAGER
+    if is_worker or not has_raft_log(directory.manager):
+        raise api.StateError(NO_MANAGER)
+    listen, _ = _with_given_addresses(record, config, request.listen_addr, request.advertise_addr).addresses
+    check_listen_address(listen, member.record.addresses[0].port if member is not None else None)
+
+
+def _with_given_addresses(
+    record: NodeRecord, config: DaemonConfig, listen_addr: str, advertise_addr: str
+) -> NodeRecord:
+    """Return the record with the addresses of a request. An empty text keeps the present address."""
+    record = _with_present_addresses(record, config)
+    if not listen_addr and not advertise_addr:
+        return record
+    listen, advertise = change_addresses(record.addresses, listen_addr, advertise_addr)
+    return replace(record, listen_addr=listen.text, advertise_addr=advertise.text, detected=False)
 
 
 def _with_present_addresses(record: NodeRecord, config: DaemonConfig) -> NodeRecord:

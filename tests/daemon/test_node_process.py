@@ -41,6 +41,7 @@ from swarmlab.api import (
 )
 from swarmlab.daemon import swarm_member
 from swarmlab.edges.disk import check_space
+from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 from swarmlab.executors.process import ProcessExecutor
 
 LOCKING = ClusterSpec(encryption_config=EncryptionConfig(auto_lock_managers=True))
@@ -298,6 +299,77 @@ async def test_locking_and_unlocking_while_it_runs(tmp_path: Path) -> None:
             await client.update_cluster(cluster.id, cluster.meta.version.index, spec)
         await swarm.stop("m1")
         await (await swarm.start("m1")).wait_for_state(DaemonState.ACTIVE)
+
+
+async def test_an_unlock_uses_no_former_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The log has the cluster without a key, with a first key, and with the present one."""
+    async with SwarmHarness(tmp_path) as swarm:
+        await swarm.init()
+        async with swarm.client() as client:
+            for locks, rotates in ((False, False), (True, False), (True, True)):
+                (cluster,) = await client.list_clusters()
+                spec = replace(cluster.spec, encryption_config=EncryptionConfig(auto_lock_managers=locks))
+                rotation = KeyRotation(worker_join_token=True, manager_unlock_key=rotates)
+                await client.update_cluster(cluster.id, cluster.meta.version.index, spec, rotation)
+            key = await client.get_unlock_key()
+        await swarm.stop("m1")
+        used, save = [], CertificateDirectory.save
+
+        def save_and_record(files: CertificateDirectory, credentials: Credentials, unlock_key: bytes = b"") -> None:
+            used.append(unlock_key)
+            save(files, credentials, unlock_key)
+
+        monkeypatch.setattr(CertificateDirectory, "save", save_and_record)
+        process = await swarm.start("m1")
+        await process.wait_for_state(DaemonState.LOCKED)
+        await process.unlock(unlock_key_text(key))
+        await swarm.until(lambda: swarm.leader == "m1", "it leads")
+        assert set(used) <= {key}
+
+
+async def test_a_private_key_that_a_crash_left_unsealed_is_sealed(tmp_path: Path) -> None:
+    """When autolock is turned on, the keys of the log are sealed first."""
+    async with SwarmHarness(tmp_path) as swarm:
+        process = await swarm.init(request=SwarmInitRequest(spec=LOCKING))
+        files, key = CertificateDirectory(process.directory.certificates), process.member.unlock_key
+        await swarm.stop("m1")
+        files.save(files.load(key))
+        process = await swarm.start("m1")
+        await process.wait_for_state(DaemonState.LOCKED)
+        await process.unlock(unlock_key_text(key))
+        await swarm.until(files.is_sealed, "the key is sealed")
+
+
+async def test_a_refused_recovery_changes_nothing(tmp_path: Path) -> None:
+    async with SwarmHarness(tmp_path) as swarm:
+        manager, worker = await swarm.init("m1"), await swarm.join("w1")
+        with socket.create_server(("127.0.0.1", 0)) as other:
+            used = f"127.0.0.1:{other.getsockname()[1]}"
+            for process, addresses, error, message in (
+                (worker, {}, StateError, "no log of a manager"),
+                (manager, {"advertise_addr": "10.0.0"}, InvalidSpec, "advertise address: '10.0.0'"),
+                (manager, {"listen_addr": used}, StateError, f"cannot listen on {used}"),
+            ):
+                member, record = process.member, process.directory.record()
+                with pytest.raises(error, match=message):
+                    await process.init(SwarmInitRequest(force_new_cluster=True, **addresses))
+                assert process.member is member
+                assert (process.state, process.directory.record()) == (DaemonState.ACTIVE, record)
+        assert not worker.directory.manager.exists()
+
+
+async def test_a_manager_goes_on_after_a_recovery_that_failed_late(tmp_path: Path) -> None:
+    """Another program has the manager's port at the new host, which shows only after the manager has closed it."""
+    async with SwarmHarness(tmp_path) as swarm:
+        process = await swarm.init("m1", SwarmInitRequest(spec=LOCKING))
+        await swarm.join("m2", NodeRole.MANAGER)
+        await swarm.until(lambda: swarm.voters("m1") == 2, "two managers answer")
+        record = process.directory.record()
+        port = record.addresses[0].port
+        with socket.create_server(("127.0.0.2", port)), pytest.raises(StateError, match="cannot listen on"):
+            await process.init(SwarmInitRequest(force_new_cluster=True, listen_addr=f"127.0.0.2:{port}"))
+        assert (process.state, process.directory.record()) == (DaemonState.ACTIVE, record)
+        await swarm.until(lambda: swarm.leader and swarm.voters(swarm.leader) == 2, "both are members as before")
 
 
 async def test_a_removed_node_stops_its_tasks(tmp_path: Path) -> None:
