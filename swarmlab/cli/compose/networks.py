@@ -10,7 +10,7 @@ from swarmlab.cli.compose.parts import declared_name
 from swarmlab.cli.compose.yaml_document import Section, latest_values
 from swarmlab.manager.allocator.networks import OVERLAY
 
-#: Keys that describe a network. Those of an external one are refused.
+#: Keys that describe a network. Those of an external one are ignored, as by docker.
 _KEYS = ("attachable", "driver", "driver_opts", "enable_ipv4", "enable_ipv6", "internal", "ipam", "labels")
 
 
@@ -31,8 +31,11 @@ def default_network(name: str, stack: str) -> api.NetworkSpec:
 
 def _read_network(section: Section, key: str, stack: str) -> tuple[str, api.NetworkSpec | None]:
     """Return the full name of a network, and its spec unless it is external."""
-    name, is_external = declared_name(section, key, stack, _KEYS)
+    name, is_external = declared_name(section, key, stack, ())
     if is_external:
+        for item in (section[own] for own in _KEYS):
+            if not item.is_off:
+                item.warn("ignored: the network is external, so the stack does not create it")
         return name, None
     found = replace(
         default_network(name, stack),

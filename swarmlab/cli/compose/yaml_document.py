@@ -63,11 +63,11 @@ class _TabLoader(YamlLimits, yaml.SafeLoader):
         return [blanks]
 
 
-def _compose(name: str, text: str) -> yaml.Node | None:
-    """Parse one file to nodes. Their marks have its name.
+def _compose(name: str, text: str) -> list[yaml.Node]:
+    """Parse one file to its documents, without the empty ones. Their marks have its name.
 
     Raises:
-        InvalidInput: The text is not YAML, exceeds a limit, or has several documents.
+        InvalidInput: The text is not YAML, or exceeds a limit.
     """
     try:
         loader = _TabLoader(text)
@@ -88,11 +88,7 @@ def _compose(name: str, text: str) -> yaml.Node | None:
         raise InvalidInput(f"{name}:{line}: not YAML: {problem}") from error
     except (yaml.YAMLError, UnicodeError) as error:
         raise InvalidInput(f"{name}: not YAML: {error}") from error
-    filled = [node for node in found if node.tag != _NULL_TAG]
-    if len(filled) > 1:
-        line = filled[1].start_mark.line + 1
-        raise InvalidInput(f"{name}:{line}: a second document, wanted: one in each file")
-    return filled[0] if filled else None
+    return [node for node in found if node.tag != _NULL_TAG]
 
 
 class YamlDocument:
@@ -105,10 +101,17 @@ class YamlDocument:
         #: Names of the files: this one, and those that are laid over it.
         self.files = [name]
         self.warnings: list[str] = []
-        self._root = _compose(name, text)
+        self._root = self._read_first_document(name, text)
         #: Variables that the file uses and that only `.env` sets.
         self._only_in_dotenv: dict[str, None] = {}
         self._dotenv: frozenset[str] | None = None
+
+    def _read_first_document(self, name: str, text: str) -> yaml.Node | None:
+        """Return the first document of a file, the only one that docker reads; None if the file is empty."""
+        documents = _compose(name, text)
+        if len(documents) > 1:
+            self.warn(documents[1].start_mark, "", "ignored from here on: only the first document of a file is read")
+        return documents[0] if documents else None
 
     def root(self) -> "Section":
         """Return the whole file as a mapping."""
@@ -118,7 +121,7 @@ class YamlDocument:
 
     def merge(self, name: str, text: str, merge: Callable[["Section", "Section"], yaml.Node]) -> None:
         """Replace the content by the result of `merge` for it and for another file."""
-        other = _compose(name, text)
+        other = self._read_first_document(name, text)
         self.files.append(name)
         if other is not None:
             self._root = other if self._root is None else merge(self.root(), Section(self, other, ""))

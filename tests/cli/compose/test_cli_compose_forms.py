@@ -327,10 +327,37 @@ def test_files_of_windows(tmp_path: Path, encoding: str) -> None:
     assert (found.hostname, found.env) == ("ö", ("A=ä",))
 
 
-def test_a_file_may_be_without_services_but_not_empty_or_double() -> None:
+def test_a_file_may_be_without_services() -> None:
     assert stack("networks: {shared: }\n").services == ()
-    with pytest.raises(InvalidInput, match=r"stack.yml:3: a second document"):
-        stack("services: {a: {image: i}}\n---\nservices: {b: {image: i}}\n")
+
+
+def test_only_the_first_document_of_a_file_is_read() -> None:
+    found = stack("services: {a: {image: i}}\n---\nservices: {b: {image: i}}\n")
+    assert [one.spec.annotations.name for one in found.services] == ["s_a"]
+    assert found.warnings == ("stack.yml:3: ignored from here on: only the first document of a file is read",)
+    assert stack("---\nservices: {a: {image: i}}\n---\n").warnings == ()
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "attachable: true",
+        "driver: bridge",
+        "driver_opts: {encrypted: 1}",
+        "enable_ipv4: true",
+        "enable_ipv6: true",
+        "internal: true",
+        "ipam: {config: [{subnet: 10.9.0.0/24}]}",
+        "labels: [a=b]",
+    ],
+)
+def test_the_description_of_an_external_network_is_ignored(line: str) -> None:
+    found = stack(f"services: {{a: {{image: i, networks: [n]}}}}\nnetworks: {{n: {{external: true, {line}}}}}\n")
+    assert (found.external_networks, found.network_specs) == (("n",), ())
+    key = line.partition(":")[0]
+    assert found.warnings == (
+        f"stack.yml:2: networks.n.{key}: ignored: the network is external, so the stack does not create it",
+    )
 
 
 def test_a_health_check_that_the_engine_ignores_is_warned_of() -> None:
