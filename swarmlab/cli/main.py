@@ -1,6 +1,7 @@
 """Entry point: finds the command, parses its flags, runs it and returns its exit code."""
 
 import gc
+import io
 import os
 import shlex
 import signal
@@ -24,6 +25,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """Run one command and return its exit code."""
     if arguments is None:
         gc.disable()  # Until the command is loaded: imports create many objects that stay.
+        _replace_missing_letters()
     words = list(sys.argv[1:] if arguments is None else arguments)
     try:
         code = _exit_code(words, _begin_collections if arguments is None else None)
@@ -36,6 +38,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if arguments is None:
         gc.freeze()  # The process ends now. Its last garbage collections would read every object.
     return code
+
+
+def _replace_missing_letters() -> None:
+    """Write escape sequences for letters that the encoding of standard output lacks, as standard error does."""
+    if isinstance(sys.stdout, io.TextIOWrapper) and not sys.stdout.encoding.lower().startswith("utf"):
+        sys.stdout.reconfigure(errors="backslashreplace")
 
 
 def _begin_collections() -> None:
