@@ -144,13 +144,15 @@ def can_enter(directory: Path, uid: int, gid: int, groups: Sequence[int]) -> boo
 def port_environment(ports: Sequence[api.PortConfig]) -> dict[str, str]:
     """Return `PORT` for the first port, and for each port `PORT_<target>` and `PORT_<NAME>`.
 
-    Other protocols than TCP have a suffix: `PORT_<target>_UDP`, `PORT_<target>_SCTP`.
+    Other protocols than TCP have a suffix: `PORT_<target>_UDP`, `PORT_<target>_SCTP`. They also get the name without
+    a suffix, unless the target has a TCP port.
     """
     env: dict[str, str] = {}
     for port in ports:
         published = str(port.published_port)
         suffix = "" if port.protocol is api.PortProtocol.TCP else f"_{port.protocol.name}"
         env.setdefault("PORT", published)
+        env.setdefault(f"PORT_{port.target_port}", published)
         env[f"PORT_{port.target_port}{suffix}"] = published
         if port.name:
             env["PORT_" + "".join(char if char.isalnum() else "_" for char in port.name.upper())] = published

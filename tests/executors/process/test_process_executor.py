@@ -205,6 +205,7 @@ async def test_a_task_sees_its_own_environment_and_little_of_the_workers(
         "PORT": "8080",
         "PORT_80": "8080",
         "PORT_WEB": "8080",
+        "PORT_53": "5300",
         "PORT_53_UDP": "5300",
         "DOCKER_RESOURCE_GPU": "a,b",
         "DOCKER_RESOURCE_FPGA": "3",
