@@ -24,10 +24,10 @@ _COMMON = {
 TASK_NAMES: Mapping[str, Sequence[str]] = {
     "arrival": (
         *("arrivaltime", "arrives", "submittime", "submittedtime", "submissiontime", "submitted", "submit"),
-        *("submittedat", "createdat", "creationtime", "starttime", "start"),
+        *("submittedat", "createdat", "creationtime", "starttime", "startingtime", "start"),
     ),
-    "lifetime": ("duration", "runtime", "elapsed"),
-    "start": ("starttime", "started", "startedat"),
+    "lifetime": ("duration", "runtime", "elapsed", "executiontime"),
+    "start": ("starttime", "startingtime", "started", "startedat"),
     "end": ("endtime", "ended", "endedat", "finishtime", "finished", "finishedat", "completiontime"),
     "count": ("instances", "instancenum", "numinstances", "workernum", "replicas"),
     "node_count": ("nodenum", "numnodes", "nnodes", "nodesalloc"),

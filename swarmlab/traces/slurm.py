@@ -6,6 +6,7 @@ not end.
 
 import re
 from collections.abc import Mapping, Sequence
+from fractions import Fraction
 from pathlib import Path
 
 from swarmlab import api
@@ -42,8 +43,8 @@ _TRES = {"1": "cpu", "2": "mem", "4": "node"}
 _FIRST_GENERIC = 1001
 _GPU = re.compile(r"gres/gpu(:.*)?")
 _MEMORY = re.compile(r"([0-9.]+)([KMGTP]?)([cn]?)", re.IGNORECASE)
-#: Added to the database's memory in MB if it is for each CPU.
-_PER_CPU = 1 << 63
+#: Added to the memory in MB if it is for each CPU: in 64 bits, and for old jobs in 32.
+_PER_CPU_FLAGS = (1 << 63, 1 << 31)
 #: Time limits in the database that stand for none, and for that of the partition.
 _NO_LIMITS = (str(2**32 - 1), str(2**32 - 2))
 #: The line below the header of columns with a fixed width.
@@ -197,12 +198,14 @@ def _parse_memory(cell: str, cpus: str, nodes: str) -> int:
     """Return the memory of a whole job in bytes. Plain numbers are from the database: MB for each node or CPU."""
     if not cell:
         return 0
-    if cell.isdecimal() and int(cell) >= _PER_CPU:
-        cell = f"{int(cell) - _PER_CPU}Mc"
     match = _MEMORY.fullmatch(cell)
     if match is None:
         raise ValueError
     amount, unit, basis = match.groups()
+    megabytes = Fraction(amount) * Fraction(1024) ** ("KMGTP".index(unit.upper() or "M") - 1)
+    for flag in _PER_CPU_FLAGS:
+        if flag <= megabytes < 2 * flag:
+            amount, unit, basis = str(round(megabytes - flag)), "M", "c"
     times = {"c": float(cpus or 1), "n": float(nodes or 1)}.get(basis.lower() or ("" if unit else "n"), 1)
     return round(api.parse_bytes(f"{amount}{unit or 'M'}") * times)
 

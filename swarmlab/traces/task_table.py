@@ -165,6 +165,10 @@ def _lifetimes(table: TextTable, at: NDArray[np.int64]) -> NDArray[np.int64]:
     if "start" in table:
         started = np.array(table.read_amounts("start", instant, f"{TIME_WANTED}, or a date"), dtype=np.int64)
         start = np.where(started == ENDLESS, at, started)
+    elif (
+        "end" in table.headers and table.unused_headers and "start" not in table.headers.get("arrival", "start").lower()
+    ):
+        table.remark("no column start, so lifetimes begin at the arrival and include any wait; start=COLUMN names one")
     if has_lifetime:
         waited = (end != ENDLESS) & (start > at) & (end >= start)
         if not np.any(waited) or np.mean(lifetime[waited] == (end - at)[waited]) < 0.5:

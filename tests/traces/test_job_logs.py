@@ -270,6 +270,31 @@ def test_tables_of_slurms_database_have_numbers(tmp_path: Path) -> None:
     assert jobs(open_trace(str(file))) == [(0, 3600, 2, Resources(20 * S, 20 * GIB, two))]
 
 
+@pytest.mark.parametrize(
+    "memory", [f"{(1 << 31) + 3072}{end}" for end in ("", "M", "Mn", "Mc")] + ["2097155Gn", f"{(1 << 63) + 3072}Mn"]
+)
+def test_the_flag_for_each_cpu_is_no_memory(tmp_path: Path, memory: str) -> None:
+    file = tmp_path / "jobs.txt"
+    file.write_text(
+        "JobID|Submit|Start|End|State|NNodes|NCPUS|ReqMem\n"
+        f"7|2016-05-01T08:00:00|2016-05-01T08:00:00|2016-05-01T08:01:00|COMPLETED|1|2|{memory}\n"
+    )
+    assert jobs(open_trace(str(file))) == [(0, 60, 1, Resources(2 * S, 6 * GIB))]
+
+
+@pytest.mark.parametrize(
+    ("column", "cell", "lifetime"), [("starting_time", 70, 30), ("execution_time", 30, 30), ("dispatched", 70, 100)]
+)
+def test_a_wait_is_no_lifetime_or_is_noted(tmp_path: Path, column: str, cell: int, lifetime: int) -> None:
+    file = tmp_path / "results.csv"
+    file.write_text(f"submission_time,{column},finish_time,cpus\n0,{cell},100,1\n")
+    trace = open_trace(str(file))
+    assert trace.lifetime.tolist() == [lifetime * S]
+    assert any("lifetimes begin at the arrival" in note for note in trace.about.get("notes", ())) == (
+        column == "dispatched"
+    )
+
+
 # Public clusters
 
 
