@@ -154,8 +154,8 @@ def summarize_exception(error: BaseException, path: str = "") -> str:
 
     If a library raised it below that line, the library's line follows. Without a file of the user, it is the last line.
 
-    The error for a missing attribute names the nearest public ones, if the class has a text `__missing_member__`. A
-    `__getattr__` could do that too, but would slow down the access to every attribute.
+    The error for a missing attribute of one of swarmlab's objects names the nearest public ones. A `__getattr__` could
+    do that too, but would slow down the access to every attribute.
     """
     frames = traceback.extract_tb(error.__traceback__)
     own = [frame for frame in frames if path and Path(frame.filename).name == Path(path).name]
@@ -166,8 +166,20 @@ def summarize_exception(error: BaseException, path: str = "") -> str:
     if isinstance(error, SyntaxError) and error.lineno is not None:
         at = f" ({Path(error.filename or path).name}, line {error.lineno})"
         return f"{type(error).__name__}: {error.msg}{at}"
-    if isinstance(error, AttributeError) and error.name and hasattr(type(error.obj), "__missing_member__"):
-        cls: Any = type(error.obj)
-        near = get_close_matches(error.name, [member for member in dir(cls) if not member.startswith("_")], 2)
-        return f"AttributeError: {cls.__missing_member__} {error.name!r}{did_you_mean(near)}{at}"
+    if isinstance(error, AttributeError) and error.name and (words := _describe_missing_member(type(error.obj))):
+        members = [member for member in dir(error.obj) if not member.startswith("_")]
+        if error.name not in members:  # Otherwise the member exists, and has raised the error.
+            near = get_close_matches(error.name, members, 2)
+            return f"AttributeError: {words} {error.name!r}{did_you_mean(near)}{at}"
     return f"{type(error).__name__}: {error}{at}"
+
+
+def _describe_missing_member(cls: type) -> str:
+    """Return the words before the name of a member that a class lacks; empty if the class is not swarmlab's.
+
+    They are the text `__missing_member__` of the class, or else have the name under which plugins get it.
+    """
+    if not cls.__module__.startswith("swarmlab."):
+        return str(getattr(cls, "__missing_member__", ""))
+    public = next((base for base in cls.__mro__ if base.__module__.startswith("swarmlab.plugin.")), cls)
+    return str(getattr(cls, "__missing_member__", f"{public.__name__} has no member"))

@@ -23,3 +23,23 @@ def test_the_nearest_name_is_offered(read, message) -> None:
     web = a_service("web", 1)
     with pytest.raises(PluginError, match=message):
         SchedulerHarness([a_node("n1")], [web], tasks_of(web, 1), host=Host(Misspelling(), strict=True))
+
+
+@pytest.mark.parametrize(
+    ("read", "message"),
+    [
+        (lambda group: group.reservaton, "Group has no member 'reservaton'; did you mean reservation"),
+        (lambda group: group.reservation.nano_cpu, "Reservation has no member 'nano_cpu'; did you mean nano_cpus"),
+        (lambda group: group.labels.gett, "object has no attribute 'gett' "),
+    ],
+)
+def test_the_nearest_member_of_any_given_object_is_offered(read, message) -> None:
+    class MisspellingOfGroups(Strategy):
+        name = "misspelling"
+
+        def score(self, group, nodes, view):
+            return read(group)
+
+    web = a_service("web", 1)
+    with pytest.raises(PluginError, match=message):
+        SchedulerHarness([a_node("n1")], [web], tasks_of(web, 1), host=Host(MisspellingOfGroups(), strict=True))
