@@ -158,7 +158,8 @@ name = "swarmlab-{name}"
 version = "0.1.0"
 description = "A {kind} for swarmlab, plugin API {api}"
 requires-python = ">=3.11"
-dependencies = ["swarmlab"]
+# swarmlab is not listed: on PyPI, that name belongs to another project. Install this package where swarmlab is.
+dependencies = []
 
 [project.entry-points.swarmlab]
 {name} = "{module}"

@@ -3,6 +3,7 @@
 import json
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -50,6 +51,12 @@ def test_the_tests_of_new_files_pass_as_they_are(here: Path) -> None:
 def test_the_tests_of_a_new_package_pass_as_they_are(kind: str, here: Path) -> None:
     assert main(["plugin", "new", "demo-two", f"--{kind}", "--package"]) == Exit.OK
     assert _passed(here / "demo-two").startswith("2 passed")
+
+
+def test_a_new_package_makes_pip_fetch_nothing(here: Path) -> None:
+    """On PyPI, "swarmlab" is another project."""
+    assert main(["plugin", "new", "fresh", "--package"]) == Exit.OK
+    assert tomllib.loads((here / "fresh" / "pyproject.toml").read_text())["project"]["dependencies"] == []
 
 
 def test_plugin_new_overwrites_no_file(here: Path, capsys: pytest.CaptureFixture[str]) -> None:
