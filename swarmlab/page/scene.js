@@ -136,12 +136,12 @@ function addCondition(arm, slot, u, news) {
   all.push({ state: "", fails: false, ...all.at(-1), ...news, u });
   addChange(arm, { u, slot });
 }
-function addTrouble(arm, { at, service, say = "", severe = false, slots = [], failures = 0 }, u) {
+function addTrouble(arm, { at, service, say = "", severe = false, slots = [], failures = 0, removed = false }, u) {
   const all = entry(arm.troubles, service, () => []), last = all.at(-1);
   all.push({ u, at, service, say, severe, slots, failures, began: last?.say ? last.began : u });
   if (Boolean(last?.say) !== Boolean(say)) {
-    const word = !say ? "recovers" : slots.length ? "fails" : "in trouble";
-    arm.news.push({ u, at, mark: `${service} ${word}`, say: say || `${service} is no longer in trouble.` });
+    const word = removed ? "was removed" : !say ? "recovers" : slots.length ? "fails" : "in trouble";
+    arm.news.push({ u, at, mark: `${service} ${word}`, say: say || `${service} ${removed ? "was removed" : "is no longer in trouble"}.` });
   }
   for (const slot of last?.slots ?? []) if (!slots.includes(slot)) addCondition(arm, slot, u, { fails: false });
   for (const slot of slots) if (!last?.slots.includes(slot)) addCondition(arm, slot, u, { fails: true });

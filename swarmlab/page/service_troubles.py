@@ -29,6 +29,8 @@ class ServiceTrouble(api.Value, frozen=True, kw_only=True):
     slots: tuple[str, ...] = ()
     #: How often its tasks have failed since the trouble began.
     failures: int = 0
+    #: Whether the trouble has ended because the service was removed.
+    removed: bool = False
 
 
 class TroubleTracker:
@@ -95,7 +97,7 @@ class TroubleTracker:
         if before is not None or service is None:
             self.present.pop(service_id, None)
             self._failures.pop(service_id, None)
-        return before and ServiceTrouble(at=0.0, service=before.service)
+        return before and ServiceTrouble(at=0.0, service=before.service, removed=service is None)
 
     def _lost_nodes(self) -> set[api.NodeId]:
         return {node for node, state in self._history.states.items() if state in ("lost", "stopped")}

@@ -66,6 +66,27 @@ def test_each_failure_counts_once(tmp_path):
     assert record_scene(tmp_path / "loop.yml").panels[0].troubles[-1].failures == 20
 
 
+def test_a_global_task_does_not_restart_elsewhere(tmp_path):
+    (tmp_path / "agents.yml").write_text(
+        "description: A node with a global task is lost.\nnodes: [{name: w, count: 2}]\nstrategies: [spread]\n"
+        "until: 2m\nservices: {web: {replicas: 4}, agent: {mode: global}}\nevents: [{at: 20s, stop: w2}]"
+    )
+    assert record_scene(tmp_path / "agents.yml").panels[0].says[-1].say == "2 of its 3 tasks restart on other nodes."
+
+
+def test_a_removed_service_has_not_recovered(browser, tmp_path):
+    (tmp_path / "removal.yml").write_text(
+        "description: A crash loop is removed.\nnodes: [{name: w, count: 2}]\nstrategies: [spread]\nuntil: 2m\n"
+        "services: {loop: {replicas: 1, restart: {delay: 1s}, tasks: {run-fails: 1.0}}, web: {replicas: 1}}\n"
+        "events: [{at: 60s, remove: loop}]"
+    )
+    (tmp_path / "removal.html").write_text(page_html(record_scene(tmp_path / "removal.yml")))
+    with open_page(browser) as page:
+        page.goto(f"file://{tmp_path}/removal.html")
+        page.get_by_text("loop was removed").first.wait_for(state="attached")
+        assert page.get_by_text("loop recovers").count() == 0
+
+
 def test_squares(story, browser, tmp_path):
     """At each step, the square of a task is in the box of its node."""
     (tmp_path / "story.html").write_text(page_html(story))
