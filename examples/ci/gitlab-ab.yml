@@ -1,5 +1,5 @@
 # Compares the strategy in mine.py with its old version in each merge request. Include this in .gitlab-ci.yml.
-# Set SWARMLAB to the source for pip: a path, or git+https://... of your swarmlab repository.
+# Set SWARMLAB to the URL for pip: git+https://... of your swarmlab repository, or file:///... of a clone.
 compare-strategy:
   image: python:3.12
   rules:

@@ -167,7 +167,7 @@ class RayBackend(Backend):
     """
 
     def __init__(self, jobs: int | None) -> None:
-        """Connect to Ray, or start it with `jobs` parallel runs."""
+        """Connect to Ray, or start it with `jobs` parallel runs. Raises `InvalidSpec` if that fails."""
         try:
             import ray
         except ImportError as error:
@@ -177,7 +177,12 @@ class RayBackend(Backend):
         self._ray: Any = ray
         address = os.environ.get("RAY_ADDRESS")
         own: dict[str, Any] = {} if address else {"num_cpus": jobs, "include_dashboard": False}
-        ray.init(address=address, log_to_driver=False, logging_level=logging.ERROR, **own)
+        try:
+            # Without an address, Ray would join a cluster that `ray start` has begun on this machine.
+            ray.init(address=address or "local", log_to_driver=False, logging_level=logging.ERROR, **own)
+        except Exception as error:  # Ray's errors have no common base class.
+            what = f"connect to Ray at {address}" if address else "start Ray"
+            raise api.InvalidSpec(f"--backend ray cannot {what}: {' '.join(str(error).split())}") from error
 
     def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, JobResult]]:
         ray = self._ray
@@ -190,7 +195,10 @@ class RayBackend(Backend):
             try:
                 yield job, ray.get(done)
             except ray.exceptions.RayError as error:
-                yield job, FailedRun(error=f"Ray: {str(error).splitlines()[0]}")
+                # The text of a failed task is a traceback, whose last line has the cause.
+                lines = str(error).strip().splitlines() or [type(error).__name__]
+                is_traceback = isinstance(error, ray.exceptions.RayTaskError)
+                yield job, FailedRun(error=f"Ray: {lines[-1] if is_traceback else lines[0]}")
 
     def close(self) -> None:
         """Disconnect from the cluster, and stop it if it was started here."""

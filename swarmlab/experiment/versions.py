@@ -11,6 +11,7 @@ import shutil
 import site
 import subprocess
 import sys
+import tomllib
 from collections.abc import Callable
 from pathlib import Path
 
@@ -78,7 +79,7 @@ def check_out(ref: str, say: Callable[[str], None]) -> CodeVersion:
         _git("worktree", "prune", wanted="a git repository")
         _git("worktree", "add", "--detach", "--quiet", str(tree), commit, wanted=f"a work tree of {ref}")
     found = CodeVersion(ref=ref, commit=commit, folder=str(tree / below))
-    if not (tree / "pyproject.toml").is_file():
+    if not _is_installable(tree, ref):
         return found
     # The environment depends on the libraries of the current one, so each current environment needs a separate one.
     venv = home / f"venv-{hashlib.sha256(sys.prefix.encode()).hexdigest()[:12]}"
@@ -127,8 +128,20 @@ def _git(*words: str, wanted: str) -> str:
     return done.stdout.strip()
 
 
+def _is_installable(tree: Path, ref: str) -> bool:
+    """Return whether a work tree has a project to install. A `pyproject.toml` may hold only settings of tools."""
+    file = tree / "pyproject.toml"
+    if not file.is_file():
+        return False
+    try:
+        tables = tomllib.loads(file.read_text(encoding="utf-8"))
+    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+        raise api.StateError(f"{ref} cannot be installed: its pyproject.toml is not TOML: {error}") from error
+    return "project" in tables or "build-system" in tables or (tree / "setup.py").is_file()
+
+
 def _run_installer(command: list[str], ref: str) -> None:
     done = subprocess.run(command, capture_output=True, text=True, check=False)  # noqa: S603
     if done.returncode:
-        why = (done.stderr.strip() or done.stdout.strip()).splitlines()[-3:]
-        raise api.StateError(f"{ref} cannot be installed: {' '.join(why)}")
+        # The reason of a failed build is in the middle of pip's output.
+        raise api.StateError(f"{ref} cannot be installed:\n{done.stderr.strip() or done.stdout.strip()}")

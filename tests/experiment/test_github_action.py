@@ -4,6 +4,7 @@ import importlib.util
 import json
 import os
 import shlex
+import subprocess
 import sys
 import threading
 from collections.abc import Iterator
@@ -217,3 +218,14 @@ def test_action_and_examples_match_the_command(step: ModuleType, env: dict[str, 
     assert build_call(step.command({"AB_CANDIDATE": "a", "AB_ARGUMENTS": "--seeds=4"}, tmp_path)[1:]).options.seeds == 4
     job = yaml.safe_load((ROOT / "examples/ci/gitlab-ab.yml").read_text())["compare-strategy"]
     build_call(shlex.split(job["script"][-1])[1:])
+
+
+def test_the_action_leaves_the_python_of_later_steps(tmp_path: Path) -> None:
+    """Its own step still finds the commands beside the Python that it has set up."""
+    steps = {each.get("id"): each for each in yaml.safe_load((ACTION / "action.yml").read_text())["runs"]["steps"]}
+    assert steps["python"]["with"]["update-environment"] is False
+    for name, script in (("python", "swarmlab"), ("swarmlab", "echo found")):
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o700)
+    script = steps["compare"]["run"].replace("${{ steps.python.outputs.python-path }}", str(tmp_path / "python"))
+    assert subprocess.run(["sh", "-c", script], capture_output=True, check=True).stdout == b"found\n"

@@ -51,15 +51,20 @@ runs:
   using: composite
   steps:
     - uses: actions/setup-python@v5
+      id: python
       with:
         python-version: "3.12"
+        update-environment: false # later steps of the caller keep their Python
     - name: Install swarmlab
       shell: bash
-      run: python -m pip install --quiet "${GITHUB_ACTION_PATH}/../../..[plots]"
+      run: |
+        "${{ steps.python.outputs.python-path }}" -m pip install --quiet "${GITHUB_ACTION_PATH}/../../..[plots]"
     - name: Compare
       id: compare
       shell: bash
-      run: python "${GITHUB_ACTION_PATH}/compare.py"
+      run: |
+        python="${{ steps.python.outputs.python-path }}"
+        PATH="$(dirname "$python"):$PATH" "$python" "${GITHUB_ACTION_PATH}/compare.py"
       env:
         AB_CANDIDATE: ${{ inputs.candidate }}
         AB_BASELINE: ${{ inputs.baseline }}

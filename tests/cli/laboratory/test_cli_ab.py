@@ -125,8 +125,9 @@ def test_a_candidate_that_raises_at_one_seed(tmp_path: Path, capsys: pytest.Capt
     assert "KeyError: 'rack'" in err
 
 
+@pytest.mark.parametrize("settings", ["", "[tool.mypy]\nstrict = true\n"])
 def test_a_file_as_it_was_at_a_commit(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], settings: str
 ) -> None:
     """The baseline is the committed strategy, the candidate that of the working directory."""
     monkeypatch.chdir(tmp_path)
@@ -140,12 +141,15 @@ def test_a_file_as_it_was_at_a_commit(
     strategy = tmp_path / "mine.py"
     strategy.write_text(MINE.format(raises="False"))
     git("init", "-q")
-    git("add", "mine.py")
+    if settings:
+        (tmp_path / "pyproject.toml").write_text(settings)
+    git("add", ".")
     git("commit", "-qm", "one")
     strategy.write_text(MINE.format(raises="False").replace("nodes.tasks /", "1 - nodes.tasks /"))
     words = ["ab", *WORKLOAD, "--baseline", "./mine.py:Mine", "--seeds", "4", "--jobs", "1", "--metric"]
     assert main([*words, "imbalance_tasks", "--baseline-ref", "HEAD"]) == Exit.OK
     assert "verdict: better (better: imbalance_tasks)" in capsys.readouterr().out
+    assert not list((tmp_path / "cache").rglob("venv-*")), "nothing is installed"
     assert main([*words, "imbalance_tasks", "--baseline-ref", "nowhere"]) == Exit.NOT_FOUND
     assert "wanted: a commit, tag or branch 'nowhere'" in capsys.readouterr().err
 
