@@ -29,10 +29,17 @@ function buildSquare(arm, slot) {
   return arm.stage.appendChild(square);
 }
 
+const withoutStack = ({ name, stack }) => stack && name.startsWith(`${stack}_`) ? name.slice(stack.length + 1) : name;
+/* The name of a service without that of its stack, unless another service would then have the same one. */
+function shortName(name) {
+  const short = withoutStack(scene.services.get(name) ?? { name });
+  return short === name || [...scene.services.values()].some(other => other.name !== name && withoutStack(other) === short) ? name : short;
+}
+
 /* As much of its name as a square has room for: smaller, in two lines, shortened, or its first letters. */
 function labelSquare(square, slot, side) {
-  const service = serviceOf(slot), stack = scene.services.get(service)?.stack, inner = side - (side > 40 ? 8 : 3), small = side < 27;
-  const name = stack && service.startsWith(`${stack}_`) ? service.slice(stack.length + 1) : service, largest = side > 50 ? 15 : side > 40 ? 12 : side > 14 ? 10 : 9;
+  const service = serviceOf(slot), inner = side - (side > 40 ? 8 : 3), small = side < 27;
+  const name = shortName(service), largest = side > 50 ? 15 : side > 40 ? 12 : side > 14 ? 10 : 9;
   const type = clamp(Math.floor(inner / name.length / .605), Math.min(largest, side > 70 ? 12 : 10), largest), letters = Math.floor(inner / type / .605);
   const lines = name.length > letters && side > 4.6 * type ? 2 : 1;
   write(square.firstChild, letters < 5 ? name.slice(0, letters) : shorten(name, lines * letters));

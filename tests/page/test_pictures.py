@@ -104,6 +104,22 @@ def test_a_crash_loop_is_the_headline(browser: Any, tmp_path: Path) -> None:
         )
 
 
+def test_a_square_has_the_name_of_its_stack_if_two_would_look_alike(browser: Any, tmp_path: Path) -> None:
+    services = (PageService(name="db"), PageService(name="a_db", stack="a"), PageService(name="a_app", stack="a"))
+    scene = Scene(
+        nodes=(PageNode(id="n1", name="w1"),),
+        services=services,
+        beats=(Beat(at=0.0, say=""),),
+        panels=(StrategyPanel(strategy="mine", start={"n1": tuple(f"{one.name}.1" for one in services)}),),
+        end=10.0,
+    )
+    (tmp_path / "page.html").write_text(page_html(scene))
+    with open_page(browser) as page:
+        page.goto(f"file://{tmp_path}/page.html")
+        names = page.locator(".task").evaluate_all("all => all.map(one => one.firstChild.textContent)")
+        assert sorted(names) == ["a_db", "app", "db"]
+
+
 def test_foreign_text_stays_text(browser: Any, tmp_path: Path) -> None:
     """Markup, control characters and 4,000 letters, in names, reasons and sentences."""
     markup = "<b>x</b></script><script>document.title='owned'</script>"
