@@ -2,7 +2,8 @@
 
 A thread sends four queries over HTTP every `interval` seconds. Decisions use the latest results and never wait. Each
 query must return series with one label, whose value is the id or hostname of a node, or the name of a service. Amounts
-of a service are those of one task. The default queries read the container metrics of cAdvisor.
+of a service are those of one task. The default queries read the container metrics of cAdvisor, and
+for nodes those of node-exporter.
 """
 
 import json
@@ -21,12 +22,30 @@ _CPU, _MEMORY = (
     "rate(container_cpu_usage_seconds_total{{{0}!=''}}[1m])",
     "container_memory_working_set_bytes{{{0}!=''}}",
 )
+#: Usage of whole machines by node-exporter, by `instance`.
+_MACHINE_CPU = "sum by (instance) (rate(node_cpu_seconds_total{mode!~'idle|iowait'}[1m]))"
+_MACHINE_MEMORY = "max by (instance) (node_memory_MemTotal_bytes - node_memory_MemAvailable_bytes)"
 #: Timeout of a query, in seconds.
 TIMEOUT = 10.0
 #: A source that was not read for so many intervals stops its thread.
 IDLE = 20
 #: Samples older than so many intervals are stale; then the last error is raised.
 FRESH = 3
+
+
+def _node_query(machines: str, containers: str) -> str:
+    """Return a query of the usage by node: of node-exporter, else of cAdvisor.
+
+    The series `node_meta` has the node's id in the usual monitoring stacks. Without it, `node_uname_info` has the name.
+    """
+    by_id = f"{machines} * on (instance) group_right () max by (instance, node_id) (node_meta)"
+    names = "max by (instance, nodename) (node_uname_info unless on (instance) node_meta)"
+    by_name = f"{machines} * on (instance) group_right () {names}"
+    sums = f"sum by ({_NODE}) ({containers.format(_NODE)})"
+    parts = ((by_id, "node_id"), (by_name, "nodename"), (sums, _NODE))
+    return " or ".join(
+        f"max by (node) (label_replace({query}, 'node', '$1', '{label}', '(.*)'))" for query, label in parts
+    )
 
 
 class Settings(NamedTuple):
@@ -123,13 +142,13 @@ class UsagePrometheus:
     @hookimpl
     def swarmlab_add_options(self) -> Sequence[Option]:
         """Return the options: the server and the queries."""
-        by, average = "sum by ({0}) ({1})", "avg by ({0}) ({1})"
+        average = "avg by ({0}) ({1})"
         return (
             Option("url", "http://127.0.0.1:9090", "address of the Prometheus server"),
             Option("interval", 15.0, "seconds between two samples of a node"),
             Option("minutes", 10.0, "maximum age of samples, in minutes"),
-            Option("node_cpu", by.format(_NODE, _CPU.format(_NODE)), "PromQL: cores in use, by node"),
-            Option("node_memory", by.format(_NODE, _MEMORY.format(_NODE)), "PromQL: bytes in use, by node"),
+            Option("node_cpu", _node_query(_MACHINE_CPU, _CPU), "PromQL: cores in use, by node"),
+            Option("node_memory", _node_query(_MACHINE_MEMORY, _MEMORY), "PromQL: bytes in use, by node"),
             Option(
                 "service_cpu", average.format(_SERVICE, _CPU.format(_SERVICE)), "PromQL: cores of one task, by service"
             ),

@@ -30,8 +30,8 @@ from swarmlab.plugin import (
     spread_keys,
 )
 
-#: Filters that refuse a node for lack of room.
-ROOM_FILTERS = frozenset({"resources", "host-ports", "max-replicas"})
+#: Filters that refuse a node for lack of room, or refuse moves to it for a time.
+ROOM_FILTERS = frozenset({"resources", "host-ports", "max-replicas", "moves"})
 #: {unit of refusals: (divisor, unit in messages)}
 UNITS = {"nano-CPUs": (10**9, "CPUs"), "bytes": (2**20, "MiB")}
 
@@ -255,11 +255,11 @@ class ServiceTasks:
     Args:
         service: The service.
         view: View of the cluster.
-        may_move: Whether a task may move now.
+        check: Returns why a task may not move now; empty if it may.
     """
 
-    def __init__(self, service: ServiceView, view: ClusterView, may_move: Callable[[TaskView], bool]) -> None:
-        self._service, self._view, self._may_move = service, view, may_move
+    def __init__(self, service: ServiceView, view: ClusterView, check: Callable[[TaskView], str]) -> None:
+        self._service, self._view, self._check = service, view, check
         #: Number of tasks without a node.
         self.pending = 0
         #: Whether a slot has two tasks, because one is being replaced.
@@ -276,9 +276,14 @@ class ServiceTasks:
         found = self._movable.get(node)
         if found is None:
             here = self._view.tasks_on(node, self._service.id)
-            tasks = (task for task in here if task.active and self._may_move(task))
+            tasks = (task for task in here if task.active and not self._check(task))
             found = self._movable[node] = sorted(tasks, key=lambda task: (task.age, task.id))
         return found
+
+    def why_staying(self, nodes: Iterable[NodeId]) -> str:
+        """Return why the first task on these nodes that may not move stays; empty if there is none."""
+        tasks = (task for node in nodes for task in self._view.tasks_on(node, self._service.id) if task.active)
+        return next(filter(None, map(self._check, tasks)), "")
 
 
 class ServicePlan:
@@ -483,7 +488,9 @@ class ServicePlan:
             distribution = self._distribution._replace(have=self.numbers, high=room)
             if moves_between(self.numbers, self._solve(distribution)):
                 return "what is left to gain is less than what the moves cost"
-        return "; ".join(texts) or "its tasks may not be moved now: too young, not running, or with local volumes"
+        fullest = np.argsort(-self.numbers, kind="stable")[: np.count_nonzero(self.numbers)].tolist()
+        why = "; ".join(texts) or self.tasks.why_staying(nodes.ids[at] for at in fullest)
+        return why or "no move makes it more even"
 
 
 def capacity_for(branch: ClusterView, group: Group, tiers: Ints) -> Ints:

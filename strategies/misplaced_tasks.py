@@ -12,6 +12,7 @@ from swarmlab.plugin import (
     Ints,
     Move,
     Moves,
+    NodeId,
     ServiceId,
     ServiceView,
     TaskId,
@@ -103,16 +104,25 @@ class RestoringPlan:
         """Return why no task of the service may move now, or an empty text."""
         return self.view.move_rules.service_exclusion(service, self._trigger)
 
+    def why_staying(self, service: ServiceView, node: NodeId) -> str:
+        """Return why a task of the service on this node may not move; empty if all may."""
+        tasks = (task for task in self.view.tasks_on(node, service.id) if task.active)
+        why = self.view.move_rules.explain_staying(service, tasks, self._trigger)
+        return why or self.tasks_of(service).why_staying((node,))
+
     def tasks_of(self, service: ServiceView) -> ServiceTasks:
         """Return the tasks of the service, and which of them may move."""
         found = self._tasks.get(service.id)
         if found is None:
             rules, moved, min_age = self.view.move_rules, self.moved, self._min_age
 
-            def may_move(task: TaskView) -> bool:
-                return task.age >= min_age and task.id not in moved and not rules.check_task(task, service)
+            def check(task: TaskView) -> str:
+                if task.id in moved:
+                    return "the plan moves it already"
+                why = rules.task_exclusion(task, service)
+                return why or ("it is younger than min_age_seconds" if task.age < min_age else "")
 
-            found = self._tasks[service.id] = ServiceTasks(service, self.view, may_move)
+            found = self._tasks[service.id] = ServiceTasks(service, self.view, check)
         return found
 
     def keep(self, service: ServiceView, reason: str) -> None:
@@ -137,7 +147,7 @@ class RestoringPlan:
         free = [task for task in tasks if task in movable.movable(task.node_id)]
         why = self.objection(service)
         if not why and len(free) < len(tasks):
-            why = "its tasks may not be moved now: too young, not running, or with local volumes"
+            why = movable.why_staying(task.node_id for task in tasks if task not in free)
         if tasks and why:
             self.keep(service, f"{_cause(causes, tasks)}, but {why}")
         if not free or self.objection(service):

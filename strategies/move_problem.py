@@ -17,7 +17,6 @@ from swarmlab.plugin import (
     Group,
     Ints,
     Move,
-    MoveRules,
     Moves,
     Placement,
     Proof,
@@ -243,7 +242,7 @@ def _movable_services(view: ClusterView, trigger: Trigger) -> Iterator[MovableSe
     for service in view.services.values():
         if rules.check_service(service, trigger):
             continue
-        tasks = ServiceTasks(service, view, partial(_may_move, rules, service))
+        tasks = ServiceTasks(service, view, partial(rules.task_exclusion, service=service))
         if tasks.pending or tasks.doubled:
             continue  # A task is being replaced, or has no node yet.
         own = nodes.tasks_of(service.id)
@@ -253,7 +252,3 @@ def _movable_services(view: ClusterView, trigger: Trigger) -> Iterator[MovableSe
             group = view.group_of(service.id, int(own.sum()))
             room = np.where(nodes.ready & ~nodes.suspect, view.capacity(group), 0).astype(np.int64)
             yield MovableService(service, group, movable, room)
-
-
-def _may_move(rules: MoveRules, service: ServiceView, task: TaskView) -> bool:
-    return not rules.check_task(task, service)

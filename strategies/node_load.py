@@ -1,8 +1,10 @@
 """Load of the nodes from all services together, and moves that make it more even.
 
-There are two loads: the number of tasks, relative to the mean; and the dominant share, that is the largest reserved
-share of CPU, memory and the generic kinds, minus that of the cluster. A node within `slack` of the mean has no excess;
-beyond that its excess is the square of the distance. Source of the dominant share: Ghodsi et al., NSDI 2011.
+There are two loads: the share of memory that `MemoryLoad` finds, relative to that of the cluster; and the dominant
+share, that is the largest reserved share of CPU, memory and the generic kinds, minus that of the cluster. A node within
+`slack` of the mean has no excess; beyond that its excess is the square of the distance.
+
+Source of the dominant share: Ghodsi et al., NSDI 2011.
 """
 
 from collections.abc import Sequence
@@ -12,6 +14,8 @@ import numpy as np
 from swarmlab.plugin import ClusterView, Flags, Floats, Group, Ints, NodeTable, Placement
 
 from .leveling import ServicePlan, capacity_for
+from .memory_load import MemoryLoad
+from .single_replicas import MOVE_PRICE
 
 #: Smaller differences of shares are rounding errors.
 NOTHING = 1e-9
@@ -26,18 +30,23 @@ MOST_SOURCES = 64
 class NodeLoadModel:
     """Loads of the nodes, updated with each move.
 
-    The means are those of the usable nodes. They are constant, because a move changes neither the number of tasks nor
+    The means are those of the usable nodes. They are constant, because a move changes neither the memory of tasks nor
     their reservations.
 
     Args:
         nodes: Node table at the start.
         usable: Nodes that count.
         slack: Allowed distance from the mean, >= 0.
+        memory: Source of the memory of nodes and tasks.
+        taken: Memory that the tasks of each node take at the start.
     """
 
-    def __init__(self, nodes: NodeTable, usable: Flags, slack: float) -> None:
+    def __init__(self, nodes: NodeTable, usable: Flags, slack: float, memory: MemoryLoad, taken: Floats) -> None:
         self.usable = usable
-        self.tasks = nodes.tasks.astype(np.float64)
+        self._memory = memory
+        self.taken = taken.copy()
+        #: What each node's tasks would take if all nodes had the same share.
+        self.fair: Floats = memory.size * max(float(taken[usable].sum() / max(1.0, memory.size[usable].sum())), 1e-18)
         self._kinds = ("cpu", "memory", *nodes.generic_kinds)
         total = np.array([total_resources(nodes, kind) for kind in self._kinds], np.float64)
         free = np.array([free_resources(nodes, kind) for kind in self._kinds], np.float64)
@@ -45,9 +54,8 @@ class NodeLoadModel:
         self._used, self._whole = np.where(total > 0, total - free, 0.0), np.where(total > 0, total, np.inf)
         self._slack = slack
         self._width = max(1, int(usable.sum()))
-        self._mean = max(float(self.tasks[usable].sum()) / self._width, 1e-9)
-        have, taken = total[:, usable].sum(axis=1), self._used[:, usable].sum(axis=1)
-        self._share = float(np.max(np.divide(taken, have, out=np.zeros(len(have)), where=have > 0), initial=0.0))
+        have, reserved = total[:, usable].sum(axis=1), self._used[:, usable].sum(axis=1)
+        self._share = float(np.max(np.divide(reserved, have, out=np.zeros(len(have)), where=have > 0), initial=0.0))
         self._excess: Floats = np.zeros(len(usable))
         #: Distance of each usable node above the means, minus the slack: the sum for both loads.
         self.above: Floats = np.zeros(len(usable))
@@ -62,6 +70,16 @@ class NodeLoadModel:
         """Mean excess of the nodes; 0 if all are within the slack."""
         return float(self._excess.sum()) / self._width
 
+    @property
+    def least_gain(self) -> float:
+        """The least change of `excess` that counts. Measured memory changes a little all the time."""
+        return MOVE_PRICE / self._width if self._memory.is_measured else NOTHING
+
+    def free(self, node: int) -> Floats:
+        """Return what the node has free, by kind."""
+        free: Floats = self._whole[:, node] - self._used[:, node]
+        return free
+
     def relief(self, needs: Floats, which: Ints, sources: Ints, targets: Ints) -> Floats:
         """Return how much less excess there is for each of some moves.
 
@@ -74,6 +92,7 @@ class NodeLoadModel:
         Returns:
             A row for each task with an entry for each of its targets; -inf where the resources are not free.
         """
+        memory, needs = needs[:, 0], needs[:, 1:]
         # `take` is several times faster here than an index.
         there = self._used[:, targets].take(which, axis=1)
         there += needs.T[:, :, None]
@@ -82,27 +101,30 @@ class NodeLoadModel:
         left = self._used[:, sources].take(which, axis=1)
         left -= needs.T
         left /= self._whole[:, sources].take(which, axis=1)
-        fewer = self._beyond((self.tasks[sources] - 1.0) / self._mean - 1.0) - self._excess[sources]
-        more = self._beyond((self.tasks[targets] + 1.0) / self._mean - 1.0) - self._excess[targets]
+        own, others = sources.take(which), targets.take(which, axis=0)
+        fewer = self._beyond((self.taken[own] - memory) / self.fair[own] - 1.0) - self._excess[own]
         found = self._beyond(share - self._share)
-        found += (more + fewer[:, None]).take(which, axis=0)
-        found += self._beyond(left.max(axis=0) - self._share)[:, None]
+        found += self._beyond((self.taken.take(others) + memory[:, None]) / self.fair.take(others) - 1.0)
+        found -= self._excess.take(others)
+        found += (fewer + self._beyond(left.max(axis=0) - self._share))[:, None]
         found /= -self._width
         found[share > 1.0] = -np.inf
         return found
 
     def need(self, group: Group) -> Floats:
-        """Return the resources of one task of the group, by kind."""
+        """Return the memory that one task of the group takes, and then its reservation by kind."""
         wanted = group.reservation
         amounts = {"cpu": wanted.nano_cpus, "memory": wanted.memory_bytes, **wanted.generic}
-        return np.array([amounts.get(kind, 0) for kind in self._kinds], np.float64)
+        return np.array([self._memory.of_task(group), *(amounts.get(kind, 0) for kind in self._kinds)], np.float64)
 
     def shift(self, needs: Floats, sources: Ints, targets: Ints) -> None:
         """Move a task with each row of `needs` from its source to its target. All these nodes are different."""
-        self.tasks[sources] -= 1.0
-        self.tasks[targets] += 1.0
-        self._used[:, sources] -= needs.T
-        self._used[:, targets] += needs.T
+        if not len(needs):
+            return
+        self.taken[sources] -= needs[:, 0]
+        self.taken[targets] += needs[:, 0]
+        self._used[:, sources] -= needs[:, 1:].T
+        self._used[:, targets] += needs[:, 1:].T
         self._measure(np.concatenate((sources, targets)))
 
     def changes(self, needs: Floats, sources: Ints, targets: Ints) -> Floats:
@@ -111,12 +133,12 @@ class NodeLoadModel:
         nodes = np.stack((sources, targets), axis=1).ravel()
         order = nodes.argsort(kind="stable")
         nodes = nodes[order]
-        added = np.vstack((np.ones(len(needs)), needs.T)).repeat(2, axis=1)[:, order] * np.where(order % 2, 1.0, -1.0)
+        added = needs.reshape(-1, 1 + len(self._kinds)).T.repeat(2, axis=1)[:, order] * np.where(order % 2, 1.0, -1.0)
         first = np.diff(nodes, prepend=-1) > 0
         total = added.cumsum(axis=1)
         total -= (total - added)[:, first][:, first.cumsum() - 1]
-        tasks, share = self._distances(nodes, self.tasks[nodes] + total[0], self._used[:, nodes] + total[1:])
-        after = np.where(self.usable[nodes], self._beyond(tasks) + self._beyond(share), 0.0)
+        memory, share = self._distances(nodes, self.taken[nodes] + total[0], self._used[:, nodes] + total[1:])
+        after = np.where(self.usable[nodes], self._beyond(memory) + self._beyond(share), 0.0)
         found: Floats = np.zeros(len(nodes))
         found[order] = (after - np.where(first, self._excess[nodes], np.roll(after, 1))) / self._width
         return found[::2] + found[1::2]
@@ -124,15 +146,15 @@ class NodeLoadModel:
     def _measure(self, nodes: Ints) -> None:
         """Update the distances of these nodes from the means."""
         usable, slack = self.usable[nodes], self._slack
-        tasks, share = self._distances(nodes, self.tasks[nodes], self._used[:, nodes])
-        self._excess[nodes] = np.where(usable, self._beyond(tasks) + self._beyond(share), 0.0)
-        self.above[nodes] = np.where(usable, np.maximum(tasks - slack, 0.0) + np.maximum(share - slack, 0.0), 0.0)
-        self.below[nodes] = usable & ((tasks < -slack) | (share < -slack))
-        self.heights[nodes] = tasks + share
+        memory, share = self._distances(nodes, self.taken[nodes], self._used[:, nodes])
+        self._excess[nodes] = np.where(usable, self._beyond(memory) + self._beyond(share), 0.0)
+        self.above[nodes] = np.where(usable, np.maximum(memory - slack, 0.0) + np.maximum(share - slack, 0.0), 0.0)
+        self.below[nodes] = usable & ((memory < -slack) | (share < -slack))
+        self.heights[nodes] = memory + share
 
-    def _distances(self, nodes: Ints, tasks: Floats, used: Floats) -> tuple[Floats, Floats]:
-        """Return the distances of these nodes from both means if they have these tasks and reserved amounts."""
-        return tasks / self._mean - 1.0, (used / self._whole[:, nodes]).max(axis=0, initial=0.0) - self._share
+    def _distances(self, nodes: Ints, taken: Floats, used: Floats) -> tuple[Floats, Floats]:
+        """Return the distances of these nodes from both means with this memory taken and these amounts reserved."""
+        return taken / self.fair[nodes] - 1.0, (used / self._whole[:, nodes]).max(axis=0, initial=0.0) - self._share
 
     def _beyond(self, distance: Floats) -> Floats:
         """Return the square of the part of the distance that exceeds the slack."""
@@ -173,7 +195,7 @@ class LoadRelief:
         exact: bool,
     ) -> None:
         self._plans, self._load, self._branch = plans, load, branch
-        self._overall, self._least, self._exact = overall, max(least, NOTHING), exact
+        self._overall, self._least, self._exact = overall, max(least, overall * load.least_gain, NOTHING), exact
         shape = (len(plans), len(branch.nodes))
         #: Tasks of each service, and further ones that would fit; one row for each node, as most reads are of a node.
         self.numbers = np.array([plan.numbers for plan in plans], np.int32).reshape(shape).T.copy()

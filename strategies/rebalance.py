@@ -1,7 +1,7 @@
 """Strategy `rebalance`: places tasks as `spread` does, and restores the balance with the fewest moves."""
 
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from functools import cached_property, partial
 from itertools import chain, islice
 from typing import NamedTuple
@@ -13,7 +13,6 @@ from swarmlab.plugin import (
     SECOND,
     ClusterView,
     Flags,
-    Floats,
     Group,
     Ints,
     Move,
@@ -30,12 +29,15 @@ from swarmlab.plugin import (
 from .leveling import (
     ServicePlan,
     capacity_for,
-    format_count,
     moves_between,
+    shortage,
     unsuitable_nodes,
 )
+from .memory_load import MemoryLoad
 from .misplaced_tasks import RestoringPlan, find_returns, find_violations
-from .node_load import NOTHING, LoadRelief, NodeLoadModel, total_resources
+from .move_reasons import MoveReasons
+from .node_load import NOTHING, LoadRelief, NodeLoadModel
+from .single_replicas import MOST_NODES, MOST_TASKS, EvenSearch, SingleReplica
 from .spread import Spread
 
 #: Maximum number of passes over services that make room for each other.
@@ -71,8 +73,9 @@ class Rebalance(Spread):
     3. Tasks are levelled over the nodes that can run them, as `spread` would have placed them: first over domains if
        there are spread preferences, then over nodes, to a difference of at most one if there is room. If a node must
        keep one task more, it is one that saves a move, or else the one with the fewest tasks in all.
-    4. Nodes with a higher total load, in tasks or reserved shares, give tasks to nodes with a lower one, as long as
-       every service stays as level as it is.
+    4. Nodes with a higher total load give tasks to nodes with a lower one, as long as every service stays as level as
+       it is. The load is the share of memory: measured, else reserved, else by the number of tasks. All tasks count,
+       also those that may not move.
 
     A node that accepts no new tasks (paused, drained, down) keeps its tasks, except for 1. The newest tasks of a
     crowded node move, because they lose least. The plan says where tasks end; the rebalancer finds the order of the
@@ -113,7 +116,7 @@ class Rebalance(Spread):
         return (
             f"{super().formula()}; moves: least imbalance + {stop * price:g} x restarted share of the tasks, where "
             "imbalance = sum over services of (their share of the tasks) x n (sum of tasks^2 - least) / tasks^2 "
-            f"+ {overall:g} x mean over nodes of (max(0, |tasks / mean - 1| - {slack:g})^2 "
+            f"+ {overall:g} x mean over nodes of (max(0, |share of memory / mean - 1| - {slack:g})^2 "
             f"+ max(0, |dominant share - mean| - {slack:g})^2) + share of tasks out of place"
         )
 
@@ -129,6 +132,8 @@ class Rebalance(Spread):
         plan = _BalancePlan(restored, self._rules)
         if trigger.kind != "repair":
             plan.level()
+        if trigger.kind not in ("repair", "drift"):
+            plan.keep_loading_services()
         return plan.build()
 
 
@@ -142,6 +147,9 @@ class _BalancePlan:
         #: Services in hard terms of others that placement does not enforce.
         self._constrained = constrained_services(self._view)
         self._plans: dict[ServiceId, ServicePlan] = {}
+        self._memory = MemoryLoad(self._view)
+        #: The cluster after the moves so far.
+        self._result = restored.state
 
     def level(self) -> None:
         """Level the services, and then the nodes. Each pass uses the room that the one before made."""
@@ -150,20 +158,101 @@ class _BalancePlan:
             if service.mode == "replicated" and not _is_level(state, state.group_of(service.id)):
                 plan = self._plan_of(service, branch)
                 plan.update(branch)
-                plan.forbid(self._restored.objection(service))
+                if why := self._restored.objection(service):
+                    why = self._restored.why_staying(service, self._view.nodes.ids[int(plan.start.argmax())])
+                plan.forbid(why)
                 if plan.has_moves and service.id in self._constrained and self._breaks_term(plan):
                     plan.forbid("a move would violate an affinity term of another service")
                 branch = _with_numbers(branch, plan)
-        for _ in range(TRIES):
-            branch = self._update(branch)
-            found = self._relieve_nodes(branch) or self._exchange(branch)
-            if found is None:
-                break
-            branch = found
+        levelled = branch = self._update(branch)
+        branch = self._improve(branch)
+        if (found := self._even_single_replicas(levelled, branch)) is not None:
+            branch = self._improve(found)
+        self._result = branch
         for plan in self._plans.values():
             reason = "" if not plan.forbidden and _is_level(branch, plan.group) else plan.reason(branch)
             if reason:
                 self._restored.keep(plan.service, reason)
+
+    def _improve(self, branch: ClusterView) -> ClusterView:
+        """Return the branch after all moves that relieve nodes, and all exchanges."""
+        for _ in range(TRIES):
+            found = self._relieve_nodes(branch) or self._exchange(branch)
+            if found is None:
+                break
+            branch = self._update(found)
+        return branch
+
+    def keep_loading_services(self) -> None:
+        """Give the reason for each service that stays although a move of it would relieve a node."""
+        load, nodes = self._load_of(self._result), self._result.nodes
+        heavy = (load.usable & (load.heights > NOTHING) & (nodes.tasks > 1)).nonzero()[0]
+        if not self._rules.overall or load.excess <= NOTHING or not len(heavy):
+            return
+        for service in self._view.services.values():
+            if service.mode.startswith("global") or service.id in self._restored.unmoved:
+                continue
+            counts = nodes.tasks_of(service.id)
+            source = int(heavy[counts[heavy].argmax()])
+            better = load.usable & (counts < counts[source])
+            after = (load.taken[better] + self._memory.of_task(self._view.group_of(service.id))) / load.fair[better]
+            better[better] = after < load.taken[source] / load.fair[source] - NOTHING
+            if better.any() and (why := self._why_staying(service, source, better)):
+                self._restored.keep(service, why)
+
+    def _why_staying(self, service: ServiceView, node: int, better: Flags) -> str:
+        nodes = self._view.nodes
+        refusals = [each for each in self._result.refusals(self._view.group_of(service.id)) if each.mask[better].any()]
+        if refusals and np.any([each.mask for each in refusals], axis=0)[better].all():
+            return f"no emptier node takes it: {'; '.join(shortage(each, better, nodes) for each in refusals)}"
+        return self._restored.why_staying(service, nodes.ids[node])
+
+    def _load_of(self, branch: ClusterView) -> NodeLoadModel:
+        """Return the loads of the nodes on a branch that has the moves of the plans."""
+        view, taken = self._view, self._memory.used.copy()
+        moved = (view.task(task) for task in self._restored.moved)
+        for service in dict.fromkeys((*self._plans, *(task.service for task in moved if task is not None))):
+            change = branch.nodes.tasks_of(service) - view.nodes.tasks_of(service) if branch is not view else None
+            if change is not None and change.any():
+                taken += change * self._memory.of_task(view.group_of(service))
+        return NodeLoadModel(branch.nodes, self._open, self._rules.slack, self._memory, taken)
+
+    def _even_single_replicas(self, levelled: ClusterView, branch: ClusterView) -> ClusterView | None:
+        """Return the branch with the best nodes for single replicas; None if `branch` has them, or the swarm is large.
+
+        The slack decides whether they move at all, with the loads on `levelled`. If so, they go all the way.
+        """
+        rules, nodes = self._rules, self._open.nonzero()[0].tolist()
+        services = [one for one in self._in_play if one.replicas == 1 and one.id not in self._constrained]
+        if not (rules.overall and not rules.stop and 0 < len(services) <= MOST_TASKS and len(nodes) <= MOST_NODES):
+            return None
+        load, before = self._load_of(branch), self._load_of(levelled).excess
+        plans = [self._plan_of(service, branch) for service in services] if before > NOTHING else []
+        plans = [plan for plan in plans if plan.settles and not plan.tiers.any() and plan.start[nodes].sum() == 1]
+        plans = [plan for plan in plans if plan.may_leave(int(plan.start.argmax()), 1)]
+        if not plans:
+            return None
+        now = [nodes.index(int(plan.numbers.argmax())) for plan in plans]
+        loads, free, tasks = load.taken[nodes], np.array([load.free(node) for node in nodes]), []
+        for plan, at in zip(plans, now, strict=True):
+            need, room = (
+                load.need(plan.group),
+                capacity_for(levelled, plan.group, plan.tiers) + plan.start + plan.numbers,
+            )
+            loads[at] -= need[0]
+            free[at] += need[1:]
+            home, allowed = int(plan.start[nodes].argmax()), room[nodes].nonzero()[0].tolist()
+            tasks.append(SingleReplica(float(need[0]), tuple(need[1:].tolist()), home, tuple(allowed)))
+        best = EvenSearch(tasks, loads.tolist(), load.fair[nodes].tolist(), free.tolist()).improve(now)
+        earlier = {plan: plan.numbers for plan, old, new in zip(plans, now, best, strict=True) if old != new}
+        places = np.arange(len(self._open))
+        wanted = {plan: (places == nodes[at]).astype(np.int64) for plan, at in zip(plans, best, strict=True)}
+        found = _with_exchange(branch, {plan: wanted[plan] for plan in earlier}) if earlier else None
+        if found is None or self._load_of(found).excess <= min(load.excess + NOTHING, before - load.least_gain):
+            return found
+        for plan, numbers in earlier.items():
+            plan.numbers = numbers
+        return None
 
     def _plan_of(self, service: ServiceView, branch: ClusterView) -> ServicePlan:
         found = self._plans.get(service.id)
@@ -197,13 +286,15 @@ class _BalancePlan:
 
     @cached_property
     def _open(self) -> Flags:
-        """Nodes that accept tasks of a service in play, if they have room."""
+        """Nodes that accept tasks of a replicated service if they have room, whether or not its tasks may move."""
         view = self._view
         usable = view.nodes.ready & ~view.nodes.suspect
         found: Flags = np.zeros(len(usable), np.bool_)
-        for service in self._in_play:
+        for service in view.services.values():
             if (found == usable).all():
                 break
+            if service.mode != "replicated":
+                continue
             group = view.group_of(service.id)
             here = view.nodes.tasks_of(service.id) > 0
             ranks = view.ranks(group)
@@ -214,13 +305,13 @@ class _BalancePlan:
     def _relieve_nodes(self, branch: ClusterView) -> ClusterView | None:
         """Return the branch after moves that relieve the most loaded nodes; None if there are none."""
         rules = self._rules
-        if not rules.overall or NodeLoadModel(branch.nodes, self._open, rules.slack).excess <= NOTHING:
+        if not rules.overall or self._load_of(branch).excess <= NOTHING:
             return None
         services = [service for service in self._in_play if service.id not in self._constrained]
         plans = [plan for plan in (self._plan_of(service, branch) for service in services) if plan.settles]
         least = rules.stop * rules.price / max(1, self._running)
         for exact in (False, True):
-            load = NodeLoadModel(branch.nodes, self._open, rules.slack)
+            load = self._load_of(branch)
             relief = LoadRelief(plans, load, branch, rules.overall, least, self._running, exact=exact)
             moved = relief.search()
             if not moved:
@@ -259,7 +350,7 @@ class _BalancePlan:
         view, nodes, rules = self._view, self._view.nodes, self._rules
         moved, unmoved = self._restored.moved, self._restored.unmoved
         steps = [*self._misplaced_steps(), *self._balancing_steps()]
-        load = NodeLoadModel(nodes, self._open, rules.slack)
+        load = self._load_of(view)
         running = max(1, self._running)
         violations = len(self._restored.state.violations())
         if violations:
@@ -309,43 +400,10 @@ class _BalancePlan:
         branch, ids, names = self._restored.state, self._view.nodes.ids, self._view.nodes.hostnames
         for plan in list(self._plans.values()):
             if plan.has_moves:
-                reason = _Reasons(plan, branch, names)
+                reason = MoveReasons(plan, branch, names, self._memory)
                 for task, source, target in plan.moves():
                     yield plan, source, target, Move(task.id, ids[target], reason.of(source, target))
                 branch = branch.after(Placement.of(plan.group.id, np.maximum(plan.numbers - plan.start, 0)))
-
-
-class _Reasons:
-    """Reasons of the moves of one service, in their order, on the view before them."""
-
-    def __init__(self, plan: ServicePlan, view: ClusterView, names: Sequence[str]) -> None:
-        self._plan, self._nodes, self._names = plan, view.nodes, names
-        self._numbers = plan.start.copy()
-        self._usage: dict[str, Floats] = {}
-
-    def of(self, source: int, target: int) -> str:
-        """Return the reason of the next move."""
-        plan, nodes, numbers, names = self._plan, self._nodes, self._numbers, self._names
-        have, there = int(numbers[source]), int(numbers[target])
-        more_level = plan.change(numbers, source, target) < 0
-        numbers[source] -= 1
-        numbers[target] += 1
-        if more_level:
-            return (
-                f"{names[source]} has {format_count(have, 'task')} of {plan.service.name}, {names[target]} has {there}"
-            )
-        rest = f"; {plan.service.name} stays level"
-        if nodes.tasks[source] < nodes.tasks[target] + 2:
-            usage = self._usage or {kind: nodes.usage(kind) for kind in ("cpu", "memory", *nodes.generic_kinds)}
-            self._usage = usage
-            kinds = [kind for kind in usage if total_resources(nodes, kind)[source] > 0]
-            if kinds:
-                kind = max(kinds, key=lambda kind: float(usage[kind][source]))
-                high, low = (round(100 * float(usage[kind][at])) for at in (source, target))
-                if high > low:
-                    return f"{names[source]} has {high} % of its {kind} reserved, {names[target]} {low} %{rest}"
-        has = f"{names[source]} has {format_count(int(nodes.tasks[source]), 'task')} in all"
-        return f"{has}, {names[target]} has {int(nodes.tasks[target])}{rest}"
 
 
 def _with_numbers(branch: ClusterView, plan: ServicePlan) -> ClusterView:

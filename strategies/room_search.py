@@ -156,7 +156,7 @@ class RoomSearch:
         if tasks is None:
             view, found = self._view, self._view.services[service]
             tasks = self._tasks[service] = ServiceTasks(
-                found, view, lambda task: not view.move_rules.check_task(task, found)
+                found, view, lambda task: view.move_rules.task_exclusion(task, found)
             )
         return () if tasks.doubled else tasks.movable(self._view.nodes.ids[place])
 

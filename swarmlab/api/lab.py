@@ -373,6 +373,8 @@ class RebalanceMove(Value, frozen=True, kw_only=True):
     #: Benefit and cost of the move, as numbers without a unit.
     gain: float = 0.0
     cost: float = 0.0
+    #: "start-first" or "stop-first".
+    order: str = ""
 
 
 class RebalanceKept(Value, frozen=True, kw_only=True):
@@ -424,6 +426,9 @@ class RebalanceOrder(Value, frozen=True, kw_only=True):
     repair: bool = False
     #: Only moves that make room for the waiting tasks of these services.
     room_for: tuple[ServiceId, ...] = ()
+    #: In addition to the settings of these names: exclusions to lift, and storage that all nodes share.
+    allow: tuple[str, ...] = ()
+    shared: tuple[str, ...] = ()
 
 
 class RebalanceResult(Value, frozen=True, kw_only=True):
@@ -438,6 +443,8 @@ class RebalanceResult(Value, frozen=True, kw_only=True):
     #: "waits", "begun", "moved", "failed" after its start, or "left" without a start.
     outcome: str
     why: str = ""
+    #: Empty before the move has begun.
+    new_task: TaskId = TaskId("")
 
 
 class RebalanceReport(Value, frozen=True, kw_only=True):
@@ -476,10 +483,20 @@ class FlappingNode(Value, frozen=True):
     until: Instant | None = None
 
 
+class FailedMove(Value, frozen=True, kw_only=True):
+    """A move that is not repeated until the spec of its service's tasks changes, or an operator resumes."""
+
+    at: Instant
+    service: ServiceId
+    #: Empty: moves to any node would fail.
+    target: NodeId = NodeId("")
+    why: str
+
+
 class RebalanceStatus(Value, frozen=True, kw_only=True):
     """Status of the rebalancer."""
 
-    #: "auto" or "plan".
+    #: "auto", "trial" or "plan".
     mode: str
     #: Strategy that plans the moves.
     strategy: str = ""
@@ -502,3 +519,6 @@ class RebalanceStatus(Value, frozen=True, kw_only=True):
     pending: bool = False
     #: The last plans, the oldest first.
     plans: tuple[RebalanceReport, ...] = ()
+    failures: tuple[FailedMove, ...] = ()
+    #: Services whose tasks only a request moves, because their image cannot be read.
+    unknown_images: tuple[ServiceId, ...] = ()

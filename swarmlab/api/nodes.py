@@ -130,6 +130,14 @@ class ContainerNetwork(Value, frozen=True):
     addresses: tuple[str, ...] = ()
 
 
+class ImageFacts(Value, frozen=True):
+    """What an image adds to the spec of a task."""
+
+    #: Paths at which each container gets a volume of its own, unless the spec mounts something there.
+    volumes: tuple[str, ...] = ()
+    has_health_check: bool = False
+
+
 class ContainerStatus(Value, frozen=True):
     """Status of a task's container."""
 
@@ -140,6 +148,8 @@ class ContainerStatus(Value, frozen=True):
     #: -1 can occur while the container stops.
     exit_code: int = 0
     networks: tuple[ContainerNetwork, ...] = ()
+    #: None: unknown. Stock Engines do not report it.
+    image: ImageFacts | None = None
 
 
 class TaskStatus(Value, frozen=True, kw_only=True):

@@ -1,20 +1,18 @@
 """The deciding components for a Docker Swarm that its own managers keep running."""
 
 import random
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from zlib import crc32
 
 import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm.mover import ServiceRead, ServiceWritten, StopMoves, SwarmMover
-from swarmlab.attached_swarm.paused_nodes import NodePaused, PausedNodesRead
-from swarmlab.attached_swarm.spec_edits import is_removable
-from swarmlab.component import Component, Effect, EffectHandler
-from swarmlab.docker_json import service_spec_to_json
+from swarmlab.attached_swarm.mover import StopMoves, SwarmMover
+from swarmlab.component import Component, Effect, EffectHandler, Event
+from swarmlab.manager.rebalancer.state import find_move_of
 from swarmlab.node import DecisionCore, ManagerConfig, Ports
-from swarmlab.plugin import Host, MoveRules
+from swarmlab.plugin import Host
 from swarmlab.store import ImmediateProposer
 
 #: Each commit with new tasks gets a scheduling round of its own: the next commit has the nodes that Docker has chosen.
@@ -39,9 +37,10 @@ class AttachedCore(DecisionCore):
         can_remove: bool,
     ) -> None:
         self._handlers = handlers
-        self._can_remove = can_remove
         self._mover = SwarmMover(can_remove=can_remove)
-        config = ManagerConfig(manager_id="attached", seed=seed, debounce=_AT_ONCE, latency=_AT_ONCE, places=False)
+        config = ManagerConfig(
+            manager_id="attached", seed=seed, debounce=_AT_ONCE, latency=_AT_ONCE, places=False, mover=SwarmMover.name
+        )
         super().__init__(config, host, ports, ImmediateProposer())
 
     def _create_components(self, _: Callable[[str], random.Random]) -> Sequence[Component]:
@@ -50,8 +49,8 @@ class AttachedCore(DecisionCore):
     def _effect_handlers(self) -> Sequence[tuple[type[Effect], EffectHandler]]:
         return self._handlers
 
-    def report(self, event: ServiceRead | ServiceWritten | NodePaused | PausedNodesRead) -> None:
-        """Tell the mover what Docker has answered."""
+    def report(self, event: Event) -> None:
+        """Send an answer of Docker to the mover."""
         self._post(SwarmMover.name, event)
 
     def stop_moves(self) -> None:
@@ -66,7 +65,7 @@ class AttachedCore(DecisionCore):
     def rebalance_plan(self, order: api.RebalanceOrder) -> api.RebalancePlan:
         """Return the moves, as a manager does. Their check index follows from them, so it holds in another process."""
         plan = super().rebalance_plan(order)
-        return replace(plan, check_index=_check_index(plan), notes=tuple(self._notes(plan)))
+        return replace(plan, check_index=_check_index(plan))
 
     def rebalance_apply(self, order: api.RebalanceOrder) -> api.RebalancePlan:
         """Start a plan, as a manager does.
@@ -87,27 +86,15 @@ class AttachedCore(DecisionCore):
                     f"the plan is stale, and nothing was done: its check index is {now} now, not {order.check_index}; "
                     "'swarmlab rebalance plan' with the same flags shows the new one"
                 )
-        plan = super().rebalance_apply(replace(order, check_index=0))
-        return replace(plan, notes=tuple(self._notes(plan)))
+        return super().rebalance_apply(replace(order, check_index=0))
 
-    def _notes(self, plan: api.RebalancePlan) -> Iterator[str]:
-        """Yield what the moves cost, beyond those of a cluster of swarmlab."""
-        found = (self.view.service(key) for key in dict.fromkeys(move.service for move in plan.moves))
-        services = [service for service in found if service is not None]
-        for service in services:
-            recent = service.spec.annotations.labels.get(MoveRules.DELAY)
-            if recent:
-                yield f"{api.name_of(service)}: {recent}; after a move, 'docker service rollback' does nothing"
-            if self._can_remove and is_removable(service_spec_to_json(service.spec)):
-                yield f"{api.name_of(service)}: a new task may start before the old one has ended"
-        unchecked = [api.name_of(service) for service in services if not _has_health_check(service)]
-        if unchecked:
-            yield f"without a health check, a new task counts as soon as it runs: {', '.join(unchecked)}"
-
-
-def _has_health_check(service: api.Service) -> bool:
-    container = service.spec.task.container
-    return container is not None and container.healthcheck is not None and container.healthcheck.test != ("NONE",)
+    def explain(self, task_id: api.TaskId) -> api.Explanation:
+        """Explain the placement of the task. Docker's managers have chosen its node, unless a move has."""
+        found, task = super().explain(task_id), self.view.task(task_id)
+        move = find_move_of(self.view, task) if task is not None else None
+        if move is None or found.verdict != "placed":
+            return found
+        return replace(found, summary=f"moved to {found.hostname}: {move.reason}")
 
 
 def _check_index(plan: api.RebalancePlan) -> int:

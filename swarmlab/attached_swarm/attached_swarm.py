@@ -1,7 +1,7 @@
 """A Docker Swarm that its own managers keep running, with the decisions and the control socket of swarmlab."""
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Collection, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping
 from contextlib import AsyncExitStack, aclosing, closing, suppress
 from pathlib import Path
 from typing import Any
@@ -14,11 +14,11 @@ from swarmlab.attached_swarm.attached_metrics import attached_source, attached_t
 from swarmlab.attached_swarm.control_plane import AttachedControlPlane
 from swarmlab.attached_swarm.mirror import PATHS, SwarmMirror
 from swarmlab.attached_swarm.mover import ReadService, RemoveTask, WriteService
-from swarmlab.attached_swarm.paused_nodes import PausedNodesRead, PauseNode
+from swarmlab.attached_swarm.node_marks import MarkNode, UnmarkNode
 from swarmlab.attached_swarm.swarm_connection import SwarmConnection, connect_swarm
 from swarmlab.attached_swarm.swarm_logs import read_logs
 from swarmlab.attached_swarm.swarmkit_socket import SwarmKitSocket, find_swarmkit_socket, open_swarmkit_socket
-from swarmlab.component import effect_handler
+from swarmlab.component import Event, effect_handler
 from swarmlab.daemon.config import MetricsConfig, SchedulingConfig
 from swarmlab.daemon.event_log import EventLog
 from swarmlab.daemon.lab_service import LabService, lab_handler
@@ -31,7 +31,8 @@ from swarmlab.edges.grpc.socket_server import SocketServer
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, LoopTimers, new_seed
 from swarmlab.edges.plugin_process import PluginProcess
 from swarmlab.edges.prometheus import MetricsServer
-from swarmlab.manager.rebalancer.state import AUTO, PLAN, configure, encode_state, restore_state
+from swarmlab.manager.rebalancer.settings import AUTO, PLAN, TRIAL
+from swarmlab.manager.rebalancer.state import configure_start, encode_state, restore_state
 from swarmlab.node import Ports
 from swarmlab.store import Committed
 
@@ -48,6 +49,8 @@ _CHANGING_SECONDS, _PAUSE_SHARE = 0.5, 20
 #: How long the end of the process waits for moves under way. The next start ends those that are left.
 #: What a killed instance has left takes more than 30 s: 10 s for its move, and 20 s for its node.
 _FINISH_POLL_SECONDS, _FINISH_POLLS = 0.1, 600
+#: Seconds between two readings of an image. The manager may have pulled it, or another one under its tag.
+_IMAGE_SECONDS = 15.0
 #: Pause after an error.
 _RETRY_SECONDS = 2.0
 #: File with the settings, budgets and plans of the rebalancer.
@@ -66,6 +69,10 @@ class AttachedConfig(SchedulingConfig, frozen=True, kw_only=True):
     state_dir: Path | None = None
     #: Move tasks without a request.
     auto: bool = False
+    #: Plan as with `auto`, but only log the moves.
+    trial: bool = False
+    #: Settings of the rebalancer for this start.
+    settings: Mapping[str, str] = {}
     #: How long automatic moves leave a service alone after a deployment: `docker service rollback` then still works.
     rollback_time: api.Duration = api.HOUR
     #: None: there is no metrics server.
@@ -112,7 +119,7 @@ class AttachedSwarm(StackedContext):
         self.config = config
         self._given_connection = connection
         self.clock = LiveClock()
-        self.event_log = EventLog(self.clock)
+        self.event_log = EventLog(self.clock, find_name=self._find_name)
         #: Why the last reading failed; empty if it did not.
         self._error = ""
         #: Kinds to read at once.
@@ -122,6 +129,8 @@ class AttachedSwarm(StackedContext):
         self._is_watching = False
         #: Held from a request to the use of its answer, so that no older answer follows a newer one.
         self._reading = asyncio.Lock()
+        #: {image: (its facts, when they were read)}
+        self._images: dict[str, tuple[api.ImageFacts | None, float]] = {}
 
     @property
     def description(self) -> str:
@@ -154,7 +163,8 @@ class AttachedSwarm(StackedContext):
             (
                 effect_handler(ReadService, lambda _, effect: self._run(self._read_service(effect))),
                 effect_handler(WriteService, lambda _, effect: self._run(self._write_service(effect))),
-                effect_handler(PauseNode, lambda _, effect: self._run(self._pause_node(effect))),
+                effect_handler(MarkNode, lambda _, effect: self._run(self._report(connection.mark_node(effect)))),
+                effect_handler(UnmarkNode, lambda _, effect: self._run(self._report(connection.unmark_node(effect)))),
                 effect_handler(RemoveTask, lambda _, effect: self._run(self._remove_task(effect))),
             ),
             can_remove=self.swarmkit is not None,
@@ -169,7 +179,7 @@ class AttachedSwarm(StackedContext):
         await self._read(PATHS)
         self._restore_state(stack)
         core.become_leader()
-        core.report(PausedNodesRead(self._mirror.paused_nodes))
+        core.report(self._mirror.remains)
         laboratory = AttachedLab(core, host, self.event_log, group, str(config.state_dir or ""))
         laboratory.attached = connection.engine.url
         laboratory.set_shadows(config.shadow)
@@ -204,6 +214,12 @@ class AttachedSwarm(StackedContext):
             except api.SwarmlabError as error:
                 self.event_log.record("attach", "swarmkit-unreachable", {"error": str(error)})
 
+    def _find_name(self, key: str) -> str:
+        """Return the name of the service or node with this id; empty if there is none."""
+        view = self.core.view
+        node, service = view.node(api.NodeId(key)), view.service(api.ServiceId(key))
+        return api.node_name(node) if node is not None else api.name_of(service) if service is not None else ""
+
     def _run(self, work: Any) -> None:
         self._group.create_task(work)
 
@@ -211,10 +227,21 @@ class AttachedSwarm(StackedContext):
 
     async def _read(self, kinds: Collection[type[api.StoreObject]]) -> None:
         async with self._reading:
-            before = self._mirror.paused_nodes
             self._mirror.apply(await self._connection.read(kinds), self.clock())
-            if self._mirror.paused_nodes != before and self.core.is_leader:
-                self.core.report(PausedNodesRead(self._mirror.paused_nodes))
+            self.core.report(self._mirror.remains)
+        if api.Service in kinds:
+            await self._read_images()
+
+    async def _read_images(self) -> None:
+        """Read the images that are new, or were read some time ago."""
+        now, known = asyncio.get_running_loop().time(), self._images
+        self._images = {
+            name: known[name]
+            if name in known and now < known[name][1] + _IMAGE_SECONDS
+            else (await self._connection.read_image(name), now)
+            for name in sorted(self._mirror.images)
+        }
+        self._mirror.set_images({name: facts for name, (facts, _) in self._images.items() if facts}, self.clock())
 
     async def _follow(self) -> None:
         """Read each kind again after its period, or at once after an event."""
@@ -291,8 +318,8 @@ class AttachedSwarm(StackedContext):
         assert self.swarmkit is not None, "the mover knows whether it is there"
         self.core.report(await self.swarmkit.remove_task(effect))
 
-    async def _pause_node(self, effect: PauseNode) -> None:
-        self.core.report(await self._connection.pause_node(effect))
+    async def _report(self, answer: Awaitable[Event]) -> None:
+        self.core.report(await answer)
 
     async def _finish_moves(self) -> None:
         """Let the moves under way end, so that the specs of their services are as before."""
@@ -325,7 +352,8 @@ class AttachedSwarm(StackedContext):
                     saved = state
 
             stack.callback(store.watch(None, save).cancel)
-        store.commit(configure(store.view, {"mode": AUTO if self.config.auto else PLAN})[0])
+        mode = TRIAL if self.config.trial else AUTO if self.config.auto else PLAN
+        store.commit(configure_start(store.view, {**self.config.settings, "mode": mode}))
 
 
 def _no_receiver(to: str, message: Any, _: int) -> None:

@@ -4,14 +4,16 @@ Answers are compared as bytes, so what has not changed costs no conversion.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import partial
 from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm.spec_edits import find_instances, find_objection, to_owner_node, to_owner_service
+from swarmlab.attached_swarm.mover import RemainsRead
+from swarmlab.attached_swarm.node_marks import find_mark, to_owner_node
+from swarmlab.attached_swarm.promises import make_promise
+from swarmlab.attached_swarm.spec_edits import has_remains, to_owner_service
 from swarmlab.docker_json import (
     TaskReader,
     cluster_from_json,
@@ -20,8 +22,7 @@ from swarmlab.docker_json import (
     service_from_json,
     to_json,
 )
-from swarmlab.manager.orchestrator.slot_reconciler import ORDER, START_FIRST
-from swarmlab.plugin import MoveRules
+from swarmlab.manager.moves import PROMISE_EXTENSION, promise_id, to_promise_resource
 from swarmlab.store import Store
 
 #: {kind: path of the list}
@@ -41,9 +42,9 @@ _REPORTED = ("Version", "UpdatedAt", "NodeID", "Status", "DesiredState")
 
 
 def _read_node(data: dict[str, Any]) -> api.Node:
-    """Return the node as its owner wants it, although a move may have paused it."""
+    """Return the node as its owner wants it, although a move may have marked it."""
     spec = data["Spec"]
-    return node_from_json({**data, "Spec": to_owner_node(spec, *find_instances(spec)) or spec})
+    return node_from_json({**data, "Spec": to_owner_node(spec) or spec})
 
 
 #: {kind: its reader}, apart from services and tasks.
@@ -128,8 +129,8 @@ class _JsonTable:
 class SwarmMirror:
     """The objects of a swarm, and the store that has them.
 
-    Services also get what decides about their moves: `MoveRules.OBJECTION` if they must not be touched, and for a while
-    after a deployment `MoveRules.DELAY`, so that only requested plans move them.
+    The store has services and nodes as their owners want them, without the temporary parts of moves. Beside each
+    service it has the mover's promise, and each task has the facts of its image.
 
     Args:
         store: Its proposer commits at once.
@@ -148,10 +149,34 @@ class SwarmMirror:
         self._owners: dict[str, str] = {}
         #: Tasks that are to start or to stop.
         self.changing_tasks: set[str] = set()
-        #: {node that moves have paused: the instances that have done it}
-        self.paused_nodes: dict[api.NodeId, tuple[str, ...]] = {}
-        #: Services whose moves depend on the time.
+        #: Services and nodes with temporary parts.
+        self._remains: set[api.ServiceId] = set()
+        self._marks: dict[api.NodeId, str] = {}
+        #: Services whose promise depends on the time.
         self._recent: set[str] = set()
+        #: {image: its facts}, as far as the manager has the image.
+        self._images: Mapping[str, api.ImageFacts] = {}
+
+    @property
+    def remains(self) -> RemainsRead:
+        """The services and nodes with temporary parts."""
+        return RemainsRead(tuple(sorted(self._remains)), self._marks)
+
+    @property
+    def images(self) -> set[str]:
+        """The images of the replicated services."""
+        specs = (service.spec for service in self._store.view.services() if service.spec.replicated is not None)
+        return {spec.task.container.image for spec in specs if spec.task.container is not None}
+
+    def set_images(self, images: Mapping[str, api.ImageFacts], now: api.Instant) -> None:
+        """Commit the facts of the images that can be read."""
+        changed = {name for name in (*images, *self._images) if images.get(name) != self._images.get(name)}
+        self._images = images
+        tasks = [task for task in self._store.view.tasks() if _image_of(task.spec) in changed] if changed else []
+        services = sorted({task.service_id for task in tasks})
+        found = (*map(self._with_image, tasks), *self._read_services(services, now))
+        if changes := [change for change in map(self._change, found) if change.object != change.old]:
+            self._store.follow(changes)
 
     def apply(self, lists: Mapping[type[api.StoreObject], bytes], now: api.Instant, service: str = "") -> None:
         """Commit the differences to these lists, all together. `service`: they have only this service and its tasks."""
@@ -187,7 +212,7 @@ class SwarmMirror:
     ) -> None:
         """Commit the differences. `within`: the objects that a list is about, if these are not all."""
         changed: dict[type[api.StoreObject], dict[str, _ObjectHead]] = {}
-        changes: list[api.Change] = []
+        changes = [self._change(PROMISE_EXTENSION)] if self._is_new else []
         # Their delay ends without a change. Each check reads all of their tasks, so it comes with the list of services.
         dirty = set(self._recent) if api.Service in lists and not within else set()
         for kind, data in lists.items():
@@ -201,12 +226,15 @@ class SwarmMirror:
                 dirty.update(self._index_tasks(changed[kind], gone))
             elif kind is api.Service:
                 dirty.update(changed[kind])
+                self._remains.difference_update(gone)
+                promises = (self._store.view.get(api.Resource, promise_id(key)) for key in gone)
+                changes += (api.Change(api.ChangeKind.REMOVED, old) for old in promises if old is not None)
             elif kind is api.Node and (changed[kind] or gone):
                 specs = {key: self._tables[kind].read(key)["Spec"] for key in self._tables[kind].json}
-                found = {api.NodeId(key): tuple(find_instances(spec)) for key, spec in specs.items()}
-                self.paused_nodes = {key: instances for key, instances in found.items() if instances}
-        services = {found.id: found for found in self._read_services(dirty, now)}
-        changes += map(self._change, services.values())
+                self._marks = {api.NodeId(key): mark for key, spec in specs.items() if (mark := find_mark(spec))}
+        found = list(self._read_services(dirty, now))
+        services = {each.id: each for each in found if isinstance(each, api.Service)}
+        changes += map(self._change, found)
         changes += map(self._change, self._read_tasks(changed.get(api.Task, ()), services))
         for kind, read in _READERS.items():
             table = self._tables[kind]
@@ -229,8 +257,6 @@ class SwarmMirror:
         old: Any = self._store.view.get(type(new), new.id)
         if old is None:
             return api.Change(api.ChangeKind.CREATED, new)
-        if isinstance(new, api.Task):  # The mover has labelled the new tasks of moves.
-            new = replace(new, annotations=old.annotations)
         return api.Change(api.ChangeKind.UPDATED, replace(new, meta=replace(new.meta, version=old.meta.version)), old)
 
     def _index_tasks(self, changed: Mapping[str, _ObjectHead], gone: Iterable[str]) -> set[str]:
@@ -248,8 +274,8 @@ class SwarmMirror:
             found.add(service)
         return found
 
-    def _read_services(self, ids: Iterable[str], now: api.Instant) -> Iterator[api.Service]:
-        """Yield these services, as far as they exist, with the labels about moves."""
+    def _read_services(self, ids: Iterable[str], now: api.Instant) -> Iterator[api.Service | api.Resource]:
+        """Yield these services, as far as they exist, and the promise for each."""
         for key in sorted(ids):
             self._recent.discard(key)
             if key not in self._tables[api.Service].json:
@@ -257,23 +283,30 @@ class SwarmMirror:
             service = self._tables[api.Service].read(key)
             tasks = [self._tables[api.Task].read(task) for task in sorted(self._tasks.get(key, ()))]
             found = service_from_json(to_owner_service(service))
-            labels = {ORDER: START_FIRST, **found.spec.annotations.labels}
-            find = partial(find_objection, service, tasks, now, can_remove=self._can_remove)
-            objection = find(api.Duration(0))
-            delay = None if objection else find(self._rollback_time)
-            if objection:
-                labels[MoveRules.OBJECTION] = str(objection)
-            elif delay:
-                labels[MoveRules.DELAY] = str(delay)
+            (self._remains.add if has_remains(service) else self._remains.discard)(found.id)
+            image = self._images.get(_image_of(found.spec.task))
+            can_remove = self._can_remove and image is not None and not image.volumes
+            promise = make_promise(service, tasks, now, self._rollback_time, can_remove=can_remove)
+            if promise.only_on_request:
                 self._recent.add(key)
             # Docker's JSON does not say with which ports a task was created, so they count as those of the service.
-            endpoint = replace(found.endpoint or api.Endpoint(), spec=found.spec.endpoint)
-            annotations = replace(found.spec.annotations, labels=labels)
-            yield replace(found, spec=replace(found.spec, annotations=annotations), endpoint=endpoint)
+            yield replace(found, endpoint=replace(found.endpoint or api.Endpoint(), spec=found.spec.endpoint))
+            yield to_promise_resource(key, promise)
 
     def _read_tasks(self, ids: Iterable[str], services: Mapping[api.ServiceId, api.Service]) -> Iterable[api.Task]:
         """Return these tasks. `services` are newer than those in the store."""
         owners = {api.ServiceId(self._owners[key]) for key in ids}
         present = {key: services.get(key) or self._store.view.service(key) for key in owners}
         known = {key: service for key, service in present.items() if service is not None}
-        return TaskReader()(map(self._tables[api.Task].read, ids), known)
+        return map(self._with_image, TaskReader()(map(self._tables[api.Task].read, ids), known))
+
+    def _with_image(self, task: api.Task) -> api.Task:
+        facts, container = self._images.get(_image_of(task.spec)), task.status.container
+        if facts == (container.image if container is not None else None):
+            return task
+        container = replace(container or api.ContainerStatus(), image=facts)
+        return replace(task, status=replace(task.status, container=container))
+
+
+def _image_of(spec: api.TaskSpec) -> str:
+    return spec.container.image if spec.container is not None else ""

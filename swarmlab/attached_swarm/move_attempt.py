@@ -1,138 +1,163 @@
-"""Follows what SwarmKit does in one move, from Docker's JSON of the service and its tasks."""
+"""Follows what SwarmKit does after one write of the mover, from Docker's JSON of the service and its tasks."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 
 from swarmlab import api
-from swarmlab.attached_swarm.spec_edits import Json, find_label, find_live, find_order, find_source, has_owner_update
+from swarmlab.attached_swarm.spec_edits import (
+    PROBE,
+    RETURN,
+    Json,
+    doubled_slots,
+    find_label,
+    find_live,
+    has_owner_update,
+    is_running,
+    read_label,
+)
 from swarmlab.docker_json import parse_enum
-from swarmlab.manager.orchestrator.slot_reconciler import MOVE_TIMEOUT, START_FIRST, STOP_FIRST
+from swarmlab.manager.moves import MOVE_TIMEOUT, START_FIRST, STOP_FIRST, FailureScope
 from swarmlab.plugin import Move
 
 #: SwarmKit needs less to begin a move, and to find a node if there is one.
 BEGIN_TIMEOUT = api.Duration(10 * api.SECOND)
+#: SwarmKit needs far less to create a task after a write.
+PROBE_TIME = api.SECOND
 
-_UPDATED = api.Reason("update", "the service was updated meanwhile")
-_ENDED = api.Reason("other", "tasks on its node ended meanwhile")
+UPDATED = api.Reason("update", "the service was updated meanwhile")
+NOTHING_REPLACED = api.Reason("other", "Docker's managers replaced no task")
+RENEWED_LOGIN = api.Reason(
+    "policy",
+    "its registry login was renewed after its tasks started, so Docker would replace tasks on any node; they can move "
+    "after its next deployment, or after 'docker service update --force'",
+)
+_SAME_NODE = api.Reason("room", "Docker's managers have placed the new task on the same node")
+#: States of a task that has ended by itself.
+_FAILURES = ("complete", "failed", "rejected")
 
 
 class MoveAttempt(ABC):
-    """A move that has begun.
+    """What follows a write. `label` is that of the temporary spec; None: there is no such spec."""
 
-    Args:
-        label: That of the temporary spec; None: there is no such spec.
-        move: None: another instance has begun it.
-    """
-
-    def __init__(self, label: str | None, order: str, now: api.Instant, move: Move | None) -> None:
+    def __init__(self, label: str | None, order: str, tasks: Sequence[Json], now: api.Instant) -> None:
         self.label = label
         self.order = order
-        self.move = move
         self.begun_at = now
-        #: The task that SwarmKit replaces, and the new one; empty before that.
+        #: The task that SwarmKit replaces, the new one, and their slot; empty before that.
         self.old = self.new = api.TaskId("")
+        self.slot = 0
         #: The node of the new task; empty before it has one.
         self.target = api.NodeId("")
-        #: When the move succeeded or was given up; and why, if it failed.
+        #: SwarmKit has looked for a node for the new task.
+        self.is_scheduled = False
+        #: When the attempt succeeded or was given up; why, if it failed, and whether it would fail again.
         self.ended_at: api.Instant | None = None
         self.why: api.Reason | None = None
+        self.scope: FailureScope = ""
+        self._earlier = {task["ID"] for task in tasks}
 
     @abstractmethod
     def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
-        """Find the new task, and end the move if it has succeeded or has to be given up."""
+        """Find the new task, and end the attempt if it has succeeded or has to be given up."""
 
-    def end(self, now: api.Instant, why: api.Reason | None = None) -> None:
-        self.ended_at, self.why = now, why
+    def end(self, now: api.Instant, why: api.Reason | None = None, scope: FailureScope = "") -> None:
+        self.ended_at, self.why, self.scope = now, why, scope
 
-    def is_heading_to(self, node: api.NodeId) -> bool:
-        """Return whether the new task is to get this node, which has room for it, but has none yet."""
-        move = self.move
-        return move is not None and move.to == node and not move.releases and not self.target and self.ended_at is None
+    def has_arrived(self, tasks: Sequence[Json]) -> bool:
+        """Return whether the new task runs in place of the old one."""
+        live = {task["ID"]: task for task in find_live(tasks)}
+        return self.new in live and is_running(live[self.new]) and self.old not in live
 
-    def is_settling(self, tasks: Sequence[Json], now: api.Instant, *, next_waits: bool) -> bool:
-        """Return whether SwarmKit still stops the old task, or the new one of a failed move.
+    def take_new(self, tasks: Sequence[Json]) -> Json | None:
+        """Return the new task, and store where it is."""
+        new = next((task for task in tasks if task["ID"] == self.new), None)
+        if new is not None:
+            self.slot, self.target = new.get("Slot") or 0, api.NodeId(new.get("NodeID") or "")
+            self.is_scheduled = bool(self.target or new["Status"].get("Err"))
+        return new
 
-        The next move waits only until it has begun to. Without a next one, its end is read for the rebalancer.
-        """
-        if self.ended_at is None or now > api.after(self.ended_at, BEGIN_TIMEOUT):
-            return False
-        live = find_live(tasks)
-        if len({task.get("Slot") for task in live}) < len(live):
-            return True
-        ended = {task["ID"] for task in tasks if _has_stopped(task)}
-        present = {task["ID"] for task in tasks}
-        stopping = ({self.old, self.new} & present) - {task["ID"] for task in live} - ended
-        return bool(stopping) and not next_waits
-
-    def _find_failure(self, new: Json | None) -> api.Reason | None:
-        """Return why the new task will never run."""
-        if not self.new or (new is not None and not _has_stopped(new) and find_live([new])):
-            return None
-        status = new["Status"] if new is not None else {"State": "gone"}
-        return api.Reason("other", "the new task is {}: {}", (status["State"], status.get("Err") or ""))
-
-    def _find_timeout(self, new: Json | None, now: api.Instant) -> api.Reason | None:
-        """Return what has taken too long."""
-        waited = api.between(self.begun_at, now)
-        if waited > MOVE_TIMEOUT:
-            return api.Reason("other", "the new task did not run in time")
-        if waited > BEGIN_TIMEOUT and not self.new:
-            return api.Reason("other", "Docker's managers replaced no task")
-        waits_for_room = self.move is not None and self.move.releases
-        if waited > BEGIN_TIMEOUT and new is not None and not self.target and not waits_for_room:
-            return api.Reason("room", "the new task finds no node: {}", (new["Status"].get("Err") or "",))
-        return None
+    def _end_if_failed(self, new: Json | None, now: api.Instant, *, waits_for_room: bool) -> None:
+        """End the attempt if the new task will never run, or has taken too long."""
+        waited, status = api.between(self.begun_at, now), new["Status"] if new is not None else {"State": "gone"}
+        # If the old task has stopped, each second counts.
+        has_no_node = waited > BEGIN_TIMEOUT or (self.order == STOP_FIRST and self.is_scheduled)
+        if not self.new:
+            if waited > BEGIN_TIMEOUT:
+                self.end(now, NOTHING_REPLACED, "service")
+        elif new is None or has_stopped(new) or not find_live([new]):
+            why = api.Reason(
+                "other", "the new task is {}: {}", (status["State"], status.get("Err") or "it was stopped")
+            )
+            self.end(now, why, "target" if status["State"] in _FAILURES else "")
+        elif waited > MOVE_TIMEOUT:
+            self.end(now, api.Reason("other", "the new task did not run in time"), "target")
+        elif not self.target and has_no_node and not waits_for_room:
+            self.end(now, api.Reason("room", "the new task finds no node: {}", (status.get("Err") or "",)), "target")
 
 
 class TaskEviction(MoveAttempt):
-    """A move by a temporary spec, which has this label. `tasks`: all of the service."""
+    """A move by a temporary spec, which `spec` is. `tasks`: all of the service."""
 
-    def __init__(self, label: str, tasks: Sequence[Json], now: api.Instant, move: Move | None = None) -> None:
-        super().__init__(label, find_order(label), now, move)
-        source, live = find_source(label), find_live(tasks)
-        leaving = [task for task in live if task.get("NodeID") == source]
+    def __init__(self, spec: Json, tasks: Sequence[Json], now: api.Instant, *, waits_for_room: bool = False) -> None:
+        parts = read_label(spec)
+        super().__init__(find_label(spec), parts.order if parts else START_FIRST, tasks, now)
+        self.source, self._waits_for_room = parts.source if parts else api.NodeId(""), waits_for_room
+        live = find_live(tasks)
+        leaving = [task for task in live if task.get("NodeID") == self.source]
         if self.order == STOP_FIRST:  # Another instance may have stopped the old task already.
-            starting = {task.get("Slot") for task in live if task["Status"]["State"] != "running"}
-            stopped = (task for task in tasks if task.get("NodeID") == source and task.get("Slot") in starting)
+            starting = {task.get("Slot") for task in live if not is_running(task)}
+            stopped = (task for task in tasks if task.get("NodeID") == self.source and task.get("Slot") in starting)
             leaving = [*stopped, *leaving]
         #: {slot: its task on the source}
         self._leaving = {task.get("Slot"): api.TaskId(task["ID"]) for task in leaving}
-        arriving = {task["ID"] for task in live if task.get("Slot") in self._leaving and task.get("NodeID") != source}
-        self._earlier = {task["ID"] for task in tasks} - arriving
+        self._earlier -= {
+            task["ID"] for task in live if task.get("Slot") in self._leaving and task.get("NodeID") != self.source
+        }
         #: The temporary spec, as it was first read, and when the new task first ran beside the old one.
         self._spec: Json | None = None
         self._both_since: api.Instant | None = None
 
     def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
-        added = [task for task in tasks if task["ID"] not in self._earlier and task.get("Slot") in self._leaving]
-        if added and not self.new:
-            first = min(added, key=lambda task: (not _has_stopped(task), task["ID"]))
-            self.old, self.new = self._leaving[first.get("Slot")], api.TaskId(first["ID"])
-        new = next((task for task in added if task["ID"] == self.new), None)
-        if new is not None:
-            self.target = api.NodeId(new.get("NodeID") or "")
-        live = {task["ID"] for task in find_live(tasks)}
-        if new is not None and new["Status"]["State"] == "running" and self.new in live:
-            if self.old not in live:
-                self.end(now)
-                return
-            self._both_since = self._both_since or now
-        needed = {*self._leaving.values()} - ({self.old} if self.order != START_FIRST else set())
-        if why := self._find_failure(new):
-            self.end(now, why)
-        elif not needed <= live:
-            self.end(now, _ENDED)
+        if not self.new:
+            self._find_new(tasks)
+        new, live = self.take_new(tasks), find_live(tasks)
+        if self.target and self.target == self.source:
+            self.end(now, _SAME_NODE, "target")
+        elif self.has_arrived(tasks):
+            self.end(now)
         elif self._is_changed(service["Spec"]) or has_owner_update(service, tasks):
-            self.end(now, _UPDATED)
-        elif self._both_since is not None and api.between(self._both_since, now) > BEGIN_TIMEOUT:
-            self.end(now, api.Reason("other", "Docker's managers keep the old task"))
-        elif why := self._find_timeout(new, now):
-            self.end(now, why)
+            self.end(now, UPDATED)
+        elif any(task["ID"] != self.new and _finds_no_node(task) and task.get("Slot") != self.slot for task in live):
+            self.end(now, api.Reason("other", "another task of the service needed a node meanwhile"))
+        elif new is not None and is_running(new) and new in live:
+            self._both_since = self._both_since or now
+            if api.between(self._both_since, now) > BEGIN_TIMEOUT:
+                self.end(now, api.Reason("other", "Docker's managers keep the old task"))
+        else:
+            self._end_if_failed(new, now, waits_for_room=self._waits_for_room)
+        if self.ended_at is None and self._has_lost_old_task(tasks):
+            self.end(now, api.Reason("other", "the old task ended meanwhile"))
+
+    def _find_new(self, tasks: Sequence[Json]) -> None:
+        """Find the task that the update has created. One that follows a failure is a restart."""
+        failed = {task["ID"] for task in tasks if task["Status"]["State"] in _FAILURES}
+        slots = {slot for slot, old in self._leaving.items() if old not in failed}
+        added = [task for task in tasks if task["ID"] not in self._earlier and task.get("Slot") in slots]
+        if added:
+            first = min(added, key=lambda task: (not has_stopped(task), task["ID"]))
+            self.old, self.new = self._leaving[first.get("Slot")], api.TaskId(first["ID"])
+
+    def _has_lost_old_task(self, tasks: Sequence[Json]) -> bool:
+        """Return whether the task that was to keep running has ended; before there is a new one, all on the source."""
+        live = {task["ID"] for task in find_live(tasks)}
+        if not self.new:
+            return live.isdisjoint(self._leaving.values())
+        return self.order == START_FIRST and self.old not in live
 
     def _is_changed(self, spec: Json) -> bool:
         """Return whether the owner has changed the temporary spec. Each write lets SwarmKit choose other tasks."""
         if find_label(spec) != self.label:
-            return False
+            return not self.new or find_label(spec) is not None
         self._spec = self._spec or spec
         return spec != self._spec
 
@@ -141,10 +166,8 @@ class TaskRemoval(MoveAttempt):
     """A move by the removal of its task. SwarmKit fills the lowest free slot. `tasks`: all of the service."""
 
     def __init__(self, tasks: Sequence[Json], now: api.Instant, move: Move) -> None:
-        super().__init__(None, STOP_FIRST, now, move)
-        self.old = move.task
-        self._source = move.source
-        self._earlier = {task["ID"] for task in tasks}
+        super().__init__(None, STOP_FIRST, tasks, now)
+        self.old, self._source = move.task, move.source
         self._other_slots = {task.get("Slot") for task in find_live(tasks) if task["ID"] != move.task}
 
     def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:  # noqa: ARG002
@@ -152,20 +175,60 @@ class TaskRemoval(MoveAttempt):
             task for task in tasks if task["ID"] not in self._earlier and task.get("Slot") not in self._other_slots
         ]
         if added and not self.new:
-            self.new = api.TaskId(min(added, key=lambda task: (task["Slot"], not _has_stopped(task), task["ID"]))["ID"])
-        new = next((task for task in added if task["ID"] == self.new), None)
-        if new is not None and new.get("NodeID") == self._source:
-            self.end(now, api.Reason("room", "Docker's managers have placed the new task on the same node"))
-            return
-        if new is not None:
-            self.target = api.NodeId(new.get("NodeID") or "")
-        if why := self._find_failure(new):
-            self.end(now, why)
-        elif new is not None and new["Status"]["State"] == "running":
+            self.new = api.TaskId(min(added, key=lambda task: (task["Slot"], not has_stopped(task), task["ID"]))["ID"])
+        new = self.take_new(tasks)
+        if self.target == self._source:
+            self.end(now, _SAME_NODE, "target")
+        elif self.has_arrived(tasks):
             self.end(now)
-        elif why := self._find_timeout(new, now):
-            self.end(now, why)
+        else:
+            self._end_if_failed(new, now, waits_for_room=False)
 
 
-def _has_stopped(task: Json) -> bool:
+class LoginProbe(MoveAttempt):
+    """The wait for a new task that must not come; see `to_probe_spec`."""
+
+    def __init__(self, spec: Json, tasks: Sequence[Json], now: api.Instant) -> None:
+        super().__init__(find_label(spec), START_FIRST, tasks, now)
+
+    def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
+        if find_label(service["Spec"]) != self.label or has_owner_update(service, tasks):
+            self.end(now, UPDATED)
+        elif any(any(map(is_running, slot)) for slot in doubled_slots(tasks)):
+            self.end(now, RENEWED_LOGIN, "service")
+        elif api.between(self.begun_at, now) >= PROBE_TIME:
+            self.end(now)
+
+
+class ReplicaReturn(MoveAttempt):
+    """The replacement of a failed move's task. It is over once each replica has a task on an allowed node."""
+
+    def __init__(self, spec: Json, tasks: Sequence[Json], now: api.Instant) -> None:
+        super().__init__(find_label(spec), STOP_FIRST, tasks, now)
+        parts = read_label(spec)
+        self._left = {"", parts.source if parts else ""}
+
+    def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
+        live = find_live(tasks)
+        is_done = all((task.get("NodeID") or "") not in self._left for task in live)
+        is_done = is_done and len(live) >= service["Spec"]["Mode"]["Replicated"]["Replicas"]
+        if is_done or find_label(service["Spec"]) != self.label or api.between(self.begun_at, now) > BEGIN_TIMEOUT:
+            self.end(now)
+
+
+def to_attempt(spec: Json, tasks: Sequence[Json], now: api.Instant) -> MoveAttempt:
+    """Return what follows the write of this temporary spec, by any instance."""
+    parts = read_label(spec)
+    kind = parts.kind if parts is not None else ""
+    if kind == PROBE:
+        return LoginProbe(spec, tasks, now)
+    return ReplicaReturn(spec, tasks, now) if kind == RETURN else TaskEviction(spec, tasks, now)
+
+
+def has_stopped(task: Json) -> bool:
+    """Return whether the task has ended."""
     return parse_enum(api.TaskState, task["Status"]["State"]) > api.TaskState.RUNNING
+
+
+def _finds_no_node(task: Json) -> bool:
+    return not task.get("NodeID") and bool(task["Status"].get("Err"))

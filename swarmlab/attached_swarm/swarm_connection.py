@@ -1,6 +1,6 @@
 """Reads the state of a Docker Swarm from one of its managers, and writes the specs of services there."""
 
-from collections.abc import AsyncGenerator, Iterable, Mapping
+from collections.abc import AsyncGenerator, Callable, Iterable, Mapping
 from typing import Any
 from urllib.parse import quote
 
@@ -9,11 +9,19 @@ import msgspec
 from swarmlab import api
 from swarmlab.attached_swarm.mirror import PATHS
 from swarmlab.attached_swarm.mover import ServiceRead, ServiceWritten
-from swarmlab.attached_swarm.paused_nodes import NodePaused, PauseNode
-from swarmlab.attached_swarm.spec_edits import to_owner_node, to_paused_node
+from swarmlab.attached_swarm.node_marks import (
+    MarkNode,
+    NodeMarked,
+    NodeUnmarked,
+    UnmarkNode,
+    find_mark,
+    to_marked_node,
+    to_owner_node,
+)
+from swarmlab.attached_swarm.spec_edits import Json
+from swarmlab.docker_json.tasks import image_facts_from_json
 from swarmlab.docker_json.versions import format_version, parse_version
 from swarmlab.edges.docker import Engine, EngineAbsentError, EngineApiError, check_engine
-from swarmlab.edges.loop_driver import new_seed
 
 #: Beginning of the error of a write after another one.
 _OVERTAKEN = "update out of sequence"
@@ -34,8 +42,6 @@ class SwarmConnection:
 
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
-        #: Its name in the labels of nodes that it has paused.
-        self._instance = f"{new_seed():x}"
 
     async def close(self) -> None:
         await self.engine.close()
@@ -79,28 +85,42 @@ class SwarmConnection:
             return ServiceWritten(service, str(error))
         return ServiceWritten(service)
 
-    async def pause_node(self, effect: PauseNode) -> NodePaused:
-        """Pause a node for a move, or undo this."""
-        node, is_paused = effect.node, effect.is_paused
+    async def mark_node(self, effect: MarkNode) -> NodeMarked:
+        """Mark the source of a move."""
+        spec, error = await self._edit_node(
+            effect.node, lambda old: to_marked_node(old, effect.token, pauses=effect.pauses)
+        )
+        return NodeMarked(effect.node, find_mark(spec or {}), error)
+
+    async def unmark_node(self, effect: UnmarkNode) -> NodeUnmarked:
+        """Remove the mark of a node. One that is gone has none."""
+        _, error = await self._edit_node(effect.node, lambda old: to_owner_node(old, effect.token))
+        return NodeUnmarked(effect.node, error)
+
+    async def _edit_node(self, node: api.NodeId, edit: Callable[[Json], Json | None]) -> tuple[Json | None, str]:
+        """Write the spec that `edit` returns, if it returns one. Return that spec, or the error."""
         path = f"{PATHS[api.Node]}/{quote(node, safe='')}"
-        instances = effect.instances or (self._instance,)
         while True:
             try:
                 found = await self.engine.get_json(path)
-                spec = (to_paused_node if is_paused else to_owner_node)(found["Spec"], *instances)
+                spec = edit(found["Spec"])
                 if spec is not None:
                     version = {"version": str(found["Version"]["Index"])}
                     await self.engine.request("POST", f"{path}/update", version, msgspec.json.encode(spec))
             except EngineApiError as error:
                 if _OVERTAKEN in str(error):
                     continue
-                if error.status == _NOT_FOUND:
-                    return NodePaused(node, is_paused)
-                hint = _WRITES if error.status == _FORBIDDEN else ""
-                return NodePaused(node, is_paused, f"{error}{hint}")
+                return None, "" if error.status == _NOT_FOUND else f"{error}{_WRITES * (error.status == _FORBIDDEN)}"
             except api.ExecutorError as error:
-                return NodePaused(node, is_paused, str(error))
-            return NodePaused(node, is_paused)
+                return None, str(error)
+            return spec, ""
+
+    async def read_image(self, name: str) -> api.ImageFacts | None:
+        """Return the facts of an image; None if the manager does not have it, or a proxy withholds it."""
+        try:
+            return image_facts_from_json(await self.engine.get_json(f"/images/{quote(name, safe='/:@')}/json"))
+        except EngineApiError:
+            return None
 
     async def events(self) -> AsyncGenerator[type[api.StoreObject], None]:
         """Yield the kind of each object that changes. Docker has no events for tasks."""
@@ -122,7 +142,7 @@ async def connect_swarm(address: str = "") -> SwarmConnection:
         Precondition: It is no manager of a swarm.
     """
     try:
-        connection = SwarmConnection(Engine(await check_engine(address or None)))
+        connection = SwarmConnection(Engine(await check_engine(address or None), has_own_version=True))
     except EngineAbsentError as error:
         raise api.ExecutorError(f"{error}; start Docker, or name a manager with DOCKER_HOST") from error
     try:

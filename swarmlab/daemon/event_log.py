@@ -12,12 +12,20 @@ from swarmlab.edges import log_output
 
 #: Maximum number of stored events.
 MAX_EVENTS = 10_000
+#: Fields whose value may be the id of a service or a node.
+_ID_FIELDS = frozenset({"service", "node", "from", "to"})
 
 
 class EventLog:
-    """A bounded list of events. Readers can wait for new ones."""
+    """A bounded list of events. Readers can wait for new ones.
 
-    def __init__(self, clock: Callable[[], api.Instant], kept: int = MAX_EVENTS) -> None:
+    `find_name` returns the name of a service or node by its id, or an empty text. The process log gets these names.
+    """
+
+    def __init__(
+        self, clock: Callable[[], api.Instant], kept: int = MAX_EVENTS, find_name: Callable[[str], str] | None = None
+    ) -> None:
+        self._find_name = find_name
         self._clock = clock
         self._events: deque[api.LabEvent] = deque(maxlen=kept)
         self._next = 1
@@ -25,7 +33,7 @@ class EventLog:
 
     def record(self, component: str, name: str, fields: Mapping[str, Any]) -> None:
         """Add an event, and write it to the process log."""
-        log_output.log_event(component, name, fields)
+        log_output.log_event(component, name, self._with_names(fields) if self._find_name else fields)
         text = msgspec.json.encode(fields, order="deterministic").decode()
         self._events.append(
             api.LabEvent(index=self._next, at=self._clock(), component=component, name=name, fields=text)
@@ -33,6 +41,18 @@ class EventLog:
         self._next += 1
         self._updated.set()
         self._updated = asyncio.Event()
+
+    def _with_names(self, fields: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the fields with a name before each id, also those in lists: `service_name` for `service`."""
+        assert self._find_name is not None, "only a log with names adds them"
+        named: dict[str, Any] = {}
+        for key, value in fields.items():
+            if key in _ID_FIELDS and isinstance(value, str) and (name := self._find_name(value)):
+                named[f"{key}_name"] = name
+        for key, value in fields.items():
+            is_table = isinstance(value, list) and all(isinstance(row, dict) for row in value)
+            named[key] = list(map(self._with_names, value)) if is_table else value
+        return named
 
     @property
     def last_index(self) -> int:

@@ -55,7 +55,7 @@ KEYS: Mapping[type[api.Value], Mapping[str, str | None]] = {
     api.ClusterSpec: {"annotations": "", "acceptance_policy": None},
     api.Config: {"meta": ""},
     api.ConfigSpec: {"annotations": ""},
-    api.ContainerStatus: {"networks": None},
+    api.ContainerStatus: {"networks": None, "image": None},
     api.ContainerSpec: {"pull_options": None, "pidsLimit": None},
     api.Endpoint: {"virtual_ips": "VirtualIPs"},
     api.GenericResource: {

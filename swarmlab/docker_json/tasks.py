@@ -59,6 +59,13 @@ def task_from_json(data: Mapping[str, Any], unknown: dict[str, Any] | None = Non
     )
 
 
+def image_facts_from_json(data: Mapping[str, Any]) -> api.ImageFacts:
+    """Return the facts of an inspected image, or of a container, whose settings include those of its image."""
+    config = data.get("Config") or {}
+    test = (config.get("Healthcheck") or {}).get("Test") or ["NONE"]
+    return api.ImageFacts(tuple(sorted(config.get("Volumes") or ())), has_health_check=test != ["NONE"])
+
+
 class TaskReader:
     """Reads lists of tasks. Tasks of one version of a service share its spec."""
 

@@ -28,7 +28,7 @@ FILE_BYTES = 10 * 1024 * 1024
 #: Components that log events, beside the packages that have a logger of their own.
 PARTS = (
     *("allocator", "ca", "dispatcher", "enforcer", "global", "jobs", "keymanager", "logbroker", "meter", "reaper"),
-    *("rebalancer", "replicated", "resourceapi", "roles", "routes", "scheduler"),
+    *("mover", "rebalancer", "replicated", "resourceapi", "roles", "routes", "scheduler"),
     *("agent", "embedded", "gateway", "gossip", "node", "raft", "renewal"),
 )
 #: Prefix of the names of all loggers of swarmlab.
@@ -48,7 +48,7 @@ _WARNINGS = frozenset(
             "nodes-not-ready",
             "other-cluster-moved",
         ),
-        *("port-taken", "routes-unconfirmed", "restore-failed"),
+        *("port-taken", "routes-unconfirmed", "restore-failed", "pause-failed", "task-replaced"),
     }
 )
 #: Matches the key of a field in a message template: " key=".

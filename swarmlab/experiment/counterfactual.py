@@ -9,7 +9,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.orchestrator import MOVE_FROM
+from swarmlab.manager.moves import MOVE_FROM
 from swarmlab.manager.rebalancer.state import RESOURCE_ID, load_state, state_changes
 from swarmlab.manager.recording.frames import AnyFrame
 from swarmlab.manager.recording.history import RecordedHistory

@@ -32,7 +32,7 @@ def control_plane_components(
     """
     return (
         Allocator(),
-        ReplicatedOrchestrator(rng("replicated")),
+        ReplicatedOrchestrator(rng("replicated"), reports_moves=rebalancer is not None),
         GlobalOrchestrator(rng("global")),
         JobsOrchestrator(rng("jobs")),
         ConstraintEnforcer(),

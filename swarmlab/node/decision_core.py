@@ -29,6 +29,7 @@ from swarmlab.component import (
 )
 from swarmlab.manager.forecast import DecisionState
 from swarmlab.manager.meter import ManagerMeter
+from swarmlab.manager.moves import ORCHESTRATOR
 from swarmlab.manager.rebalancer import ManualPlans, PlanRequested, Rebalancer, to_api_plan
 from swarmlab.manager.recording import DecisionRecorder
 from swarmlab.manager.scheduler import Scheduler
@@ -90,6 +91,8 @@ class ManagerConfig(api.Value, frozen=True, kw_only=True):
     settle: api.Duration = api.seconds(1)
     #: The scheduler assigns tasks to nodes. If not, it only explains.
     places: bool = True
+    #: Name of the component that makes moves.
+    mover: str = ORCHESTRATOR
     #: Extra time for the heartbeat of a node whose connection is open.
     connected_grace: api.Duration = api.Duration(0)
 
@@ -140,7 +143,9 @@ class DecisionCore(ABC):
         )
         #: Handles requests about strategies and plugins.
         self.plugin_admin = PluginAdmin(host, self._scheduler, ports.record, ports.clock)
-        self._rebalancer = Rebalancer(host, settle=config.settle, witness=self.recorder.on_moves_planned)
+        self._rebalancer = Rebalancer(
+            host, settle=config.settle, witness=self.recorder.on_moves_planned, mover=config.mover
+        )
         self._manual_plans = ManualPlans(host, self._rebalancer)
         self._meter = ManagerMeter(host, self._scheduler, self._rebalancer)
         host.caller.on_duration = self._meter.record_call_duration

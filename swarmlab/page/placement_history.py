@@ -6,7 +6,8 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.api.quantities import count_of
-from swarmlab.manager.orchestrator import MOVE_FROM, MOVE_REASON
+from swarmlab.manager.moves import MOVE_FROM, MOVE_REASON
+from swarmlab.manager.rebalancer.state import find_move_of
 from swarmlab.store import Committed, Snapshot
 
 FAILED = (api.TaskState.FAILED, api.TaskState.REJECTED)
@@ -241,6 +242,8 @@ class PlacementHistory:
             return before._replace(state=state)
         if task is not None and MOVE_FROM in task.annotations.labels:
             return SlotPlace(node, task.annotations.labels.get(MOVE_REASON, ""), moved=True, state=state)
+        if task is not None and (move := find_move_of(self.view, task)) is not None:
+            return SlotPlace(node, move.reason, moved=True, state=state)
         return SlotPlace(node, self._choice_reason(slot.rpartition(".")[0], node), state=state)
 
     def _waiting_reason(self, slot: str, before: SlotPlace | None) -> str:

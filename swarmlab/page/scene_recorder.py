@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import count_of, natural_sort_key
+from swarmlab.manager.rebalancer.settings import RebalancerSettings
 from swarmlab.manager.rebalancer.triggers import NodeArrivals
 from swarmlab.page.placement_history import NOT_SCHEDULED, NodeChange, PlacementChange, PlacementHistory
 from swarmlab.page.scene import (
@@ -83,7 +84,7 @@ class SceneRecorder:
         self._panel = StrategyPanel(strategy=strategy, rule=rule, start=self._places(), states=states)
         self._verdict = _VerdictTracker(self.history)
         self._troubles = TroubleTracker(self.history, start)
-        self._arrivals = NodeArrivals(view, (), STABLE, start)
+        self._arrivals = NodeArrivals(view, (), RebalancerSettings(stable=STABLE), start)
         #: The first second of the scene, and the states of nodes at that time.
         self._first = 0.0
         self._first_states = {node: state for node, state in self.history.states.items() if state != "ready"}

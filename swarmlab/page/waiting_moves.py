@@ -1,9 +1,11 @@
 """Moves that wait for approval: those of `swarmlab rebalance plan` that the rebalancer does not make by itself."""
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.plan_executor import UNDER_WAY
-from swarmlab.manager.rebalancer.planner import PlanScope, VettingContext, plan_moves
-from swarmlab.manager.rebalancer.state import AUTO, PLAN, load_state
+from swarmlab.manager.rebalancer.plan_execution import UNDER_WAY
+from swarmlab.manager.rebalancer.planner import PlanScope, plan_moves
+from swarmlab.manager.rebalancer.rules import VettingContext
+from swarmlab.manager.rebalancer.settings import AUTO, PLAN
+from swarmlab.manager.rebalancer.state import load_state
 from swarmlab.plugin import Host, MoveRules, Trigger, choices_of
 from swarmlab.store import Snapshot
 
@@ -48,7 +50,10 @@ def find_waiting_moves(view: Snapshot, host: Host, now: api.Instant) -> WaitingM
     host.registry.apply_choices(choices_of(cluster.spec.annotations.labels if cluster is not None else {}))
     services: list[api.Service] = []
     if (state.settings.mode or (AUTO if host.registry.rebalance_strategy is not None else PLAN)) == AUTO:
-        services = [one for one in view.services() if one.spec.annotations.labels.get(MoveRules.POLICY) == PLAN]
+        default = PLAN if state.settings.only_labelled else AUTO
+        services = [
+            one for one in view.services() if one.spec.annotations.labels.get(MoveRules.POLICY, default) == PLAN
+        ]
         if not services:
             return WaitingMoves()
     try:

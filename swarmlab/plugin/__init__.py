@@ -67,6 +67,7 @@ from swarmlab.plugin.hookspecs import Option, hookimpl, hookspec
 from swarmlab.plugin.host import Host, StrategyPlan
 from swarmlab.plugin.jobs import UNKNOWN_RUN_TIME, QueuedJob, ResourceAmounts
 from swarmlab.plugin.loading import QUEUE_PREFIX, Catalog, with_default_plugins
+from swarmlab.plugin.move_rules import MoveRules
 from swarmlab.plugin.nodes import (
     PERCENTILE,
     WHOLE,
@@ -82,6 +83,7 @@ from swarmlab.plugin.nodes import (
     split_device_request,
     tightest,
 )
+from swarmlab.plugin.objects import ServiceView, TaskView
 from swarmlab.plugin.plan_evaluator import PlanEvaluation
 from swarmlab.plugin.registry import (
     CHOSEN_BY,
@@ -102,7 +104,7 @@ from swarmlab.plugin.run_times import AGE_CLASSES, RUN_TIME_LABEL, RunTimeHistor
 from swarmlab.plugin.strategy import API, Strategy, are_opposed
 from swarmlab.plugin.terms import AFFINITY_LABEL, NODE_KEYS, affinity_labels, affinity_terms, format_term, parse_term
 from swarmlab.plugin.turn import Turn
-from swarmlab.plugin.views import ClusterView, MoveRules, ServiceView, TaskView
+from swarmlab.plugin.views import ClusterView
 from swarmlab.process.function_process import FunctionProcess
 
 __all__ = [

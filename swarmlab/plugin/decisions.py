@@ -269,6 +269,8 @@ class Move(api.Value, frozen=True):
     outcome: str = "waits"
     #: Why it failed, was left or refused; `str` returns the text.
     why: api.Reason | str = ""
+    #: "start-first" or "stop-first".
+    order: str = ""
 
 
 class UnmovedService(api.Value, frozen=True):

@@ -3,10 +3,9 @@
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
-from typing import Any, ClassVar
+from typing import Any
 
 import numpy as np
-from msgspec import field
 
 from swarmlab import api
 from swarmlab.plugin.decisions import (
@@ -23,129 +22,12 @@ from swarmlab.plugin.decisions import (
     Trigger,
     read_only,
 )
-from swarmlab.plugin.groups import Group, Reservation
+from swarmlab.plugin.groups import Group
+from swarmlab.plugin.move_rules import MoveRules
 from swarmlab.plugin.nodes import PERCENTILE, WINDOW, NodeTable, Usage
+from swarmlab.plugin.objects import ServiceView, TaskView
 from swarmlab.plugin.renamed import RenamedMembers
 from swarmlab.plugin.run_times import RunTimeHistory
-
-#: Read for each task of the cluster: names of a module are found faster than members of an enum.
-_ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, api.TaskState.COMPLETE
-
-
-class ServiceView(api.Value, frozen=True, kw_only=True):
-    """A service."""
-
-    id: api.ServiceId
-    name: str = ""
-    labels: Mapping[str, str] = field(default_factory=dict)
-    #: "replicated", "global", "replicated-job" or "global-job".
-    mode: str = "replicated"
-    #: Desired number of tasks; for jobs the desired completions; 0 for the global modes.
-    replicas: int = 0
-    spec_version: int = 0
-
-
-class TaskView(api.Value, frozen=True, kw_only=True):
-    """A task that is on a node."""
-
-    id: api.TaskId
-    service: api.ServiceId = api.ServiceId("")
-    #: 1 and up for replicated services; 0 for the global modes.
-    slot: int = 0
-    node_id: api.NodeId
-    state: api.TaskState
-    desired_state: api.TaskState
-    spec_version: int = 0
-    #: Time since the task was created.
-    age: api.Duration = api.Duration(0)
-    #: Labels of the task itself.
-    labels: Mapping[str, str] = field(default_factory=dict)
-    #: Volumes that exist on its node only: (type, source, target).
-    local_volumes: tuple[tuple[str, str, str], ...] = ()
-    #: A newer task of its slot replaces it, in a start-first update or a move. It runs until that one does.
-    replaced: bool = False
-    reservation: Reservation = Reservation()
-    #: Image of its container.
-    image: str = ""
-    #: Time since it began to run; 0 before. The new task of a move continues the run time of the old one.
-    run_time: api.Duration = api.Duration(0)
-
-    @property
-    def active(self) -> bool:
-        """Whether the task is to stay on its node: neither finished, nor requested to stop, nor being replaced.
-
-        The numbers of tasks in `NodeTable` include exactly the active tasks.
-        """
-        return self.desired_state <= _COMPLETE and _ASSIGNED <= self.state <= _RUNNING and not self.replaced
-
-
-#: Why tasks of global services and jobs do not move.
-NOT_REPLICATED = api.Reason("policy", "only tasks of replicated services are moved")
-
-
-def not_running(state: api.TaskState, desired: api.TaskState) -> api.Reason:
-    """Return why a task in these states does not move."""
-    return api.Reason("other", "the task is {}, wanted {}", (state.name, desired.name))
-
-
-class MoveRules:
-    """Rules for which running tasks may move. The rebalancer adds what it knows of their slots.
-
-    Strategies and the rebalancer read the same rules: `ClusterView.movable_tasks` returns what they allow.
-    """
-
-    #: Service label, its policy: `auto`, `plan` (move tasks on request only) or `never`.
-    POLICY: ClassVar[str] = "swarmlab.rebalance"
-    #: Service label that lifts exclusions, separated by commas: `one-replica`, `volumes`.
-    ALLOW: ClassVar[str] = "swarmlab.rebalance.allow"
-    #: Service label: its tasks keep state on their node.
-    STATEFUL: ClassVar[str] = "swarmlab.stateful"
-    #: Labels of the services of a swarm that others manage: why none of their tasks can move, and why only a request
-    #: can move them.
-    OBJECTION: ClassVar[str] = "swarmlab.move.objection"
-    DELAY: ClassVar[str] = "swarmlab.move.delay"
-    #: Kinds of the triggers that users request.
-    ON_DEMAND: ClassVar[tuple[str, ...]] = ("manual", "repair")
-
-    def service_exclusion(self, service: ServiceView, trigger: Trigger) -> str:
-        """Return the text of `check_service`, or an empty one."""
-        return str(self.check_service(service, trigger) or "")
-
-    def task_exclusion(self, task: TaskView, service: ServiceView) -> str:
-        """Return the text of `check_task`, or an empty one."""
-        return str(self.check_task(task, service) or "")
-
-    def check_service(self, service: ServiceView, trigger: Trigger) -> api.Reason | None:
-        """Return why no task of the service may move now; None if they may."""
-        if service.mode != "replicated":
-            return NOT_REPLICATED
-        if self.OBJECTION in service.labels:
-            return api.Reason("policy", "{}", (service.labels[self.OBJECTION],))
-        if self.DELAY in service.labels and trigger.kind not in self.ON_DEMAND:
-            return api.Reason("recent", "{}", (service.labels[self.DELAY],))
-        policy = service.labels.get(self.POLICY, "auto")
-        if policy == "never" or (policy == "plan" and trigger.kind not in self.ON_DEMAND):
-            return api.Reason("policy", "the service says {}={}", (self.POLICY, policy))
-        if policy not in ("auto", "plan"):
-            return api.Reason("policy", "the service says {}={}, wanted: auto, plan or never", (self.POLICY, policy))
-        if service.labels.get(self.STATEFUL, "false").lower() not in ("false", "0", "no"):
-            return api.Reason("policy", "the service says {}={}", (self.STATEFUL, service.labels[self.STATEFUL]))
-        if service.replicas < 2 and not self._allows(service, "one-replica"):
-            return api.Reason("policy", "the service has one replica")
-        return None
-
-    def check_task(self, task: TaskView, service: ServiceView) -> api.Reason | None:
-        """Return why this task of a movable service must stay for now; None if it may move."""
-        if not task.state == task.desired_state == api.TaskState.RUNNING:
-            return not_running(task.state, task.desired_state)
-        if task.local_volumes and not self._allows(service, "volumes"):
-            kind, source, target = task.local_volumes[0]
-            text = "it has a local {} at {} ({})" if source else "it has a local {} at {}"
-            return api.Reason("volume", text, (kind, target, source))
-        return None
-
-    def _allows(self, service: ServiceView, what: str) -> bool:
-        return what in {part.strip() for part in service.labels.get(self.ALLOW, "").split(",")}
 
 
 class ClusterView(RenamedMembers, ABC):

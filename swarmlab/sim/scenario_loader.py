@@ -17,7 +17,7 @@ from swarmlab.api.validation import check_service_spec
 from swarmlab.api.yaml_limits import YamlLimits
 from swarmlab.component.virtual_time import RandomDuration
 from swarmlab.manager.constraint import Constraints
-from swarmlab.manager.rebalancer.state import RebalancerSettings, with_settings
+from swarmlab.manager.rebalancer.settings import RebalancerSettings, with_settings
 from swarmlab.sim.scenario import (
     EventEntry,
     Expectation,

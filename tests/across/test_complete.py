@@ -11,7 +11,7 @@ import pytest
 import swarmlab_plugins
 from command_line import run_command
 
-from swarmlab.manager.rebalancer.state import RebalancerSettings
+from swarmlab.manager.rebalancer.settings import RebalancerSettings
 from swarmlab.plugin import Host, hookspecs
 
 FOLDER = Path(__file__).parent
@@ -29,7 +29,7 @@ ELSEWHERE = dict.fromkeys(("--socket", "--wait", "--timeout", "--detach", "--qui
     "halt-after=": "tests/manager/rebalancer",
     "no-return=": "tests/manager/rebalancer",
     "stable=": "tests/manager/rebalancer",
-    "swarmlab.move.paused": "a swarm of others: tests/attached_swarm",
+    "swarmlab.move.source": "a swarm of others: tests/attached_swarm",
     "swarmlab.move.restore": "a swarm of others: tests/attached_swarm",
     "def swarmlab_schedule(": "only workloads have jobs: tests/experiment/test_job_queues.py",
     "swarmlab.cluster": "Engine: tests/executors/docker",

@@ -40,7 +40,7 @@ def test_automatically(swarm, setting, running):
     [
         ("swarmlab.rebalance=never", "arrivals=5", "the service says swarmlab.rebalance=never"),
         ("none=1", "cluster-moves=1", "the budget of the cluster is used up"),
-        ("none=1", "min-age=1h", "old, wanted: 1h"),
+        ("none=1", "min-age=1h", "younger than min-age (1h)"),
     ],
 )
 def test_what_must_stay(swarm, label, setting, reason):

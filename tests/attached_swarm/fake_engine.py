@@ -1,11 +1,16 @@
-"""A Docker Engine that gives fixed answers."""
+"""Docker Engines for tests: one that gives fixed answers, and one whose swarm is a model."""
 
-from collections.abc import AsyncIterator
+import json
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
 import msgspec
 from aiohttp import web
+from attached_swarm.swarmkit_model import SwarmKitModel
+
+from swarmlab import api
 
 #: {path: (status, answer)}
 Answers = dict[str, tuple[int, object]]
@@ -20,13 +25,55 @@ MANAGER: Answers = {
 
 
 @asynccontextmanager
-async def engine(folder: Path, **changed: tuple[int, object]) -> AsyncIterator[str]:
-    """Serve the answers of a manager, except for the changed ones. Yield the address."""
+async def engine(folder: Path, paths: list[str] | None = None, **changed: tuple[int, object]) -> AsyncIterator[str]:
+    """Serve the answers of a manager, except for the changed ones. Yield the address. Add requests to `paths`."""
     answers = MANAGER | {f"/{name}": answer for name, answer in changed.items()}
 
+    async def respond(request: web.Request) -> tuple[int, object]:
+        if paths is not None:
+            paths.append(request.path)
+        return answers[f"/{request.path.split('/')[-1]}"]
+
+    async with _serve(folder, respond) as address:
+        yield address
+
+
+@asynccontextmanager
+async def model_engine(folder: Path, swarm: SwarmKitModel) -> AsyncIterator[str]:
+    """Serve the model as a manager, in real time. Yield the address."""
+
+    async def respond(request: web.Request) -> tuple[int, object]:
+        swarm.now = api.Instant(time.time_ns())
+        while swarm.step():
+            pass
+        kind, *rest = request.path.removeprefix("/v1.41").split("/")[1:]
+        nodes = [{**node, "Version": {"Index": 1}} for node in swarm.read_nodes()]
+        match kind, rest:
+            case "services", [key, "update"]:
+                swarm.write(key, int(request.query["version"]), await request.json())
+            case "nodes", [key, "update"]:
+                swarm.write_node(key, await request.json())
+            case "services" | "nodes", _:
+                found = nodes if kind == "nodes" else [*swarm.services.values()]
+                return 200, next(each for each in found if each["ID"] == rest[0]) if rest else found
+            case "tasks", _:
+                wanted = json.loads(request.query.get("filters", "{}")).get("service")
+                return 200, swarm.tasks_of(wanted[0]) if wanted else [*swarm.tasks.values()]
+            case "images", _:
+                return 200, {"Config": {}}
+            case _:
+                return MANAGER.get(f"/{kind}", (404, {"message": "page not found"}))
+        return 200, {}
+
+    async with _serve(folder, respond) as address:
+        yield address
+
+
+@asynccontextmanager
+async def _serve(folder: Path, answer: Callable[[web.Request], Awaitable[tuple[int, object]]]) -> AsyncIterator[str]:
     async def respond(request: web.Request) -> web.Response:
-        status, answer = answers[f"/{request.path.split('/')[-1]}"]
-        return web.Response(status=status, body=msgspec.json.encode(answer), content_type="application/json")
+        status, body = await answer(request)
+        return web.Response(status=status, body=msgspec.json.encode(body), content_type="application/json")
 
     application = web.Application()
     application.router.add_route("*", "/{path:.*}", respond)

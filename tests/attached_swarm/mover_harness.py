@@ -1,24 +1,36 @@
-"""Harness of the mover: a store, timers, and a swarm to read and write. The swarm may be a model or a real one."""
+"""Harnesses that connect the mover to a swarm: alone, and with all that `swarmlab attach` has.
 
-import itertools
+The swarm may be a model or a real one.
+"""
+
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Protocol
 
-from attached_swarm.swarmkit_model import Json, OutdatedVersionError
-from msgspec.structs import replace
+import msgspec
+from attached_swarm.swarmkit_model import Json, OutdatedVersionError, SwarmKitModel
 
 from swarmlab import api
+from swarmlab.attached_swarm.attached_core import AttachedCore
+from swarmlab.attached_swarm.mirror import SwarmMirror
 from swarmlab.attached_swarm.mover import ReadService, RemoveTask, ServiceRead, ServiceWritten, SwarmMover, WriteService
-from swarmlab.attached_swarm.paused_nodes import NodePaused, PausedNodesRead, PauseNode
-from swarmlab.attached_swarm.spec_edits import RESTORE, has_remains
-from swarmlab.component import CancelTimer, Effect, Event, PostEvent, Propose, Proposed, Record, SetTimer, TimerFired
-from swarmlab.docker_json import parse_enum
-from swarmlab.manager.orchestrator import MoveFailed, MovesQueued, MovesRequested
-from swarmlab.plugin import Move
-from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot, apply
+from swarmlab.attached_swarm.node_marks import (
+    MarkNode,
+    NodeMarked,
+    NodeUnmarked,
+    UnmarkNode,
+    find_mark,
+    to_marked_node,
+    to_owner_node,
+)
+from swarmlab.component import CancelTimer, Effect, Event, PostEvent, Record, SetTimer, TimerFired
+from swarmlab.manager.moves import MoveBegun, MoveEnded, MovesQueued, MovesRequested, ReturnRequested, update_order
+from swarmlab.manager.rebalancer.state import configure_start, encode_state, restore_state
+from swarmlab.node import Ports
+from swarmlab.plugin import Host, Move
+from swarmlab.store import BecameLeader, ImmediateProposer, Store
 
-_NUMBERS = itertools.count()
+REQUESTS = (ReadService, WriteService, RemoveTask, MarkNode, UnmarkNode)
 
 
 class ServiceApi(Protocol):
@@ -33,15 +45,45 @@ class ServiceApi(Protocol):
     def remove_task(self, task: str) -> bool:
         """Remove a task. Return whether it was there. Only for a mover that can remove tasks."""
 
-    def pause(self, node: str, instance: str, is_paused: bool) -> None:
-        """Pause a node for an instance, or undo this."""
+    def read_nodes(self) -> list[Json]:
+        """Return all nodes."""
 
-    def paused_nodes(self) -> dict[str, tuple[str, ...]]:
-        """Return {node that moves have paused: the instances that have done it}."""
+    def write_node(self, node: str, spec: Json) -> None:
+        """Replace the spec of a node."""
+
+
+def mirror_service(swarm: ServiceApi, mirror: SwarmMirror, service: str, now: api.Instant) -> ServiceRead:
+    """Read a service into the mirror."""
+    data, tasks = swarm.read(service)
+    lists = {api.Service: msgspec.json.encode([data] if data else []), api.Task: msgspec.json.encode(tasks)}
+    mirror.apply(lists, now, service)
+    return ServiceRead(api.ServiceId(service), data, tasks)
+
+
+def carry_out(effect: Effect, swarm: ServiceApi, mirror: SwarmMirror, now: api.Instant) -> Event:
+    """Carry out a request of the mover, and return the answer."""
+    match effect:
+        case ReadService(service):
+            return mirror_service(swarm, mirror, service, now)
+        case RemoveTask(service, task):
+            return ServiceWritten(service) if swarm.remove_task(task) else ServiceWritten(service, "gone", True)
+        case WriteService(service, version, spec):
+            try:
+                swarm.write(service, version, spec)
+            except OutdatedVersionError as error:
+                return ServiceWritten(service, str(error), overtaken=True)
+            return ServiceWritten(service)
+    assert isinstance(effect, MarkNode | UnmarkNode)
+    old = next(each["Spec"] for each in swarm.read_nodes() if each["ID"] == effect.node)
+    is_mark = isinstance(effect, MarkNode)
+    new = to_marked_node(old, effect.token, pauses=effect.pauses) if is_mark else to_owner_node(old, effect.token)
+    if new is not None:
+        swarm.write_node(effect.node, new)
+    return NodeMarked(effect.node, find_mark(new or {})) if is_mark else NodeUnmarked(effect.node)
 
 
 class MoverHarness:
-    """An instance of the mover that leads since its start, with a mirror of some services."""
+    """An instance of the mover with a mirror of some services. It requests moves as the rebalancer does."""
 
     def __init__(
         self, swarm: ServiceApi, clock: Callable[[], api.Instant], services: Iterable[str], *, can_remove: bool = False
@@ -51,22 +93,26 @@ class MoverHarness:
         #: How much later it is for the mover than by the clock.
         self.ahead = api.Duration(0)
         self.mover = SwarmMover(can_remove=can_remove)
-        self.view: Snapshot = EMPTY
+        self._store = Store(ImmediateProposer(), self._now, on_commit=self.step)
+        self._mirror = SwarmMirror(self._store, api.HOUR, can_remove=can_remove)
         #: Readings and writes that were not carried out yet.
         self.requests: deque[Effect] = deque()
         self.timers: dict[str, api.Instant] = {}
+        #: The moves as they have begun, the tasks of the requests, and {such a task: why its move has failed}.
+        self.begun: list[Move] = []
         self.queued: list[str] = []
         self.failed: dict[str, str] = {}
         self.records: list[tuple[str, dict[str, Any]]] = []
-        self.writes = 0
-        self._paused: dict[api.NodeId, tuple[str, ...]] = {}
+        #: Writes of services, and all changes of the swarm.
+        self.writes = self.changes = 0
+        #: {service: (source, target, releases) of its moves, the one under way first}
+        self._waiting: dict[str, deque[tuple[str, str, bool]]] = {}
+        self._requested: dict[str, Move] = {}
         self._events: deque[Event] = deque()
         self._is_stepping = False
         self._services = tuple(services)
-        self._instance = f"mover{next(_NUMBERS)}"
+        self.step(BecameLeader(self._store.view))
         self.refresh()
-        self.step(BecameLeader(self.view))
-        self._read_nodes()
 
     @property
     def is_idle(self) -> bool:
@@ -79,30 +125,54 @@ class MoverHarness:
         return any(isinstance(request, WriteService) for request in self.requests)
 
     def move(self, service: str, source: str, target: str, count: int = 1, *, releases: bool = False) -> None:
-        """Request the moves of so many tasks, as the rebalancer does."""
-        self._mirror(service, *self._swarm.read(service))
-        tasks = [task for task in self.view.tasks_of(api.ServiceId(service)) if task.node_id == source]
-        running = [task for task in tasks if task.desired_state == api.TaskState.RUNNING]
-        moves = tuple(Move(task.id, api.NodeId(target), "it is empty", releases=releases) for task in running[:count])
-        assert len(moves) == count, f"{service} has {len(running)} tasks on {source}, want {count}"
-        self.step(MovesRequested(moves))
+        """Request the moves of so many tasks, one after the other. After a failure, the others are left."""
+        mirror_service(self._swarm, self._mirror, service, self._now())
+        self._mirror.set_images(dict.fromkeys(self._mirror.images, api.ImageFacts()), self._now())
+        waiting = self._waiting.setdefault(service, deque())
+        is_first = not waiting
+        waiting += [(source, target, releases)] * count
+        if is_first:
+            self._request_next(service)
+
+    def _request_next(self, service: str) -> None:
+        view, waiting = self._store.view, self._waiting[service]
+        tasks = [task for task in view.tasks_of(api.ServiceId(service)) if waiting and task.node_id == waiting[0][0]]
+        task = next((task for task in tasks if task.desired_state == task.status.state == api.TaskState.RUNNING), None)
+        if task is None:
+            waiting.clear()
+            return
+        _, target, releases = waiting[0]
+        found = view.service(task.service_id)
+        order = update_order(msgspec.structs.replace(found, spec=msgspec.structs.replace(found.spec, update=None)))
+        move = Move(task.id, api.NodeId(target), "it is empty", service=task.service_id, source=task.node_id)
+        self._requested[task.id] = msgspec.structs.replace(move, releases=releases, order=order)
+        self.step(MovesRequested((self._requested[task.id],)))
+
+    def _on_ended(self, event: MoveEnded) -> None:
+        move = self._requested.pop(event.requested)
+        if not event.why:
+            self._waiting[move.service].popleft()
+            self._request_next(move.service)
+            return
+        self.failed[event.requested] = str(event.why)
+        self._waiting[move.service].clear()
+        if event.scope and move.slot:
+            self.step(ReturnRequested(move))
 
     def refresh(self) -> None:
-        """Read all services, as an attached process does every few seconds."""
+        """Read the nodes and all services, as an attached process does every few seconds."""
+        self._mirror.apply({api.Node: msgspec.json.encode(self._swarm.read_nodes())}, self._now())
         for service in self._services:
-            self._mirror(service, *self._swarm.read(service))
-
-    def _read_nodes(self) -> None:
-        nodes = {api.NodeId(node): instances for node, instances in self._swarm.paused_nodes().items()}
-        if nodes != self._paused:
-            self._paused = nodes
-            self.step(PausedNodesRead(nodes))
+            mirror_service(self._swarm, self._mirror, service, self._now())
+        self.step(self._mirror.remains)
 
     def act(self) -> bool:
         """Carry out a reading or a write, or fire a timer that is due. Return False if there is none."""
-        self._read_nodes()
         if self.requests:
-            self._carry_out(self.requests.popleft())
+            request = self.requests.popleft()
+            self.writes += isinstance(request, WriteService)
+            self.changes += not isinstance(request, ReadService)
+            self.step(carry_out(request, self._swarm, self._mirror, self._now()))
             return True
         for name, at in self.timers.items():
             if at <= self._now():
@@ -127,8 +197,6 @@ class MoverHarness:
 
     def _execute(self, effect: Effect) -> None:
         match effect:
-            case ReadService() | WriteService() | PauseNode() | RemoveTask():
-                self.requests.append(effect)
             case SetTimer(name, at):
                 self.timers[name] = at
             case CancelTimer(name):
@@ -137,64 +205,114 @@ class MoverHarness:
                 self.records.append((name, dict(fields)))
             case PostEvent("rebalancer", MovesQueued(tasks)):
                 self.queued += tasks
-            case PostEvent("rebalancer", MoveFailed(task, why)):
-                self.failed[task] = str(why)
-            case Propose(changes, tag):
-                self.step(Proposed(tag, self.view.version, self._commit(changes)))
+            case PostEvent("rebalancer", MoveBegun(requested, move)):
+                self._requested[requested] = move
+                self.begun.append(move)
+            case PostEvent("rebalancer", MoveEnded() as ended):
+                self._on_ended(ended)
             case _:
-                raise AssertionError(effect)
+                assert isinstance(effect, REQUESTS), effect
+                self.requests.append(effect)
 
-    def _carry_out(self, effect: Effect) -> None:
-        match effect:
-            case ReadService(service):
-                data, tasks = self._swarm.read(service)
-                self._mirror(service, data, tasks)
-                self.step(ServiceRead(service, data, tasks))
-            case PauseNode(node, is_paused, instances):
-                for instance in instances or (self._instance,):
-                    self._swarm.pause(node, instance, is_paused)
-                self.step(NodePaused(node, is_paused))
-            case RemoveTask(service, task):
-                was_there = self._swarm.remove_task(task)
-                self.step(ServiceWritten(service) if was_there else ServiceWritten(service, "gone", overtaken=True))
-            case WriteService(service, version, spec):
-                self.writes += 1
-                try:
-                    self._swarm.write(service, version, spec)
-                except OutdatedVersionError as error:
-                    self.step(ServiceWritten(service, str(error), overtaken=True))
-                else:
-                    self.step(ServiceWritten(service))
 
-    def _commit(self, changes: api.Changes) -> tuple[api.RejectedGroup, ...]:
-        applied = apply(self.view, changes.groups, self._now(), self.view.version + 1)
-        self.view = applied.snapshot
-        self.step(Committed(self.view, applied.changes))
-        return applied.refused
+class AttachedHarness:
+    """What `swarmlab attach` runs, on a model and in its time. Each request to the swarm takes `LATENCY`.
 
-    def _mirror(self, service: str, data: Json | None, tasks: Iterable[Json]) -> None:
-        """Commit the present state of a service, as far as the mover needs it."""
-        before = {task.id: task for task in self.view.tasks_of(api.ServiceId(service))}
-        old = self.view.service(api.ServiceId(service))
-        actions: list[api.Action] = []
-        if data is None:
-            actions += [api.Delete(api.Service, service)] if old is not None else []
+    Args:
+        swarm: The model.
+        settings: Those of the rebalancer.
+        state: What an earlier instance has saved.
+        host: The strategies.
+    """
+
+    LATENCY = api.seconds(0.02)
+    #: Time between two readings of the whole swarm.
+    PERIOD = api.seconds(2)
+
+    def __init__(
+        self, swarm: SwarmKitModel, settings: Mapping[str, str], state: bytes = b"", host: Host | None = None
+    ) -> None:
+        self._swarm = swarm
+        #: (time, name, fields)
+        self.records: list[tuple[api.Instant, str, Mapping[str, Any]]] = []
+        self._timers: dict[tuple[str, str], api.Instant] = {}
+        self._requests: deque[tuple[int, Effect]] = deque()
+        self._read_at = swarm.now
+        handlers = [
+            (kind, lambda _, each: self._requests.append((swarm.now + self.LATENCY, each))) for kind in REQUESTS
+        ]
+        ports = Ports(lambda: swarm.now, self._create_timers, print, self._record)
+        self.core = AttachedCore(0, host or Host.load("rebalance"), ports, handlers, can_remove=False)
+        self._mirror = SwarmMirror(self.core.store, api.HOUR)
+        self.refresh()
+        if state:
+            self.core.store.commit(restore_state(self.core.view, state))
+        self.core.store.commit(configure_start(self.core.view, settings))
+        self.core.become_leader()
+        self.core.report(self._mirror.remains)
+
+    @property
+    def state(self) -> bytes:
+        """What the next instance finds."""
+        return encode_state(self.core.view)
+
+    @property
+    def next_time(self) -> api.Instant:
+        """When `act` has something to do."""
+        return api.Instant(min(self._read_at, *self._timers.values(), *(at for at, _ in self._requests), self._read_at))
+
+    def act(self) -> bool:
+        """Do one thing that is due. Return False if there is none."""
+        now = self._swarm.now
+        if self._requests and self._requests[0][0] <= now:
+            self.core.report(carry_out(self._requests.popleft()[1], self._swarm, self._mirror, now))
+        elif due := next((key for key, at in self._timers.items() if at <= now), None):
+            del self._timers[due]
+            self._fire(*due)
+        elif self._read_at <= now:
+            self.refresh()
         else:
-            labels = {RESTORE: ""} if has_remains(data) else {}
-            spec = api.ServiceSpec(annotations=api.Annotations(service, labels), replicated=api.ReplicatedService(1))
-            new = replace(old, spec=spec) if old is not None else api.Service(id=api.ServiceId(service), spec=spec)
-            actions += [api.Create(new)] if old is None else [api.Update(new)] if new != old else []
-        present = set()
-        for task in tasks:
-            present.add(task["ID"])
-            known = before.get(task["ID"])
-            seen = replace(
-                known or api.Task(id=api.TaskId(task["ID"]), service_id=api.ServiceId(service), slot=task["Slot"]),
-                node_id=api.NodeId(task.get("NodeID") or ""),
-                desired_state=parse_enum(api.TaskState, task["DesiredState"]),
-                status=api.TaskStatus(state=parse_enum(api.TaskState, task["Status"]["State"])),
-            )
-            actions += [api.Create(seen)] if known is None else [api.Update(seen)] if seen != known else []
-        actions += [api.Delete(api.Task, key) for key in sorted(before.keys() - present)]
-        if actions:
-            assert not self._commit(api.Changes.atomic(*actions))
+            return False
+        return True
+
+    def run(self, seconds: float) -> None:
+        """Let the time pass."""
+        swarm = self._swarm
+        end = api.after(swarm.now, api.seconds(seconds))
+        while swarm.now < end:
+            if not (swarm.step() or self.act()):
+                swarm.pass_time(self.next_time, end)
+
+    def refresh(self) -> None:
+        """Read the whole swarm."""
+        swarm = self._swarm
+        lists = {
+            api.Node: swarm.read_nodes(),
+            api.Service: [*swarm.services.values()],
+            api.Task: [*swarm.tasks.values()],
+        }
+        self._mirror.apply({kind: msgspec.json.encode(each) for kind, each in lists.items()}, swarm.now)
+        images = {name: swarm.image_of({"Spec": {"ContainerSpec": {"Image": name}}}) for name in self._mirror.images}
+        facts = {name: api.ImageFacts(image.volumes) for name, image in images.items() if image.is_on_manager}
+        self._mirror.set_images(facts, swarm.now)
+        self.core.report(self._mirror.remains)
+        self._read_at = api.after(swarm.now, self.PERIOD)
+
+    def fields_of(self, name: str) -> list[Mapping[str, Any]]:
+        """Return the fields of all records with this name."""
+        return [fields for _, each, fields in self.records if each == name]
+
+    def _record(self, _: str, name: str, fields: Mapping[str, Any]) -> None:
+        self.records.append((self._swarm.now, name, fields))
+
+    def _create_timers(self, fire: Callable[[str, str], None]) -> "AttachedHarness":
+        self._fire = fire
+        return self
+
+    def set(self, owner: str, name: str, at: api.Instant) -> None:
+        """Set a timer of a component."""
+        self._timers[owner, name] = at
+
+    def cancel(self, owner: str, name: str) -> None:
+        """Cancel a timer of a component."""
+        self._timers.pop((owner, name), None)

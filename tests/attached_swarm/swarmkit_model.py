@@ -1,20 +1,25 @@
-"""A model of stock SwarmKit: versions, the updater, restarts and the choice of nodes. Its steps have a random order."""
+"""A model of stock SwarmKit: versions, the updater, restarts, the enforcer of constraints, and the choice of nodes.
+
+Its steps have a random order. Containers take time to start and to stop, as their image says.
+"""
 
 import copy
+import itertools
 import random
 from collections import Counter
-from typing import Any
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
 
 from swarmlab import api
 from swarmlab.docker_json import format_time
 
 Json = dict[str, Any]
-ENDED = ("complete", "failed", "shutdown")
-BUSY = ("updating", "paused", "rollback_started", "rollback_paused")
+ENDED = ("complete", "failed", "shutdown", "rejected")
 #: Longer delays of the updater never end here.
 LONG = api.HOUR
-
 RESTART_DELAY = 5 * api.SECOND
+#: A new task waits no longer for the old one to stop.
+OLD_TASK_TIMEOUT = api.MINUTE
 
 
 class OutdatedVersionError(Exception):
@@ -25,15 +30,39 @@ class ManagerCrashError(AssertionError):
     """The managers crash, and do not start again."""
 
 
+@dataclass
+class ImageModel:
+    """What the containers of an image do. Times are in seconds."""
+
+    start: float = 0
+    stop: float = 0
+    volumes: tuple[str, ...] = ()
+    is_on_manager: bool = True
+    #: Nodes that cannot pull it, and {node: time after which it fails there}.
+    missing_on: tuple[str, ...] = ()
+    dies_on: dict[str, float] = field(default_factory=dict)
+
+
+class TaskStop(NamedTuple):
+    """A running task that the managers have stopped: by an "update", a "removal", or the "enforcer"."""
+
+    at: api.Instant
+    task: Json
+    cause: str
+    #: The spec of its service at that time.
+    spec: Json
+
+
 class Updater:
     """One update of a service: a few slots at a time."""
 
-    def __init__(self, spec: Json, slots: list[int]) -> None:
-        self.spec = spec
+    def __init__(self, spec: Json, login: str, slots: list[list[Json]]) -> None:
+        self.spec, self.login = spec, login
         self.config = spec.get("UpdateConfig") or {"Parallelism": 1}
+        #: The tasks of each dirty slot, as they were at the beginning.
         self.slots = slots
-        #: {slot: its new task}
-        self.active: dict[int, str] = {}
+        #: {new task: the tasks that it replaces}
+        self.active: dict[str, list[Json]] = {}
         #: Workers that have not begun a long delay.
         self.workers = self.config.get("Parallelism") or len(slots)
 
@@ -49,22 +78,33 @@ class SwarmKitModel:
     def __init__(self, *nodes: str, seed: int = 0) -> None:
         self.rng = random.Random(seed)
         self.nodes = nodes
-        #: Nodes whose tasks fail, those whose tasks never get healthy, and those without room for new ones.
+        self.node_specs: dict[str, Json] = {
+            node: {"Availability": "active", "Labels": {}, "Role": "worker"} for node in nodes
+        }
+        self.memory = dict.fromkeys(nodes, 8 << 30)
+        #: Nodes whose tasks fail, those whose tasks never get healthy, those without room, and those without power.
         self.failing: set[str] = set()
         self.hanging: set[str] = set()
         self.full: set[str] = set()
-        #: {node that takes no new tasks: the instances that have paused it}
-        self.paused: dict[str, set[str]] = {}
+        self.down: set[str] = set()
+        self.images: dict[str, ImageModel] = {}
         self.services: dict[str, Json] = {}
         self.tasks: dict[str, Json] = {}
         self.updaters: dict[str, Updater] = {}
         #: Services that changed since the last pass of the orchestrator.
         self.changed: set[str] = set()
         self.now = api.Instant(10 * api.HOUR)
-        #: {task: when it may start}, for those that replace failed ones.
-        self.starts: dict[str, api.Instant] = {}
+        #: {service or task: its registry login}, which Docker's API does not show.
+        self.logins: dict[str, str] = {}
+        #: {task that waits for its start: (the end of its delay, the task that has to stop first, its creation)}
+        self._starts: dict[str, tuple[int, str, int]] = {}
+        #: {task: when its container gets healthy, or fails}; {task with a container: the task}; {task: when that ends}
+        self._due: dict[str, int] = {}
+        self.containers: dict[str, Json] = {}
+        self._ends: dict[str, int] = {}
         #: {service: the fewest replicas that ran at once}
         self.fewest: Counter[str] = Counter()
+        self.stops: list[TaskStop] = []
 
     # --- the API
 
@@ -76,22 +116,35 @@ class SwarmKitModel:
             "TaskTemplate": {"ContainerSpec": {"Image": "v2"}, "Placement": {}, "Runtime": "container", **template},
             "Mode": {"Replicated": {"Replicas": sum(counts)}},
         }
-        self.services[name] = {
-            "ID": name,
-            "Version": {"Index": 1},
-            "UpdatedAt": format_time(self._ago(9)),
-            "Spec": spec,
-        }
+        long_ago = format_time(api.Instant(self.now - 9 * api.HOUR))
+        self.services[name] = {"ID": name, "Version": {"Index": 1}, "UpdatedAt": long_ago, "Spec": spec}
         places = [node for node, count in zip(self.nodes, counts, strict=True) for _ in range(count)]
         for slot, node in enumerate(places, 1):
             task = self._new_task(name, slot, "running")
-            task |= {"NodeID": node, "Status": {"State": "running"}}
+            task |= {"NodeID": node, "Status": {"State": "running"}, "CreatedAt": long_ago}
+            self.containers[task["ID"]] = task
         self.fewest[name] = sum(counts)
         return name
 
     def read(self, service: str) -> tuple[Json | None, tuple[Json, ...]]:
         """Return the service and its tasks."""
-        return copy.deepcopy((self.services.get(service), tuple(self._tasks_of(service))))
+        return copy.deepcopy((self.services.get(service), tuple(self.tasks_of(service))))
+
+    def read_nodes(self) -> list[Json]:
+        """Return all nodes."""
+        return [
+            {
+                "ID": node,
+                "Spec": copy.deepcopy(spec),
+                "Status": {"State": "down" if node in self.down else "ready"},
+                "Description": {
+                    "Hostname": node,
+                    "Resources": {"NanoCPUs": 4 * 10**9, "MemoryBytes": self.memory[node]},
+                    "Engine": {"EngineVersion": "20.10.24"},
+                },
+            }
+            for node, spec in self.node_specs.items()
+        ]
 
     def write(self, service: str, version: int, spec: Json) -> None:
         """Replace the spec. Raises `OutdatedVersionError`."""
@@ -99,38 +152,36 @@ class SwarmKitModel:
         if found["Version"]["Index"] != version:
             raise OutdatedVersionError(f"update out of sequence: {version}, wanted: {found['Version']['Index']}")
         if spec["TaskTemplate"].get("Placement") is None and any(
-            task["Spec"].get("Placement") is not None for task in self._tasks_of(service)
+            task["Spec"].get("Placement") is not None for task in self.tasks_of(service)
         ):
             raise ManagerCrashError(f"{service}: written without Placement")
         found |= {"PreviousSpec": found["Spec"], "Spec": copy.deepcopy(spec), "UpdateStatus": None}
         self._touch(service)
         self.changed.add(service)
 
-    def remove_task(self, task: str) -> bool:
-        """Remove a task. Return whether it was there."""
-        removed = self.tasks.pop(task, None)
-        if removed is not None:
-            self.changed.add(removed["ServiceID"])
-        return removed is not None
-
-    def pause(self, node: str, instance: str, is_paused: bool) -> None:
-        """Let a node take no new tasks, or undo this."""
-        instances = self.paused.pop(node, set()) - {instance}
-        if instances or is_paused:
-            self.paused[node] = instances | ({instance} if is_paused else set())
+    def write_node(self, node: str, spec: Json) -> None:
+        """Replace the spec of a node."""
+        self.node_specs[node] = spec
         self.change_node(node)
 
-    def paused_nodes(self) -> dict[str, tuple[str, ...]]:
-        """Return {node that takes no new tasks: the instances that have paused it}."""
-        return {node: tuple(sorted(instances)) for node, instances in self.paused.items()}
+    def remove_task(self, task: str) -> bool:
+        """Remove a task. Return whether it was there."""
+        removed = self.tasks.get(task)
+        if removed is not None:
+            self._shut_down(removed, "removal")
+            del self.tasks[task]
+            self.changed.add(removed["ServiceID"])
+        return removed is not None
 
     def change_node(self, node: str) -> None:
         """Change anything of a node. Its tasks are stopped if they do not fit their service, unless it is paused."""
         for task in self.tasks.values():
-            placement = self.services[task["ServiceID"]]["Spec"]["TaskTemplate"]["Placement"]
+            spec = self.services[task["ServiceID"]]["Spec"]
             is_live = task["DesiredState"] != "shutdown" and task["Status"]["State"] not in ENDED
-            if task["NodeID"] == node and is_live and node not in self.paused and not matches(placement, node):
-                task["Status"] = {"State": "failed", "Err": "assigned node no longer meets constraints"}
+            is_active = self.node_specs[node]["Availability"] == "active"
+            if task["NodeID"] == node and is_live and is_active and not self.fits(spec["TaskTemplate"], node):
+                self._stop_container(task, "enforcer")
+                task["Status"] = {"State": "rejected", "Err": "assigned node no longer meets constraints"}
 
     def remove(self, service: str) -> None:
         """Remove the service and its tasks."""
@@ -146,6 +197,11 @@ class SwarmKitModel:
         change(data["Spec"])
         self.write(service, data["Version"]["Index"], data["Spec"])
 
+    def log_in(self, service: str, token: str) -> None:
+        """Renew the registry login, as `service update --with-registry-auth` does."""
+        self.logins[service] = token
+        self.edit(service, lambda _: None)
+
     def roll_back(self, service: str) -> None:
         """Exchange the spec and the previous one."""
         found = self.services[service]
@@ -155,18 +211,39 @@ class SwarmKitModel:
             self._touch(service)
             self.changed.add(service)
 
+    def crash(self, task: Json) -> None:
+        """Let the container of a task fail."""
+        task["Status"] = {"State": "failed", "Err": "exit 1"}
+        self.containers.pop(task["ID"], None)
+
+    def cut_power(self, node: str) -> None:
+        """End the containers of a node. The managers notice it at once."""
+        self.down.add(node)
+        self.containers = {key: task for key, task in self.containers.items() if task["NodeID"] != node}
+
     def spread(self, service: str) -> tuple[int, ...]:
         """Return the number of its running tasks on each node."""
-        count = Counter(task["NodeID"] for task in self._live(service) if task["Status"]["State"] == "running")
+        count = Counter(task["NodeID"] for task in self.live(service) if task["Status"]["State"] == "running")
         return tuple(count[node] for node in self.nodes)
+
+    @property
+    def marked(self) -> dict[str, Json]:
+        """The nodes that are paused, or have a label."""
+        return {
+            node: spec for node, spec in self.node_specs.items() if spec["Labels"] or spec["Availability"] != "active"
+        }
 
     # --- the managers
 
+    def next_times(self) -> list[int]:
+        """Return the times at which a step may become possible."""
+        starts = (at for earliest, _, made in self._starts.values() for at in (earliest, made + OLD_TASK_TIMEOUT))
+        return [at for at in itertools.chain(starts, self._due.values(), self._ends.values()) if at > self.now]
+
     def pass_time(self, *until: api.Instant) -> bool:
-        """Go on to the first of these times, or to the next start of a task. Return False if there is none."""
-        waiting = [at for task, at in self.starts.items() if self.tasks[task]["DesiredState"] == "ready"]
-        later = [at for at in (*until, *waiting) if at > self.now]
-        self.now = min(later, default=self.now)
+        """Go on to the first of these times, or to the next step. Return False if there is none."""
+        later = [at for at in (*until, *self.next_times()) if at > self.now]
+        self.now = api.Instant(min(later, default=self.now))
         return bool(later)
 
     def step(self) -> bool:
@@ -175,45 +252,48 @@ class SwarmKitModel:
         for name, updater in self.updaters.items():
             if updater.slots and len(updater.active) < updater.workers:
                 steps.append((self._begin_slot, name))
-        if steps:  # The orchestrator acts at once. The scheduler waits for further changes.
-            self._make_step(steps)
-            return True
-        for name, updater in self.updaters.items():
-            steps += [(self._end_slot, (name, slot)) for slot, new in updater.active.items() if self._has_come_up(new)]
-            is_busy = updater.slots or updater.active or updater.config.get("Delay", 0) > LONG
-            if not is_busy and self._state(name) in ("updating", "rollback_started"):
-                steps.append((self._complete, name))
-        for task in self.tasks.values():
-            state, desired = task["Status"]["State"], task["DesiredState"]
-            if desired == "shutdown":
-                if state not in ENDED:
-                    steps.append((self._stop, task))
-            elif state == "failed":
-                steps.append((self._restart, task))
-            elif not task["NodeID"] and not (task["Status"].get("Err") and self._choose_node(task) is None):
-                steps.append((self._place, task))
-            elif desired == "ready":
-                if self.starts.get(task["ID"], self.now) <= self.now:
-                    steps.append((self._start, task))
-            elif task["NodeID"] and state != "running" and task["NodeID"] not in self.hanging:
-                steps.append((self._run, task))
+        # The orchestrator acts at once. The scheduler waits for further changes.
+        steps = steps or self._later_steps()
         if not steps:
             return False
-        self._make_step(steps)
-        return True
-
-    def _make_step(self, steps: list[tuple[Any, Any]]) -> None:
         act, what = self.rng.choice(steps)
         act(what)
         for name in self.services:
             self.fewest[name] = min(self.fewest[name], sum(self.spread(name)))
+        return True
+
+    def _later_steps(self) -> list[tuple[Any, Any]]:
+        steps: list[tuple[Any, Any]] = [(self._end_container, key) for key, at in self._ends.items() if at <= self.now]
+        for name, updater in self.updaters.items():
+            steps += [(self._end_slot, (name, new)) for new in updater.active if self._has_come_up(new)]
+            is_busy = updater.slots or updater.active or updater.config.get("Delay", 0) > LONG
+            if not is_busy and self._state(name) in ("updating", "rollback_started"):
+                steps.append((self._complete, name))
+        for key, task in self.tasks.items():
+            state, desired, node = task["Status"]["State"], task["DesiredState"], task["NodeID"]
+            if desired == "shutdown":
+                if state not in ENDED and key not in self.containers and node not in self.down:
+                    steps.append((self._report_shutdown, task))
+            elif key in self._starts and self._may_start(key):
+                steps.append((self._start, task))
+            elif state in ENDED or node in self.down:
+                steps += [] if key in self._starts else [(self._restart, task)]
+            elif not node:
+                steps += [] if task["Status"].get("Err") and self._choose_node(task) is None else [(self._place, task)]
+            elif (
+                state == "assigned"
+                or (state == "ready" and desired == "running")
+                or (self._due.get(key, self.now + 1) <= self.now and (state == "running" or node not in self.hanging))
+            ):
+                steps.append((self._advance, task))
+        return steps
 
     def _reconcile(self, name: str) -> None:
         """Scale, and begin an update of all slots that differ. It replaces the one under way."""
         self.changed.discard(name)
-        service = self.services[name]
+        service, login = self.services[name], self.logins.get(name, "")
         slots: dict[int, list[Json]] = {}
-        for task in self._live(name):
+        for task in self.live(name):
             slots.setdefault(task["Slot"], []).append(task)
         wanted = service["Spec"]["Mode"]["Replicated"]["Replicas"]
         seen: Counter[str] = Counter()
@@ -223,13 +303,14 @@ class SwarmKitModel:
             index[slot] = 10**6 if len(tasks) > 1 or not tasks[0]["NodeID"] else seen[tasks[0]["NodeID"]]
         for slot in sorted(slots, key=lambda slot: index[slot])[wanted:]:
             for task in slots.pop(slot):
-                task["DesiredState"] = "shutdown"
+                self._shut_down(task, "")
         before = self.updaters.get(name)
-        if before is None or before.spec != service["Spec"]:
-            dirty = [slot for slot, tasks in slots.items() if len(tasks) > 1 or self._is_dirty(service, tasks[0])]
-            self.rng.shuffle(dirty)
-            self.updaters[name] = Updater(copy.deepcopy(service["Spec"]), dirty)
-            if dirty and not service.get("UpdateStatus"):
+        if before is None or (before.spec, before.login) != (service["Spec"], login):
+            updater = self.updaters[name] = Updater(copy.deepcopy(service["Spec"]), login, [])
+            updater.slots = [each for each in slots.values() if len(each) > 1 or self._is_dirty(updater, each[0])]
+            updater.workers = updater.workers or len(updater.slots)
+            self.rng.shuffle(updater.slots)
+            if updater.slots and not service.get("UpdateStatus"):
                 self._set_state(name, "updating")
         free = (slot for slot in range(1, 10**6) if slot not in slots)
         for _ in range(wanted - len(slots)):
@@ -237,28 +318,27 @@ class SwarmKitModel:
 
     def _begin_slot(self, name: str) -> None:
         updater = self.updaters[name]
-        slot = updater.slots.pop()
-        tasks = [task for task in self._live(name) if task["Slot"] == slot]
-        clean = [task for task in tasks if not self._is_dirty({"Spec": updater.spec}, task)]
+        tasks = [task for task in updater.slots.pop() if task["DesiredState"] != "shutdown"]
+        clean = [task for task in tasks if not self._is_dirty(updater, task)]
         kept = [task for task in clean if task["DesiredState"] == "running"][:1] or clean[-1:]
+        stops_first = updater.config.get("Order") != "start-first"
+        for task in tasks if kept or stops_first else ():
+            if not kept or task is not kept[0]:
+                self._shut_down(task, "update")
         if kept:
-            for task in tasks:
-                task["DesiredState"] = "running" if task is kept[0] else "shutdown"
             self._pause_worker(updater)
         elif tasks:
-            if updater.config.get("Order") != "start-first":
-                for task in tasks:
-                    task["DesiredState"] = "shutdown"
-            updater.active[slot] = self._new_task(name, slot, "ready", updater.spec)["ID"]
+            new = self._new_task(name, tasks[0]["Slot"], "ready", updater.spec)
+            self._starts[new["ID"]] = self.now, tasks[-1]["ID"] if stops_first else "", self.now
+            updater.active[new["ID"]] = tasks
 
-    def _end_slot(self, what: tuple[str, int]) -> None:
-        name, slot = what
+    def _end_slot(self, what: tuple[str, str]) -> None:
+        name, key = what
         updater = self.updaters[name]
-        new = self.tasks[updater.active.pop(slot)]
-        if new["Status"]["State"] == "running":
-            for task in self._live(name):
-                if task["Slot"] == slot and task is not new:
-                    task["DesiredState"] = "shutdown"
+        old = updater.active.pop(key)
+        if key in self.tasks and self.tasks[key]["Status"]["State"] == "running":
+            for task in old:
+                self._shut_down(task, "update")
         elif updater.config.get("FailureAction", "pause") == "pause" and self._state(name):
             updater.slots.clear()
             self._set_state(name, "paused")
@@ -272,7 +352,7 @@ class SwarmKitModel:
         self._set_state(name, "completed" if self._state(name) == "updating" else "rollback_completed")
 
     def _has_come_up(self, task: str) -> bool:
-        return self.tasks[task]["Status"]["State"] in ("running", *ENDED)
+        return task not in self.tasks or self.tasks[task]["Status"]["State"] in ("running", *ENDED)
 
     def _place(self, task: Json) -> None:
         node = self._choose_node(task)
@@ -280,28 +360,76 @@ class SwarmKitModel:
         task["Status"] = {"State": "assigned"} if node else {"State": "pending", "Err": "no suitable node"}
 
     def _choose_node(self, task: Json) -> str | None:
-        placement = task["Spec"]["Placement"] or {}
-        count = Counter(other["NodeID"] for other in self._live(task["ServiceID"]))
-        most = placement.get("MaxReplicas") or 10**6
-        free = [node for node in self.nodes if node not in self.full and node not in self.paused]
-        fits = [node for node in free if matches(placement, node) and count[node] < most]
-        return min(fits, key=lambda node: count[node], default=None)
+        live = [other for other in self.tasks.values() if other["DesiredState"] != "shutdown"]
+        every = Counter(other["NodeID"] for other in live)
+        own = Counter(other["NodeID"] for other in live if other["ServiceID"] == task["ServiceID"])
+        ended = (other for other in self.tasks_of(task["ServiceID"]) if other["Spec"] == task["Spec"])
+        failures = Counter(other["NodeID"] for other in ended if other["Status"]["State"] in ("failed", "rejected"))
+        most = (task["Spec"]["Placement"] or {}).get("MaxReplicas") or 10**6
+        active = [node for node, spec in self.node_specs.items() if spec["Availability"] == "active"]
+        free = [node for node in active if node not in self.full and node not in self.down]
+        fits = [node for node in free if self.fits(task["Spec"], node) and own[node] < most]
+        return min(fits, key=lambda node: (failures[node] >= 5, own[node], every[node]), default=None)
+
+    def _may_start(self, key: str) -> bool:
+        earliest, before, made = self._starts[key]
+        old = self.tasks.get(before)
+        has_stopped = old is None or old["Status"]["State"] in ENDED or old["NodeID"] in ("", *self.down)
+        return earliest <= self.now and (has_stopped or self.now >= made + OLD_TASK_TIMEOUT)
 
     def _start(self, task: Json) -> None:
         task["DesiredState"] = "running"
-
-    def _run(self, task: Json) -> None:
-        task["Status"] = (
-            {"State": "failed", "Err": "exit 1"} if task["NodeID"] in self.failing else {"State": "running"}
-        )
-
-    def _stop(self, task: Json) -> None:
-        task["Status"] = {"State": "shutdown"}
+        del self._starts[task["ID"]]
 
     def _restart(self, task: Json) -> None:
-        task["DesiredState"] = "shutdown"
-        new = self._new_task(task["ServiceID"], task["Slot"], "ready")
-        self.starts[new["ID"]] = api.Instant(self.now + RESTART_DELAY)
+        self._shut_down(task, "")
+        policy = task["Spec"].get("RestartPolicy") or {}
+        if policy.get("Condition") != "none":
+            new = self._new_task(task["ServiceID"], task["Slot"], "ready")
+            self._starts[new["ID"]] = self.now + policy.get("Delay", RESTART_DELAY), "", self.now
+
+    def _shut_down(self, task: Json, cause: str) -> None:
+        if task["DesiredState"] != "shutdown":
+            task["DesiredState"] = "shutdown"
+            self._starts.pop(task["ID"], None)
+            self._stop_container(task, cause)
+
+    # --- the nodes
+
+    def image_of(self, task: Json) -> ImageModel:
+        """Return the image of a task."""
+        return self.images.get(task["Spec"]["ContainerSpec"]["Image"], ImageModel())
+
+    def _advance(self, task: Json) -> None:
+        image, key, node, state = self.image_of(task), task["ID"], task["NodeID"], task["Status"]["State"]
+        if state == "assigned":
+            missing = {"State": "rejected", "Err": "No such image"}
+            task["Status"] = missing if node in image.missing_on else {"State": "ready"}
+        elif state == "ready":
+            task["Status"], self.containers[key] = {"State": "starting"}, task
+            self._due[key] = self.now + api.seconds(image.start)
+        elif state == "running" or node in self.failing:
+            del self._due[key]
+            self.crash(task)
+        else:
+            task["Status"] = {"State": "running", "Timestamp": format_time(self.now)}
+            del self._due[key]
+            if node in image.dies_on:
+                self._due[key] = self.now + api.seconds(image.dies_on[node])
+
+    def _stop_container(self, task: Json, cause: str) -> None:
+        self._due.pop(task["ID"], None)
+        if task["ID"] in self.containers:
+            self._ends.setdefault(task["ID"], self.now + api.seconds(self.image_of(task).stop))
+            if cause and task["Status"]["State"] == "running":
+                self.stops.append(TaskStop(self.now, task, cause, self.services[task["ServiceID"]]["Spec"]))
+
+    def _end_container(self, key: str) -> None:
+        del self._ends[key]
+        self.containers.pop(key, None)
+
+    def _report_shutdown(self, task: Json) -> None:
+        task["Status"] = {"State": "shutdown"}
 
     # --- data
 
@@ -311,26 +439,39 @@ class SwarmKitModel:
         name = f"{self.rng.getrandbits(40):010x}"
         self.tasks[name] = {
             "ID": name, "ServiceID": service, "Slot": slot, "NodeID": "", "Spec": template,
-            "DesiredState": desired, "Status": {"State": "pending"},
+            "DesiredState": desired, "Status": {"State": "pending"}, "CreatedAt": format_time(self.now),
         }  # fmt: skip
+        self.logins[name] = self.logins.get(service, "")
         return self.tasks[name]
 
-    def _tasks_of(self, service: str) -> list[Json]:
-        return [task for _, task in sorted(self.tasks.items()) if task["ServiceID"] == service]
+    def tasks_of(self, service: str) -> list[Json]:
+        """Return all tasks of the service, by id."""
+        return sorted(
+            (task for task in self.tasks.values() if task["ServiceID"] == service), key=lambda task: task["ID"]
+        )
 
-    def _live(self, service: str) -> list[Json]:
-        return [task for task in self._tasks_of(service) if task["DesiredState"] != "shutdown"]
+    def live(self, service: str) -> list[Json]:
+        """Return those that run or are to run."""
+        return [task for task in self.tasks_of(service) if task["DesiredState"] != "shutdown"]
 
-    def _is_dirty(self, service: Json, task: Json) -> bool:
-        """Return whether the task differs in more than its placement, or has no node that the service allows."""
-        template = {**service["Spec"]["TaskTemplate"]}
-        template.pop("Runtime")
+    def fits(self, template: Json, node: str) -> bool:
+        """Return whether the node has what the constraints want. They are about its id or a label."""
+        values = {f"node.labels.{key}": value for key, value in self.node_specs[node]["Labels"].items()}
+        values["node.id"] = node
+        for text in (template.get("Placement") or {}).get("Constraints") or ():
+            key, sign, value = text.partition("==" if "==" in text else "!=")
+            if (values.get(key) == value) != (sign == "=="):
+                return False
+        return True
+
+    def _is_dirty(self, updater: Updater, task: Json) -> bool:
+        """Return whether the update replaces the task. A new placement or a new login alone spares it."""
+        template = {key: value for key, value in updater.spec["TaskTemplate"].items() if key != "Runtime"}
         if template == task["Spec"]:
             return False
-        placement = template.pop("Placement")
-        return {**template, "Placement": task["Spec"]["Placement"]} != task["Spec"] or not (
-            task["NodeID"] and matches(placement, task["NodeID"])
-        )
+        is_same = {**template, "Placement": task["Spec"]["Placement"]} == task["Spec"]
+        is_same = is_same and self.logins[task["ID"]] == updater.login
+        return not (is_same and task["NodeID"] and self.fits(template, task["NodeID"]))
 
     def _state(self, name: str) -> str:
         return str((self.services[name].get("UpdateStatus") or {}).get("State") or "")
@@ -342,11 +483,3 @@ class SwarmKitModel:
     def _touch(self, name: str) -> None:
         self.services[name]["Version"] = {"Index": self.services[name]["Version"]["Index"] + 1}
         self.services[name]["UpdatedAt"] = format_time(self.now)
-
-    def _ago(self, hours: int) -> api.Instant:
-        return api.Instant(self.now - hours * api.HOUR)
-
-
-def matches(placement: Json, node: str) -> bool:
-    """Return whether the node has what the constraints want; all are of the form `node.id!=NODE`."""
-    return f"node.id!={node}" not in (placement.get("Constraints") or ())

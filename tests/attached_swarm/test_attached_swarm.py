@@ -1,4 +1,4 @@
-"""Attached to a swarm whose managers are swarmlab's own, which follow the rules of stock ones."""
+"""Attached to a swarm whose managers are swarmlab's own; for moves, to a model of stock ones."""
 
 import asyncio
 from collections import Counter
@@ -7,6 +7,8 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
+from attached_swarm.fake_engine import model_engine
+from attached_swarm.swarmkit_model import SwarmKitModel
 from waiting import PATIENCE_SECONDS
 
 from swarmlab import api
@@ -69,13 +71,6 @@ class SwarmWithWorkers:
     async def _is_spread(self, wanted: list[int]) -> bool:
         return sorted(Counter((await self.tasks()).values()).values()) == wanted
 
-    async def return_node(self) -> None:
-        """Let a worker lose its power and return. It stays empty."""
-        await self.client.stop_worker("w1")
-        await self.until_spread(3, 3)
-        await self.client.start_worker("w1")
-        await until(self.all_ready)
-
     async def all_ready(self) -> bool:
         """Return whether no worker is down."""
         return all(node.status.state == api.NodeState.READY for node in await self.client.list_nodes())
@@ -102,35 +97,51 @@ async def swarm(tmp_path: Path) -> AsyncIterator[SwarmWithWorkers]:
         yield found
 
 
-async def test_a_returned_node_gets_tasks_on_request(swarm: SwarmWithWorkers) -> None:
-    await swarm.return_node()
-    before = await swarm.tasks()
-    [service] = await swarm.client.list_services()
-    async with swarm.attach() as client:
-        assert await swarm.tasks(client) == before
-        await until(lambda: _has_moves(client, 2))  # Tasks that have just started do not move.
+@asynccontextmanager
+async def attach_to(swarm: SwarmKitModel, folder: Path, **settings: object) -> AsyncIterator[Client]:
+    """Attach to the model, and yield a client of the control socket."""
+    async with model_engine(folder, swarm) as address:
+        config = AttachedConfig(socket=folder / "attached.sock", docker=address, **settings)
+        async with AttachedSwarm(config), Client(config.socket) as client:
+            yield client
+
+
+def uneven_swarm() -> SwarmKitModel:
+    """Return a swarm with 2, 1 and no tasks of web."""
+    swarm = SwarmKitModel("w1", "w2", "w3")
+    swarm.services[swarm.create("web", 2, 1, 0)]["Spec"]["UpdateConfig"] = {"Monitor": api.seconds(0.1)}
+    return swarm
+
+
+async def test_a_returned_node_gets_tasks_on_request(tmp_path: Path) -> None:
+    """The moved task has no labels of swarmlab, and `explain` knows its move all the same."""
+    swarm = uneven_swarm()
+    spec = swarm.services["web"]["Spec"]
+    async with attach_to(swarm, tmp_path) as client:
         plan = await client.rebalance_plan(api.RebalanceOrder())
         started = await client.rebalance_apply(api.RebalanceOrder(check_index=plan.check_index))
-        assert started.number == 1
-        await swarm.until_spread(2, 2, 2)
-    assert len(before.items() & (await swarm.tasks()).items()) == 4
-    assert (await swarm.client.get_service(service.id)).spec == service.spec
-
-
-async def _has_moves(client: Client, count: int) -> bool:
-    return len((await client.rebalance_plan(api.RebalanceOrder())).moves) == count
-
-
-async def test_a_returned_node_gets_tasks_by_itself(swarm: SwarmWithWorkers) -> None:
-    async with swarm.attach(auto=True, state_dir=swarm.folder / "state") as client:
-        await swarm.return_node()
-        await swarm.until_spread(2, 2, 2)
+        assert (started.number, started.notes) == (1, plan.notes)
         await until(lambda: _has_ended(client))
-    # The next process has the settings and the plans.
-    async with swarm.attach(state_dir=swarm.folder / "state") as client:
+        [result] = (await client.rebalance_status()).plans[0].results
+        assert (await client.explain(result.new_task)).summary == "moved to w3: w1 has 2 tasks of web, w3 has 0"
+        assert [task.annotations.labels for task in await client.list_tasks()] == [{}] * 4
+    assert (swarm.spread("web"), swarm.services["web"]["Spec"], swarm.marked) == ((1, 1, 1), spec, {})
+
+
+async def test_a_returned_node_gets_tasks_by_itself(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """The next process has the plans and the settings, but not those that were flags of this one."""
+    swarm, state = uneven_swarm(), tmp_path / "state"
+    swarm.down.add("w3")
+    caplog.set_level("INFO", "swarmlab")
+    async with attach_to(swarm, tmp_path, auto=True, state_dir=state, settings={"allow": "one-replica"}) as client:
+        await client.rebalance_configure({"cooldown": "1h"})
+        swarm.down.clear()
+        await until(lambda: _has_ended(client))
+    assert "mover moved service_name=web from_name=w1 to_name=w3" in caplog.text
+    async with attach_to(swarm, tmp_path, state_dir=state) as client:
         status = await client.rebalance_status()
-        assert status.mode == "plan"
-        assert [(plan.trigger, plan.moved) for plan in status.plans] == [("return", 2)]
+        assert (status.mode, status.settings["allow"], status.settings["cooldown"]) == ("plan", "", "1h")
+        assert [(plan.trigger, plan.moved) for plan in status.plans] == [("return", 1)]
 
 
 async def _has_ended(client: Client) -> bool:

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm.mirror import SwarmMirror
-from swarmlab.attached_swarm.spec_edits import RESTORE, to_move_spec
-from swarmlab.plugin import MoveRules
+from swarmlab.attached_swarm.spec_edits import to_evict_spec
+from swarmlab.manager.moves import load_promise
 from swarmlab.store import ImmediateProposer, Store
 
 
@@ -27,10 +27,9 @@ def test_the_delay_after_a_deployment_ends_with_time() -> None:
     lists = {api.Service: msgspec.json.encode([service]), api.Task: msgspec.json.encode(tasks)}
 
     def is_delayed() -> bool:
-        found = store.view.service(api.ServiceId(web))
-        assert found is not None
-        assert MoveRules.OBJECTION not in found.spec.annotations.labels
-        return MoveRules.DELAY in found.spec.annotations.labels
+        promise = load_promise(store.view, api.ServiceId(web))
+        assert not promise.objection
+        return bool(promise.only_on_request)
 
     mirror.apply(lists, swarm.now)
     assert is_delayed()
@@ -73,8 +72,11 @@ def test_remains_of_a_move_are_marked_for_the_mover(place: str) -> None:
     """A process may be killed between the two writes of the owner's spec. A rollback would then repeat the move."""
     swarm = SwarmKitModel("w1", "w2")
     service, tasks = swarm.read(swarm.create("web", 2, 0))
-    service[place] = to_move_spec(service, tasks, api.NodeId("w1"), api.NodeId("w2"))
+    service[place] = to_evict_spec(service, tasks, (), ("w1", "w2"), "start-first", "mark")
     store = Store(ImmediateProposer(), lambda: swarm.now)
-    SwarmMirror(store, api.HOUR).apply({api.Service: msgspec.json.encode([service])}, swarm.now)
+    mirror = SwarmMirror(store, api.HOUR)
+    mirror.apply({api.Service: msgspec.json.encode([service])}, swarm.now)
     [found] = store.view.services()
-    assert RESTORE in found.spec.annotations.labels
+    assert (mirror.remains.services, found.spec.annotations.labels) == (("web",), {})
+    mirror.apply({api.Service: b"[]"}, swarm.now)
+    assert (mirror.remains.services, load_promise(store.view, found.id).picks_task) == ((), False)

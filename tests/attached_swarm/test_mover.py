@@ -6,14 +6,13 @@ from collections.abc import Callable
 
 import pytest
 from attached_swarm.mover_harness import MoverHarness
-from attached_swarm.swarmkit_model import Json, SwarmKitModel, matches
+from attached_swarm.swarmkit_model import Json, SwarmKitModel
 
 from swarmlab import api
 from swarmlab.attached_swarm.mover import NOT_ALONE, ServiceRead, ServiceWritten, WriteService
 from swarmlab.attached_swarm.spec_edits import DEFAULT_UPDATE, find_label, has_remains
 from swarmlab.component import TimerFired
-from swarmlab.manager.orchestrator import MOVE_FOR, MOVE_FROM, MOVE_TO
-from swarmlab.manager.orchestrator.slot_reconciler import ORDER, is_stop_first
+from swarmlab.manager.moves import ORDER, TASKS_CHANGED
 
 NODES = ("w1", "w2", "w3")
 
@@ -48,13 +47,19 @@ def _settle(swarm: SwarmKitModel, *movers: MoverHarness, change: Callable[[], ob
     raise AssertionError(f"no end: {[mover.timers for mover in movers]}")
 
 
+def _run_until(swarm: SwarmKitModel, mover: MoverHarness, holds: Callable[[], object]) -> None:
+    """Let the mover act. The managers make a step only while it waits."""
+    while not holds():
+        assert mover.act() or swarm.step() or swarm.pass_time(*mover.timers.values())
+
+
 def _spec(swarm: SwarmKitModel, service: str) -> Json:
     spec: Json = swarm.services[service]["Spec"]
     return spec
 
 
 def test_moves_replace_only_the_surplus() -> None:
-    """Moves of one service follow each other. The labels of the new tasks describe them."""
+    """Moves of one service follow each other. They are reported with the tasks that Docker has replaced."""
     swarm = SwarmKitModel(*NODES)
     web = swarm.create("web", 4, 5, 0)
     before, old = _spec(swarm, web), set(swarm.tasks)
@@ -65,10 +70,8 @@ def test_moves_replace_only_the_surplus() -> None:
     assert swarm.spread(web) == (3, 3, 3)
     assert (_spec(swarm, web), swarm.services[web]["PreviousSpec"]) == (before, before)
     assert (len(mover.queued), mover.failed, mover.writes, swarm.fewest[web]) == (3, {}, 9, 9)
-    new = [task for task in mover.view.tasks() if task.id not in old]
-    labels = [task.annotations.labels for task in new]
-    assert {each.get(MOVE_FOR, each[MOVE_FROM]) for each in labels} == set(mover.queued)
-    assert [each[MOVE_TO] for each in labels] == ["w3"] * 3
+    stopped = {key for key in old if swarm.tasks[key]["DesiredState"] == "shutdown"}
+    assert {(move.task, move.to) for move in mover.begun} == {(key, "w3") for key in stopped}
     assert [name for name, _ in mover.records] == ["move-begun", "moved"] * 3
 
 
@@ -84,9 +87,8 @@ def test_tasks_stop_first_one_at_a_time(seed: int, can_remove: bool) -> None:
     mover.move(web, "w2", "w3")
     _settle(swarm, mover)
     assert (swarm.spread(web), _spec(swarm, web), swarm.fewest[web]) == ((2, 2, 2), before, 5)
-    assert (mover.failed, mover.writes, swarm.paused) == ({}, 0 if can_remove else 6, {})
+    assert (mover.failed, mover.writes, swarm.marked) == ({}, 0 if can_remove else 6, {})
     assert old - swarm.tasks.keys() == (set(mover.queued) if can_remove else set())
-    assert [is_stop_first(task) for task in mover.view.tasks() if task.id not in old] == [True, True]
     moved = [(fields["from"], fields["to"]) for name, fields in mover.records if name == "moved"]
     assert moved == [("w1", "w3"), ("w2", "w3")]
 
@@ -108,9 +110,9 @@ def test_after_a_failed_move_no_further_task_stops(fault: str, can_remove: bool,
     mover = _mover(swarm, can_remove=can_remove)
     mover.move(web, "w1", "w3", 2)
     _settle(swarm, mover)
-    assert [reason in why for why in mover.failed.values()] == [True, True]
-    assert (_spec(swarm, web), swarm.fewest[web], swarm.paused) == (before, 5, {})
-    assert sum(swarm.spread(web)) == (6 if fault == "full" else 5)
+    assert [reason in why for why in mover.failed.values()] == [True]
+    assert (_spec(swarm, web), swarm.fewest[web], swarm.marked) == (before, 5, {})
+    assert swarm.spread(web) == (3, 3, 0), "the replica is back"
 
 
 @pytest.mark.parametrize("steps", range(1, 16))
@@ -124,7 +126,7 @@ def test_a_killed_move_that_stops_first_is_finished(steps: int) -> None:
             _pass_time(swarm, killed)
     _settle(swarm, _mover(swarm))
     assert swarm.spread(web) in ((3, 3, 0), (2, 3, 1))
-    assert (_spec(swarm, web), has_remains(swarm.services[web]), swarm.paused) == (before, False, {})
+    assert (_spec(swarm, web), has_remains(swarm.services[web]), swarm.marked) == (before, False, {})
     assert swarm.fewest[web] >= 5
 
 
@@ -179,7 +181,7 @@ def test_a_failed_move_is_undone(fault: str, reason: str, seed: int) -> None:
     mover.move(web, "w1", "w3", 2)
     _settle(swarm, mover)
     assert (swarm.spread(web), swarm.fewest[web]) == ((3, 3, 0), 6)
-    assert list(mover.failed.values()) == [reason, f"an earlier move failed: {reason}"]
+    assert list(mover.failed.values()) == [reason]
     assert (_spec(swarm, web), swarm.services[web]["PreviousSpec"]) == (before, before)
 
 
@@ -191,8 +193,7 @@ def test_a_killed_move_is_finished_or_undone(steps: int) -> None:
     before = _spec(swarm, web)
     mover = _mover(swarm)
     mover.move(web, "w1", "w3")
-    while not mover.writes:
-        mover.act()
+    _run_until(swarm, mover, lambda: mover.writes)
     for _ in range(steps):
         swarm.step()
     _settle(swarm, _mover(swarm))
@@ -207,12 +208,12 @@ def test_a_node_does_not_stay_paused_after_a_kill() -> None:
     web = swarm.create("web", 4, 2, 0)
     killed = _mover(swarm)
     killed.move(web, "w1", "w3")
-    while not swarm.paused:
+    while not swarm.marked:
         killed.act()
     other = _mover(swarm)
     assert not other.mover.is_idle
     _settle(swarm, other)
-    assert (swarm.paused, swarm.spread(web), other.mover.is_idle) == ({}, (4, 2, 0), True)
+    assert (swarm.marked, swarm.spread(web), other.mover.is_idle) == ({}, (4, 2, 0), True)
 
 
 def test_tasks_that_stay_survive_changes_of_their_node() -> None:
@@ -222,7 +223,7 @@ def test_tasks_that_stay_survive_changes_of_their_node() -> None:
     mover = _mover(swarm)
     mover.move(web, "w1", "w3")
     _settle(swarm, mover, change=lambda: swarm.change_node("w1"))
-    assert (swarm.spread(web), swarm.fewest[web], swarm.paused) == ((3, 2, 1), 6, {})
+    assert (swarm.spread(web), swarm.fewest[web], swarm.marked) == ((3, 2, 1), 6, {})
     assert {task["Status"]["State"] for task in swarm.tasks.values()} == {"running", "shutdown"}
 
 
@@ -233,8 +234,7 @@ def test_a_change_by_the_owner_ends_the_move(seed: int) -> None:
     web = swarm.create("web", 3, 3, 0)
     mover = _mover(swarm)
     mover.move(web, "w1", "w3")
-    while not mover.writes or mover.requests:
-        mover.act()
+    _run_until(swarm, mover, lambda: mover.writes and not mover.requests)
     swarm.step()
     swarm.edit(web, lambda spec: spec["Mode"]["Replicated"].update(Replicas=9))
     begin = swarm.now
@@ -253,8 +253,8 @@ def test_a_plan_of_earlier_tasks_is_refused() -> None:
         mover.move(web, "w1", "w3", 2)
     _settle(swarm, *movers)
     assert swarm.spread(web) == (2, 2, 2)
-    assert sorted(len(mover.failed) for mover in movers) == [0, 2]
-    assert {why for mover in movers for why in mover.failed.values()} == {"its tasks have changed since the plan"}
+    assert sorted(len(mover.failed) for mover in movers) == [0, 1]
+    assert {why for mover in movers for why in mover.failed.values()} == {str(TASKS_CHANGED)}
 
 
 def test_an_objection_fails_the_move() -> None:
@@ -274,11 +274,10 @@ def test_a_service_that_is_gone_fails_its_moves() -> None:
     web = swarm.create("web", 4, 2, 0)
     mover = _mover(swarm)
     mover.move(web, "w1", "w3", 2)
-    while not mover.writes:
-        mover.act()
+    _run_until(swarm, mover, lambda: mover.writes)
     swarm.remove(web)
     _settle(swarm, mover)
-    assert list(mover.failed.values()) == ["the task is gone"] * 2
+    assert list(mover.failed.values()) == ["the task is gone"]
 
 
 @pytest.mark.parametrize("is_written", [False, True])
@@ -289,15 +288,14 @@ def test_after_an_error_the_state_is_read_again(is_written: bool) -> None:
     before = _spec(swarm, web)
     mover = _mover(swarm)
     mover.move(web, "w1", "w3")
-    while not mover.is_writing:
-        mover.act()
+    _run_until(swarm, mover, lambda: mover.is_writing)
     write = mover.requests.popleft()
     assert isinstance(write, WriteService)
     if is_written:
         swarm.write(web, write.version, write.spec)
     mover.step(ServiceWritten(write.service, "timeout"))
     _settle(swarm, mover)
-    assert list(mover.failed.values()) == ["the service cannot be written: timeout"]
+    assert list(mover.failed.values()) == ([] if is_written else ["the service cannot be written: timeout"])
     assert swarm.spread(web) == ((3, 2, 1) if is_written else (4, 2, 0))
     assert (_spec(swarm, web), has_remains(swarm.services[web])) == (before, False)
 
@@ -328,7 +326,7 @@ def test_remains_wait_for_the_end_of_an_update() -> None:
         if not mover.act() and not swarm.step():
             swarm.pass_time(*mover.timers.values())
     swarm.services[web]["UpdateStatus"] = {"State": "paused"}
-    swarm.paused.clear()
+    swarm.node_specs["w1"] = swarm.node_specs["w2"]
     other = _mover(swarm)
     while other.act():
         pass
@@ -346,10 +344,9 @@ def test_an_unreadable_service_is_read_again_during_a_move() -> None:
     mover.move(web, "w1", "w3")
     mover.requests.clear()
     mover.step(ServiceRead(api.ServiceId(web), None, (), "no answer"))
-    assert (list(mover.failed.values()), mover.is_idle) == (["the service cannot be read: no answer"], True)
+    assert (list(mover.failed.values()), mover.is_idle) == (["the service cannot be read: no answer"], False)
     mover.move(web, "w1", "w3")
-    while not mover.writes:
-        mover.act()
+    _run_until(swarm, mover, lambda: mover.writes)
     swarm.now = mover.timers.pop("agenda")
     mover.step(TimerFired("agenda"))
     mover.requests.clear()
@@ -405,7 +402,7 @@ def test_whatever_happens_no_running_task_is_lost(seed: int) -> None:
     placements: dict[str, Json] = {"web": {}, "api": {"Constraints": ["node.id!=w4"], "MaxReplicas": 4}}
     owners = []
     for name, placement in placements.items():
-        counts = [rng.randint(1, 3) if matches(placement, node) else 0 for node in swarm.nodes]
+        counts = [rng.randint(1, 3) if swarm.fits({"Placement": placement}, node) else 0 for node in swarm.nodes]
         owners.append(_ServiceOwner(swarm, swarm.create(name, *counts, Placement=placement), rng))
     movers = [_mover(swarm), _mover(swarm)]
     for _ in range(rng.choice((100, 400))):

@@ -8,26 +8,32 @@ import pytest
 from attached_swarm.swarmkit_model import Json, SwarmKitModel
 
 from swarmlab import api
+from swarmlab.attached_swarm.node_marks import PAUSED, SOURCE, find_mark, to_marked_node, to_owner_node
+from swarmlab.attached_swarm.promises import find_objection, is_removable, make_promise
 from swarmlab.attached_swarm.spec_edits import (
     DEFAULT_UPDATE,
     MOVE_UPDATE,
-    PAUSED,
     RESTORE,
-    find_objection,
     find_repair,
     has_remains,
-    is_removable,
     is_safe_to_restore,
-    to_move_spec,
-    to_owner_node,
+    to_evict_spec,
     to_owner_service,
     to_owner_spec,
-    to_paused_node,
 )
 from swarmlab.docker_json import format_time
 
 NOW = api.Instant(10 * api.HOUR)
 W1, W3 = api.NodeId("w1"), api.NodeId("w3")
+ADDED = (f"node.labels.{SOURCE}!=mark", "node.id!=w4")
+
+
+def to_move_spec(service: Json, tasks: list[Json], source: str, target: str) -> Json:
+    return to_evict_spec(service, tasks, ("w1", "w2", "w3", "w4"), (source, target), "start-first", "mark")
+
+
+def _promise(service: Json, tasks: list[Json], now: int = NOW, minutes: int = 60, *, can_remove: bool = False):
+    return make_promise(service, tasks, api.Instant(now), api.Duration(minutes * api.MINUTE), can_remove=can_remove)
 
 
 def _web(**template: Any) -> tuple[Json, list[Json]]:
@@ -48,14 +54,22 @@ def test_a_move_excludes_the_source_and_closes_fuller_nodes() -> None:
     """Only the placement of tasks differs, so SwarmKit keeps those on other nodes."""
     service, tasks = _web()
     spec = to_move_spec(service, tasks, W1, W3)
-    assert spec["TaskTemplate"]["Placement"] == {"Constraints": ["node.id!=w1"], "MaxReplicas": 1}
-    assert spec["UpdateConfig"] == MOVE_UPDATE
+    assert spec["TaskTemplate"]["Placement"] == {
+        "Constraints": [f"node.labels.{SOURCE}!=mark", "node.id!=w4"],
+        "MaxReplicas": 1,
+    }
+    assert spec["UpdateConfig"] == MOVE_UPDATE | {"Order": "start-first"}
     assert {**spec["TaskTemplate"], "Placement": {}} == service["Spec"]["TaskTemplate"]
     assert to_move_spec(service, tasks, W1, api.NodeId("w2"))["TaskTemplate"]["Placement"]["MaxReplicas"] == 4
 
 
 @pytest.mark.parametrize(
-    "placement", [{}, {"Constraints": ["node.role==worker"], "MaxReplicas": 1}, {"MaxReplicas": 9, "Preferences": [{}]}]
+    "placement",
+    [
+        {},
+        {"Constraints": ["node.id!=w4", "node.role==worker"], "MaxReplicas": 1},
+        {"MaxReplicas": 9, "Preferences": [{}]},
+    ],
 )
 @pytest.mark.parametrize(
     "update", [None, {"Parallelism": 2, "MaxFailureRatio": 0, "Order": "stop-first", "Monitor": 9}]
@@ -88,7 +102,7 @@ def _set(*path: str, to: Any) -> Callable[[Json], None]:
         (_set("Labels", "team", to="blue"), None),
         (_set("TaskTemplate", "Placement", "MaxReplicas", to=5), None),
         (
-            _set("TaskTemplate", "Placement", "Constraints", to=["node.id!=w1", "node.role==worker"]),
+            _set("TaskTemplate", "Placement", "Constraints", to=[*ADDED, "node.role==worker"]),
             _set("TaskTemplate", "Placement", "Constraints", to=["node.role==worker"]),
         ),
         (
@@ -135,25 +149,35 @@ def test_the_final_spec_is_written_twice() -> None:
 
 
 def test_a_copy_of_the_state_shows_the_owners_spec() -> None:
-    """Only the label shows that something is to be repaired."""
     service, tasks = _moving()
     service["UpdateStatus"] = {"State": "updating"}
     shown = to_owner_service(service)
-    assert shown["Spec"] == {**service["PreviousSpec"], "Labels": {RESTORE: ""}}
+    assert shown["Spec"] == service["PreviousSpec"]
     assert shown["UpdateStatus"] is None
-    assert find_objection(shown, tasks, NOW) is None
+    assert find_objection(shown, tasks) is None
     idle, _ = _web()
     assert to_owner_service(idle) is idle
 
 
-def test_nothing_speaks_against_a_healthy_service() -> None:
-    """Old updates do not matter, and neither do scaling and `--force`."""
+def test_scaling_and_force_are_no_deployments() -> None:
     service, tasks = _web()
-    assert find_objection(service, tasks, NOW) is None
     before = copy.deepcopy(service["Spec"])
     before["Mode"]["Replicated"]["Replicas"] = 1
     before["TaskTemplate"]["ForceUpdate"] = 7
-    assert find_objection({**service, "PreviousSpec": before, "UpdatedAt": format_time(NOW)}, tasks, NOW) is None
+    promise = _promise({**service, "PreviousSpec": before, "UpdatedAt": format_time(NOW)}, tasks)
+    assert (promise.objection, promise.only_on_request, promise.refused_orders) == ("", "", {})
+
+
+@pytest.mark.parametrize(
+    ("container", "refused"),
+    [
+        ({"Env": ["N={{.Task.Slot}}"]}, ["start-first"]),
+        ({"StopGracePeriod": 55 * api.SECOND}, []),
+        ({"StopGracePeriod": 60 * api.SECOND}, ["stop-first"]),
+    ],
+)
+def test_orders_that_docker_cannot_keep(container: Json, refused: list[str]) -> None:
+    assert list(_promise(*_web(ContainerSpec={"Image": "v2", **container})).refused_orders) == refused
 
 
 @pytest.mark.parametrize(
@@ -161,10 +185,6 @@ def test_nothing_speaks_against_a_healthy_service() -> None:
     [
         (_set("Spec", "Mode", to={"Global": {}}), "only tasks of replicated services are moved"),
         (_set("Spec", "TaskTemplate", "Placement", to=None), "its spec has no Placement, and Docker's managers crash"),
-        (
-            _set("Spec", "TaskTemplate", "ContainerSpec", "Env", to=["N={{.Task.Slot}}"]),
-            "its spec uses the slot number",
-        ),
         (_set("UpdateStatus", "State", to="updating"), "its update is updating"),
         (_set("UpdateStatus", "State", to="paused"), "its update is paused"),
         (_set("UpdateStatus", "State", to="rollback_paused"), "its update is rollback_paused"),
@@ -176,7 +196,7 @@ def test_objections(change: Callable[[Json], None], reason: str) -> None:
     """Each of these services could be harmed by a write."""
     service, tasks = _web()
     change(service)
-    assert reason in str(find_objection(service, tasks, NOW))
+    assert reason in str(find_objection(service, tasks))
 
 
 @pytest.mark.parametrize(
@@ -189,27 +209,37 @@ def test_only_tasks_that_stop_first_and_share_nothing_are_removed(container: Jso
     assert not is_removable(service["Spec"])
     service["Spec"]["Labels"]["swarmlab.rebalance.order"] = "stop-first"
     assert is_removable(service["Spec"]) == removable
-    assert find_objection(service, tasks, NOW) is None
+    assert find_objection(service, tasks) is None
     before = copy.deepcopy(service["Spec"])
     before["TaskTemplate"]["ContainerSpec"]["Image"] = "v1"
     deployed = {**service, "PreviousSpec": before, "UpdatedAt": format_time(NOW)}
     service = copy.deepcopy(service)
     service["Spec"]["TaskTemplate"]["Placement"] = None
     for one in (deployed, service):
-        assert find_objection(one, tasks, NOW) is not None
-        assert (find_objection(one, tasks, NOW, can_remove=True) is None) == removable
+        without, with_socket = (_promise(one, tasks, can_remove=can_remove) for can_remove in (False, True))
+        assert without.objection or without.only_on_request
+        assert (not with_socket.objection and not with_socket.only_on_request) == removable
 
 
-def test_a_deployment_may_be_rolled_back_for_an_hour() -> None:
+@pytest.mark.parametrize(
+    "change",
+    [
+        _set("TaskTemplate", "ContainerSpec", "Image", to="v1"),
+        _set("Labels", "route", to="old"),
+        _set("EndpointSpec", "Ports", to=[{"TargetPort": 80}]),
+        _set("UpdateConfig", "Parallelism", to=2),
+    ],
+)
+def test_a_deployment_may_be_rolled_back_for_an_hour(change: Callable[[Json], None]) -> None:
     """After a move, `docker service rollback` does nothing."""
     service, tasks = _web()
     before = copy.deepcopy(service["Spec"])
-    before["TaskTemplate"]["ContainerSpec"]["Image"] = "v1"
+    change(before)
     service |= {"PreviousSpec": before, "UpdatedAt": format_time(api.Instant(NOW - 59 * api.MINUTE))}
     wanted = "it was updated less than 60 minutes ago, and may be rolled back"
-    assert str(find_objection(service, tasks, NOW)) == wanted
-    assert find_objection(service, tasks, NOW, api.Duration(50 * api.MINUTE)) is None
-    assert find_objection(service, tasks, api.Instant(NOW + api.MINUTE)) is None
+    assert _promise(service, tasks).only_on_request == wanted
+    assert _promise(service, tasks, minutes=50).only_on_request == ""
+    assert _promise(service, tasks, NOW + api.MINUTE).only_on_request == ""
 
 
 @pytest.mark.parametrize(
@@ -230,21 +260,17 @@ def test_the_spec_is_restored_while_swarmkit_keeps_the_running_task(new: Json, s
     assert is_safe_to_restore(service, tasks)
 
 
-def test_a_node_is_paused_until_no_instance_needs_it() -> None:
-    before = {"Labels": {"zone": "a"}, "Role": "worker", "Availability": "active"}
-    first = to_paused_node(before, "a")
-    assert first == {"Labels": {"zone": "a", PAUSED: "a"}, "Role": "worker", "Availability": "pause"}
-    assert to_paused_node(first, "a") is None
-    second = to_paused_node(first, "b")
-    assert second is not None
-    assert to_owner_node(second, "b") == first
-    assert [to_owner_node(first, "a"), to_owner_node(second, "a", "b")] == [before, before]
-    assert to_owner_node(first, "b") is None
+@pytest.mark.parametrize("pauses", [False, True])
+@pytest.mark.parametrize("availability", ["active", "pause", "drain"])
+def test_a_node_is_as_before_after_its_mark(availability: str, pauses: bool) -> None:
+    before = {"Labels": {"zone": "a"}, "Role": "worker", "Availability": availability}
+    marked = to_marked_node(before, "a", pauses=pauses)
+    assert marked["Availability"] == ("pause" if pauses and availability == "active" else availability)
+    assert (to_marked_node(marked, "b", pauses=pauses), to_owner_node(marked, "b")) == (None, None)
+    assert to_owner_node(marked, "a") == before
+    assert to_owner_node({**marked, "Availability": "drain"}, "a") == {**before, "Availability": "drain"}
 
 
-@pytest.mark.parametrize("availability", ["pause", "drain"])
-def test_a_node_stays_as_its_owner_wants_it(availability: str) -> None:
-    node = {"Availability": availability}
-    assert [to_paused_node(node, "a"), to_owner_node(node, "a")] == [None, None]
-    drained = {"Labels": {PAUSED: "a"}, "Availability": "drain"}  # during a move
-    assert to_owner_node(drained, "a") == {"Labels": {}, "Availability": "drain"}
+def test_the_pause_of_an_earlier_release_is_undone() -> None:
+    paused = {"Labels": {PAUSED: "1f,2e"}, "Availability": "pause"}
+    assert to_owner_node(paused, find_mark(paused)) == {"Labels": {}, "Availability": "active"}

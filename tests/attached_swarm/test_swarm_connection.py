@@ -7,7 +7,7 @@ from attached_swarm.fake_engine import engine
 
 from swarmlab import api
 from swarmlab.attached_swarm import connect_swarm
-from swarmlab.attached_swarm.paused_nodes import PauseNode
+from swarmlab.attached_swarm.node_marks import MarkNode, UnmarkNode
 
 
 @pytest.mark.parametrize(
@@ -67,7 +67,17 @@ async def test_a_proxy_may_forbid_to_pause_nodes(tmp_path: Path) -> None:
     node = {"Version": {"Index": 1}, "Spec": {"Availability": "active"}}
     async with engine(tmp_path, n1=(200, node), update=(403, {"message": "Forbidden"})) as address:
         connection = await connect_swarm(address)
-        paused = await connection.pause_node(PauseNode(api.NodeId("n1"), True))
+        paused = await connection.mark_node(MarkNode(api.NodeId("n1"), "token", pauses=True))
         assert paused.error == "Forbidden; a proxy has to allow POST /nodes/ID/update and /services/ID/update"
-        assert not (await connection.pause_node(PauseNode(api.NodeId("n1"), False))).error
+        assert not (await connection.unmark_node(UnmarkNode(api.NodeId("n1"), "token"))).error
         await connection.close()
+
+
+async def test_specs_are_written_with_the_engines_own_version(tmp_path: Path) -> None:
+    """With an older one, the Engine would drop the fields of the newer."""
+    paths: list[str] = []
+    async with engine(tmp_path, paths, version=(200, {"ApiVersion": "1.99"}), update=(200, {})) as address:
+        connection = await connect_swarm(address)
+        await connection.write_service(api.ServiceId("web"), 1, {})
+        await connection.close()
+    assert paths[-1] == "/v1.99/services/web/update"

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import shlex
 import shutil
 import signal
 import subprocess
@@ -33,6 +34,8 @@ class Host(hosts.NetworkHost):
     _engine: subprocess.Popen[bytes] | None = None
     #: Directories with the programs of another Docker Engine than the machine's.
     programs: Sequence[Path] = ()
+    #: The memory that its Engine reports, in GiB; 0: that of the machine.
+    memory = 0
 
     @property
     def docker_host(self) -> str:
@@ -52,10 +55,13 @@ class Host(hosts.NetworkHost):
         for left in self.home.rglob("*.pid"):
             # A killed Engine leaves its pid files, and the next start would wait for a process with that pid.
             left.unlink()
+        size = self.home / "meminfo"
+        size.write_text(f"MemTotal: {self.memory << 20} kB\nMemFree: 0 kB\nSwapTotal: 0 kB\nSwapFree: 0 kB\n")
+        resize = f"mount --bind {shlex.quote(str(size))} /proc/meminfo && " if self.memory else ""
         self._engine = self.start(
             # A separate host name, which identifies the Engine in the swarm.
             tool("unshare"), "--mount", "--uts", "--propagation", "slave",
-            "sh", "-c", 'busybox hostname "$0" && exec "$@"', self.name,
+            "sh", "-c", f'{resize}busybox hostname "$0" && exec "$@"', self.name,
             self.tool("dockerd"),
             "--data-root", f"{self.home}/data",
             "--exec-root", f"{self.home}/exec",
@@ -84,8 +90,8 @@ class Host(hosts.NetworkHost):
         """Return the output of the `docker` command."""
         return self.run(self.tool("docker"), *words, check=check, seconds=seconds).strip()
 
-    def import_busybox(self, image: str = "busybox:latest") -> None:
-        """Import an image without a registry: the static busybox, with a link for each of its commands."""
+    def import_busybox(self, image: str = "busybox:latest", *changes: str) -> None:
+        """Import an image without a registry: the static busybox and its commands, with lines of a Dockerfile."""
         with tempfile.TemporaryDirectory() as folder:
             root = Path(folder)
             for directory in ("bin", "etc", "tmp"):
@@ -96,7 +102,7 @@ class Host(hosts.NetworkHost):
             archive = root.parent / f"{root.name}.tar"
             try:
                 run("tar", "-C", str(root), "-cf", str(archive), ".")
-                self.docker("import", str(archive), image)
+                self.docker("import", *(f"--change={line}" for line in changes), str(archive), image)
             finally:
                 archive.unlink(missing_ok=True)
 

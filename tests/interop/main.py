@@ -8,12 +8,20 @@ import signal
 import sys
 import time
 
-from interop import container_ports, engines_join, leader_change, stock_leaders, stock_moves, swarmlab_joins
+from interop import (
+    container_ports,
+    engines_join,
+    leader_change,
+    stock_home_lab,
+    stock_leaders,
+    stock_moves,
+    swarmlab_joins,
+)
 from interop.host_logs import with_host_logs
 from interop.hosts import missing
 from interop.steps import Steps
 
-DIRECTIONS = (engines_join, leader_change, swarmlab_joins, container_ports, stock_moves, stock_leaders)
+DIRECTIONS = (engines_join, leader_change, swarmlab_joins, container_ports, stock_moves, stock_leaders, stock_home_lab)
 
 
 def main(words: list[str]) -> int:

@@ -136,8 +136,7 @@ def node_changes_during_a_move(stage: Stage) -> None:
         stage.wait_restored("web")
     stage.steps.checked(len(before.keys() - stage.swarm.placement("web").keys()) == 2, "2 of 6 tasks were replaced")
     stage.steps.checked(stage.spec("web") == spec, "its spec is as before")
-    nodes = stage.swarm.manager.docker("node", "inspect", *stage.swarm.workers, "--format", "{{.Spec}}")
-    stage.steps.checked("swarmlab" not in nodes and "pause" not in nodes, "no node is paused")
+    stage.check_nodes_unmarked()
     stage.swarm.docker("service", "rm", "web")
 
 

@@ -10,15 +10,15 @@ from attached_swarm.mover_harness import MoverHarness
 from attached_swarm.swarmkit_model import Json, OutdatedVersionError
 from docker import APIClient
 from docker.errors import APIError, NotFound
-from interop import stock_attach, stock_clients, stock_refusals, stock_rules, stock_stopping
+from interop import stock_attach, stock_clients, stock_harm, stock_refusals, stock_rules, stock_stopping
 from interop.hosts import PATIENCE_SECONDS, until
 from interop.stock_stage import Stage
 from interop.stock_stage import stage as stage
 from interop.stock_swarm import IMAGE, QUICK
 
 from swarmlab import api
-from swarmlab.attached_swarm.spec_edits import find_instances, find_label, has_remains, to_owner_node, to_paused_node
-from swarmlab.manager.orchestrator.slot_reconciler import MOVE_TIMEOUT
+from swarmlab.attached_swarm.spec_edits import find_label, has_remains
+from swarmlab.manager.moves import MOVE_TIMEOUT
 
 
 class ManagerApi:
@@ -51,17 +51,13 @@ class ManagerApi:
                 raise OutdatedVersionError(str(error)) from error
             raise
 
-    def pause(self, node: str, instance: str, is_paused: bool) -> None:
-        """Pause a node for an instance, or undo this."""
-        found = self._client.inspect_node(node)
-        spec = (to_paused_node if is_paused else to_owner_node)(found["Spec"], instance)
-        if spec is not None:
-            self._client.update_node(node, found["Version"]["Index"], spec)
+    def read_nodes(self) -> list[Json]:
+        """Return all nodes."""
+        return list(self._client.nodes())
 
-    def paused_nodes(self) -> dict[str, tuple[str, ...]]:
-        """Return {node that moves have paused: the instances that have done it}."""
-        found = {node["ID"]: tuple(find_instances(node["Spec"])) for node in self._client.nodes()}
-        return {node: instances for node, instances in found.items() if instances}
+    def write_node(self, node: str, spec: Json) -> None:
+        """Replace the spec of a node."""
+        self._client.update_node(node, self._client.inspect_node(node)["Version"]["Index"], spec)
 
 
 def run_moves(*movers: MoverHarness) -> None:
@@ -190,7 +186,7 @@ def killed_move_is_finished(stage: Stage) -> None:
     run_moves(mover)
     swarm.wait_spread("web", 2, 3, 1)
     steps.checked(manager.fewest[service] == 6, "the next instance finishes the move; all replicas ran all the time")
-    steps.checked(manager.paused_nodes() == {}, "no node is paused")
+    stage.check_nodes_unmarked()
     steps.checked(stage.spec("web") == spec, "its spec is as before")
     swarm.docker("service", "rm", "web")
 
@@ -239,14 +235,14 @@ def move_is_killed_at_each_step(stage: Stage) -> None:
         stage.steps.step(f"a move ends abruptly after {changes} of its 5 changes, and a command runs later")
         service = stage.create("web", 6)
         with stage.moving("web", *((1, 2, 3, 1) if changes > 1 else (0, 3, 3, 0))):
-            mover, manager = start_mover(swarm.docker_host, service)
+            mover, _ = start_mover(swarm.docker_host, service)
             mover.move(service, stage.node("worker1"), stage.node("worker3"))
-            while mover.writes + len(manager.paused_nodes()) < changes:
+            while mover.changes < changes:
                 if not mover.act():
                     time.sleep(0.02)
             stage.swarmlab("rebalance", "plan")
             stage.spec("web")
-            stage.steps.checked(manager.paused_nodes() == {}, "no node is paused")
+            stage.check_nodes_unmarked()
         swarm.docker("service", "rm", "web")
 
 
@@ -260,11 +256,16 @@ SHORT: tuple[Callable[[Stage], None], ...] = (
     command_moves_the_surplus,
     *stock_attach.SHORT,
     *stock_stopping.SHORT,
+    *stock_harm.SHORT,
 )
 _LONG = (
     command_moves_the_surplus_to_a_returned_node,
     move_is_killed_at_each_step,
-    *(chapter for module in (stock_attach, stock_stopping, stock_rules, stock_refusals) for chapter in module.CHAPTERS),
+    *(
+        chapter
+        for module in (stock_attach, stock_stopping, stock_rules, stock_refusals, stock_harm)
+        for chapter in module.CHAPTERS
+    ),
     stock_clients.services_of_all_clients,
 )
 CHAPTERS = tuple(dict.fromkeys((*SHORT, *_LONG)))

@@ -9,19 +9,13 @@ from interop.stock_swarm import IMAGE, QUICK
 from interop.swarmlab_host import SWARMLAB
 
 
-def _check_says(stage: Stage, output: str, *parts: str) -> None:
-    stage.steps.shown("swarmlab", output)
-    for part in parts:
-        stage.steps.checked(part in output, f"it says: {part}")
-
-
 def nothing_may_move(stage: Stage) -> None:
     """Each service stays for another reason, and none is written."""
     swarm = stage.swarm
     stage.steps.step("a paused update, tasks with an older spec, and no room")
     memory = json.loads(swarm.docker("node", "inspect", "worker3"))[0]["Description"]["Resources"]["MemoryBytes"]
     stage.create("crowded", 4, "--reserve-memory", str(int(memory * 0.3)))
-    stage.create("paused", 6, "--restart-condition", "none", "--update-order", "start-first")
+    stage.create("paused", 6, "--restart-delay", "10m", "--update-order", "start-first")
     stage.create("older", 6, "--update-delay", "1000s")
     with stage.third_worker_drained():
         stage.docker("service", "update", "--detach", "--args", "false", "paused")
@@ -39,7 +33,7 @@ def nothing_may_move(stage: Stage) -> None:
     until(lambda: "younger" not in stage.swarmlab("rebalance", "plan"), what="the tasks are old enough to move")
     for verb in ("plan", "apply"):
         output = stage.swarmlab("rebalance", verb)
-        _check_says(stage, output, "paused: its update is paused", "older: its update is updating", "crowded")
+        stage.says(output, "paused: its update is paused", "older: its update is updating", "crowded")
     after = {name: (stage.read(name)["Version"], swarm.placement(name)) for name in names}
     stage.steps.checked(after == before, "nothing was written, and no task replaced")
     swarm.docker("service", "rm", *names)
@@ -52,9 +46,7 @@ def proxy_only_reads(stage: Stage) -> None:
     with stage.moving("web", 0, 3, 3, 0), stage.proxy("http-request deny unless METH_GET") as proxy:
         until(lambda: ": 2 moves" in stage.swarmlab("rebalance", "plan", docker_host=proxy), what="a plan")
         output = stage.swarmlab("rebalance", "apply", docker_host=proxy, check=False)
-        _check_says(
-            stage, output, "HTTP status 403; a proxy has to allow POST /nodes/ID/update and /services/ID/update"
-        )
+        stage.says(output, "HTTP status 403; a proxy has to allow POST /nodes/ID/update and /services/ID/update")
     stage.steps.step("a proxy that also allows these")
     rule = "http-request deny unless METH_GET || { path_reg ^/v[0-9.]+/(nodes|services)/[0-9a-z]+/update$ }"
     with stage.moving("web", 2, 2, 2, 2), stage.proxy(rule) as proxy:
@@ -67,8 +59,8 @@ def there_is_no_manager(stage: Stage) -> None:
     stage.steps.step("Engines that cannot be attached to")
     manager, worker = stage.swarm.manager, stage.swarm.hosts["worker1"]
     absent = stage.swarmlab("rebalance", "plan", docker_host=f"unix://{manager.home}/none.sock", check=False)
-    _check_says(stage, absent, "not reachable", "DOCKER_HOST")
-    _check_says(stage, stage.swarmlab("rebalance", "plan", docker_host=worker.docker_host, check=False), "on a manager")
+    stage.says(absent, "not reachable", "DOCKER_HOST")
+    stage.says(stage.swarmlab("rebalance", "plan", docker_host=worker.docker_host, check=False), "on a manager")
     with stage.proxy() as proxy:
         path = manager.home / "proxy.sock"
         manager.run("chown", "nobody", str(path))
@@ -76,7 +68,7 @@ def there_is_no_manager(stage: Stage) -> None:
         # Without these capabilities, root is a user like others, but can still read its Python.
         words = ("setpriv", "--bounding-set", "-dac_override,-dac_read_search", SWARMLAB, "rebalance", "plan")
         denied = manager.run(*words, env={"XDG_RUNTIME_DIR": str(manager.home), "DOCKER_HOST": proxy}, check=False)
-    _check_says(stage, denied, "Permission denied", "group")
+    stage.says(denied, "Permission denied", "group")
 
 
 CHAPTERS: tuple[Callable[[Stage], None], ...] = (nothing_may_move, proxy_only_reads, there_is_no_manager)

@@ -1,6 +1,7 @@
 """The swarm of the chapters about stock Docker managers, and swarmlab attached to it."""
 
 import contextlib
+import json
 import signal
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
@@ -88,13 +89,41 @@ class Stage(NamedTuple):
             end(process)
             manager.processes.remove(process)
 
-    def create(self, name: str, replicas: int, *options: str, command: Sequence[str] = ("sleep", "1000")) -> str:
+    def create(
+        self, name: str, replicas: int, *options: str, command: Sequence[str] = ("sleep", "1000"), image: str = IMAGE
+    ) -> str:
         """Create a service without tasks on the third worker. Return its id."""
         with self.third_worker_drained():
-            words = ("--name", name, "--replicas", str(replicas), *QUICK, *options, IMAGE, *command)
+            words = ("--name", name, "--replicas", str(replicas), *QUICK, *options, image, *command)
             service = self.docker("service", "create", *words)
             self.swarm.wait_spread(name, replicas // 2, replicas - replicas // 2, 0)
         return service
+
+    def create_on(self, worker: str, name: str, *words: str) -> None:
+        """Create a service of one replica on this worker, without a constraint."""
+        others = [each for each in self.swarm.workers if each != worker]
+        for other in others:
+            self.swarm.docker("node", "update", "--availability", "pause", other)
+        self.docker("service", "create", "--name", name, *QUICK, *words)
+        self.swarm.wait_spread(name, *(int(each == worker) for each in self.swarm.workers))
+        for other in others:
+            self.swarm.docker("node", "update", "--availability", "active", other)
+
+    def says(self, output: str, *parts: str) -> None:
+        """Print the output of a command, and check that it has these parts."""
+        self.steps.shown("swarmlab", output)
+        for part in parts:
+            self.steps.checked(part in output, f"it says: {part}")
+
+    def settled_plan(self, *flags: str) -> str:
+        """Return the plan as soon as no task is too young for it."""
+        until(lambda: "younger than" not in self.swarmlab("rebalance", "plan", *flags), what="all tasks may move")
+        return self.swarmlab("rebalance", "plan", *flags)
+
+    def check_nodes_unmarked(self) -> None:
+        """Check that the workers are active, and have no label of a move."""
+        nodes = self.swarm.docker("node", "inspect", *self.swarm.workers, "--format", "{{.Spec}}")
+        self.steps.checked("swarmlab.move" not in nodes and "pause" not in nodes, "no node is paused or marked")
 
     @contextlib.contextmanager
     def third_worker_drained(self) -> Iterator[None]:
@@ -169,13 +198,20 @@ class Attached:
         # Not with a command: on a busy machine, that takes longer than the first moves.
         until((folder / "control.sock").exists, what="swarmlab is attached")
 
-    def __call__(self, *words: str) -> str:
+    def __call__(self, *words: str, check: bool = True) -> str:
         """Return the output of `swarmlab WORDS`."""
-        return self.host.run(SWARMLAB, *words, env=self._environment, seconds=PATIENCE_SECONDS)
+        return self.host.run(SWARMLAB, *words, env=self._environment, check=check, seconds=PATIENCE_SECONDS)
+
+    def events(self, name: str) -> list[Json]:
+        """Return the fields of the events with this name."""
+        return [
+            json.loads(line)["fields"]
+            for line in self("events", "--filter", f"name={name}", "-o", "jsonl").splitlines()
+        ]
 
     def moved(self) -> int:
         """Return the number of finished moves."""
-        return len(self("events", "--filter", "name=moved", "-o", "jsonl").splitlines())
+        return len(self.events("moved"))
 
     def stop(self, number: int = signal.SIGTERM) -> int:
         """Send that signal, and return the exit code."""

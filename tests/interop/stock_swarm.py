@@ -34,12 +34,16 @@ class StockSwarm:
         managers: The number of managers: `manager`, which leads at first, `manager2`, ...
         engine: The Debian suite whose Docker Engine is used, such as "unstable". Default: $DOCKER_SUITE. Empty: the
             Engine of this machine.
+        memory: That of each worker, in GiB. Default: that of this machine.
 
     Raises:
         RuntimeError: An Engine does not start, or the suite cannot be downloaded.
     """
 
-    def __init__(self, workers: int = 3, engine: str | None = None, managers: int = 1) -> None:
+    def __init__(
+        self, workers: int = 3, engine: str | None = None, managers: int = 1, memory: Sequence[int] = ()
+    ) -> None:
+        self._memory = memory
         self.managers = ("manager", *(f"manager{number}" for number in range(2, managers + 1)))
         self.workers = tuple(f"worker{number}" for number in range(1, workers + 1))
         self.hosts = Hosts(*self.managers, *self.workers)
@@ -134,6 +138,8 @@ class StockSwarm:
             programs = unpack_engine(self._suite, self.manager.home / "engine")
             for host in self.hosts:
                 host.programs = programs
+        for name, size in zip(self.workers, self._memory, strict=False):
+            self.hosts[name].memory = size
         self.hosts.start_engines(*self.managers, *self.workers)
         address = self.manager.address
         self.docker("swarm", "init", "--advertise-addr", address, "--availability", "drain")

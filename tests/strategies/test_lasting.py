@@ -10,7 +10,7 @@ from swarmlab_strategies.lifetimes import AHEAD, LifetimeForecast
 
 from swarmlab import api
 from swarmlab.api import HOUR, MINUTE, SECOND, TaskState
-from swarmlab.manager.orchestrator.slot_reconciler import MOVE_SINCE
+from swarmlab.manager.moves import MOVE_SINCE
 from swarmlab.plugin import Host, Moves, PluginError, Scores, Trigger, hookimpl
 from swarmlab.plugin.loading import load_installed
 from swarmlab.testing import START, SchedulerHarness, a_history, a_node, a_service, a_task, tasks_of

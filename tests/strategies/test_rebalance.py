@@ -110,8 +110,8 @@ def test_a_service_with_a_forbidding_label_stays(policy: str) -> None:
     moves, after = rebalanced(cluster(2, (web(4, labels={"swarmlab.rebalance": policy}), [4, 0])))
     assert after.counts("web") == [4, 0]
     assert why(moves).startswith(f"the service says swarmlab.rebalance={policy}")
-    # 2 x (16 - 8) / 4^2; no node needs relief.
-    assert (moves.imbalance_before, moves.imbalance_after, moves.bound) == (1.0, 1.0, 0)
+    # 2 x (16 - 8) / 4^2 for the service, and (1 - 0.2)^2 for each node.
+    assert (moves.imbalance_before, moves.imbalance_after, moves.bound) == (1.64, 1.64, 0)
 
 
 def test_a_plan_is_carried_out_on_demand() -> None:
@@ -176,7 +176,8 @@ def test_tasks_with_local_volumes_stay_by_default() -> None:
     view = cluster(2, (web(4), [4, 0]), changed={f"web.00{n}": {"local_volumes": data} for n in range(1, 5)})
     moves, _ = rebalanced(view)
     assert moves.moves == ()
-    assert why(moves) == "its tasks may not be moved now: too young, not running, or with local volumes"
+    assert why(moves).startswith("it has a local volume at /data (data); ")
+    assert "swarmlab.rebalance.allow=volumes" in why(moves)
     allowed = web(4, labels={"swarmlab.rebalance.allow": "volumes"})
     view = cluster(2, (allowed, [4, 0]), changed={f"web.00{n}": {"local_volumes": data} for n in range(1, 5)})
     assert rebalanced(view)[1].counts("web") == [2, 2]

@@ -72,7 +72,9 @@ def test_services_of_one_replica_count_and_stay() -> None:
 
 def test_policies_hold() -> None:
     never = [(PlainService(f"s{n}", 2, labels={"swarmlab.rebalance": "never"}), [1, 1, 0]) for n in range(5)]
-    assert rebalanced(cluster(3, *never))[0] == Moves()
+    moves = rebalanced(cluster(3, *never))[0]
+    assert (moves.moves, moves.imbalance_after > 0) == ((), True)
+    assert [kept.reason for kept in moves.kept] == ["the service says swarmlab.rebalance=never"] * 5
 
 
 def test_preferences_are_kept() -> None:
@@ -152,4 +154,4 @@ def test_a_plan_ends_where_the_gain_falls_short_and_rests_there() -> None:
 def test_the_formula_contains_the_parameters() -> None:
     text = Rebalance(price=2.0, overall=3.0, stop=0.25, slack=0.1).formula()
     assert "imbalance + 0.5 x restarted share" in text
-    assert "+ 3 x mean over nodes of (max(0, |tasks / mean - 1| - 0.1)^2" in text
+    assert "+ 3 x mean over nodes of (max(0, |share of memory / mean - 1| - 0.1)^2" in text

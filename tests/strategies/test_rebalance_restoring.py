@@ -202,7 +202,7 @@ def test_tasks_that_may_not_move_are_not_repaired(replicas: int, labels: dict[st
     there = a_harness([a_node(f"n{n}") for n in (1, 2, 3)], (web, counts), (a_service("db", 1), [1, 0, 0]))
     moves = plan(there, kind)
     assert moves.moves == ()
-    assert f"but {why}" in moves.kept[0].reason
+    assert f"but {why}" in moves.kept[-1].reason
 
 
 def test_a_plan_of_one_service_does_not_break_the_term_of_another() -> None:

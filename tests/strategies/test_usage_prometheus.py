@@ -2,10 +2,13 @@
 
 import json
 import re
+import shutil
+import subprocess
 import threading
 import time
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
@@ -154,3 +157,35 @@ def test_an_invalid_server_address(options: dict[str, Any], message: str) -> Non
 
     wait_until(failed, lambda: said)
     assert re.search(message, said[0]), said
+
+
+@pytest.mark.skipif(shutil.which("promtool") is None, reason="no promtool: .ci/engine installs it")
+def test_the_default_queries_read_node_exporter_and_cadvisor(tmp_path: Path) -> None:
+    """The first node has both, with `node_meta`; the second one only node-exporter; the third one only cAdvisor."""
+    container = '{{container_label_com_docker_swarm_node_id="{}",id="{}"}}'.format
+    series = {'node_meta{instance="a",node_id="id1",node_name="w1"}': "1x9"}
+    for instance, name in (("a", "8f3c"), ("b", "w2")):
+        series[f'node_uname_info{{instance="{instance}",nodename="{name}"}}'] = "1x9"
+        series[f'node_memory_MemTotal_bytes{{instance="{instance}"}}'] = "1000x9"
+        series[f'node_memory_MemAvailable_bytes{{instance="{instance}"}}'] = "300x9"
+        series |= {
+            f'node_cpu_seconds_total{{instance="{instance}",mode="{mode}"}}': "0+15x9" for mode in ("idle", "user")
+        }
+    for labels in (container("id1", "x"), container("id3", "y"), container("id3", "z")):
+        series[f"container_memory_working_set_bytes{labels}"] = "50x9"
+        series[f"container_cpu_usage_seconds_total{labels}"] = "0+30x9"
+    options = Host.load("spread", ["usage_prometheus"]).hooks.options
+    wanted = {"node_memory": {"id1": 700, "w2": 700, "id3": 100}, "node_cpu": {"id1": 1, "w2": 1, "id3": 4}}
+    checks = [
+        {
+            "expr": options[f"usage_prometheus.{name}"],
+            "eval_time": "2m",
+            "exp_samples": [{"labels": f'{{node="{node}"}}', "value": value} for node, value in values.items()],
+        }
+        for name, values in wanted.items()
+    ]
+    inputs = [{"series": name, "values": values} for name, values in series.items()]
+    file = tmp_path / "queries.yml"
+    file.write_text(json.dumps({"tests": [{"interval": "15s", "input_series": inputs, "promql_expr_test": checks}]}))
+    done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr

@@ -2,17 +2,27 @@
 
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser, span
+from swarmlab.cli.rebalance.arguments import add_allowances
 from swarmlab.cli.run.arguments import add_log, add_metrics, add_strategies
 
 
 def attach_arguments(parser: Parser) -> None:
     """The swarm stays as it is: its managers place tasks, and the 'docker' command works as before. swarmlab explains,
     measures and forecasts, and moves running tasks on 'swarmlab rebalance apply', or with --auto by itself after a node
-    has joined or returned. Each move starts the new task first, unless the service has the label
-    swarmlab.rebalance.order=stop-first.
+    has joined or returned. Single replicas, jobs and tasks with local data stay. A move starts the new task first,
+    unless the task can write to a mount, or the service has the label swarmlab.rebalance.order=stop-first.
     """
     parser.own_exits = {Exit.OK: "stopped by Ctrl-C or a signal", Exit.INTERRUPTED: ""}
     parser.switch("--auto", "move tasks without a request")
+    parser.switch("--trial", "plan as with --auto, but only log the moves")
+    parser.switch("--only-labelled", "without a request, move only services with the label swarmlab.rebalance=auto")
+    parser.value(
+        "--return-wait",
+        "DURATION",
+        "how long automatic moves keep away from a node that has joined or returned (default 0s)",
+        span,
+    )
+    add_allowances(parser)
     parser.value(
         "--docker",
         "ADDRESS",

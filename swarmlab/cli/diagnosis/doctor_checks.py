@@ -1,7 +1,7 @@
 """The checks of `doctor`: each takes the facts about a cluster and yields findings with remedies."""
 
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from msgspec import field
 from msgspec.structs import replace
@@ -224,11 +224,29 @@ def _plugins(facts: ClusterFacts) -> _Result:
     return found or f"{sum(plugin.in_use for plugin in facts.plugins)} in use, no errors"
 
 
+def _move_problems(status: api.RebalanceStatus, names: Mapping[str, str]) -> Iterator[Finding]:
+    for failure in status.failures:
+        target = f" to {names.get(failure.target) or failure.target}" if failure.target else ""
+        yield _problem(
+            f"a move of {names.get(failure.service) or failure.service}{target} failed at "
+            f"{format_instant(failure.at)[:19]}Z, and is not repeated: {failure.why}",
+            "remove the cause; then 'swarmlab rebalance resume' or a new spec of its tasks allows another try",
+        )
+    if status.unknown_images:
+        services = ", ".join(sorted(names.get(each) or each for each in status.unknown_images))
+        yield _problem(
+            f"services move on request only, since their images cannot be read and may declare volumes: {services}",
+            "pull the images on the manager of a Docker Swarm; if they keep no data, label the services "
+            "swarmlab.rebalance.allow=unknown-image",
+        )
+
+
 def _rebalancer(facts: ClusterFacts) -> _Result:
     status = facts.rebalance
     if status is None:
         return []
-    names = {node.id: api.name_of(node) for node in facts.nodes}
+    names: dict[str, str] = {node.id: api.name_of(node) for node in facts.nodes}
+    names |= {service.id: api.name_of(service) for service in facts.services}
     found = [
         _problem(
             f"node {names.get(node.node) or node.node} was lost several times; it is {format_flapping(node)}",
@@ -237,11 +255,12 @@ def _rebalancer(facts: ClusterFacts) -> _Result:
         )
         for node in status.flapping
     ]
+    found += _move_problems(status, names)
     if status.halted or status.paused:
         text = f"halted: {status.halted}" if status.halted else f"paused: {status.paused}"
         remedy = "'swarmlab rebalance status' shows the last plans; 'swarmlab rebalance resume' ends this"
         last = _problem(text, remedy, severe=bool(status.halted))
-    elif status.conflict and status.mode != "auto":
+    elif status.conflict and status.mode == "plan":
         last = Finding(level=Level.OK, text=f"no tasks are moved: {status.conflict}")
     elif status.conflict:
         last = _problem(status.conflict, "choose another placement strategy: 'swarmlab strategy set NAME'")

@@ -70,8 +70,14 @@ async def _tasks(client: Client, word: str, service: api.Service | None) -> Sequ
     node = await find_node(client, node_word)
     everything = {task.id: task for task in await client.list_tasks()}
 
+    # The tasks of a Docker Swarm have no labels of their moves.
+    results = (result for plan in (await client.rebalance_status()).plans for result in plan.results)
+    reported = {one.new_task for one in results if (one.target if side == "to" else one.source) == node.id}
+
     def counts(task: api.Task) -> bool:
         labels = task.annotations.labels
+        if task.id in reported:
+            return True
         if side == "to":
             return labels.get(MOVE_TO) == node.id
         old = everything.get(api.TaskId(labels.get(MOVE_FROM, "")))

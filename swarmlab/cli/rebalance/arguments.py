@@ -4,6 +4,21 @@ from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser, add_connection, add_output, add_query, add_waiting, positive
 
 
+def add_allowances(parser: Parser) -> None:
+    """Add the flags that let further tasks move."""
+    parser.many(
+        "--allow",
+        "WHAT",
+        "one-replica: move services with one replica, too, in the order of their updates; unknown-image: move tasks "
+        "without a request although their image cannot be read; may be repeated",
+    )
+    parser.many(
+        "--shared",
+        "PATH",
+        "folder, or name of a volume, with the same data on all nodes; a mount of it keeps no task; may be repeated",
+    )
+
+
 def _scope(parser: Parser) -> None:
     parser.value(
         "--strategy",
@@ -12,6 +27,7 @@ def _scope(parser: Parser) -> None:
     )
     parser.many("--service", "SERVICE", "move only tasks of this service; may be repeated")
     parser.many("--node", "NODE", "move only to or from this node; may be repeated")
+    add_allowances(parser)
 
 
 def plan_arguments(parser: Parser) -> None:
@@ -61,6 +77,7 @@ def pause_arguments(parser: Parser) -> None:
 
 
 def resume_arguments(parser: Parser) -> None:
+    """Unless the rebalancer was paused, this also allows the moves that have failed to be tried again."""
     add_connection(parser)
 
 
@@ -68,8 +85,8 @@ def set_arguments(parser: Parser) -> None:
     """The cluster stores them, so they survive restarts and a change of the leader. 'rebalance status -o wide'
     shows them. Defaults are in brackets.
 
-      mode            auto (moves start automatically), plan (only on demand), or empty: auto if the cluster's
-                      strategy plans moves, else plan (empty)
+      mode            auto (moves start automatically), trial (they are only logged), plan (only on demand), or
+                      empty: auto if the cluster's strategy plans moves, else plan (empty)
       window          sliding time window of the next three limits (10m)
       cluster-moves   maximum number of moves in the window (100)
       service-moves   maximum number of moves of one service in the window (50)
@@ -78,12 +95,16 @@ def set_arguments(parser: Parser) -> None:
       cooldown        time before a moved task may move again (10m)
       min-age         time before a new task may move (5s)
       no-return       time before a task may return to a node that it was moved from (1h)
-      halt-after      halt the rebalancer after this number of plans in a row without an improvement (3)
+      halt-after      halt the rebalancer after this number of plans in a row that fail or improve nothing (3)
       drift           minimum time between two checks for imbalance without a node event (5m)
       stable          time for which a flapping node must stay ready before it gets moves again (1m)
       schedule        times of day in UTC at which moves are always planned, such as 02:00,14:30 (none)
       hours           times of day in UTC in which automatic moves are allowed, such as 22:00-06:00 (always)
       make-room       true: move tasks automatically so that waiting ones fit, also in mode plan (false)
+      only-labelled   true: automatic plans move only services with the label swarmlab.rebalance=auto (false)
+      allow           one-replica, unknown-image: as the label swarmlab.rebalance.allow, for all services (none)
+      shared          folders and volumes that have the same data on all nodes, such as /mnt/nfs (none)
+      return-wait     time for which automatic moves keep away from a node that has joined or returned (0s)
     """
     add_connection(parser)
     parser.argument("settings", "KEY=VALUE", "setting and its new value", "+")

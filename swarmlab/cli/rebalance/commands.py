@@ -24,18 +24,21 @@ from swarmlab.cli.parser import labels, should_wait
 _SEARCH_PERIOD = 0.3
 #: Seconds between two polls of a running plan.
 _PERIOD = 0.1
+_MODES = {"auto": "moves start automatically", "trial": "automatic moves are only logged"}
 _ENDED = ("moved", "failed", "left")
 
 
 async def plan(options: argparse.Namespace) -> None:
     """Show which tasks would move."""
     async with connect(options) as client:
-        found = await _final_plan(client, await _order(client, options))
+        order = await _order(client, options)
+        found = await _final_plan(client, order)
         names = await names_of(client, _tasks_of(found))
     scope = [("--strategy", options.strategy), *(("--service", word) for word in options.service)]
     scope += [("--node", word) for word in options.node]
+    scope += [*(("--allow", word) for word in options.allow), *(("--shared", word) for word in options.shared)]
     flags = [word for flag in scope if flag[1] for word in flag]
-    show_plan(found, names, options.output, shlex.join(["rebalance", "apply", *flags]))
+    show_plan(found, names, options.output, shlex.join(["rebalance", "apply", *flags]), order=order)
 
 
 async def apply(options: argparse.Namespace) -> int:
@@ -101,6 +104,8 @@ async def _final_plan(client: Client, order: api.RebalanceOrder) -> api.Rebalanc
 
 async def _follow(client: Client, started: api.RebalancePlan, options: argparse.Namespace) -> int:
     """Show a plan that has started; with --wait wait for its end, and show its results."""
+    for note in started.notes:
+        print_line(f"note: {note}", error=True)
     if not should_wait(options):
         document = {"plan": started.number, **plan_document(started)}
         if not show_data((move.task for move in started.moves), document, options.output):
@@ -142,7 +147,7 @@ async def pause(options: argparse.Namespace) -> None:
 
 
 async def resume(options: argparse.Namespace) -> None:
-    """End a pause or halt of the rebalancer."""
+    """End a pause or halt of the rebalancer, or allow failed moves again."""
     async with connect(options) as client:
         await client.rebalance_resume()
     print("Rebalancer resumed.")
@@ -171,6 +176,8 @@ async def _order(client: Client, options: argparse.Namespace, given: "_PlanFile 
         check_index=given.check_index if given is not None else index,
         given=given is not None,
         moves=given.moves if given is not None else (),
+        allow=(*options.allow, *(given.allow if given is not None else ())),
+        shared=(*options.shared, *(given.shared if given is not None else ())),
     )
 
 
@@ -179,6 +186,9 @@ class _PlanFile(NamedTuple):
 
     check_index: int
     moves: tuple[api.RebalanceMove, ...]
+    #: The flags that it was made with.
+    allow: tuple[str, ...]
+    shared: tuple[str, ...]
 
 
 def _read_plan(word: str) -> _PlanFile:
@@ -206,12 +216,13 @@ def _read_plan(word: str) -> _PlanFile:
             )
             for move in document["moves"]
         )
+        allow, shared = (tuple(map(str, document.get(flag, ()))) for flag in ("allow", "shared"))
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
         why = f"{error} is missing" if isinstance(error, KeyError) else str(error)
         raise InvalidInput(f"plan {word}: {why}, wanted: the JSON of 'swarmlab rebalance plan -o json'") from error
     if not isinstance(index, int) or index < 1:
         raise InvalidInput(f"plan {word}: check_index {index!r}, wanted: a whole number >= 1")
-    return _PlanFile(index, moves)
+    return _PlanFile(index, moves, allow, shared)
 
 
 async def _ended(client: Client, number: int, options: argparse.Namespace) -> api.RebalanceReport:
@@ -252,7 +263,9 @@ def _tasks_of(found: api.RebalancePlan) -> Sequence[api.TaskId]:
 def plan_document(found: api.RebalancePlan) -> dict[str, Any]:
     """Return the plan as JSON types; every field is always present."""
     return {
-        "moves": [{**_move_document(move), "gain": move.gain, "cost": move.cost} for move in found.moves],
+        "moves": [
+            {**_move_document(move), "gain": move.gain, "cost": move.cost, "order": move.order} for move in found.moves
+        ],
         "lower_bound": found.lower_bound,
         "imbalance_before": found.imbalance_before,
         "imbalance_after": found.imbalance_after,
@@ -265,6 +278,7 @@ def plan_document(found: api.RebalancePlan) -> dict[str, Any]:
             }
             for kept in found.kept
         ],
+        "notes": list(found.notes),
     }
 
 
@@ -290,12 +304,23 @@ def _move_document(move: api.RebalanceMove | api.RebalanceResult) -> dict[str, A
 
 
 def show_plan(
-    found: api.RebalancePlan, names: ObjectNames, output: str, apply: str = "rebalance apply", summary: str = ""
+    found: api.RebalancePlan,
+    names: ObjectNames,
+    output: str,
+    apply: str = "rebalance apply",
+    summary: str = "",
+    order: api.RebalanceOrder | None = None,
 ) -> None:
-    """Print a plan that has not started; `apply` is the command that starts it. `summary`: its first line."""
+    """Print a plan that has not started.
+
+    `apply` is the command that starts it, `summary` its first line, and `order` the request that it answers.
+    """
     if output not in ("table", "wide", "name"):
         print(f"planned by strategy {found.strategy}", file=sys.stderr)
-    if show_data((move.task for move in found.moves), plan_document(found), output):
+    flags = (
+        {"allow": list(order.allow), "shared": list(order.shared)} if order and (order.allow or order.shared) else {}
+    )
+    if show_data((move.task for move in found.moves), plan_document(found) | flags, output):
         return
     imbalance = f"imbalance {found.imbalance_before:.3g} before, {found.imbalance_after:.3g} after"
     print_line(
@@ -319,9 +344,18 @@ def _show_kept(kept: Sequence[api.RebalanceKept], names: ObjectNames) -> None:
     if not kept:
         return
     print("\nnot moved:")
+    #: {way out: {cause: those that stay because of it}}. A reason has its way out after the last semicolon.
+    groups: dict[str, dict[str, list[str]]] = {}
     for one in kept:
         what = f"{names[one.task]} (not to {names[one.target]})" if one.task else names[one.service]
-        print_line(f"  {what}: {one.reason}")
+        cause, _, way_out = one.reason.rpartition("; ")
+        groups.setdefault(way_out, {}).setdefault(cause, []).append(what)
+    for way_out, causes in sorted(groups.items(), key=lambda group: -sum(map(len, group[1].values()))):
+        is_shared = len(causes) > 1 and all(causes)
+        for whats, cause in sorted((sorted(whats), cause) for cause, whats in causes.items()):
+            print_line(f"  {', '.join(whats)}: {cause if is_shared else '; '.join(filter(None, (cause, way_out)))}")
+        if is_shared:
+            print_line(f"    for these {sum(map(len, causes.values()))}: {way_out}")
 
 
 def _move_columns(names: ObjectNames) -> tuple[Column[api.RebalanceMove], ...]:
@@ -330,6 +364,7 @@ def _move_columns(names: ObjectNames) -> tuple[Column[api.RebalanceMove], ...]:
         Column("FROM", lambda move: names[move.source]),
         Column("TO", lambda move: names[move.target]),
         Column("REASON", lambda move: move.reason, fold=True),
+        Column("ORDER", lambda move: move.order, wide=True),
         Column("GAIN", lambda move: f"{move.gain:.3g}", wide=True),
         Column("COST", lambda move: f"{move.cost:.3g}", wide=True),
         Column("TASK ID", lambda move: move.task, wide=True),
@@ -349,7 +384,7 @@ def _result_columns(names: ObjectNames) -> tuple[Column[api.RebalanceResult], ..
 
 def _show_status(found: api.RebalanceStatus, names: ObjectNames, *, wide: bool) -> None:
     rows = {
-        "mode": f"{found.mode} (moves start {'automatically' if found.mode == 'auto' else 'on demand'})",
+        "mode": f"{found.mode} ({_MODES.get(found.mode, 'moves start on demand')})",
         "strategy": found.strategy or f"none: {found.conflict}",
     }
     if found.paused:
@@ -364,6 +399,9 @@ def _show_status(found: api.RebalanceStatus, names: ObjectNames, *, wide: bool) 
             rows[name] = f"{used[name].used} of {used[name].most} moves in {window}, {left} left"
     until = {one.node: f" ({format_flapping(one)})" for one in found.flapping if one.until is not None}
     rows["flapping"] = ", ".join(names[node] + until.get(node, "") for node in found.suspects) or "none"
+    if found.failures:
+        ways = (f"{names[one.service]} to {names[one.target] if one.target else 'any node'}" for one in found.failures)
+        rows["not repeated"] = ", ".join(ways)
     idle = "no plan yet, the next one starts soon" if found.pending else "no plan"
     rows["running"] = f"plan {found.under_way}" if found.under_way else idle
     width = max(map(len, rows)) + 1

@@ -253,6 +253,7 @@ _SENTENCES = {
     "restarted": "{task} is replaced",
     "moved": "{task} moves from {from} to {to}: {reason}",
     "rebalance-done": "rebalance plan {plan} ended: {moved} moved, {failed} failed, {left} not moved",
+    "rebalance-trial": "trial: {task} would move from {from} to {to}: {reason}",
     "faulty": "{service} avoids {node}, where its tasks failed",
     "task-state": "{task} {to} on {node}: {error}",
     "port-taken": "port {port} does not answer on {node}: {error}",

@@ -65,9 +65,16 @@ async def engine_answers(url: str | None = None, seconds: float = 3) -> bool:
 
 
 class Engine:
-    """Client of one Docker Engine. `address` None means the one of the environment."""
+    """Client of one Docker Engine.
 
-    def __init__(self, address: EngineAddress | str | None = None) -> None:
+    Args:
+        address: None means the one of the environment.
+        has_own_version: Use the Engine's newest version of the API, even if swarmlab does not know it. JSON that is
+            sent back as it was read needs this: an Engine drops the fields of later versions.
+    """
+
+    def __init__(self, address: EngineAddress | str | None = None, *, has_own_version: bool = False) -> None:
+        self._has_own_version = has_own_version
         self.address = address if isinstance(address, EngineAddress) else find_engine(address)
         self.url = self.address.url
         self._session: aiohttp.ClientSession | None = None
@@ -125,7 +132,9 @@ class Engine:
     ) -> AsyncIterator[aiohttp.StreamReader]:
         """Send a request and yield the body of its answer, which may be endless. `seconds`: timeout for all of it."""
         if versioned and not self._prefix:
-            version = versions.choose_version(versions.NEWEST, await self.version())
+            offered = await self.version()
+            wanted = versions.parse_version(offered["ApiVersion"]) if self._has_own_version else versions.NEWEST
+            version = versions.choose_version(wanted, offered)
             self._prefix = f"/v{versions.format_version(version)}"
         session, base = self.connected()
         url = f"{base}{self._prefix if versioned else ''}{path}"

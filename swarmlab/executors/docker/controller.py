@@ -12,6 +12,7 @@ import msgspec
 from swarmlab import api
 from swarmlab.agent.exec import Dependencies, LogOptions, RuntimeStatus, TaskLogLine
 from swarmlab.api.objects import task_name
+from swarmlab.docker_json.tasks import image_facts_from_json
 from swarmlab.edges.docker.address import EngineAddress
 from swarmlab.edges.docker.engine import Engine
 from swarmlab.edges.docker.errors import EngineApiError
@@ -184,6 +185,7 @@ class DockerController:
                 pid=state.get("Pid") or 0,
                 exit_code=state.get("ExitCode") or 0,
                 networks=container_addresses(found, self._task),
+                image=image_facts_from_json(found),
             ),
             port_status(found, self._task),
             direct_addresses(found),

@@ -14,27 +14,5 @@ counts it as failed.
 from swarmlab.manager.orchestrator.cleanup import ConstraintEnforcer, TaskReaper
 from swarmlab.manager.orchestrator.jobs import JobsOrchestrator
 from swarmlab.manager.orchestrator.services import GlobalOrchestrator, ReplicatedOrchestrator
-from swarmlab.manager.orchestrator.slot_reconciler import (
-    MOVE_FOR,
-    MOVE_FROM,
-    MOVE_REASON,
-    MOVE_TO,
-    MoveFailed,
-    MovesQueued,
-    MovesRequested,
-)
 
-__all__ = [
-    "MOVE_FOR",
-    "MOVE_FROM",
-    "MOVE_REASON",
-    "MOVE_TO",
-    "ConstraintEnforcer",
-    "GlobalOrchestrator",
-    "JobsOrchestrator",
-    "MoveFailed",
-    "MovesQueued",
-    "MovesRequested",
-    "ReplicatedOrchestrator",
-    "TaskReaper",
-]
+__all__ = ["ConstraintEnforcer", "GlobalOrchestrator", "JobsOrchestrator", "ReplicatedOrchestrator", "TaskReaper"]

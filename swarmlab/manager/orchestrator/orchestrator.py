@@ -17,9 +17,9 @@ from swarmlab.component import (
     Record,
     TimerFired,
 )
+from swarmlab.manager.moves import is_move
 from swarmlab.manager.orchestrator.slot_reconciler import (
     SlotChanges,
-    is_move,
     needs_no_task,
     preferred_task,
     reconcile_slot,

@@ -1,33 +1,43 @@
 """Orchestrators of replicated and of global services."""
 
+import random
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 
 from swarmlab import api
-from swarmlab.component import Event, ProposalItem
-from swarmlab.manager.orchestrator.orchestrator import EVERYTHING, MOST_NEW_TASKS, Orchestrator
-from swarmlab.manager.orchestrator.slot_reconciler import (
+from swarmlab.component import Effect, Event, PostEvent, ProposalItem
+from swarmlab.manager.moves import (
+    MOVE_BEGUN,
     MOVE_CANCELLED,
     MOVE_FAILED,
     MOVE_FROM,
+    MOVE_REASON,
     MOVE_SINCE,
+    MOVE_TO,
     MOVED,
-    SLOT_TAKEN,
+    ORCHESTRATOR,
+    REBALANCER,
     STOP_FIRST,
     MovesRequested,
+    ReturnRequested,
+    is_move,
+    is_stop_first,
+    move_labels,
+    move_record,
+    running_since,
+    update_order,
+)
+from swarmlab.manager.orchestrator.move_tracker import MoveTracker
+from swarmlab.manager.orchestrator.orchestrator import EVERYTHING, MOST_NEW_TASKS, Orchestrator
+from swarmlab.manager.orchestrator.slot_reconciler import (
+    SLOT_TAKEN,
     SlotChanges,
     blocking_reason,
     end_record,
-    is_move,
-    is_stop_first,
     last_serving_task,
-    move_labels,
     move_pair,
-    move_record,
     needs_no_task,
     reconcile_slot,
-    running_since,
-    update_order,
 )
 from swarmlab.manager.orchestrator.slots import (
     ServiceContext,
@@ -48,15 +58,35 @@ from swarmlab.store import Snapshot
 
 
 class ReplicatedOrchestrator(Orchestrator):
-    """Creates, restarts, updates and moves the tasks of replicated services. Lives for one leader term."""
+    """Creates, restarts, updates and moves the tasks of replicated services. Lives for one leader term.
 
-    name = "replicated"
+    It is the mover of a cluster of swarmlab; see `swarmlab.manager.moves`.
+
+    Args:
+        ids: Source of the ids of new tasks.
+        reports_moves: There is a rebalancer, which gets the reports.
+    """
+
+    name = ORCHESTRATOR
     modes = frozenset({api.Mode.REPLICATED})
+
+    def __init__(self, ids: random.Random, *, reports_moves: bool = False) -> None:
+        self._reports_moves = reports_moves
+        super().__init__(ids)
 
     def _reset(self, view: Snapshot) -> None:
         super()._reset(view)
-        #: Requested moves that have not begun.
+        #: Requested moves that have not begun, and failed ones whose replicas are to return.
         self._requested_moves: list[Move] = []
+        self._returns: list[Move] = []
+        self._tracker = MoveTracker(view)
+
+    def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
+        effects = super().step(event, now)
+        if not self._tracker.is_busy:
+            return effects
+        reports = self._tracker.pop_reports(self._view, now)
+        return [*(PostEvent(REBALANCER, report) for report in reports), *effects] if self._reports_moves else effects
 
     # --- scaling
 
@@ -155,18 +185,44 @@ class ReplicatedOrchestrator(Orchestrator):
     # --- moves
 
     def _on_other_event(self, event: Event) -> bool:
-        if not isinstance(event, MovesRequested):
-            return False
-        self._requested_moves += event.moves
+        match event:
+            case MovesRequested(moves):
+                self._requested_moves += moves
+            case ReturnRequested(move):
+                self._returns.append(move)
+            case _:
+                return False
         return True
 
     def _is_marked(self) -> bool:
-        return bool(self._requested_moves) or super()._is_marked()
+        return bool(self._requested_moves or self._returns) or super()._is_marked()
 
     def _pass(self, now: api.Instant) -> list[ProposalItem[SlotKey]]:
         # Moves begin only when nothing else is to be done, since other changes can make them impossible.
         items = super()._pass(now)
-        return items or self._begin_moves(now)
+        return items or self._begin_returns(now) or self._begin_moves(now)
+
+    def _begin_returns(self, now: api.Instant) -> list[ProposalItem[SlotKey]]:
+        """Replace the restart of a failed move's task, which would go to the same empty node, by one on the source."""
+        returns, self._returns = self._returns, []
+        contexts = ServiceContexts(self._view, self._own, now)
+        items = []
+        for move in returns:
+            key, context = SlotKey(move.service, move.slot), contexts.get(move.service)
+            slot = tasks_at(self._view, key)
+            live = [task for task in slot if is_live(task)]
+            if context is None or len(live) != 1 or live[0].status.state == api.TaskState.RUNNING:
+                continue
+            has_returned = live[0].annotations.labels.get(MOVE_TO) == move.source
+            if not has_returned and api.node_takes_tasks(self._view.node(move.source)):
+                self._returns.append(move)  # The proposal fails if others write to the task first.
+                labels = {MOVE_TO: move.source, MOVE_REASON: "it returns after a failed move"}
+                # It has no restart delay, but waits for a task that may have a process.
+                waits = any(not has_stopped(task) and task.desired_state > api.TaskState.READY for task in slot)
+                new = context.new_task(self._ids, key, api.TaskState.READY if waits else None, labels)
+                stop = api.Update(with_desired_state(live[0], api.TaskState.REMOVE))
+                items.append(ProposalItem(key, (stop, api.Create(new))))
+        return items
 
     def _begin_moves(self, now: api.Instant) -> list[ProposalItem[SlotKey]]:
         requested, self._requested_moves = self._requested_moves, []
@@ -182,12 +238,12 @@ class ReplicatedOrchestrator(Orchestrator):
             if why is not None or context is None:
                 self._records.append(move_record(MOVE_CANCELLED, move, None, task, why=str(why or ""), seconds=0.0))
                 continue
-            order = update_order(context.service)
+            order = move.order or update_order(context.service)
             desired = api.TaskState.READY if order == STOP_FIRST else None
             since = running_since(task) if task is not None else None
             labels = {**move_labels(move, order), MOVE_SINCE: str(since or now)}
             new = context.new_task(self._ids, key, desired, labels)
-            items[key] = ProposalItem(key, (api.Create(new),), (move_record("move-begun", move, new, task),))
+            items[key] = ProposalItem(key, (api.Create(new),), (move_record(MOVE_BEGUN, move, new, task),))
         return list(items.values())
 
     def _cancel_moves(self, slots: Iterable[Sequence[api.Task]], now: api.Instant) -> list[ProposalItem[SlotKey]]:
@@ -204,7 +260,11 @@ class ReplicatedOrchestrator(Orchestrator):
     def _on_task_change(self, change: api.Change, task: api.Task, mode: api.Mode, now: api.Instant) -> None:
         super()._on_task_change(change, task, mode, now)
         old = change.old
-        if change.kind == api.ChangeKind.UPDATED and isinstance(old, api.Task) and is_stop_first(task):
+        if not task.annotations.labels:
+            return
+        if change.kind == api.ChangeKind.CREATED and is_move(task):
+            self._tracker.track(task, self._view)
+        elif change.kind == api.ChangeKind.UPDATED and isinstance(old, api.Task) and is_stop_first(task):
             self._on_stop_first_change(task, old, now)
 
     def _on_stop_first_change(self, new: api.Task, before: api.Task, now: api.Instant) -> None:

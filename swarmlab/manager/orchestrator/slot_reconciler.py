@@ -9,15 +9,29 @@ while both tasks are live. It ends in one of three ways, each with a record:
 
 Start-first, the old task runs until the new one does. Stop-first, the new task is prepared on its node first, which is
 the slow part. Once the service allows another disruption, the old task is stopped, and then the new one starts. If the
-new task fails after that, the slot is filled again as after any failure.
+new task fails after that, the slot is filled again on its former node.
 """
 
 import random
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.component import Event, Record
+from swarmlab.component import Record
+from swarmlab.manager.moves import (
+    MOVE_CANCELLED,
+    MOVE_FAILED,
+    MOVE_FROM,
+    MOVE_REASON,
+    MOVE_RELEASES,
+    MOVE_TIMEOUT,
+    MOVE_TO,
+    MOVED,
+    TASK_GONE,
+    disruptions_allowed,
+    is_stop_first,
+    move_record,
+)
 from swarmlab.manager.orchestrator.slots import (
     ServiceContext,
     SlotKey,
@@ -31,118 +45,10 @@ from swarmlab.manager.orchestrator.slots import (
     with_desired_state,
 )
 from swarmlab.plugin import Move
-from swarmlab.plugin.views import NOT_REPLICATED, not_running
+from swarmlab.plugin.move_rules import NOT_REPLICATED, not_running
 from swarmlab.store import Snapshot
 
-#: Labels of the new task of a move: the task that it replaces, its node, and the reason.
-MOVE_FROM = "swarmlab.move.from"
-MOVE_TO = "swarmlab.move.to"
-MOVE_REASON = "swarmlab.move.reason"
-#: Label of the new task of a move if another task than the planned one was replaced: the planned one.
-MOVE_FOR = "swarmlab.move.for"
-#: Label of the new task of a move: when the old task began to run, in nanoseconds since 1970.
-MOVE_SINCE = "swarmlab.move.since"
-#: Labels of the new task of a stop-first move: its order; and that the old task stops before the new one has a place.
-MOVE_ORDER = "swarmlab.move.order"
-MOVE_RELEASES = "swarmlab.move.releases"
-_RUNNING = api.TaskState.RUNNING  # Read for each task of a view.
-START_FIRST, STOP_FIRST = "start-first", "stop-first"
-#: Label of a service: the order of its moves. The default is the order of its updates, if its spec has one.
-ORDER = "swarmlab.rebalance.order"
-#: Label of a service: how many of its replicas may be unavailable during moves.
-MAX_UNAVAILABLE = "swarmlab.rebalance.max-unavailable"
-
-#: A move fails if the new task does not run within this time.
-MOVE_TIMEOUT = api.Duration(10 * api.MINUTE)
-
-MOVED = "moved"
-MOVE_FAILED = "move-failed"
-MOVE_CANCELLED = "move-cancelled"
-
 _UPDATING = (api.UpdateState.UPDATING, api.UpdateState.ROLLBACK_STARTED)
-
-
-class MovesRequested(Event, frozen=True):
-    """Request for moves. Each begins, or is refused with a record of the reason."""
-
-    moves: tuple[Move, ...]
-
-
-class MovesQueued(Event, frozen=True):
-    """Reply to `MovesRequested`: the moves of these tasks begin later, or `MoveFailed` follows."""
-
-    tasks: tuple[api.TaskId, ...]
-
-
-class MoveFailed(Event, frozen=True):
-    """Reply to `MovesRequested`: a queued move was not made."""
-
-    task: api.TaskId
-    why: api.Reason
-
-
-def is_move(task: api.Task) -> bool:
-    """Return whether the task is the new task of a move."""
-    return MOVE_FROM in task.annotations.labels
-
-
-def running_since(task: api.Task) -> api.Instant | None:
-    """Return when a running task began to run, or the task that it was moved from; None if it does not run."""
-    if task.status.state is not _RUNNING:
-        return None
-    since = task.annotations.labels.get(MOVE_SINCE)
-    if since is not None:
-        return api.Instant(int(since))
-    return task.status.applied_at or task.status.timestamp or task.meta.created_at
-
-
-def move_labels(move: Move, order: str = START_FIRST) -> Mapping[str, str]:
-    """Return the labels of the new task of the move."""
-    labels = {MOVE_FROM: move.task, MOVE_TO: move.to, MOVE_REASON: move.reason}
-    if order != START_FIRST:
-        labels |= {MOVE_ORDER: order} | ({MOVE_RELEASES: "true"} if move.releases else {})
-    return labels
-
-
-def update_order(service: api.Service) -> str:
-    """Return the order of the service's moves: start-first or stop-first.
-
-    It is that of the label; without one, that of the service's updates; without that, start-first.
-    """
-    label = service.spec.annotations.labels.get(ORDER, "")
-    if label in (START_FIRST, STOP_FIRST):
-        return label
-    update = service.spec.update
-    return STOP_FIRST if update is not None and update.order == api.UpdateOrder.STOP_FIRST else START_FIRST
-
-
-def max_unavailable(service: api.Service) -> int:
-    """Return how many replicas may be unavailable because of moves. The default is 1, also for an invalid label."""
-    label = service.spec.annotations.labels.get(MAX_UNAVAILABLE, "1")
-    return int(label) if label.isascii() and label.isdigit() else 1
-
-
-def is_stop_first(task: api.Task) -> bool:
-    """Return whether this is the new task of a stop-first move."""
-    return task.annotations.labels.get(MOVE_ORDER) == STOP_FIRST
-
-
-def is_healthy(view: Snapshot, task: api.Task) -> bool:
-    """Return whether the task runs and is not to stop, and its node is READY."""
-    node = view.node(task.node_id)
-    return (
-        task.status.state == api.TaskState.RUNNING
-        and is_live(task)
-        and node is not None
-        and node.status.state == api.NodeState.READY
-    )
-
-
-def disruptions_allowed(service: api.Service, view: Snapshot) -> int:
-    """Return how many more replicas of the service may stop now."""
-    wanted = service.spec.replicated.replicas if service.spec.replicated is not None else 0
-    healthy = len({task.slot for task in view.tasks_of(service.id) if is_healthy(view, task)})
-    return max_unavailable(service) - max(0, wanted - healthy)
 
 
 def may_stop_old_task(new: api.Task, service: api.Service, view: Snapshot) -> bool:
@@ -167,7 +73,6 @@ def move_pair(slot: Sequence[api.Task]) -> tuple[api.Task, api.Task] | None:
 
 
 #: Why a move cannot begin.
-TASK_GONE = api.Reason("other", "the task is gone")
 SLOT_TAKEN = api.Reason("recent", "its slot has another task already")
 
 
@@ -192,24 +97,6 @@ def blocking_reason(
     if not api.node_takes_tasks(view.node(move.to)):
         return api.Reason("target", "the target takes no tasks")
     return None
-
-
-def move_record(name: str, move: Move, new: api.Task | None, old: api.Task | None, **more: str | float) -> Record:
-    """Return a record of a move, with further fields. Either task may not exist."""
-    task = new or old
-    return Record(
-        name,
-        {
-            "service": task.service_id if task is not None else "",
-            "slot": task.slot if task is not None else 0,
-            "task": move.task,
-            "new_task": new.id if new is not None else "",
-            "from": old.node_id if old is not None else "",
-            "to": move.to,
-            "reason": move.reason,
-            **more,
-        },
-    )
 
 
 def end_record(outcome: str, new: api.Task, old: api.Task | None, now: api.Instant, why: str = "") -> Record:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.constraint import Constraints
+from swarmlab.manager.moves import MOVE_TIMEOUT, is_stop_first
 from swarmlab.store import Snapshot
 
 #: How long a replacement waits for the old task to stop, from its own creation. Source: SwarmKit `restart.go`.
@@ -168,13 +169,14 @@ def restart_time(task: api.Task, slot: Sequence[api.Task], view: Snapshot) -> ap
     """Return when a task with desired state READY may start.
 
     It starts after its delay, and after the earlier tasks of the slot stopped. It waits for them at most a minute after
-    its own creation, and not for tasks of a lost node.
+    its own creation, and not for tasks of a lost node. After a stop-first move, it waits as long as that may take.
     """
     others = [other for other in slot if other.id != task.id]
     created = created_at(task)
     earliest = api.after(created, restart_delay(task, newest_task(others), view))
     if any(_is_stopping(other, view) for other in others):
-        return max(earliest, api.after(created, OLD_TASK_TIMEOUT))
+        longer = MOVE_TIMEOUT + api.stop_grace_period(task.spec) if any(map(is_stop_first, slot)) else 0
+        return max(earliest, api.after(created, api.Duration(OLD_TASK_TIMEOUT + longer)))
     return earliest
 
 

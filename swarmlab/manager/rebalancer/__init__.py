@@ -3,18 +3,19 @@
 Duty: collects triggers, requests a plan from the rebalance strategy, vets each move, starts a few moves at a time, and
 tracks them to their end.
 Takes: the store's view and changes, the strategies in use, plan requests, the time.
-Gives: `MovesRequested` for the replicated orchestrator; the state of the rebalancer in the store; records of each plan
-with its moves, and of the services and moves left out, with reasons.
+Gives: requests for the mover (`swarmlab.manager.moves`); the state of the rebalancer in the store; records of each
+plan with its moves, and of the services and moves left out, with reasons.
 Never: writes a task, or runs two plans at a time.
 
 Records: `rebalance-plan` (also for plans that are not begun), `rebalance-move` (the result of each move),
-`rebalance-done`, `rebalance-dropped`, `rebalance-paused`, `rebalance-halted`, `rebalance-resumed`,
+`rebalance-trial`, `rebalance-done`, `rebalance-dropped`, `rebalance-paused`, `rebalance-halted`, `rebalance-resumed`,
 `rebalance-settings`, `rebalance-refused`, `node-flapping`, `plugin-failed`.
 """
 
 from swarmlab.manager.rebalancer.manual_plans import ManualPlans, to_api_plan
 from swarmlab.manager.rebalancer.rebalancer import PlanRequested, PlanWithContext, Rebalancer
-from swarmlab.manager.rebalancer.state import KEYS, RebalancerState, configure, load_state, pause, resume
+from swarmlab.manager.rebalancer.settings import KEYS
+from swarmlab.manager.rebalancer.state import RebalancerState, configure, load_state, pause, resume
 
 __all__ = [
     "KEYS",

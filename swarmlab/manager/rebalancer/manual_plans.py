@@ -1,27 +1,34 @@
 """Manual plans: made on request, shown, and begun if they still hold."""
 
 from collections import OrderedDict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from msgspec import Struct, field
 from msgspec.structs import asdict, replace
 
 from swarmlab import api
+from swarmlab.manager.moves import is_healthy
 from swarmlab.manager.orchestrator.slots import is_live
-from swarmlab.manager.rebalancer.plan_executor import FAILED, MOVED, PlanExecution
+from swarmlab.manager.rebalancer.plan_execution import FAILED, MOVED, PlanExecution
 from swarmlab.manager.rebalancer.planner import PlanScope, VettedPlan, plan_moves
 from swarmlab.manager.rebalancer.rebalancer import Rebalancer
 from swarmlab.manager.rebalancer.room import MAKE_ROOM, plan_room
-from swarmlab.manager.rebalancer.state import MoveBudget, PlanRecord, format_settings
+from swarmlab.manager.rebalancer.rules import UNREADABLE_IMAGE, SlotRules
+from swarmlab.manager.rebalancer.settings import format_settings
+from swarmlab.manager.rebalancer.state import MoveBudget, PlanRecord
 from swarmlab.manager.rebalancer.triggers import find_waiting
-from swarmlab.plugin import Host, Move, Strategy, Trigger
+from swarmlab.manager.scheduler.view import to_service_view, to_task_view
+from swarmlab.plugin import Host, Move, ServiceView, Strategy, Trigger
+from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
 from swarmlab.store import Snapshot
 
 #: Shown plans that are kept, by check index.
 MAX_SHOWN_PLANS = 32
 #: Differences that an error lists.
 NAMED = 5
+#: The strategy that plans a second time, to show what a flag would gain.
+QUICK_STRATEGY = "rebalance"
 
 
 class _ShownPlan(NamedTuple):
@@ -62,7 +69,7 @@ class ManualPlans(Struct, eq=False):
         known.append(seen)
         while len(self.shown) > MAX_SHOWN_PLANS:
             self.shown.popitem(last=False)
-        return to_api_plan(plan)
+        return to_api_plan(plan._replace(notes=(*plan.notes, *self._find_gains(view, now, plan))))
 
     def validate_order(self, view: Snapshot, now: api.Instant, order: api.RebalanceOrder) -> VettedPlan:
         """Return the plan of an order if it may begin now.
@@ -93,7 +100,8 @@ class ManualPlans(Struct, eq=False):
                     "make a new plan, or send the moves of the plan"
                 )
             if known:
-                strategy, scope, wanted = known[-1]
+                # Plans with other flags may have the same check index.
+                strategy, scope, wanted = next((each for each in known[::-1] if each.scope == scope), known[-1])
         if order.given:
             wanted = tuple((move.task, move.target) for move in order.moves)
         plan = self._make_plan(view, now, strategy, scope)
@@ -133,7 +141,34 @@ class ManualPlans(Struct, eq=False):
             plans=tuple(
                 _report(record, executions.get(record.number)) for record in _all_records(state.plans, executions)
             ),
+            failures=state.failures,
+            unknown_images=self._find_unknown_images(now),
         )
+
+    def _find_unknown_images(self, now: api.Instant) -> tuple[api.ServiceId, ...]:
+        """Return the services that automatic plans leave alone only because of their images."""
+        if not self.rebalancer.is_automatic:
+            return ()
+        context = self.rebalancer.vetting_context(Trigger("drift"), now)
+        view, rules = context.snapshot, SlotRules(context)
+
+        def is_held(service: ServiceView) -> bool:
+            task = next((task for task in view.tasks_of(service.id) if is_healthy(view, task)), None)
+            why = rules.check_task(to_task_view(task, now), service) if task is not None else None
+            return why == UNREADABLE_IMAGE and not rules.check_service(service, context.trigger)
+
+        return tuple(service.id for service in view.services() if is_held(to_service_view(service)))
+
+    def _find_gains(self, view: Snapshot, now: api.Instant, plan: VettedPlan) -> Iterator[str]:
+        """Yield what the plan would reach if single replicas could move, too."""
+        # A strategy that searches in the background would lose its search.
+        if plan.strategy == QUICK_STRATEGY and any(str(ONLY_REPLICA) in each.reason for each in plan.kept):
+            wider = self._make_plan(
+                view, now, plan.strategy, plan.scope._replace(allow=(*plan.scope.allow, ONE_REPLICA))
+            )
+            if wider.after < plan.after:
+                moves = f"{len(wider.moves)} move{'s' * (len(wider.moves) != 1)}"
+                yield f"with --allow {ONE_REPLICA}, {moves} would lower the imbalance to {wider.after:.3g}"
 
     def _make_plan(self, view: Snapshot, now: api.Instant, name: str, scope: PlanScope) -> VettedPlan:
         strategy = self._find_strategy(name or (MAKE_ROOM if scope.room_for else ""))
@@ -168,7 +203,8 @@ def _scope(view: Snapshot, order: api.RebalanceOrder) -> PlanScope:
     for node in order.nodes:
         if view.node(node) is None:
             raise api.NotFound(f"node {node} not found")
-    return PlanScope(tuple(sorted(set(order.services))), tuple(sorted(set(order.nodes))), order.repair, order.room_for)
+    services, nodes = tuple(sorted(set(order.services))), tuple(sorted(set(order.nodes)))
+    return PlanScope(services, nodes, order.repair, order.room_for, order.allow, order.shared)
 
 
 def _pairs(plan: VettedPlan) -> tuple[tuple[api.TaskId, api.NodeId], ...]:
@@ -177,7 +213,9 @@ def _pairs(plan: VettedPlan) -> tuple[tuple[api.TaskId, api.NodeId], ...]:
 
 def to_api_plan(plan: VettedPlan) -> api.RebalancePlan:
     """Convert the plan to its API message."""
-    moves = [api.RebalanceMove(**_move_fields(move), gain=move.gain, cost=move.cost) for move in plan.moves]
+    moves = [
+        api.RebalanceMove(**_move_fields(move), gain=move.gain, cost=move.cost, order=move.order) for move in plan.moves
+    ]
     kept = [api.RebalanceKept(service=each.service, reason=each.reason) for each in plan.kept]
     kept += [
         api.RebalanceKept(service=move.service, task=move.task, target=move.to, reason=str(move.why))
@@ -192,6 +230,7 @@ def to_api_plan(plan: VettedPlan) -> api.RebalancePlan:
         imbalance_before=plan.before,
         imbalance_after=plan.after,
         searching=plan.again > 0,
+        notes=plan.notes,
     )
 
 
@@ -253,8 +292,14 @@ def _report(record: PlanRecord, execution: PlanExecution | None) -> api.Rebalanc
         record = execution.record
     record = replace(record, moved=execution.count(MOVED), failed=execution.count(FAILED))
     results = tuple(
-        api.RebalanceResult(**_move_fields(move), slot=move.slot, outcome=move.outcome, why=str(move.why))
-        for move in execution.moves.values()
+        api.RebalanceResult(
+            **_move_fields(move),
+            slot=move.slot,
+            outcome=move.outcome,
+            why=str(move.why),
+            new_task=execution.new_tasks.get(place, api.TaskId("")),
+        )
+        for place, move in enumerate(execution.moves)
     )
     return api.RebalanceReport(**asdict(record), results=results)
 

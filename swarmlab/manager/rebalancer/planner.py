@@ -1,7 +1,7 @@
 """Makes a plan: tells the strategy what may move, checks its moves, and arranges them in rounds."""
 
 import random
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -9,29 +9,22 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.quantities import format_duration
-from swarmlab.manager.orchestrator.slot_reconciler import (
-    STOP_FIRST,
-    TASK_GONE,
-    blocking_reason,
-    max_unavailable,
-    update_order,
-)
+from swarmlab.manager.moves import STOP_FIRST, TASK_GONE, max_unavailable
+from swarmlab.manager.orchestrator.slot_reconciler import blocking_reason
 from swarmlab.manager.orchestrator.slots import ServiceContexts, SlotKey, created_at, tasks_at
-from swarmlab.manager.rebalancer.state import MoveBudget, MoveRecord, RebalancerState
+from swarmlab.manager.rebalancer.notes import write_notes, write_usage_note
+from swarmlab.manager.rebalancer.rules import ExcludedTasks, SlotRules, VettingContext
+from swarmlab.manager.rebalancer.settings import with_settings
+from swarmlab.manager.rebalancer.state import MoveBudget
 from swarmlab.manager.scheduler.node_columns import LOSSES
 from swarmlab.manager.scheduler.scheduler import SchedulerColumns
 from swarmlab.manager.scheduler.view import SchedulerView, to_service_view, to_task_view
 from swarmlab.plugin import (
     Host,
     Move,
-    MoveRules,
     Moves,
     Placement,
-    ServiceView,
     Strategy,
-    TaskView,
-    Trigger,
     UnmovedService,
 )
 from swarmlab.store import Snapshot, apply
@@ -57,6 +50,17 @@ class PlanScope(NamedTuple):
     repair: bool = False
     #: Only make room for the waiting tasks of these services.
     room_for: tuple[api.ServiceId, ...] = ()
+    #: In addition to the settings of these names.
+    allow: tuple[str, ...] = ()
+    shared: tuple[str, ...] = ()
+
+    def widen(self, context: VettingContext) -> VettingContext:
+        """Return the context with `allow` and `shared` in its settings. Raises `InvalidSpec` for a wrong value."""
+        if not self.allow and not self.shared:
+            return context
+        before = context.state.settings
+        more = {"allow": ",".join((before.allow, *self.allow)), "shared": ",".join((before.shared, *self.shared))}
+        return context._replace(state=replace(context.state, settings=with_settings(before, more)))
 
 
 EVERYTHING = PlanScope()
@@ -86,77 +90,18 @@ class VettedPlan(NamedTuple):
     faults: tuple[api.PluginError, ...] = ()
     #: If more than 0, the strategy is still computing: request the plan again after this time.
     again: api.Duration = api.Duration(0)
-
-
-class VettingContext(NamedTuple):
-    """What moves are vetted against, besides the strategy's view."""
-
-    snapshot: Snapshot
-    state: RebalancerState
-    trigger: Trigger
-    #: Flapping nodes.
-    flapping: Collection[api.NodeId]
-    now: api.Instant
-
-
-#: {task that must stay: why}
-_Excluded = Mapping[api.TaskId, api.Reason]
-
-
-class SlotRules(MoveRules):
-    """All rules for moves at one instant: those of the labels, and those that need the earlier moves of a slot."""
-
-    def __init__(self, state: RebalancerState, now: api.Instant, excluded: _Excluded = MappingProxyType({})) -> None:
-        self._settings, self._now, self._excluded = state.settings, now, excluded
-        #: When the first of the tasks that had to stay for now may move; None if there was none.
-        self.next_movable: api.Instant | None = None
-        #: The last move of each slot, and of each slot from each node.
-        self._last: dict[tuple[api.ServiceId, int], MoveRecord] = {}
-        self._last_from: dict[tuple[api.ServiceId, int, api.NodeId], MoveRecord] = {}
-        for move in state.made:
-            self._last[move.service, move.slot] = move
-            if not move.undone:
-                self._last_from[move.service, move.slot, move.source] = move
-
-    def check_task(self, task: TaskView, service: ServiceView) -> api.Reason | None:
-        why = super().check_task(task, service) or self._excluded.get(task.id)
-        if why:
-            return why
-        settings, last = self._settings, self._last.get((task.service, task.slot))
-        moved_at = None if last is None or last.undone else last.at
-        grown = api.after(api.Instant(self._now - task.age), settings.min_age)
-        free = grown if moved_at is None else max(grown, api.after(moved_at, settings.cooldown))
-        if free <= self._now:
-            return None
-        self.next_movable = free if self.next_movable is None else min(free, self.next_movable)
-        if moved_at is None or self._now < grown:
-            ages = format_duration(_rounded(task.age)), format_duration(settings.min_age)
-            return api.Reason("recent", "it is {} old, wanted: {}", ages)
-        times = self._ago(moved_at), format_duration(settings.cooldown)
-        return api.Reason("recent", "its slot was moved {}, and stays for {}", times)
-
-    def check_return(self, move: Move) -> api.Reason | None:
-        """Return why the slot must not go back to the node `move.to` yet; None if it may."""
-        last = self._last_from.get((move.service, move.slot, move.to))
-        if last is None or self._now >= api.after(last.at, self._settings.no_return):
-            return None
-        return api.Reason("recent", "its slot was moved away from there {}", (self._ago(last.at),))
-
-    def _ago(self, at: api.Instant) -> str:
-        return f"{format_duration(_rounded(api.between(at, self._now)))} ago"
-
-
-def _rounded(duration: api.Duration) -> api.Duration:
-    """Round down to seconds, for texts."""
-    return api.Duration(duration - duration % api.SECOND)
+    scope: PlanScope = EVERYTHING
+    #: What a user has to know before the moves are made.
+    notes: tuple[str, ...] = ()
 
 
 class MoveChecks:
     """Checks of single moves that do not depend on free resources. Valid for one snapshot and instant."""
 
     def __init__(self, context: VettingContext) -> None:
-        self._snapshot, _, self._trigger, self._flapping, self._now = context
-        self.rules = SlotRules(context.state, context.now)
+        self._snapshot, self._trigger, self._now = context.snapshot, context.trigger, context.now
+        self._flapping = context.flapping
+        self.rules = SlotRules(context)
         replicated = [service.id for service in self._snapshot.services() if service.spec.replicated is not None]
         self._service_contexts = ServiceContexts(self._snapshot, frozenset(replicated), context.now)
 
@@ -173,7 +118,9 @@ class MoveChecks:
         why = self.rules.check_service(to_service_view(service), self._trigger)
         if not why and move.to in self._flapping:
             why = api.Reason("target", "the target is flapping")
-        if not why and update_order(service) == STOP_FIRST and max_unavailable(service) < 1:
+        if not why and (target := snapshot.node(move.to)) is not None:
+            why = self.rules.check_target(service.id, target)
+        if not why and move.order == STOP_FIRST and max_unavailable(service) < 1:
             why = api.Reason("policy", "it would have to stop first, but the service allows no unavailable replica")
         return why
 
@@ -201,15 +148,14 @@ def plan_moves(
     host: Host,
     strategy: Strategy,
     scope: PlanScope = EVERYTHING,
-    excluded: _Excluded = MappingProxyType({}),
+    excluded: ExcludedTasks = MappingProxyType({}),
 ) -> VettedPlan:
     """Request moves from the strategy, check each, and arrange them. The same cluster gives the same plan."""
-    snapshot = context.snapshot
-    checks = MoveChecks(context)
-    rules = SlotRules(context.state, context.now, excluded)
+    snapshot, context = context.snapshot, scope.widen(context)
+    checks, rules = MoveChecks(context), SlotRules(context, excluded)
     view = _strategy_view(context, host, scope, rules)
     wanted = host.rebalance(view, context.trigger, strategy)
-    moves = [_with_task(move, snapshot) for move in wanted.moves]
+    moves = [_with_task(move, snapshot, rules) for move in wanted.moves]
     within = [move for move in moves if not scope.nodes or {move.to, move.source} & set(scope.nodes)]
     # A strategy that places and moves tasks with a declared aim does not undo its own moves.
     # It cannot undo moves that make room either: the waiting tasks take that room.
@@ -234,10 +180,12 @@ def plan_moves(
         next_movable=min((at for at in (rules.next_movable, vetting.next_movable) if at is not None), default=None),
         faults=host.caller.pop_faults(),
         again=wanted.again,
+        scope=scope,
+        notes=(*write_notes(vetting.moves, snapshot, rules, context.now), *write_usage_note(view)),
     )
 
 
-def _strategy_view(context: VettingContext, host: Host, scope: PlanScope, rules: MoveRules) -> SchedulerView:
+def _strategy_view(context: VettingContext, host: Host, scope: PlanScope, rules: SlotRules) -> SchedulerView:
     """Return the cluster with what may move: flapping nodes are `suspect`, and `move_rules` has all rules."""
     columns = SchedulerColumns()
     columns.reset(context.snapshot)
@@ -248,15 +196,19 @@ def _strategy_view(context: VettingContext, host: Host, scope: PlanScope, rules:
     rng = random.Random(context.snapshot.version)
     view = columns.cluster_view(context.snapshot, context.now, rng, host, scope.services or None)
     view.move_rules = rules
+    if (closed := rules.closed_nodes(view.nodes)) is not None:
+        view.close_nodes(closed)
     return view
 
 
-def _with_task(move: Move, snapshot: Snapshot) -> Move:
-    """Return the move with the service, slot and node of its task."""
+def _with_task(move: Move, snapshot: Snapshot, rules: SlotRules) -> Move:
+    """Return the move with the service, slot and node of its task, and with its order."""
     task = snapshot.task(move.task)
     assert task is not None, f"task {move.task} is gone in the middle of a plan"
+    service = snapshot.service(task.service_id)
     return replace(
         move,
+        order=rules.order_of(service) if service is not None else "",
         service=task.service_id,
         slot=task.slot,
         source=task.node_id,
@@ -417,8 +369,7 @@ class _Vetting:
         The others use its room. Its new task starts once they have left the target.
         """
         for move in waiting:
-            service = self._context.snapshot.service(move.service)
-            if self._detours == DETOURS or service is None or update_order(service) != STOP_FIRST:
+            if self._detours == DETOURS or move.order != STOP_FIRST:
                 continue
             self._detours += 1
             reason = f"{move.reason}; it stops first, since no node has room to wait"
@@ -437,12 +388,14 @@ class _Vetting:
         """Return {task: reason} of the moves that the placement strategy would undo.
 
         For each service, it places the moved tasks as if they were new, after all other moves. It must not put them
-        back on the nodes that they come from.
+        back on the nodes that they come from. A strategy that spreads tasks has no aim for the only one of a service.
         """
         undone: dict[api.TaskId, api.Reason] = {}
         if self._placing is None:
             return undone
         for service in sorted({move.service for move in found.moves}):
+            if self._placing.aim == "spread" and self._view.services[service].replicas < 2:
+                continue
             own = [move for move in found.moves if move.service == service]
             branch = found.view.without_tasks(move.task for move in own)
             plan = self._host.would_place([branch.group_of(service, len(own))], branch)
@@ -510,7 +463,7 @@ def _imbalance_after(
     tasks = [(snapshot.task(move.task), move.to) for move in moves]
     groups = [(api.Update(replace(task, node_id=to)),) for task, to in tasks if task is not None]
     moved = context._replace(snapshot=apply(snapshot, groups, context.now, snapshot.version + 1).snapshot)
-    rules = SlotRules(context.state, context.now)
+    rules = SlotRules(moved)
     return host.rebalance(_strategy_view(moved, host, scope, rules), context.trigger, strategy).imbalance_before
 
 

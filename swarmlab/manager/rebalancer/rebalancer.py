@@ -9,21 +9,25 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
 from swarmlab.component import CancelTimer, Effect, Event, Proposed, Record, SetTimer, TimerFired
-from swarmlab.manager.orchestrator import MoveFailed, MovesQueued
-from swarmlab.manager.orchestrator.slot_reconciler import is_move
-from swarmlab.manager.orchestrator.slots import has_stopped
-from swarmlab.manager.rebalancer.plan_executor import MOVED, UNDER_WAY, PlanExecutor
-from swarmlab.manager.rebalancer.planner import SlotRules, VettedPlan, VettingContext, plan_moves
-from swarmlab.manager.rebalancer.room import MAKE_ROOM, plan_room
-from swarmlab.manager.rebalancer.state import (
-    AUTO,
-    PLAN,
-    RESOURCE_ID,
-    RebalancerSettings,
-    RebalancerState,
-    format_settings,
-    load_state,
+from swarmlab.manager.moves import (
+    ORCHESTRATOR,
+    PROMISE_KIND,
+    REBALANCER,
+    MoveBegun,
+    MoveEnded,
+    MovesQueued,
+    load_promise,
+    promise_id,
 )
+from swarmlab.manager.orchestrator.slots import has_stopped
+from swarmlab.manager.rebalancer.oscillation import OscillationDetector
+from swarmlab.manager.rebalancer.plan_execution import MOVED, UNDER_WAY
+from swarmlab.manager.rebalancer.plan_executor import PlanExecutor
+from swarmlab.manager.rebalancer.planner import VettedPlan, plan_moves
+from swarmlab.manager.rebalancer.room import MAKE_ROOM, plan_room
+from swarmlab.manager.rebalancer.rules import SlotRules, VettingContext
+from swarmlab.manager.rebalancer.settings import AUTO, PLAN, TRIAL, RebalancerSettings, format_settings
+from swarmlab.manager.rebalancer.state import RESOURCE_ID, RebalancerState, load_state
 from swarmlab.manager.rebalancer.triggers import FLAP_MEMORY, FLAPS, PendingTriggers, RoomQueue, waits_for_room
 from swarmlab.manager.scheduler.scheduler import fault_records
 from swarmlab.manager.scheduler.view import to_service_view
@@ -34,8 +38,13 @@ from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
 #: least time between two plans without a trigger.
 MAX_SETTLE_PERIODS = 10
 
-_SETTLE, _STABLE = "settle", "stable"
+#: Time between two requests for samples of the usage.
+USAGE_INTERVAL = api.Duration(15 * api.SECOND)
+
+_SETTLE, _STABLE, _USAGE = "settle", "stable", "usage"
 _DRIFT, _SCHEDULE, _HOURS, _LATER, _ROOM = "drift", "schedule", "hours", "later", "room"
+#: Settings that decide which tasks may move.
+_WIDENING = ("allow", "shared", "only-labelled")
 _UPDATING = (api.UpdateState.UPDATING, api.UpdateState.ROLLBACK_STARTED)
 
 
@@ -66,9 +75,10 @@ class Rebalancer:
         settle: A plan is made once no trigger came for this long.
         goes_on: Continue the term of an earlier rebalancer: do not plan because the term starts.
         witness: Called with each automatic plan.
+        mover: Name of the component that makes the moves.
     """
 
-    name = "rebalancer"
+    name = REBALANCER
 
     def __init__(
         self,
@@ -77,8 +87,10 @@ class Rebalancer:
         settle: api.Duration = api.SECOND,
         goes_on: bool = False,
         witness: Callable[[PlanWithContext], None] | None = None,
+        mover: str = ORCHESTRATOR,
     ) -> None:
         self._host = host
+        self._mover = mover
         self._on_plan = witness
         self._goes_on = goes_on
         self._settle = settle
@@ -89,11 +101,10 @@ class Rebalancer:
         self._view = view
         self._term += 1
         self.state: RebalancerState = load_state(view)
-        settings = self.state.settings
-        self._triggers = PendingTriggers(view, self.state.suspects, settings.stable, now)
+        self._triggers = PendingTriggers(view, self.state.suspects, self.state.settings, now)
         self._executor: PlanExecutor | None = None
-        if any(plan.state == UNDER_WAY for plan in self.state.plans[-1:]) or any(map(is_move, view.tasks())):
-            self._executor = PlanExecutor(self._term, view)
+        if any(plan.state == UNDER_WAY for plan in self.state.plans[-1:]):
+            self._executor = PlanExecutor(self._term, self._mover)
         self._oscillation = OscillationDetector()
         #: Moves of the last plan that are not made, by reason.
         self.blocked_moves: Counter[api.ReasonCode] = Counter()
@@ -122,7 +133,7 @@ class Rebalancer:
     def plan_executor(self) -> PlanExecutor:
         """Carries out plans. An idle rebalancer has none until one is needed."""
         if self._executor is None:
-            self._executor = PlanExecutor(self._term, self._view)
+            self._executor = PlanExecutor(self._term, self._mover)
         return self._executor
 
     @property
@@ -132,11 +143,11 @@ class Rebalancer:
     @property
     def is_automatic(self) -> bool:
         """Whether plans are made without a request."""
-        return self.mode == AUTO
+        return self.mode in (AUTO, TRIAL)
 
     @property
     def mode(self) -> str:
-        """The mode: "auto" or "plan". If it is not set, "auto" if there is a rebalance strategy."""
+        """The mode: "auto", "trial" or "plan". If it is not set, "auto" if there is a rebalance strategy."""
         return self.state.settings.mode or (AUTO if self._host.registry.rebalance_strategy is not None else PLAN)
 
     @property
@@ -165,7 +176,7 @@ class Rebalancer:
 
     def vetting_context(self, trigger: Trigger, now: api.Instant) -> VettingContext:
         """Return the context in which a plan is vetted now."""
-        return VettingContext(self._view, self.state, trigger, self.flapping, now)
+        return VettingContext(self._view, self.state, trigger, self.flapping, now, self._triggers.arrivals.arrived)
 
     # --- events
 
@@ -190,10 +201,12 @@ class Rebalancer:
             case TimerFired(name=timer):
                 return self._on_timer(timer, now)
             case MovesQueued(tasks):
-                self.plan_executor.tracker.set_queued(tasks)
-            case MoveFailed(task, why):
+                self.plan_executor.on_queued(tasks)
+            case MoveBegun():
+                self.plan_executor.on_begun(event)
+            case MoveEnded():
                 context = self.vetting_context(Trigger("drift"), now)
-                return self._run_executor(self.plan_executor.fail_move(task, why, context), now)
+                return self._run_executor(self.plan_executor.on_ended(event, context), now)
         return ()
 
     def _begin_term(self, view: Snapshot, now: api.Instant) -> Iterator[Effect]:
@@ -205,9 +218,17 @@ class Rebalancer:
                 self._replan = True
                 yield SetTimer(_SETTLE, api.after(now, self._settle))
             yield from self._set_schedule_timer(now)
-        if self.flapping:
+        if self.flapping or self._triggers.arrivals.arrived:
             yield from self._set_stable_timer()
         yield from self._set_room_timer(api.after(now, self._settle))
+        yield from self._read_usage(now)
+
+    def _read_usage(self, now: api.Instant) -> Iterator[Effect]:
+        """Request samples now and then. A source collects them in the background, but only while they are requested."""
+        if self._host.real_time and self._host.hooks.usages:
+            self._host.usage(now)
+            yield from fault_records(self._host)
+            yield SetTimer(_USAGE, api.after(now, USAGE_INTERVAL))
 
     def _on_timer(self, timer: str, now: api.Instant) -> Iterator[Effect]:
         match timer:
@@ -216,6 +237,11 @@ class Rebalancer:
             case "answer":
                 context = self.vetting_context(Trigger("manual"), now)
                 yield from self._run_executor(self.plan_executor.fail_unanswered(context), now)
+            case "usage":
+                yield from self._read_usage(now)
+            case "pace":
+                context = self.vetting_context(Trigger("drift"), now)
+                yield from self._run_executor(self.plan_executor.continue_plan(context), now)
             case "stable":
                 before = self.flapping
                 self._triggers.arrivals.release_stable_nodes(now)
@@ -251,7 +277,7 @@ class Rebalancer:
                         yield from self._set_room_timer(api.after(now, self._settle))
                     if not watching:
                         continue
-                    if self._executor is not None and self._executor.apply_change(change):
+                    if self._executor is not None and self._executor.is_part(task):
                         moves = True
                     else:
                         self._triggers.apply_task_change(change)
@@ -261,12 +287,17 @@ class Rebalancer:
                     nodes = True
                     self._triggers.apply_change(change, now)
                     self._undo_moves(change, changed)
+                    self._forget_failures(change)
                 case api.Service() as service:
                     self._triggers.apply_change(change, now)
+                    self._forget_failures(change)
                     if service.id in self._blocking and _update_ended(change):
                         yield from self._plan_again(now)
                 case api.Resource() as resource if resource.id == RESOURCE_ID:
                     state_changed = True
+                case api.Resource() as resource if resource.kind == PROMISE_KIND:
+                    if any(resource.id == promise_id(each) for each in self._blocking):
+                        yield from self._plan_again(now)
                 case api.Cluster():
                     yield from self._on_cluster_change(now)
                 case _:
@@ -298,8 +329,18 @@ class Rebalancer:
             stopped = api.is_stopped_by_user(node)
             self.plan_executor.state_writer.enqueue(lambda state: state.without_moves_to(node.id, stopped=stopped))
 
+    def _forget_failures(self, change: api.Change) -> None:
+        """Drop the failed moves of a service or node that is gone, and of a service whose tasks have a new spec."""
+        new, old = change.object, change.old
+        if not any(new.id in (each.service, each.target) for each in self.state.failures):
+            return
+        is_updated = isinstance(new, api.Service) and isinstance(old, api.Service) and new.spec.task != old.spec.task
+        if is_updated or change.kind == api.ChangeKind.REMOVED:
+            self.plan_executor.state_writer.enqueue(lambda state: state.without_failures(new.id))
+
     def _on_cluster_change(self, now: api.Instant) -> Iterator[Effect]:
         """Plan again if the rebalance strategy changed: the new one may see an imbalance where the old one saw none."""
+        yield from self._read_usage(now)
         before, self._rebalance_strategy = self._rebalance_strategy, self._host.registry.rebalance_strategy
         if before is not self._rebalance_strategy:
             yield from self._set_schedule_timer(now)
@@ -322,8 +363,8 @@ class Rebalancer:
     def _reload_state(self, now: api.Instant) -> Iterator[Effect]:
         """Load the state from the store, where an operator may have changed it."""
         before, self.state = self.state, load_state(self._view)
-        auto = before.settings.mode or self.mode
-        self._triggers.arrivals.stable = self.state.settings.stable
+        mode = before.settings.mode or self.mode
+        self._triggers.arrivals.settings = self.state.settings
         if self.state.blocking_reason and not before.blocking_reason:
             event = "rebalance-paused" if self.state.paused else "rebalance-halted"
             yield Record(event, {"reason": self.state.blocking_reason})
@@ -334,12 +375,16 @@ class Rebalancer:
             yield Record("rebalance-resumed", {})
             self._replan = self._replan or self.is_automatic
             yield from self._start_settle_timer(now)
+        elif len(self.state.failures) < len(before.failures):
+            yield from self._plan_again(now)
         if before.settings != self.state.settings:
             new = format_settings(self.state.settings)
             old = format_settings(before.settings)
             yield Record("rebalance-settings", {key: new[key] for key in new if new[key] != old[key]})
             yield from self._set_schedule_timer(now)
-            if self.is_automatic and auto != AUTO:
+            if before.settings.return_wait != self.state.settings.return_wait:
+                yield from self._set_stable_timer()
+            if self.is_automatic and (mode != self.mode or any(new[key] != old[key] for key in _WIDENING)):
                 self._replan = True
             yield from self._start_settle_timer(now)
         if before.settings != self.state.settings or before.blocking_reason != self.state.blocking_reason:
@@ -417,10 +462,12 @@ class Rebalancer:
             self._waiting.put_back(waiting)
             yield from self._set_room_timer(api.after(now, plan.again))
             return
-        yield self._plan_record(trigger, plan, begins=bool(plan.moves))
-        if plan.moves:
+        begins = bool(plan.moves) and self.mode != TRIAL
+        yield self._plan_record(trigger, plan, begins=begins)
+        if begins:
             yield from self._run_executor(self.plan_executor.begin(plan, context), now)
         else:
+            yield from _trial_records(plan)
             self._waiting.postpone(plan.next_movable)
         yield from self._set_room_timer(soon)
 
@@ -458,7 +505,7 @@ class Rebalancer:
             return
         self._blocking = self._blocking_objects(plan, trigger)
         halted = self._oscillation.check(plan, self.state.settings.halt_after, chained=chained)
-        begins = bool(plan.moves) and not halted
+        begins = bool(plan.moves) and not halted and self.mode != TRIAL
         if plan.moves or plan.refused or plan.kept or trigger.kind != "drift":
             yield self._plan_record(trigger, plan, begins=begins)
         if halted:
@@ -469,6 +516,8 @@ class Rebalancer:
         yield from self._set_later_timer(plan, now)
         if begins:
             yield from self._run_executor(self.plan_executor.begin(plan, self.vetting_context(trigger, now)), now)
+        else:
+            yield from _trial_records(plan)
 
     def _on_plan_requested(self, plan: VettedPlan, now: api.Instant) -> Iterator[Effect]:
         trigger = Trigger("manual")
@@ -504,7 +553,7 @@ class Rebalancer:
             "kept": [{"service": kept.service, "reason": kept.reason} for kept in plan.kept],
             "refused": [{"task": move.task, "to": move.to, "why": str(move.why)} for move in plan.refused],
         }
-        return Record("rebalance-plan", fields)
+        return Record("rebalance-plan", fields | ({"notes": list(plan.notes)} if plan.notes else {}))
 
     def _run_executor(self, effects: Iterator[Effect], now: api.Instant) -> Iterator[Effect]:
         """Return the effects of the plan executor. If they end a plan that moved a task, request the next plan."""
@@ -513,10 +562,11 @@ class Rebalancer:
         if (
             self.plan_executor.execution is None
             and execution is not None
-            and execution.count(MOVED)
+            and (execution.count(MOVED) or execution.has_lasting_failure)
             and self.is_automatic
         ):
-            self._replan = self._chained = True
+            # After a failure, other nodes or tasks may do. Such plans count as failed ones, not as oscillation.
+            self._replan, self._chained = True, not execution.has_lasting_failure
         if busy and not self.plan_executor.is_busy:
             yield from self._start_settle_timer(now)
 
@@ -527,17 +577,28 @@ class Rebalancer:
             yield SetTimer(_LATER, max(plan.next_movable, api.after(now, MAX_SETTLE_PERIODS * self._settle)))
 
     def _blocking_objects(self, plan: VettedPlan, trigger: Trigger) -> frozenset[api.NodeId | api.ServiceId]:
-        rules = SlotRules(self.state, api.Instant(0))
+        rules = SlotRules(self.vetting_context(trigger, api.Instant(0)))
         services = {kept.service for kept in plan.kept} | {move.service for move in plan.refused}
         found = (self._view.service(each) for each in services)
         waiting = {
             service.id
             for service in found
-            if service is not None and not rules.check_service(to_service_view(service), trigger)
+            if service is not None
+            and (
+                load_promise(self._view, service.id).picks_task
+                or not rules.check_service(to_service_view(service), trigger)
+            )
         }
         if not waiting:
             return frozenset()
         return frozenset(waiting | set(trigger.nodes) | {move.to for move in plan.refused})
+
+
+def _trial_records(plan: VettedPlan) -> Iterator[Effect]:
+    """Yield a record of each move that a trial does not make."""
+    for move in plan.moves:
+        fields = {"task": move.task, "service": move.service, "slot": move.slot, "from": move.source, "to": move.to}
+        yield Record("rebalance-trial", {**fields, "order": move.order, "reason": move.reason})
 
 
 def _ended(change: api.Change) -> bool:
@@ -555,43 +616,3 @@ def _update_ended(change: api.Change) -> bool:
     assert isinstance(service, api.Service)
     status = service.update_status
     return isinstance(old, api.Service) and old.update_status != status and not (status and status.state in _UPDATING)
-
-
-class OscillationDetector:
-    """Detects plans that undo each other.
-
-    A plan is *chained* if only the end of the last plan triggered it. If all goes well, a chained plan moves no slot
-    back to the node that it came from, and finds less imbalance than the last plan found.
-    """
-
-    def __init__(self) -> None:
-        #: The imbalance that the last plan with moves found.
-        self._before = 0.0
-        #: Chained plans in a row that found no less imbalance.
-        self._fruitless = 0
-
-    def check(self, plan: VettedPlan, halt_after: int, *, chained: bool) -> str:
-        """Check the next plan. Return the reason to halt, or an empty text.
-
-        Args:
-            plan: The next plan.
-            halt_after: Halt after so many plans in a row without progress.
-            chained: Whether only the end of the last plan triggered this one.
-        """
-        if not chained:
-            self._fruitless = 0
-        elif plan.return_moves:
-            moves = "a slot" if plan.return_moves == 1 else f"{plan.return_moves} slots"
-            return f"oscillation: {plan.strategy} moves {moves} back to nodes that the last plans moved them from"
-        elif plan.moves and plan.before >= self._before:
-            self._fruitless += 1
-            if self._fruitless >= halt_after:
-                return (
-                    f"oscillation: {self._fruitless} plans of {plan.strategy} in a row did not reduce the imbalance: "
-                    f"it is {plan.before:g}, and was {self._before:g} before the last plan"
-                )
-        else:
-            self._fruitless = 0
-        if plan.moves:
-            self._before = plan.before
-        return ""

@@ -3,7 +3,8 @@
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.planner import EVERYTHING, PlanScope, VettedPlan, VettingContext, plan_moves
+from swarmlab.manager.rebalancer.planner import EVERYTHING, PlanScope, VettedPlan, plan_moves
+from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.state import MoveBudget
 from swarmlab.manager.rebalancer.triggers import RoomRequest
 from swarmlab.plugin import Host, Strategy, UnmovedService
@@ -37,5 +38,5 @@ def plan_room(
         gang_waits = f"all tasks of gang {waiting.gang} need room, or none moves"
         why = next((move.why for move in plan.refused), gang_waits)
         kept = plan.kept or tuple(UnmovedService(each, str(why)) for each in counts)
-        return plan._replace(moves=(), kept=kept, bound=0, after=plan.before)
+        return plan._replace(moves=(), notes=(), kept=kept, bound=0, after=plan.before)
     return plan

@@ -1,207 +1,24 @@
-"""State and settings of the rebalancer, as the store keeps them for the next leader.
+"""State of the rebalancer, as the store keeps them for the next leader.
 
 It is a resource with an extension of its own, as users may create them too, so it is replicated, part of snapshots, and
 visible in the resource API. It is not part of the cluster object, because each write would then make concurrent writes
 of that object fail, such as those of the key rotation or of an operator.
 """
 
-import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from difflib import get_close_matches
-from typing import Any, NamedTuple
+from functools import lru_cache
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.quantities import format_duration, parse_duration
+from swarmlab.api.quantities import format_duration
 from swarmlab.component import Effect, ProposalItem, ProposalQueue, Proposed
+from swarmlab.manager.moves import MOVE_TIMEOUT, load_promise
+from swarmlab.manager.rebalancer.settings import RebalancerSettings, format_settings, with_settings
 from swarmlab.store import Snapshot
-
-DAY = api.Duration(24 * api.HOUR)
-AUTO, PLAN = "auto", "plan"
-_CLOCK = re.compile(r"([01][0-9]|2[0-3]):([0-5][0-9])")
-
-
-class RebalancerSettings(api.Value, frozen=True, kw_only=True):
-    """Limits, times and mode of the rebalancer. They are saved in the store, so a new leader has them too."""
-
-    #: "auto": triggers lead to moves; "plan": only requests do; empty: "auto" if the cluster was started with a
-    #: rebalance strategy.
-    mode: str = ""
-    #: Length of the sliding window, and the most moves within it: of the cluster, of one service, to and from one node.
-    window: api.Duration = api.Duration(10 * api.MINUTE)
-    cluster_moves: int = 100
-    service_moves: int = 50
-    node_moves: int = 50
-    #: The most moves under way to one node at a time.
-    arrivals: int = 5
-    #: A slot that was moved stays for at least this long.
-    cooldown: api.Duration = api.Duration(10 * api.MINUTE)
-    #: A task is moved only once it is this old.
-    min_age: api.Duration = api.Duration(5 * api.SECOND)
-    #: A slot does not return to a node within this time after it was moved away from there.
-    no_return: api.Duration = api.HOUR
-    #: Halt after so many plans in a row that did not reduce the imbalance.
-    halt_after: int = 3
-    #: The least time between two plans that drift triggers.
-    drift: api.Duration = api.Duration(5 * api.MINUTE)
-    #: A flapping node that stays ready for this long is no longer flapping.
-    stable: api.Duration = api.MINUTE
-    #: Times of day, UTC, at which a plan is always made: "02:00,14:30".
-    schedule: str = ""
-    #: Time ranges of the day, UTC, in which automatic plans are allowed: "22:00-06:00"; empty: always.
-    hours: str = ""
-    #: Move tasks automatically so that waiting ones fit, in both modes.
-    make_room: bool = False
-
-    def is_open(self, now: api.Instant) -> bool:
-        """Return whether automatic plans are allowed at this time of day."""
-        time = now % DAY
-        return not self.hours or any(_within(time, time_range) for time_range in parse_time_ranges(self.hours))
-
-    def next_opening(self, now: api.Instant) -> api.Instant:
-        """Return the next start of a range of `hours`, after `now`."""
-        return min(_next(now, start) for start, _ in parse_time_ranges(self.hours))
-
-    def next_scheduled(self, now: api.Instant) -> api.Instant | None:
-        """Return the next time of the schedule after `now`; None without a schedule."""
-        return min((_next(now, time) for time in parse_times(self.schedule)), default=None)
-
-
-class _SettingFormat(NamedTuple):
-    """Parser and formatter of one kind of setting."""
-
-    parse: Callable[[str], Any]
-    format: Callable[[Any], str]
-
-
-def parse_times(text: str) -> tuple[int, ...]:
-    """Parse times of day such as "02:00,14:30" into nanoseconds since midnight.
-
-    Raises:
-        InvalidSpec: The text is not valid.
-    """
-    return tuple(_time(part, text, "times of day such as 02:00,14:30") for part in text.split(",") if part)
-
-
-def parse_time_ranges(text: str) -> tuple[tuple[int, int], ...]:
-    """Parse "22:00-06:00,12:00-13:00" into (start, end) in nanoseconds since midnight. An end may be on the next day.
-
-    Raises:
-        InvalidSpec: The text is not valid.
-    """
-    wanted = "time ranges such as 22:00-06:00"
-    found = []
-    for part in text.split(","):
-        if part:
-            start, _, end = part.partition("-")
-            found.append((_time(start, text, wanted), _time(end, text, wanted)))
-            if found[-1][0] == found[-1][1]:
-                raise api.InvalidSpec(f"{text!r}, wanted: {wanted}, each with an end that is not its start")
-    return tuple(found)
-
-
-def _time(text: str, whole: str, wanted: str) -> int:
-    match = _CLOCK.fullmatch(text.strip())
-    if match is None:
-        raise api.InvalidSpec(f"{whole!r}, wanted: {wanted} (UTC)")
-    return int(match[1]) * api.HOUR + int(match[2]) * api.MINUTE
-
-
-def _within(time: int, time_range: tuple[int, int]) -> bool:
-    start, end = time_range
-    return start <= time < end if start < end else not end <= time < start
-
-
-def _next(now: api.Instant, time: int) -> api.Instant:
-    at = now - now % DAY + time
-    return api.Instant(at if at > now else at + DAY)
-
-
-def _checked(parse: Callable[[str], object]) -> Callable[[str], str]:
-    def read(text: str) -> str:
-        parse(text)
-        return ",".join(part.strip() for part in text.split(",") if part.strip())
-
-    return read
-
-
-def _mode(text: str) -> str:
-    if text not in (AUTO, PLAN, ""):
-        raise api.InvalidSpec(f"{text!r}, wanted: {AUTO}, {PLAN}, or nothing for what the cluster was started with")
-    return text
-
-
-def _flag(text: str) -> bool:
-    if text not in ("true", "false"):
-        raise api.InvalidSpec(f"{text!r}, wanted: true or false")
-    return text == "true"
-
-
-def _number(least: int) -> Callable[[str], int]:
-    def read(text: str) -> int:
-        if not text.isascii() or not text.isdigit() or int(text) < least or len(text) > 9:
-            raise api.InvalidSpec(f"{text!r}, wanted: a whole number from {least} on")
-        return int(text)
-
-    return read
-
-
-def _duration(least: api.Duration) -> Callable[[str], api.Duration]:
-    def read(text: str) -> api.Duration:
-        duration = parse_duration(text)
-        if duration < least:
-            raise api.InvalidSpec(f"{text!r}, wanted: a duration of {format_duration(least)} or more")
-        return duration
-
-    return read
-
-
-_KINDS: Mapping[str, _SettingFormat] = {
-    "mode": _SettingFormat(_mode, str),
-    "window": _SettingFormat(_duration(api.SECOND), format_duration),
-    **{name: _SettingFormat(_number(0), str) for name in ("cluster-moves", "service-moves", "node-moves")},
-    "arrivals": _SettingFormat(_number(1), str),
-    **{
-        name: _SettingFormat(_duration(api.Duration(0)), format_duration)
-        for name in ("cooldown", "min-age", "no-return")
-    },
-    "halt-after": _SettingFormat(_number(1), str),
-    **{name: _SettingFormat(_duration(api.SECOND), format_duration) for name in ("drift", "stable")},
-    "schedule": _SettingFormat(_checked(parse_times), str),
-    "hours": _SettingFormat(_checked(parse_time_ranges), str),
-    "make-room": _SettingFormat(_flag, lambda flag: str(flag).lower()),
-}
-#: Names of all settings, in the order in which they are shown.
-KEYS = tuple(_KINDS)
-
-
-def with_settings(settings: RebalancerSettings, given: Mapping[str, str]) -> RebalancerSettings:
-    """Return the settings with changed values, such as {"window": "5m"}.
-
-    Raises:
-        InvalidSpec: A setting does not exist, or its value is not valid.
-    """
-    values: dict[str, Any] = {}
-    for key, text in given.items():
-        kind = _KINDS.get(key)
-        if kind is None:
-            near = get_close_matches(key, KEYS, n=2)
-            hint = api.did_you_mean(near)
-            raise api.InvalidSpec(f"there is no setting {key!r} of the rebalancer{hint}; there are: {', '.join(KEYS)}")
-        try:
-            values[key.replace("-", "_")] = kind.parse(text)
-        except api.InvalidSpec as error:
-            raise api.InvalidSpec(f"{key}: {error}") from error
-    return replace(settings, **values)
-
-
-def format_settings(settings: RebalancerSettings) -> dict[str, str]:
-    """Return {setting: its value as text}, as `with_settings` reads it."""
-    return {key: kind.format(getattr(settings, key.replace("-", "_"))) for key, kind in _KINDS.items()}
-
 
 #: Kind of the object. The ids are the same in every cluster, so the object cannot be created twice.
 KIND = "swarmlab.rebalancer"
@@ -211,6 +28,8 @@ RESOURCE_ID = api.ResourceId("swarmlabrebalancer0000001")
 PLANS = 10
 #: The most moves on record, however long the window is.
 MOVES = 2000
+#: The most failures on record.
+FAILURES = 200
 
 
 class MoveRecord(api.Value, frozen=True):
@@ -224,6 +43,11 @@ class MoveRecord(api.Value, frozen=True):
     target: api.NodeId
     #: The target was lost or drained later. Then the slot counts as not moved.
     undone: bool = False
+    #: Until then, the `delay` and `monitor` of its service hold up further moves.
+    rests_until: api.Instant = api.Instant(0)
+    #: Only if the mover picks the task. The orchestrator keeps both in the labels of the new task.
+    new_task: api.TaskId = api.TaskId("")
+    reason: str = ""
 
 
 class PlanRecord(api.Value, frozen=True, kw_only=True):
@@ -234,7 +58,7 @@ class PlanRecord(api.Value, frozen=True, kw_only=True):
     #: Kind of the trigger.
     trigger: str
     strategy: str
-    #: One of the states in `plan_records`.
+    #: One of the states in `plan_execution`.
     state: str = "under way"
     moves: int = 0
     moved: int = 0
@@ -257,6 +81,12 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
     plans: tuple[PlanRecord, ...] = ()
     #: Flapping nodes, by id.
     suspects: tuple[api.NodeId, ...] = ()
+    #: Moves that are not repeated, oldest first.
+    failures: tuple[api.FailedMove, ...] = ()
+    #: Automatic plans in a row that added to `failures`.
+    failed_plans: int = 0
+    #: Settings that flags of the last start have set. They do not hold beyond it.
+    from_flags: tuple[str, ...] = ()
 
     @property
     def blocking_reason(self) -> str:
@@ -272,13 +102,31 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
         """Return the state with further moves, and without those that are too old for every setting."""
         settings = self.settings
         reach = api.Duration(max(settings.window, settings.cooldown, settings.no_return))
-        kept = tuple(move for move in self.made if move.at > now - reach)
+        kept = tuple(move for move in self.made if move.at > now - reach or move.rests_until > now)
         return replace(self, made=(*kept, *moves)[-MOVES:])
 
-    def with_replaced(self, planned: api.TaskId, task: api.TaskId, slot: int) -> "RebalancerState":
-        """Return the state after another task than the planned one has left the node."""
-        made = tuple(replace(move, task=task, slot=slot) if move.task == planned else move for move in self.made)
-        return replace(self, made=made)
+    def with_last_move(self, of: api.TaskId, /, **changes: Any) -> "RebalancerState":
+        """Return the state with changed fields in the last move of this task."""
+        for at in reversed(range(len(self.made))):
+            if self.made[at].task == of:
+                return replace(self, made=(*self.made[:at], replace(self.made[at], **changes), *self.made[at + 1 :]))
+        return self
+
+    def with_failure(self, failure: api.FailedMove) -> "RebalancerState":
+        """Return the state with this failure, which replaces an earlier one of the same service and target."""
+        others = (each for each in self.failures if (each.service, each.target) != (failure.service, failure.target))
+        return replace(self, failures=(*others, failure)[-FAILURES:])
+
+    def without_failures(self, key: str) -> "RebalancerState":
+        """Return the state without the failures of this service or node."""
+        return replace(self, failures=tuple(each for each in self.failures if key not in (each.service, each.target)))
+
+    def with_result(self, plan: PlanRecord, *, has_failed: bool) -> "RebalancerState":
+        """Return the state after the end of an automatic plan. It is halted after `halt-after` failed ones in a row."""
+        count = self.failed_plans + 1 if has_failed else 0 if plan.moved else self.failed_plans
+        halts = has_failed and count >= self.settings.halt_after and not self.blocking_reason
+        halted = f"moves failed in {count} plans in a row; the last one: {plan.why}" if halts else self.halted
+        return replace(self, failed_plans=count, halted=halted)
 
     def without_moves_to(self, node: api.NodeId, *, stopped: bool) -> "RebalancerState":
         """Return the state after the node has lost its tasks: the slots that were moved to it count as not moved.
@@ -302,9 +150,26 @@ def load_state(view: Snapshot) -> RebalancerState:
     if found is None or found.payload is None:
         return RebalancerState()
     try:
-        return msgspec.json.decode(found.payload.value, type=RebalancerState)
+        return _decode(found.payload.value)
     except msgspec.DecodeError as error:
         return RebalancerState(halted=f"its state in resource {RESOURCE_ID} cannot be decoded: {error}")
+
+
+@lru_cache(4)
+def _decode(data: bytes) -> RebalancerState:
+    return msgspec.json.decode(data, type=RebalancerState)
+
+
+def find_move_of(view: Snapshot, task: api.Task) -> MoveRecord | None:
+    """Return the move that has made this task, if its mover sets no labels. It may not have reported the task yet."""
+    if not load_promise(view, task.service_id).picks_task:
+        return None
+    created = task.meta.created_at or api.Instant(0)
+    for move in reversed(load_state(view).made):
+        is_open = not move.new_task and move.at <= created < api.after(move.at, MOVE_TIMEOUT)
+        if move.new_task == task.id or (is_open and (move.service, move.target) == (task.service_id, task.node_id)):
+            return move
+    return None
 
 
 def encode_state(view: Snapshot) -> bytes:
@@ -457,14 +322,18 @@ def pause(view: Snapshot, reason: str) -> tuple[api.Changes, None]:
 
 
 def resume(view: Snapshot) -> tuple[api.Changes, None]:
-    """Resume a rebalancer that is paused or halted.
+    """Resume a rebalancer that is paused or halted. If it is neither, or was halted, allow the failed moves again.
 
     Raises:
-        Precondition: It is neither.
+        Precondition: There is nothing of all this.
     """
-    if not load_state(view).blocking_reason:
-        raise api.Precondition("the rebalancer is neither paused nor halted")
-    return state_changes(view, lambda state: replace(state, paused="", halted="")), None
+    before = load_state(view)
+    if not before.blocking_reason and not before.failures:
+        raise api.Precondition("the rebalancer is neither paused nor halted, and no move has failed")
+    failures = before.failures if before.paused else ()
+    return state_changes(
+        view, lambda state: replace(state, paused="", halted="", failures=failures, failed_plans=0)
+    ), None
 
 
 def configure(view: Snapshot, given: Mapping[str, str]) -> tuple[api.Changes, None]:
@@ -478,6 +347,17 @@ def configure(view: Snapshot, given: Mapping[str, str]) -> tuple[api.Changes, No
     settings = with_settings(load_state(view).settings, given)
 
     def change(state: RebalancerState) -> RebalancerState:
-        return replace(state, settings=settings)
+        return replace(state, settings=settings, from_flags=tuple(key for key in state.from_flags if key not in given))
 
     return state_changes(view, change), None
+
+
+def configure_start(view: Snapshot, flags: Mapping[str, str]) -> api.Changes:
+    """Set what the flags of this start say. Settings that only flags of the last start have set get their defaults.
+
+    Raises:
+        InvalidSpec: A value is not valid.
+    """
+    before, defaults = load_state(view), format_settings(RebalancerSettings())
+    settings = with_settings(before.settings, {**{key: defaults[key] for key in before.from_flags}, **flags})
+    return state_changes(view, lambda state: replace(state, settings=settings, from_flags=tuple(flags)))

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.manager.orchestrator.slots import is_live
+from swarmlab.manager.rebalancer.settings import RebalancerSettings
 from swarmlab.manager.scheduler.demand import group_of_service, is_active, occupies_node
 from swarmlab.plugin import Host, Trigger
 from swarmlab.store import Snapshot
@@ -27,13 +28,15 @@ class NodeArrivals:
     Args:
         view: The view at the start of the term.
         suspects: The flapping nodes at that time.
-        stable: A flapping node that stays schedulable for this long is no longer flapping.
+        settings: `stable` and `return_wait` count.
         now: The start of the term.
     """
 
-    def __init__(self, view: Snapshot, suspects: Iterable[api.NodeId], stable: api.Duration, now: api.Instant) -> None:
-        #: See `Args`. An operator may change it.
-        self.stable = stable
+    def __init__(
+        self, view: Snapshot, suspects: Iterable[api.NodeId], settings: RebalancerSettings, now: api.Instant
+    ) -> None:
+        #: An operator may change them.
+        self.settings = settings
         #: Nodes that were ever schedulable, or existed when the term began.
         self._known = {node.id for node in view.nodes()}
         self._schedulable = {node.id for node in view.nodes() if api.node_takes_tasks(node)}
@@ -44,9 +47,16 @@ class NodeArrivals:
         self._pending: dict[api.NodeId, str] = {}
         #: {flapping node: when it is released, None while it is away}
         self._flapping: dict[api.NodeId, api.Instant | None] = {
-            node: api.after(now, stable) if node in self._schedulable else None
+            node: api.after(now, settings.stable) if node in self._schedulable else None
             for node in suspects
             if node in self._known
+        }
+        #: {node whose `return_wait` is not over: (when it arrived, "join" or "return")}. The last change of a node
+        #: before this term may have been its return.
+        self._arrived: dict[api.NodeId, tuple[api.Instant, str]] = {
+            node.id: (at, "return")
+            for node in (view.nodes() if settings.return_wait else ())
+            if node.id in self._schedulable and now < (at := node.meta.updated_at or now) + settings.return_wait
         }
 
     def apply_change(self, change: api.Change, now: api.Instant) -> None:
@@ -61,6 +71,7 @@ class NodeArrivals:
         elif not there and node.id in self._schedulable:
             self._schedulable.discard(node.id)
             self._pending.pop(node.id, None)
+            self._arrived.pop(node.id, None)
             if node.id in self._flapping:
                 self._flapping[node.id] = None
         if change.kind == api.ChangeKind.REMOVED:
@@ -78,14 +89,21 @@ class NodeArrivals:
 
     def _on_schedulable(self, node: api.NodeId, now: api.Instant) -> None:
         self._schedulable.add(node)
+        kind = "return" if node in self._known else "join"
+        if self.settings.return_wait:
+            self._arrived[node] = now, kind
         if node in self._flapping:
-            self._flapping[node] = api.after(now, self.stable)
-        else:
-            self._pending[node] = "return" if node in self._known else "join"
+            self._flapping[node] = api.after(now, self.settings.stable)
+        elif not self.settings.return_wait:
+            self._pending[node] = kind
         self._known.add(node)
 
     def release_stable_nodes(self, now: api.Instant) -> None:
-        """Turn flapping nodes that were stable for long enough into arrivals."""
+        """Turn flapping nodes that were stable for long enough into arrivals, and nodes whose wait is over."""
+        for node, (since, kind) in list(self._arrived.items()):
+            if api.after(since, self.settings.return_wait) <= now:
+                del self._arrived[node]
+                self._pending[node] = kind
         for node, at in list(self._flapping.items()):
             if at is not None and at <= now:
                 del self._flapping[node]
@@ -101,14 +119,20 @@ class NodeArrivals:
         """Flapping nodes, sorted."""
         return tuple(sorted(self._flapping))
 
+    @property
+    def arrived(self) -> tuple[api.NodeId, ...]:
+        """Nodes whose `return_wait` is not over, sorted."""
+        return tuple(sorted(self._arrived))
+
     def released_at(self, node: api.NodeId) -> api.Instant | None:
         """Return when a flapping node is released if it stays schedulable; None while it is away."""
         return self._flapping.get(node)
 
     @property
     def next_release_time(self) -> api.Instant | None:
-        """The time at which the next flapping node is released."""
-        return min((at for at in self._flapping.values() if at is not None), default=None)
+        """The time at which the next flapping or waiting node is released."""
+        waits = (api.after(since, self.settings.return_wait) for since, _ in self._arrived.values())
+        return min((at for at in (*self._flapping.values(), *waits) if at is not None), default=None)
 
     def pop_pending(self) -> dict[api.NodeId, str]:
         """Return the arrivals as {node: "join" or "return"}, and clear them."""
@@ -126,8 +150,10 @@ class PendingTriggers:
     Args: as for `NodeArrivals`.
     """
 
-    def __init__(self, view: Snapshot, suspects: Iterable[api.NodeId], stable: api.Duration, now: api.Instant) -> None:
-        self.arrivals = NodeArrivals(view, suspects, stable, now)
+    def __init__(
+        self, view: Snapshot, suspects: Iterable[api.NodeId], settings: RebalancerSettings, now: api.Instant
+    ) -> None:
+        self.arrivals = NodeArrivals(view, suspects, settings, now)
         #: {kind: its nodes}, of all triggers except arrivals.
         self._pending: dict[str, set[api.NodeId]] = {}
         #: Tasks started or ended since the last plan, outside of its moves.

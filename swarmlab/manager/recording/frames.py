@@ -127,6 +127,8 @@ class MovesPlanned(Frame, tag="drew", frozen=True, kw_only=True):
     flapping: tuple[api.NodeId, ...] = ()
     #: (task, its new node)
     moves: tuple[tuple[api.TaskId, api.NodeId], ...] = ()
+    #: Nodes that have just joined or returned, and receive no tasks yet.
+    arrived: tuple[api.NodeId, ...] = ()
 
 
 class Gap(Frame, tag="missed", frozen=True, kw_only=True):

@@ -86,6 +86,7 @@ class DecisionRecorder:
                     trigger=context.trigger.kind,
                     nodes=context.trigger.nodes,
                     flapping=tuple(context.flapping),
+                    arrived=tuple(context.arrived),
                     moves=tuple((move.task, move.to) for move in plan.moves),
                 )
             )

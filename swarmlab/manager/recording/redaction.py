@@ -7,6 +7,8 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.manager.mounts import is_bound_volume
+from swarmlab.manager.moves import PROMISE_KIND
 from swarmlab.manager.rebalancer.state import RESOURCE_ID
 from swarmlab.manager.scheduler.run_times import RUN_TIMES_KIND
 
@@ -20,7 +22,7 @@ class Redactor:
     """Filter that removes from objects what may be secret and what no decision reads.
 
     Always removed: the data of secrets and configs; keys, tokens and certificates of the cluster; registry credentials;
-    options of drivers; payloads of resources, except the rebalancer's and the run times.
+    options of drivers, except where a volume's data is; payloads of resources, except those that decisions read.
 
     Args:
         salt: Secret bytes. What containers receive (values of environment variables, commands and arguments) is
@@ -77,7 +79,7 @@ class Redactor:
                 redacted = _redact_network(original)
             case api.Volume():
                 redacted = replace(original, spec=replace(original.spec, driver=_without_options(original.spec.driver)))
-            case api.Resource() if original.id == RESOURCE_ID or original.kind == RUN_TIMES_KIND:
+            case api.Resource() if original.id == RESOURCE_ID or original.kind in (RUN_TIMES_KIND, PROMISE_KIND):
                 pass
             case api.Resource() if original.payload is not None:
                 redacted = replace(original, payload=api.AnyValue(original.payload.type_url))
@@ -112,13 +114,14 @@ class Redactor:
         if self._salt is None:
             return redacted
         pairs = (line.partition("=") for line in spec.env)
+        check = spec.healthcheck
         hidden = (*spec.command, "", *spec.args, "", repr(spec.healthcheck))
         return replace(
             redacted,
             env=tuple(f"{name}={self._digest(value)}" for name, _, value in pairs),
             command=(),
             args=(self._digest("\0".join(hidden)),),
-            healthcheck=None,
+            healthcheck=api.HealthConfig(test=check.test[:1]) if check is not None else None,
         )
 
     def _digest(self, text: str) -> str:
@@ -130,7 +133,11 @@ def _redact_mount(mount: api.Mount) -> api.Mount:
     options = mount.volume_options
     if options is None or options.driver_config is None:
         return mount
-    return replace(mount, volume_options=replace(options, driver_config=_without_options(options.driver_config)))
+    driver = options.driver_config
+    kept = {key: value for key, value in driver.options.items() if key == "type"}
+    if is_bound_volume(driver):
+        kept |= {"o": "bind", "device": driver.options.get("device", "")}
+    return replace(mount, volume_options=replace(options, driver_config=api.Driver(driver.name, kept)))
 
 
 def _redact_network(network: api.Network) -> api.Network:

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.component import derived_rng
-from swarmlab.manager.orchestrator import MOVE_TO
+from swarmlab.manager.moves import MOVE_TO
 from swarmlab.manager.recording.frames import (
     AnyFrame,
     CommitFrame,

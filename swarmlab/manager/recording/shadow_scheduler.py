@@ -6,7 +6,8 @@ from typing import Any, NamedTuple
 
 from swarmlab import api
 from swarmlab.manager.rebalancer import load_state
-from swarmlab.manager.rebalancer.planner import VettedPlan, VettingContext, plan_moves
+from swarmlab.manager.rebalancer.planner import VettedPlan, plan_moves
+from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.recording.frames import MovesPlanned, RoundFrame
 from swarmlab.manager.scheduler.decision_history import DecisionHistory
 from swarmlab.manager.scheduler.demand import PendingTasks
@@ -108,7 +109,7 @@ class ShadowScheduler:
     def plan_moves(self, frame: MovesPlanned) -> VettedPlan:
         """Repeat a plan of moves. Raises PluginError if there is no rebalance strategy."""
         trigger = Trigger(frame.trigger, frame.nodes)
-        context = VettingContext(self._view, load_state(self._view), trigger, frame.flapping, frame.at)
+        context = VettingContext(self._view, load_state(self._view), trigger, frame.flapping, frame.at, frame.arrived)
         return plan_moves(context, self.host, self.host.registry.find_rebalance_strategy())
 
     def pop_faults(self) -> tuple[PluginError, ...]:

@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.orchestrator.slot_reconciler import MOVE_TO
+from swarmlab.manager.moves import MOVE_TO
 from swarmlab.manager.orchestrator.slots import age_key
 from swarmlab.plugin import (
     OWN,

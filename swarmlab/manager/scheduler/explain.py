@@ -8,7 +8,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.orchestrator.slot_reconciler import MOVE_REASON, MOVE_TO
+from swarmlab.manager.moves import MOVE_REASON, MOVE_TO
 from swarmlab.manager.orchestrator.slots import SlotKey, created_at, newest_task, restart_delay, restart_time, tasks_at
 from swarmlab.manager.scheduler.decision_history import (
     DecisionRecord,

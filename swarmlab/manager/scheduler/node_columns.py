@@ -12,7 +12,7 @@ import numpy.typing as npt
 from swarmlab import api
 from swarmlab.api import is_loss, node_takes_tasks
 from swarmlab.manager.constraint import attribute_text, attribute_texts
-from swarmlab.manager.orchestrator.slot_reconciler import MOVE_FROM
+from swarmlab.manager.moves import MOVE_FROM
 from swarmlab.manager.orchestrator.slots import SlotKey, tasks_at
 from swarmlab.manager.scheduler.demand import (
     GenericSupply,

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.component import Record
-from swarmlab.manager.orchestrator.slot_reconciler import MOVE_FROM, MOVE_REASON, MOVE_RELEASES, MOVE_TO
+from swarmlab.manager.moves import MOVE_FROM, MOVE_REASON, MOVE_RELEASES, MOVE_TO
 from swarmlab.manager.scheduler.decision_history import (
     MAX_RECORDS,
     DecisionHistory,

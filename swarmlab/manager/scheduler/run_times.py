@@ -26,7 +26,7 @@ from swarmlab.component import (
     Record,
     TimerFired,
 )
-from swarmlab.manager.orchestrator.slot_reconciler import MOVE_FROM, is_move, running_since
+from swarmlab.manager.moves import MOVE_FROM, is_move, running_since
 from swarmlab.manager.orchestrator.slots import has_stopped, is_live
 from swarmlab.manager.scheduler.demand import occupies_node, reservation_of
 from swarmlab.plugin import AGE_CLASSES, Host, Reservation, RunTimeHistory, RunTimes

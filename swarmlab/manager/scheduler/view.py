@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.allocator import future_networks
+from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.scheduler import affinity, filters
 from swarmlab.manager.scheduler.decision_history import LazyDecisionRecord
 from swarmlab.manager.scheduler.demand import AffinityIndex, group_of_service, occupies_node, reservation_of
@@ -67,7 +68,6 @@ def to_service_view(service: api.Service) -> ServiceView:
 
 def to_task_view(task: api.Task, now: api.Instant) -> TaskView:
     """Return the task as strategies see it."""
-    mounts = task.spec.container.mounts if task.spec.container is not None else ()
     return TaskView(
         id=task.id,
         service=task.service_id,
@@ -78,13 +78,7 @@ def to_task_view(task: api.Task, now: api.Instant) -> TaskView:
         spec_version=task.spec_version.index if task.spec_version is not None else 0,
         age=api.Duration(now - (task.meta.created_at or now)),
         labels=task.annotations.labels,
-        local_volumes=tuple(
-            (mount.type.name.lower(), mount.source, mount.target)
-            for mount in mounts
-            if mount.type in (api.MountType.BIND, api.MountType.VOLUME)
-        )
-        if mounts
-        else (),
+        local_volumes=find_local_volumes(task),
         reservation=_to_reservation(task.spec.resources),
         image=task.spec.container.image if task.spec.container is not None else "",
         run_time=run_time(task, now),
@@ -229,7 +223,9 @@ class SharedViewState:
         self.measured: dict[tuple[float, api.Duration], MeasuredUsage] = {}
         #: Stored here, since every branch reads them.
         self.has_limits, self.has_affinity, self.has_usage = host.hooks.limits, host.hooks.affinities, host.hooks.usages
-        self.has_filters = host.hooks.filters
+        self.has_filters = bool(host.hooks.filters)
+        #: Returns the nodes that take no moves of a group, in a view for a plan of moves.
+        self.closed_nodes: Callable[[Group], list[Refusals]] | None = None
 
     @cached_property
     def services(self) -> Mapping[api.ServiceId, ServiceView]:
@@ -414,13 +410,21 @@ class SchedulerView(ClusterView):
         root, table = self._root, self.table
         found = filters.refusals(group, table)
         if root.has_filters:
-            found += root.host.filter(group, self)
+            found += self._filter(group)
         terms = self.binding_terms(group)
         if terms:
             found += affinity.hard_refusals(group, terms, table)
         if root.has_limits:
             found += [refusal for refusal in map(_limit_refusals, self.limits(group)) if refusal.mask.any()]
         return found
+
+    def _filter(self, group: Group) -> list[Refusals]:
+        root = self._root
+        return [*root.host.filter(group, self), *(root.closed_nodes(group) if root.closed_nodes is not None else ())]
+
+    def close_nodes(self, find: Callable[[Group], list[Refusals]]) -> None:
+        """Add refusals to this view and to its branches. Call this before anything is read."""
+        self._root.closed_nodes, self._root.has_filters = find, True
 
     def capacity(self, group: Group) -> Ints:
         cached = self._cache_of(group)
@@ -457,11 +461,10 @@ class SchedulerView(ClusterView):
         return cached.limits
 
     def capacity_without_affinity(self, group: Group) -> Ints:
-        root = self._root
         if self.limits(group):
             return self.capacity(group)
         refused = filters.refusals(group, self.table)
-        refused += root.host.filter(group, self)
+        refused += self._filter(group)
         room = filters.capacity(group, self.table, refused)
         for mask in affinity.excluded_nodes(self.binding_terms(group), self.table):
             room[mask] = 0

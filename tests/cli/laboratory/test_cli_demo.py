@@ -21,7 +21,7 @@ from swarmlab.cli.laboratory.demo.commands import RejoinResult, TaskChurn
 from swarmlab.cli.laboratory.demo.idle import IMAGE, idle_container, image_tar, make_image, program
 from swarmlab.cli.main import main
 from swarmlab.executors.docker import ContainerEngine
-from swarmlab.manager.orchestrator import MOVE_FROM
+from swarmlab.manager.moves import MOVE_FROM
 from swarmlab.store import EMPTY, Committed
 
 __all__ = ["engine", "engine_at"]

@@ -16,12 +16,11 @@ from task_invariants import LIVE, check
 from swarmlab import api
 from swarmlab.component import CancelTimer, ComponentRunner, Propose, Proposed, Record, SetTimer, TimerFired
 from swarmlab.manager.constraint import Constraints
+from swarmlab.manager.moves import MOVE_TO, MovesRequested
 from swarmlab.manager.orchestrator import (
-    MOVE_TO,
     ConstraintEnforcer,
     GlobalOrchestrator,
     JobsOrchestrator,
-    MovesRequested,
     ReplicatedOrchestrator,
     TaskReaper,
 )

@@ -1,7 +1,7 @@
 """Invariants of tasks, which hold after every commit of any component."""
 
 from swarmlab.api import Change, ChangeKind, Instant, Service, Task, TaskState
-from swarmlab.manager.orchestrator import MOVE_TO
+from swarmlab.manager.moves import MOVE_TO
 from swarmlab.manager.orchestrator.slots import ServiceContext
 from swarmlab.store import Snapshot
 

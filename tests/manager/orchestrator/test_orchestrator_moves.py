@@ -23,8 +23,7 @@ from swarmlab.api import (
     UpdateConfig,
     UpdateOrder,
 )
-from swarmlab.manager.orchestrator import MOVE_FROM, MOVE_REASON, MOVE_TO
-from swarmlab.manager.orchestrator.slot_reconciler import MOVE_SINCE, running_since
+from swarmlab.manager.moves import MOVE_FROM, MOVE_REASON, MOVE_SINCE, MOVE_TO, running_since
 from swarmlab.plugin import Move
 
 S = SECOND

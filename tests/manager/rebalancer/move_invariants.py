@@ -6,8 +6,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from swarmlab.api import MINUTE, SECOND, Availability, ChangeKind, Node, NodeState, Task, TaskId, TaskState
-from swarmlab.manager.orchestrator import MOVE_FROM, MOVE_TO
-from swarmlab.manager.orchestrator.slot_reconciler import is_stop_first, max_unavailable
+from swarmlab.manager.moves import MOVE_FROM, MOVE_TO, is_stop_first, max_unavailable
 from swarmlab.manager.rebalancer import RebalancerState, load_state
 from swarmlab.plugin import Host, with_default_plugins
 from swarmlab.sim import ScenarioResult, SimCluster, load_scenario, play_scenario
@@ -65,7 +64,7 @@ class MoveInvariants:
         arriving = Counter(
             task.annotations.labels[MOVE_TO]
             for task in view.tasks()
-            if MOVE_TO in task.annotations.labels
+            if MOVE_FROM in task.annotations.labels
             and task.desired_state <= TaskState.COMPLETE
             and task.status.state < TaskState.RUNNING
             and _is_under_way(view, task)

@@ -35,10 +35,14 @@ from swarmlab.api import (
     Version,
 )
 from swarmlab.component import CancelTimer, Effect, Event, PostEvent, Propose, Proposed, Record, SetTimer, TimerFired
-from swarmlab.manager.orchestrator import MOVE_FROM, MOVE_TO, MovesRequested
+from swarmlab.manager.moves import MOVE_FROM, MOVE_TO, MovesRequested, ReturnRequested, is_move
+from swarmlab.manager.orchestrator.move_tracker import MoveTracker
 from swarmlab.manager.rebalancer import Rebalancer
 from swarmlab.plugin import ClusterView, Host, Move, Moves, Strategy, Trigger
 from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot, apply
+
+#: Seconds for which a new task is monitored by default.
+MONITOR = 5
 
 
 class ScriptedStrategy(Strategy):
@@ -68,6 +72,7 @@ class RebalancerHarness:
     now: int = 1_000 * SECOND
     timers: dict[str, int] = field(default_factory=dict)
     requested: list[Move] = field(default_factory=list)
+    returns: list[Move] = field(default_factory=list)
     proposals: int = 0
     #: Applied to the next proposals, one each: the proposal fails with the error, or the function is called before it.
     meanwhile: list[Exception | Callable[[], None]] = field(default_factory=list)
@@ -75,12 +80,19 @@ class RebalancerHarness:
 
     def __post_init__(self) -> None:
         self.rebalancer = Rebalancer(Host(self.strategy))
+        self._tracker = MoveTracker(self.view)
 
     def step(self, event: Event) -> None:
         self._carry_out(self.rebalancer.step(event, Instant(self.now)))
 
     def become_leader(self) -> None:
         self.step(BecameLeader(self.view))
+        self._tracker = MoveTracker(self.view)
+        self._report()
+
+    def _report(self) -> None:
+        for report in self._tracker.pop_reports(self.view, Instant(self.now)):
+            self.step(report)
 
     def _carry_out(self, effects: Sequence[Effect]) -> None:
         for effect in effects:
@@ -94,6 +106,8 @@ class RebalancerHarness:
                 case PostEvent(component, MovesRequested(moves)):
                     assert component == "replicated"
                     self.requested += [Move(move.task, move.to, move.reason) for move in moves]
+                case PostEvent(_, ReturnRequested(move)):
+                    self.returns.append(move)
                 case Propose(changes, tag):
                     self._propose(changes, tag)
                 case _:
@@ -119,7 +133,11 @@ class RebalancerHarness:
         self._notify(applied.changes)
 
     def _notify(self, changes: tuple[Change, ...]) -> None:
+        for change in changes:
+            if change.old is None and isinstance(change.object, Task) and is_move(change.object):
+                self._tracker.track(change.object, self.view)
         self.step(Committed(self.view, changes))
+        self._report()
 
     def put(self, *objects: StoreObject) -> None:
         self.commit(Changes.atomic(*map(Create, objects)))
@@ -177,12 +195,13 @@ class RebalancerHarness:
         status = replace(current.status, state=state)
         self.change(replace(current, status=status, desired_state=desired or current.desired_state))
 
-    def finish(self, move: Move) -> None:
-        """Carry out the whole move successfully."""
+    def finish(self, move: Move, monitor: float = MONITOR) -> None:
+        """Carry out the whole move successfully, and let its monitor pass."""
         new = self.begin(move)
         self.observe(new, TaskState.RUNNING)
         self.observe(move.task, TaskState.RUNNING, TaskState.SHUTDOWN)
         self.observe(move.task, TaskState.SHUTDOWN)
+        self.wait(monitor)
 
 
 def node(name: str, state: NodeState = NodeState.READY, cpus: int = 8) -> Node:

@@ -2,12 +2,19 @@
 
 import pytest
 from msgspec.structs import replace
-from rebalancer_harness import RebalancerHarness, all_on_one_node, move
+from rebalancer_harness import MONITOR, RebalancerHarness, all_on_one_node, move, node
 
-from swarmlab.api import Annotations, NodeId, NodeState, Reason, TaskId, TaskState, TaskStatus
-from swarmlab.manager.orchestrator import MOVE_FOR, MOVE_FROM, MOVE_TO, MoveFailed, MovesQueued
+from swarmlab.api import Annotations, Extension, ExtensionId, NodeId, NodeState, Reason, TaskId, TaskState
+from swarmlab.manager.moves import (
+    PROMISE_KIND,
+    MoveBegun,
+    MoveEnded,
+    MovePromise,
+    MovesQueued,
+    to_promise_resource,
+)
 from swarmlab.manager.rebalancer.state import load_state
-from swarmlab.plugin import Moves
+from swarmlab.plugin import Move, Moves
 
 
 @pytest.fixture
@@ -15,6 +22,8 @@ def harness() -> RebalancerHarness:
     """A leader with a plan of one move, which is queued for a minute."""
     harness = RebalancerHarness()
     harness.put(*all_on_one_node())
+    kind = Extension(id=ExtensionId("promises"), annotations=Annotations(PROMISE_KIND))
+    harness.put(kind, to_promise_resource("web", MovePromise(picks_task=True)))
     harness.become_leader()
     harness.wait(60)
     harness.strategy.answers = [Moves(moves=(move("web1"),))]
@@ -27,23 +36,23 @@ def harness() -> RebalancerHarness:
     return harness
 
 
-def test_a_queued_move_may_replace_an_equal_task(harness: RebalancerHarness) -> None:
+def test_a_queued_move_may_replace_an_equal_task_on_another_node(harness: RebalancerHarness) -> None:
+    """The result, the budgets and the cool-down are those of what has happened."""
     old = harness.view.task(TaskId("web2"))
     assert old is not None
-    harness.put(replace(old, id=TaskId("new"), node_id=NodeId("n2"), status=TaskStatus(state=TaskState.ASSIGNED)))
-    new = harness.view.task(TaskId("new"))
-    assert new is not None
-    labels = {MOVE_FROM: "web2", MOVE_TO: "n2", MOVE_FOR: "web1"}
-    harness.change(replace(new, annotations=Annotations("", labels)))
-    harness.observe("new", TaskState.RUNNING)
+    harness.put(node("n3"), replace(old, id=TaskId("new"), node_id=NodeId("n3")))
+    harness.step(MoveBegun(TaskId("web1"), Move(old.id, NodeId("n3"), "", slot=2), TaskId("new")))
+    harness.step(MoveEnded(TaskId("web1")))
+    harness.wait(MONITOR)
     assert harness.done() == []
     harness.observe("web2", TaskState.SHUTDOWN, TaskState.SHUTDOWN)
-    assert harness.done() == [{"moved": 1, "failed": 0}]
-    assert [(made.task, made.slot) for made in load_state(harness.view).made] == [("web2", 2)]
+    [result] = [fields for name, fields in harness.records if name == "rebalance-move"]
+    assert (result["task"], result["slot"], result["to"], result["outcome"]) == ("web2", 2, "n3", "moved")
+    assert [(made.task, made.slot, made.target) for made in load_state(harness.view).made] == [("web2", 2, "n3")]
 
 
 def test_a_queued_move_may_fail(harness: RebalancerHarness) -> None:
-    harness.step(MoveFailed(TaskId("web1"), Reason("other", "its update is paused")))
+    harness.step(MoveEnded(TaskId("web1"), Reason("other", "its update is paused")))
     assert harness.done() == [{"moved": 0, "failed": 1}]
     [record] = [fields for name, fields in harness.records if name == "rebalance-move"]
     assert record["why"] == "its update is paused"

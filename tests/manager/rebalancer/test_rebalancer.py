@@ -2,7 +2,7 @@
 
 import pytest
 from msgspec.structs import replace
-from rebalancer_harness import RebalancerHarness, ScriptedStrategy, all_on_one_node, move, node, service, task
+from rebalancer_harness import MONITOR, RebalancerHarness, ScriptedStrategy, all_on_one_node, move, node, service, task
 
 from swarmlab.api import (
     MINUTE,
@@ -28,6 +28,7 @@ from swarmlab.api import (
 from swarmlab.component import TimerFired
 from swarmlab.manager.rebalancer import Rebalancer
 from swarmlab.plugin import Catalog, Choices, ClusterView, Host, Move, Moves, Strategy, Trigger, UnmovedService
+from swarmlab.plugin.move_rules import ONLY_REPLICA
 from swarmlab.store import EMPTY, BecameLeader
 
 
@@ -176,7 +177,7 @@ def test_accepted_moves_are_requested_and_recorded(harness: RebalancerHarness) -
     ("objects", "wanted", "code", "why"),
     [
         (all_on_one_node(), move("web1", "n1"), "target", "the task is there already"),
-        (all_on_one_node(1), move("web1"), "policy", "the service has one replica"),
+        (all_on_one_node(1), move("web1"), "policy", str(ONLY_REPLICA)),
         (all_on_one_node(2, 10), move("web1"), "room", "the target cannot take it now: insufficient resources"),
     ],
 )
@@ -254,6 +255,7 @@ def test_no_plan_is_made_while_moves_are_under_way(harness: RebalancerHarness) -
     harness.wait(30)
     assert len(harness.strategy.triggers) == 1
     harness.observe("web4", TaskState.SHUTDOWN)
+    harness.wait(MONITOR)
     assert harness.done() == [{"moved": 1, "failed": 0}]
     harness.wait(1)
     assert harness.strategy.triggers[1:] == [Trigger("join", (NodeId("n3"),))]
@@ -278,8 +280,12 @@ def test_failed_moves_are_not_repeated(harness: RebalancerHarness) -> None:
     new = harness.begin(move("web4"))
     harness.observe(new, TaskState.FAILED)
     assert harness.done() == [{"moved": 0, "failed": 1}]
-    harness.wait(600)
-    assert len(harness.strategy.triggers) == 1
+    assert [(each.source, each.to) for each in harness.returns] == [("n1", "n2")]
+    harness.observe(new, TaskState.FAILED, TaskState.REMOVE)
+    harness.become_leader()
+    harness.wait(100_000)
+    assert len(harness.requested) == 1
+    assert harness.plans()[-1]["refused"][0]["why"] == "a move there has failed: the new task FAILED"
 
 
 def test_a_requested_move_that_never_begins_fails(harness: RebalancerHarness) -> None:
@@ -291,6 +297,7 @@ def test_a_requested_move_that_never_begins_fails(harness: RebalancerHarness) ->
     assert harness.done() == []
     harness.observe("web3+", TaskState.RUNNING)
     harness.observe("web3", TaskState.SHUTDOWN, TaskState.SHUTDOWN)
+    harness.wait(MONITOR)
     assert harness.done() == [{"moved": 1, "failed": 1}]
 
 
@@ -320,6 +327,7 @@ def test_the_old_task_of_a_lost_node_is_not_awaited(harness: RebalancerHarness) 
     harness.observe(new, TaskState.RUNNING)
     harness.observe("web4", TaskState.RUNNING, TaskState.SHUTDOWN)
     harness.state("n1", NodeState.DOWN)
+    harness.wait(MONITOR)
     assert harness.done() == [{"moved": 1, "failed": 0}]
 
 
@@ -332,7 +340,7 @@ def test_no_plan_is_made_while_moves_of_an_earlier_term_are_under_way(harness: R
     assert harness.strategy.triggers == []
     harness.observe(new, TaskState.RUNNING)
     harness.observe("web4", TaskState.SHUTDOWN, TaskState.SHUTDOWN)
-    harness.wait(1)
+    harness.wait(MONITOR + 1)
     assert harness.strategy.triggers == [Trigger("drift")]
 
 
@@ -354,7 +362,7 @@ def test_a_failed_move_is_not_confused_with_the_next_one_of_its_task(
     harness.wait(30)
     assert harness.strategy.triggers == []
     harness.observe("web4", TaskState.SHUTDOWN, TaskState.SHUTDOWN)
-    harness.wait(1)
+    harness.wait(MONITOR + 1)
     assert harness.strategy.triggers == [Trigger("drift")]
     harness.become_leader()
 

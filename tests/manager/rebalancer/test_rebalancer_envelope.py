@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 from msgspec.structs import replace
-from rebalancer_harness import RebalancerHarness, ScriptedStrategy, all_on_one_node, move, node, service, task
+from rebalancer_harness import MONITOR, RebalancerHarness, ScriptedStrategy, all_on_one_node, move, node, service, task
 
 from swarmlab.api import (
     Annotations,
@@ -148,7 +148,7 @@ def test_a_plan_follows_when_young_tasks_are_old_enough() -> None:
     answers(harness, move("web1"))
     answers(harness, move("web1"))
     ready(harness)
-    assert refusal_reasons(harness)["web1"] == "it is 1s old, wanted: 30s"
+    assert refusal_reasons(harness)["web1"] == "it is younger than min-age (30s)"
     assert harness.rebalancer.blocked_moves == {"recent": 1}
     assert harness.rebalancer.has_pending_plan
     harness.wait(60)
@@ -221,10 +221,10 @@ def test_moves_to_one_node_begin_as_others_end(harness: RebalancerHarness) -> No
     answers(harness, *(move(f"web{number}") for number in range(1, 5)))
     ready(harness)
     assert len(harness.requested) == 2
-    harness.finish(harness.requested[0])
+    harness.finish(harness.requested[0], monitor=0)
     assert len(harness.requested) == 3
-    harness.finish(harness.requested[1])
-    harness.finish(harness.requested[2])
+    harness.finish(harness.requested[1], monitor=0)
+    harness.finish(harness.requested[2], monitor=0)
     harness.finish(harness.requested[3])
     assert results(harness) == [(f"web{number}", "moved") for number in range(1, 5)]
     assert harness.done() == [{"moved": 4, "failed": 0}]
@@ -522,6 +522,7 @@ def test_budgets_survive_the_leader(harness: RebalancerHarness) -> None:
     new = harness.begin(harness.requested[0])
     harness.observe(new, TaskState.FAILED)
     harness.drop(harness.view.task(new))
+    harness.commit(resume(harness.view)[0])
     harness.become_leader()
     answers(harness, move("web2"))
     harness.wait(1)
@@ -542,7 +543,7 @@ def test_a_plan_of_an_earlier_leader_is_dropped_and_its_moves_are_awaited(harnes
     assert [fields["plan"] for name, fields in harness.records if name == "rebalance-dropped"] == [1]
     harness.observe(new, TaskState.RUNNING)
     harness.observe("web1", TaskState.SHUTDOWN, TaskState.SHUTDOWN)
-    harness.wait(1)
+    harness.wait(MONITOR + 1)
     assert harness.strategy.triggers == [Trigger("drift")]
     assert len(harness.requested) == 1
 

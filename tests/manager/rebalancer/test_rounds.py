@@ -4,7 +4,8 @@ from rebalancer_harness import ScriptedStrategy
 
 from swarmlab.api import SECOND, NodeId, Service, TaskId, TaskState
 from swarmlab.manager.rebalancer import RebalancerState
-from swarmlab.manager.rebalancer.planner import CIRCLE, VettedPlan, VettingContext, plan_moves
+from swarmlab.manager.rebalancer.planner import CIRCLE, VettedPlan, plan_moves
+from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.plugin import Host, Move, Moves, Trigger
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 

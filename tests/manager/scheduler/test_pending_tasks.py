@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from swarmlab.api import Annotations, Instant, Meta, NodeId, Task, TaskState
-from swarmlab.manager.orchestrator.slot_reconciler import MOVE_TO
+from swarmlab.manager.moves import MOVE_TO
 from swarmlab.manager.scheduler.demand import PendingTasks
 from swarmlab.testing import a_service, a_task
 

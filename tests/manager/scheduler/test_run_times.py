@@ -9,7 +9,7 @@ from swarmlab import api
 from swarmlab.api import HOUR, MINUTE, SECOND, TaskState
 from swarmlab.experiment.runs import CandidateLimits, Run
 from swarmlab.experiment.simulate import simulate
-from swarmlab.manager.orchestrator.slot_reconciler import MOVE_FROM, MOVE_SINCE
+from swarmlab.manager.moves import MOVE_FROM, MOVE_SINCE
 from swarmlab.manager.scheduler.run_times import (
     MAX_ENDED,
     MAX_SERVICES,

@@ -17,7 +17,7 @@ from swarmlab.cli.laboratory.demo.arguments import STRATEGIES
 from swarmlab.cli.laboratory.demo.idle import idle_container, make_image
 from swarmlab.cli.output.formats import show_data
 from swarmlab.cli.output.table import on_terminal
-from swarmlab.manager.orchestrator import MOVE_FROM
+from swarmlab.manager.moves import MOVE_FROM
 
 if TYPE_CHECKING:
     from swarmlab.local_cluster import EmbeddedCluster

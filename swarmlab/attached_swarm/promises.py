@@ -1,0 +1,116 @@
+"""What the Docker mover can promise for a service. Pure functions on Docker's JSON."""
+
+import json
+from collections.abc import Sequence
+from datetime import datetime
+
+from swarmlab import api
+from swarmlab.attached_swarm.spec_edits import BUSY, Json, find_live, has_older_tasks, has_remains, update_state
+from swarmlab.manager.moves import ORDER, START_FIRST, STOP_FIRST, MovePromise
+
+#: For so long after a deployment, `docker service rollback` has to work. A move makes it do nothing.
+ROLLBACK_TIME = api.HOUR
+#: SwarmKit starts a new task a minute after its creation, even if the old one still stops. The old one gets its signal
+#: some seconds after that creation.
+LONGEST_GRACE = api.Duration(55 * api.SECOND)
+_DEFAULT_GRACE = 10 * api.SECOND
+
+_NO_PLACEMENT = (
+    "its spec has no Placement, and Docker's managers crash for good if one is added and later omitted; any constraint "
+    "in the service's definition lets it move"
+)
+_USES_SLOT = (
+    f"its spec uses the slot number, and two tasks have the same one during a move; {ORDER}={STOP_FIRST} avoids that"
+)
+_LONG_GRACE = (
+    "it has to stop first and may need more than 55s for that, but Docker starts the new task after a minute; shorten "
+    f"its stop grace period, or set {ORDER}={START_FIRST} if two tasks may run together"
+)
+
+
+def make_promise(
+    service: Json, tasks: Sequence[Json], now: api.Instant, rollback_time: api.Duration, *, can_remove: bool
+) -> MovePromise:
+    """Return the promise for a service.
+
+    Args:
+        service: The service. One that is being moved is judged as its owner left it.
+        tasks: All of its tasks.
+        now: The current time.
+        rollback_time: How long automatic moves leave a service alone after a deployment.
+        can_remove: SwarmKit's control socket is there, and the service's image is known to declare no volume.
+    """
+    spec = service["Spec"]
+    removes = can_remove and is_removable(spec)
+    refused = {START_FIRST: _USES_SLOT} if _uses_slot(spec) else {}
+    grace = (spec["TaskTemplate"].get("ContainerSpec") or {}).get("StopGracePeriod")
+    if (_DEFAULT_GRACE if grace is None else grace) > LONGEST_GRACE:
+        refused[STOP_FIRST] = _LONG_GRACE
+    deployed, recent = None if removes else _deployed_at(service), ""
+    if deployed is not None and now < api.after(deployed, rollback_time):
+        recent = f"it was updated less than {rollback_time // api.MINUTE} minutes ago, and may be rolled back"
+    notes = {
+        "updated a short time ago; after a move, 'docker service rollback' does nothing": bool(recent),
+        "a new task may start before the old one has ended": removes,
+    }
+    return MovePromise(
+        objection=str(find_objection(service, tasks, removes=removes) or ""),
+        only_on_request=recent,
+        refused_orders=refused,
+        # The order of its updates does not count: stop-first is Docker's default.
+        default_order=START_FIRST,
+        prepares_first=False,
+        picks_task=True,
+        notes=tuple(note for note, holds in notes.items() if holds),
+    )
+
+
+def is_removable(spec: Json) -> bool:
+    """Return whether a move may remove a task, and leave the spec as it is.
+
+    SwarmKit then starts the new task while the old one still stops, so the two must not share a volume or a name. And
+    it chooses the node, which is good enough only for one of several replicas.
+    """
+    template = spec["TaskTemplate"]
+    has_mounts = bool((template.get("ContainerSpec") or {}).get("Mounts"))
+    needs_no_steering = spec["Mode"].get("Replicated", {}).get("Replicas", 0) > 1 or template.get("Placement") is None
+    stops_first = (spec.get("Labels") or {}).get(ORDER) == STOP_FIRST
+    return stops_first and needs_no_steering and not has_mounts and not _uses_slot(spec)
+
+
+def find_objection(service: Json, tasks: Sequence[Json], *, removes: bool = False) -> api.Reason | None:
+    """Return why no task of the service can be moved now; None if one can. `removes`: the spec is not written."""
+    spec = service["Spec"]
+    replicas = spec["Mode"].get("Replicated", {}).get("Replicas")
+    if replicas is None:
+        return api.Reason("policy", "only tasks of replicated services are moved")
+    if not removes and spec["TaskTemplate"].get("Placement") is None:
+        return api.Reason("policy", _NO_PLACEMENT)
+    if has_remains(service):
+        return None
+    if update_state(service) in BUSY:
+        return api.Reason("update", "its update is {}", (update_state(service),))
+    if has_older_tasks(service, tasks):
+        return api.Reason("update", "some of its tasks have an older spec: each write would restart them")
+    live = find_live(tasks)
+    running = {task.get("Slot") for task in live if task["Status"]["State"] == "running"}
+    # A removal lacks a replica itself. The rebalancer lets no task stop first while too many are missing.
+    if not removes and (len(running) != replicas or len(live) != replicas):
+        return api.Reason("other", "{} of its {} replicas run", (len(running), replicas))
+    return None
+
+
+def _uses_slot(spec: Json) -> bool:
+    return ".Task.Slot" in json.dumps(spec["TaskTemplate"])
+
+
+def _deployed_at(service: Json) -> api.Instant | None:
+    """Return when the last change ended that a rollback would undo; None if there is none, or it only scaled."""
+    before = service.get("PreviousSpec")
+    if before is None or has_remains(service) or _without_counts(before) == _without_counts(service["Spec"]):
+        return None
+    return api.Instant(round(datetime.fromisoformat(service["UpdatedAt"]).timestamp()) * api.SECOND)
+
+
+def _without_counts(spec: Json) -> Json:
+    return {**spec, "Mode": None, "TaskTemplate": {**spec["TaskTemplate"], "ForceUpdate": None}}

@@ -1,0 +1,77 @@
+"""What a move in a Docker Swarm may do to other tasks than the one that moves."""
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.attached_swarm.node_marks import SOURCE
+from swarmlab.manager.constraint import unmet_constraints
+from swarmlab.manager.mounts import find_local_volumes
+from swarmlab.manager.orchestrator.slots import is_live
+from swarmlab.plugin import Move
+from swarmlab.store import Snapshot
+
+NODE_CHANGED = "its node changed while it was marked for a move"
+TEMPORARY_SPEC = "it was replaced for the temporary spec of a move"
+RENEWED_AFTER_MOVE = "a move has started it, and Docker replaces such a task once when the registry login changes"
+
+#: The error of a task that SwarmKit rejects when its node changes.
+_REJECTED = "no longer meets constraints"
+_RUNNING, _SHUTDOWN = api.TaskState.RUNNING, api.TaskState.SHUTDOWN
+
+
+def has_foreign_data(view: Snapshot, move: Move) -> bool:
+    """Return whether Docker might restart a task with local data elsewhere if the source of the move were paused."""
+    return any(
+        task.service_id != move.service
+        and task.slot
+        and is_live(task)
+        and find_local_volumes(task)
+        and not _is_pinned(task)
+        for task in view.tasks_on(move.source)
+    )
+
+
+def find_cause(change: api.Change, view: Snapshot, *, is_moving: bool) -> str:
+    """Return why this change stops a task although its owner gave no reason; empty if it does not.
+
+    Args:
+        change: Any change.
+        view: The swarm after it, with the specs of the owners.
+        is_moving: The service has a temporary spec, or has just had one.
+    """
+    task, old = change.object, change.old
+    if not isinstance(task, api.Task) or not isinstance(old, api.Task) or not _serves(old) or _serves(task):
+        return ""
+    service, node = view.service(task.service_id), view.node(task.node_id)
+    if service is None or node is None or not api.hosts_tasks(node) or not _fits(task, service, node):
+        return ""
+    if task.status.state == api.TaskState.REJECTED:
+        return NODE_CHANGED if is_moving and _REJECTED in task.status.err else ""
+    if task.desired_state != _SHUTDOWN or task.status.state not in (_RUNNING, _SHUTDOWN):
+        return ""
+    if is_moving:
+        return TEMPORARY_SPEC
+    is_new_write = (service.meta.updated_at or 0) > (task.meta.created_at or 0)
+    return RENEWED_AFTER_MOVE if is_new_write and any(SOURCE in each for each in _constraints(task.spec)) else ""
+
+
+def _serves(task: api.Task) -> bool:
+    return task.status.state == task.desired_state == _RUNNING
+
+
+def _fits(task: api.Task, service: api.Service, node: api.Node) -> bool:
+    """Return whether the task has the owner's spec, apart from a placement that allows its node."""
+    spec = service.spec.task
+    before = service.previous_spec
+    has_same_ports = before is None or before.endpoint == service.spec.endpoint
+    is_same = task.spec == replace(spec, placement=task.spec.placement) and has_same_ports
+    return is_same and not unmet_constraints(_constraints(spec), node)
+
+
+def _is_pinned(task: api.Task) -> bool:
+    texts = (each.replace(" ", "").lower() for each in _constraints(task.spec))
+    return any(text.startswith(("node.id==", "node.hostname==")) for text in texts)
+
+
+def _constraints(spec: api.TaskSpec) -> tuple[str, ...]:
+    return spec.placement.constraints if spec.placement is not None else ()

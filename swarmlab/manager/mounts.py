@@ -1,0 +1,100 @@
+"""The mounts of a task, by where their data is: nowhere, on its node, or on storage that all nodes reach."""
+
+from collections.abc import Iterator
+from posixpath import normpath
+from typing import NamedTuple
+
+from swarmlab import api
+from swarmlab.plugin.move_rules import is_below
+
+#: Every node has these, and no task keeps data there.
+_WITHOUT_DATA = ("/etc/localtime", "/etc/timezone", "/usr/share/zoneinfo", "/dev/null", "/dev/log", "/dev/urandom")
+#: The same, as long as the task only reads them.
+_SYSTEM_FILES = (
+    *(
+        "/etc/ssl/certs",
+        "/etc/ca-certificates",
+        "/usr/share/ca-certificates",
+        "/etc/pki/ca-trust",
+        "/etc/pki/tls/certs",
+    ),
+    *("/etc/hostname", "/etc/hosts", "/etc/resolv.conf", "/etc/machine-id", "/etc/os-release"),
+    *("/etc/passwd", "/etc/group", "/proc", "/sys", "/lib/modules"),
+)
+_ENGINE_SOCKETS = ("/var/run/docker.sock", "/run/docker.sock")
+#: File systems of the driver `local` that are on a server.
+_NETWORK_TYPES = frozenset({"nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs", "lustre"})
+#: Parts of the names of volume plugins whose volumes are on a server. Others, such as `local-persist`, may be local.
+_NETWORK_DRIVERS = (
+    "nfs",
+    "cifs",
+    "gluster",
+    "ceph",
+    "rbd",
+    "rexray",
+    "sshfs",
+    "s3fs",
+    "rclone",
+    "juicefs",
+    "cloudstor",
+)
+#: The kind of a volume that only the image declares.
+IMAGE_VOLUME = "volume of the image"
+
+
+class MountedData(NamedTuple):
+    """A mount that has data."""
+
+    kind: str
+    #: Path on the node, or name of the volume. Empty: a volume of this task alone.
+    source: str
+    target: str
+    is_local: bool
+    is_writable: bool
+
+
+def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
+    """Yield the mounts of the spec that have data."""
+    for mount in spec.container.mounts if spec.container is not None else ():
+        kind, source, is_local = mount.type.name.lower(), mount.source, mount.type != api.MountType.CLUSTER
+        driver = (mount.volume_options.driver_config if mount.volume_options is not None else None) or api.Driver()
+        if mount.type in (api.MountType.TMPFS, api.MountType.NPIPE) or driver.options.get("type") == "tmpfs":
+            continue
+        if is_bound_volume(driver):
+            kind, source = "bind", driver.options.get("device", "")
+        elif driver.options.get("type") in _NETWORK_TYPES or any(part in driver.name for part in _NETWORK_DRIVERS):
+            is_local = False
+        without_data = (*_WITHOUT_DATA, *_ENGINE_SOCKETS, *(_SYSTEM_FILES if mount.readonly else ()))
+        if kind != "bind" or not is_below(source, without_data):
+            yield MountedData(kind, source, mount.target, is_local, not mount.readonly)
+
+
+def is_bound_volume(driver: api.Driver) -> bool:
+    """Return whether a volume with this driver is only another name for a folder of the node."""
+    return not {"bind", "rbind"}.isdisjoint(driver.options.get("o", "").split(","))
+
+
+def find_local_volumes(task: api.Task) -> tuple[tuple[str, str, str], ...]:
+    """Return (kind, source, target) of the mounts whose data is on the task's node, also of those of its image."""
+    container, status = task.spec.container, task.status.container
+    mounts = container.mounts if container is not None else ()
+    declared = status.image.volumes if status is not None and status.image is not None else ()
+    if not mounts and not declared:
+        return ()
+    targets = {normpath(mount.target) for mount in mounts}
+    return (
+        *((each.kind, each.source, each.target) for each in find_mounted_data(task.spec) if each.is_local),
+        *((IMAGE_VOLUME, "", target) for target in declared if normpath(target) not in targets),
+    )
+
+
+def find_shared_writes(spec: api.TaskSpec) -> MountedData | None:
+    """Return a mount to which tasks on two nodes might both write. A folder of the node may be on a server, too."""
+    shared = (each for each in find_mounted_data(spec) if each.is_writable and (each.source or not each.is_local))
+    return next(shared, None)
+
+
+def mounts_engine_socket(spec: api.TaskSpec) -> bool:
+    """Return whether the task has the socket of its node's Docker Engine."""
+    mounts = spec.container.mounts if spec.container is not None else ()
+    return any(is_below(mount.source, _ENGINE_SOCKETS) for mount in mounts)

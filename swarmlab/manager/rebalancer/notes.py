@@ -1,0 +1,61 @@
+"""The notes of a plan: what its moves cost, and what nobody can promise for them."""
+
+from collections.abc import Iterator, Sequence
+
+from swarmlab import api
+from swarmlab.manager.moves import STOP_FIRST, load_promise
+from swarmlab.manager.rebalancer.rules import SlotRules, find_image, has_health_check, runs_containers
+from swarmlab.manager.scheduler.view import SchedulerView, to_service_view, to_task_view
+from swarmlab.plugin import Move
+from swarmlab.store import Snapshot
+
+#: A note names at most so many services.
+MOST_NAMES = 20
+
+
+def write_notes(moves: Sequence[Move], view: Snapshot, rules: SlotRules, now: api.Instant) -> tuple[str, ...]:
+    """Return each note once, followed by the services that it is about."""
+    names: dict[str, dict[str, None]] = {}
+    for move in {(move.service, move.releases): move for move in moves}.values():
+        service, task = view.service(move.service), view.task(move.task)
+        if service is not None and task is not None:
+            for note in _find_notes(move, service, task, view, rules, now):
+                names.setdefault(note, {})[api.name_of(service)] = None
+    return tuple(f"{note}: {_format_names(list(services))}" for note, services in names.items())
+
+
+def write_usage_note(view: SchedulerView) -> Iterator[str]:
+    """Yield a note if a plugin measures usage, but has no samples of some nodes with tasks."""
+    nodes, stale = view.nodes, view.stale_nodes()
+    names = (
+        [nodes.hostnames[at] for at, node in enumerate(nodes.ids) if node in stale and nodes.tasks[at]] if stale else []
+    )
+    if names:
+        yield f"no recent sample of the usage, so the memory is estimated: {_format_names(names)}"
+
+
+def _format_names(names: Sequence[str]) -> str:
+    """Return the first names, and the number of the others."""
+    more = len(names) - MOST_NAMES
+    return ", ".join(names[:MOST_NAMES]) + (f" and {more} more" if more > 0 else "")
+
+
+def _find_notes(
+    move: Move, service: api.Service, task: api.Task, view: Snapshot, rules: SlotRules, now: api.Instant
+) -> Iterator[str]:
+    promise, found = load_promise(view, service.id), to_service_view(service)
+    if move.order == STOP_FIRST and found.replicas < 2:
+        yield "away for a moment, since the only replica stops first"
+    if move.order == STOP_FIRST and (move.releases or not promise.prepares_first):
+        yield "the old task stops before the target has shown that it can create the new one"
+    if rules.find_local_data(to_task_view(task, now), found):
+        yield "data on the old node stays behind, as the label allows"
+    yield from promise.notes
+    if not runs_containers(view.node(task.node_id)):
+        return
+    if find_image(task) is None:
+        yield "the image cannot be read; if it declares a volume, that data is lost"
+    if task.spec.container is not None and "@" not in task.spec.container.image:
+        yield "the image has no digest, so the target may have another one under the same tag"
+    if not has_health_check(task):
+        yield "without a health check, a new task counts as soon as it runs"

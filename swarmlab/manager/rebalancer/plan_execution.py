@@ -1,0 +1,78 @@
+"""A plan under way: how far each of its moves is."""
+
+from collections.abc import Iterator
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.manager.rebalancer.planner import PlanScope
+from swarmlab.manager.rebalancer.state import PlanRecord
+from swarmlab.plugin import Move
+
+#: Outcomes of moves; see `Move.outcome`.
+MOVED, FAILED, LEFT, WAITS, BEGUN = "moved", "failed", "left", "waits", "begun"
+#: States of a plan. "done": all moves succeeded; "stopped": some failed or never began; "dropped": the leader changed.
+UNDER_WAY, DONE, STOPPED, DROPPED = "under way", "done", "stopped", "dropped"
+SERVICE_FAILED = api.Reason("other", "an earlier move of its service failed")
+
+
+class PlanExecution(Struct, kw_only=True):
+    """A plan under way. Only the leader has it. A move is known by its place in the plan, since its task may change."""
+
+    #: The part that is saved in the store.
+    record: PlanRecord
+    scope: PlanScope
+    moves: list[Move]
+    #: {place of a move that has begun: its new task}
+    new_tasks: dict[int, api.TaskId] = field(default_factory=dict)
+    #: The live tasks that the plan is based on, of the services whose mover picks the task.
+    planned_tasks: set[api.TaskId] = field(default_factory=set)
+    #: Whether a move has failed in a way that would happen again.
+    has_lasting_failure: bool = False
+
+    @property
+    def number(self) -> int:
+        """The number of the plan."""
+        return self.record.number
+
+    @property
+    def waiting(self) -> list[int]:
+        """Places of the moves that have not begun."""
+        return [place for place, move in enumerate(self.moves) if move.outcome == WAITS]
+
+    @property
+    def is_active(self) -> bool:
+        """Whether any move waits or has begun."""
+        return any(move.outcome in (WAITS, BEGUN) for move in self.moves)
+
+    def count(self, outcome: str) -> int:
+        """Return the number of moves with this outcome."""
+        return sum(move.outcome == outcome for move in self.moves)
+
+    def set_outcome(self, place: int, outcome: str, why: api.Reason | str = "") -> Move:
+        """Set the outcome of a move, and return the move."""
+        move = self.moves[place] = replace(self.moves[place], outcome=outcome, why=why)
+        return move
+
+    def set_begun(self, place: int, actual: Move, new: api.TaskId) -> None:
+        """Take the task, slot and target that a move really has. A later move of that task gets the planned one."""
+        planned = self.moves[place]
+        self.new_tasks[place] = new
+        self.moves[place] = replace(planned, task=actual.task, slot=actual.slot, to=actual.to)
+        for other in self.waiting if actual.task != planned.task else ():
+            if self.moves[other].task == actual.task:
+                self.moves[other] = replace(self.moves[other], task=planned.task, slot=planned.slot)
+
+    def leave_waiting(self, why: api.Reason | str, service: api.ServiceId | None = None) -> Iterator[Move]:
+        """Set the waiting moves to "left", and yield them: those of one service, or all."""
+        for place in self.waiting:
+            if service in (None, self.moves[place].service):
+                yield self.set_outcome(place, LEFT, why)
+
+    def to_record(self) -> PlanRecord:
+        """Return the result of the ended plan, as it is saved."""
+        failed, left = self.count(FAILED), self.count(LEFT)
+        whys = (move.why for outcome in (FAILED, LEFT) for move in self.moves if move.outcome == outcome)
+        state = STOPPED if failed or left else DONE
+        return replace(self.record, state=state, moved=self.count(MOVED), failed=failed, why=str(next(whys, "")))

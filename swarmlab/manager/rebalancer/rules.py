@@ -1,0 +1,273 @@
+"""The rules that keep a move from doing harm. They are the same for every mover.
+
+| harm | rule | where |
+|---|---|---|
+| data stays behind | a task with local data stays, also with a volume of its image | `MoveRules.check_task` |
+| the same, unnoticed | a task whose image cannot be read moves on request only, with a note | `check_task` |
+| two writers | a task with a writable mount stops first | `order_of` |
+| work is lost | a job stays | `check_service`, `check_task` |
+| the mover cannot keep the order | the task stays | `check_service` |
+| a failure is repeated | the node takes no further move of the service | `closed_nodes` |
+
+`PlanExecutor` holds the rest: the `delay` and `monitor` of a service, and its running replicas.
+"""
+
+from collections.abc import Collection, Mapping
+from types import MappingProxyType
+from typing import NamedTuple
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.api.quantities import format_duration
+from swarmlab.manager.mounts import find_shared_writes, mounts_engine_socket
+from swarmlab.manager.moves import ORDER, START_FIRST, STOP_FIRST, load_promise, update_order
+from swarmlab.manager.rebalancer.state import MoveRecord, RebalancerState
+from swarmlab.plugin import Group, Move, MoveRules, NodeTable, Refusals, ServiceView, TaskView, Trigger
+from swarmlab.plugin.move_rules import JOBS, ONE_REPLICA, ONLY_REPLICA, UNKNOWN_IMAGE, VOLUMES, split_list
+from swarmlab.store import Snapshot
+
+#: A service that waits this long before each restart is a periodic job.
+JOB_RESTART_DELAY = api.Duration(15 * api.MINUTE)
+#: A task that is restarted only after a failure counts as a server once it has run for this long.
+SERVER_AGE = api.Duration(24 * api.HOUR)
+#: Label of the services that swarm-cronjob starts.
+_CRON_LABEL = "swarm.cronjob.enable"
+#: Beginnings of the labels with which a service gets requests from a proxy.
+_PROXY_LABELS = ("traefik.http.", "traefik.tcp.", "traefik.udp.", "traefik.port", "caddy")
+_JOB_WAY_OUT = f"{MoveRules.ALLOW}={JOBS} lets it move, and begin again"
+
+UNREADABLE_IMAGE = api.Reason(
+    "volume",
+    "its image cannot be read, and may declare a volume, so it moves on request only; pull the image on the manager of "
+    f"a Docker Swarm, or set {MoveRules.ALLOW}={UNKNOWN_IMAGE}",
+)
+
+
+class VettingContext(NamedTuple):
+    """What moves are vetted against, besides the strategy's view."""
+
+    snapshot: Snapshot
+    state: RebalancerState
+    trigger: Trigger
+    #: Flapping nodes.
+    flapping: Collection[api.NodeId]
+    now: api.Instant
+    #: Nodes that have joined or returned less than `return-wait` ago.
+    arrived: Collection[api.NodeId] = ()
+
+
+#: {task that must stay: why}
+ExcludedTasks = Mapping[api.TaskId, api.Reason]
+
+
+class SlotRules(MoveRules):
+    """All rules for moves at one instant: those of labels, specs and the mover, and those of a slot's earlier moves."""
+
+    def __init__(self, context: VettingContext, excluded: ExcludedTasks = MappingProxyType({})) -> None:
+        state = context.state
+        self._snapshot, self._settings, self._now = context.snapshot, state.settings, context.now
+        self._excluded = excluded
+        self._is_requested = context.trigger.kind in self.ON_DEMAND
+        self.allowed, self.shared = split_list(state.settings.allow), split_list(state.settings.shared)
+        #: When the first of the tasks that had to stay for now may move; None if there was none.
+        self.next_movable: api.Instant | None = None
+        #: The last move of each slot, and of each slot from each node.
+        self._last: dict[tuple[api.ServiceId, int], MoveRecord] = {}
+        self._last_from: dict[tuple[api.ServiceId, int, api.NodeId], MoveRecord] = {}
+        for move in state.made:
+            self._last[move.service, move.slot] = move
+            if not move.undone:
+                self._last_from[move.service, move.slot, move.source] = move
+        #: {service: {node, or "" for all: why a move there has failed}}
+        self._failures: dict[api.ServiceId, dict[api.NodeId, str]] = {}
+        for failure in state.failures:
+            self._failures.setdefault(failure.service, {})[failure.target] = failure.why
+        self._arrived = () if self._is_requested else context.arrived
+
+    # --- services
+
+    def check_service(self, service: ServiceView, trigger: Trigger) -> api.Reason | None:
+        why, found = super().check_service(service, trigger), self._snapshot.service(service.id)
+        if why not in (None, ONLY_REPLICA) or found is None:
+            return why
+        is_requested, promise = trigger.kind in self.ON_DEMAND, load_promise(self._snapshot, service.id)
+        if not self.allows(service, JOBS) and (sign := _find_job_sign(found)):
+            return api.Reason("policy", "it is a job: {}; {}", (sign, _JOB_WAY_OUT))
+        if promise.objection:
+            return api.Reason("policy", "{}", (promise.objection,))
+        if why:
+            return why
+        if promise.refused_orders and (refusal := promise.refused_orders.get(self.order_of(found))):
+            return api.Reason("policy", "{}", (refusal,))
+        if failure := self._failures.get(service.id, {}).get(api.NodeId("")):
+            return api.Reason("policy", "a move has failed: {}; 'swarmlab rebalance resume' allows another", (failure,))
+        if self._settings.only_labelled and not is_requested and self.POLICY not in service.labels:
+            return api.Reason("policy", "only services with the label {}=auto move by themselves", (self.POLICY,))
+        if promise.only_on_request and not is_requested:
+            return api.Reason("recent", "{}", (promise.only_on_request,))
+        return None
+
+    def order_of(self, service: api.Service) -> str:
+        """Return the order of the service's moves.
+
+        The owner decides, with the label or with updates that start first. Otherwise a task stops first if it can write
+        to storage that the new one may have, too; or if it is the only replica, and its own label does not let it move.
+        """
+        spec, labels = service.spec, service.spec.annotations.labels
+        if labels.get(ORDER) in (START_FIRST, STOP_FIRST):
+            return labels[ORDER]
+        if api.update_config(spec).order == api.UpdateOrder.START_FIRST:
+            return START_FIRST
+        is_single = spec.replicated is not None and spec.replicated.replicas < 2
+        if find_shared_writes(spec.task) or (is_single and ONE_REPLICA not in split_list(labels.get(self.ALLOW, ""))):
+            return STOP_FIRST
+        return load_promise(self._snapshot, service.id).default_order or update_order(service)
+
+    # --- tasks
+
+    def check_task(self, task: TaskView, service: ServiceView) -> api.Reason | None:
+        why = super().check_task(task, service) or self._excluded.get(task.id) or self._check_spec(task, service)
+        if why:
+            return why
+        settings, last = self._settings, self._last.get((task.service, task.slot))
+        moved_at = None if last is None or last.undone else last.at
+        grown = api.after(api.Instant(self._now - task.age), settings.min_age)
+        free = grown if moved_at is None else max(grown, api.after(moved_at, settings.cooldown))
+        if free <= self._now:
+            return None
+        self.next_movable = free if self.next_movable is None else min(free, self.next_movable)
+        if moved_at is None or self._now < grown:
+            return api.Reason("recent", "it is younger than min-age ({})", (format_duration(settings.min_age),))
+        times = self._ago(moved_at), format_duration(settings.cooldown)
+        return api.Reason("recent", "its slot was moved {}, and stays for {}", times)
+
+    def _check_spec(self, view: TaskView, service: ServiceView) -> api.Reason | None:
+        task, owner = self._snapshot.task(view.id), self._snapshot.service(service.id)
+        node = self._snapshot.node(task.node_id) if task is not None else None
+        if task is None or owner is None or node is None:
+            return None
+        if view.run_time < SERVER_AGE and _may_be_job(owner, task) and not self.allows(service, JOBS):
+            text = "it may be a job: it is restarted only after a failure, and has no port or health check; {}"
+            return api.Reason("policy", text, (_JOB_WAY_OUT,))
+        if node.role == api.NodeRole.MANAGER and mounts_engine_socket(task.spec) and not _has_role_constraint(owner):
+            text = "it has the Docker socket of a manager; with a constraint on node.role, it may move"
+            return api.Reason("policy", text)
+        if not self._is_requested and self.waits_for_image(task, service):
+            return UNREADABLE_IMAGE
+        return None
+
+    def waits_for_image(self, task: api.Task, service: ServiceView) -> bool:
+        """Return whether the task's image may declare a volume, and nobody has accepted that."""
+        is_unknown = runs_containers(self._snapshot.node(task.node_id)) and find_image(task) is None
+        return is_unknown and not self.allows(service, UNKNOWN_IMAGE) and not self.allows(service, VOLUMES)
+
+    # --- targets
+
+    def check_return(self, move: Move) -> api.Reason | None:
+        """Return why the slot must not go back to the node `move.to` yet; None if it may."""
+        last = self._last_from.get((move.service, move.slot, move.to))
+        if last is None or self._now >= api.after(last.at, self._settings.no_return):
+            return None
+        return api.Reason("recent", "its slot was moved away from there {}", (self._ago(last.at),))
+
+    def check_target(self, service: api.ServiceId, node: api.Node) -> api.Reason | None:
+        """Return why the node takes no move of the service; None if it does."""
+        if is_closed(node):
+            return api.Reason("target", "the target has the label {}=never", (self.POLICY,))
+        if node.id in self._arrived:
+            return api.Reason("target", "the target has just joined or returned")
+        failure = self._failures.get(service, {}).get(node.id)
+        return api.Reason("target", "a move there has failed: {}", (failure,)) if failure else None
+
+    def closed_nodes(self, nodes: NodeTable) -> "ClosedNodes | None":
+        """Return `check_target` as a filter of the strategy's view; None if it refuses no node."""
+        labelled = [node.id for node in self._snapshot.nodes() if is_closed(node)]
+        if not (labelled or self._arrived or self._failures):
+            return None
+        return ClosedNodes(nodes, labelled, self._arrived, self._failures)
+
+    def _ago(self, at: api.Instant) -> str:
+        elapsed = api.between(at, self._now)
+        return f"{format_duration(api.Duration(elapsed - elapsed % api.SECOND))} ago"
+
+
+class ClosedNodes:
+    """Filter of the nodes that take no moves. Those of the filter "moves" are closed for a time, as full ones are."""
+
+    def __init__(
+        self,
+        nodes: NodeTable,
+        labelled: Collection[api.NodeId],
+        arrived: Collection[api.NodeId],
+        failures: Mapping[api.ServiceId, Collection[api.NodeId]],
+    ) -> None:
+        self._nodes, self._failures = nodes, failures
+        self._for_all = [
+            *self._refuse(labelled, f"the label {MoveRules.POLICY}=never", "no-moves"),
+            *self._refuse(arrived, "return-wait is not over", "moves"),
+        ]
+
+    def __call__(self, group: Group) -> list[Refusals]:
+        reason = "a move has failed"
+        return [*self._for_all, *self._refuse(self._failures.get(group.service, ()), reason, "moves")]
+
+    def _refuse(self, ids: Collection[api.NodeId], reason: str, name: str) -> list[Refusals]:
+        places = [place for node in ids if (place := self._nodes.index(node)) is not None]
+        if not places:
+            return []
+        mask = np.zeros(len(self._nodes), np.bool_)
+        mask[places] = True
+        return [Refusals(mask, reason, plugin=name)]
+
+
+def is_closed(node: api.Node) -> bool:
+    """Return whether the node's label keeps moves away."""
+    return node.spec.annotations.labels.get(MoveRules.POLICY) == "never"
+
+
+def runs_containers(node: api.Node | None) -> bool:
+    """Return whether the node's tasks have images. Processes and simulated tasks have none."""
+    engine = node.description.engine if node is not None and node.description is not None else None
+    version = engine.engine_version if engine is not None else ""
+    return version not in ("", "sim") and not version.startswith(api.PROCESS_ENGINE)
+
+
+def find_image(task: api.Task) -> api.ImageFacts | None:
+    """Return the facts of the task's image; None if they are unknown."""
+    return task.status.container.image if task.status.container is not None else None
+
+
+def has_health_check(task: api.Task) -> bool:
+    """Return whether the task counts as running only once it is healthy, by its spec or by its image."""
+    check = task.spec.container.healthcheck if task.spec.container is not None else None
+    if check is not None and check.test:
+        return check.test[0] != "NONE"
+    image = find_image(task)
+    return image is not None and image.has_health_check
+
+
+def _find_job_sign(service: api.Service) -> str:
+    """Return what shows that a replicated service is a job; empty if nothing does."""
+    policy = api.restart_policy(service.spec.task)
+    if service.spec.annotations.labels.get(_CRON_LABEL, "false").lower() not in ("false", "0"):
+        return f"it has the label {_CRON_LABEL}"
+    if policy.condition == api.RestartCondition.NONE:
+        return "its restart condition is none"
+    if (policy.delay or 0) >= JOB_RESTART_DELAY:
+        return f"its restart delay is {format_duration(JOB_RESTART_DELAY)} or more"
+    return ""
+
+
+def _may_be_job(service: api.Service, task: api.Task) -> bool:
+    """Return whether the task ends for good when it succeeds, and nothing shows that it is a server."""
+    if api.restart_policy(task.spec).condition != api.RestartCondition.ON_FAILURE:
+        return False
+    has_ports = service.spec.endpoint is not None and bool(service.spec.endpoint.ports)
+    has_route = any(key.startswith(_PROXY_LABELS) for key in service.spec.annotations.labels)
+    return not (has_ports or has_route or has_health_check(task))
+
+
+def _has_role_constraint(service: api.Service) -> bool:
+    placement = service.spec.task.placement
+    return placement is not None and any(each.strip().lower().startswith("node.role") for each in placement.constraints)

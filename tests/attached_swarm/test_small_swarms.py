@@ -1,0 +1,74 @@
+"""No move does harm in random small swarms; and without any one of the rules, some move does."""
+
+import pytest
+from attached_swarm.small_swarms import HarmError, SmallSwarm
+
+from swarmlab.attached_swarm import mover, promises, side_effects, spec_edits
+from swarmlab.attached_swarm.mirror import SwarmMirror
+from swarmlab.attached_swarm.node_marks import NodeMarks
+from swarmlab.manager.rebalancer import plan_executor, rules
+from swarmlab.manager.rebalancer.plan_execution import PlanExecution
+from swarmlab.manager.rebalancer.state import RebalancerState
+from swarmlab.plugin import MoveRules
+
+
+@pytest.mark.search(25)
+def test_no_move_does_harm(seed: int) -> None:
+    SmallSwarm(seed).run()
+
+
+def _nothing(*_, **__) -> None:
+    return None
+
+
+def _mark_until_the_end(self, moving, service, tasks, now, follow=mover.SwarmMover._follow):
+    """`SwarmMover._follow`, but the source stays marked and paused as long as the move lasts."""
+    self._marks.release = _nothing
+    yield from follow(self, moving, service, tasks, now)
+    del self._marks.release
+
+
+def _without_volumes(self, images, now, set_images=SwarmMirror.set_images):
+    set_images(self, {name: type(facts)() for name, facts in images.items()}, now)
+
+
+def _as_planned(self, place, _, new):
+    self.new_tasks[place] = new
+
+
+#: {rule: (the harm without it, the first seed that shows this, what replaces it)}. Later seeds are tried, too.
+RULES = {
+    "local data": ("data is left behind", 1, (MoveRules, "find_local_data", _nothing)),
+    "volumes of images": ("data is left behind", 1, (SwarmMirror, "set_images", _without_volumes)),
+    "unknown images": ("data is left behind", 1, (rules.SlotRules, "waits_for_image", _nothing)),
+    "jobs": ("a job is stopped", 2, (rules, "_find_job_sign", _nothing)),
+    "single replicas": ("the only replica moves", 6, (MoveRules, "allows", lambda *given: given[2] == "one-replica")),
+    "writers stop first": ("two writers", 2, (rules, "find_shared_writes", _nothing)),
+    "long stops": ("two writers", 1, (promises, "LONGEST_GRACE", 10**18)),
+    "old tasks end first": ("two writers", 20, (mover.SwarmMover, "_is_old_task_stopping", _nothing)),
+    "replicas return": ("a replica is not brought back", 8, (mover, "to_return_spec", _nothing)),
+    "delay": ("the delay does not hold", 8, (plan_executor.PlanExecutor, "_find_rests", lambda *_: [])),
+    "monitor": ("the monitor does not hold", 5, (plan_executor, "_has_failed", _nothing)),
+    "short pauses": ("others are delayed", 8, (mover.SwarmMover, "_follow", _mark_until_the_end)),
+    "no pause beside data": ("others are displaced", 0, (side_effects, "has_foreign_data", _nothing)),
+    "failures are kept": ("a failed move is repeated", 5, (RebalancerState, "with_failure", lambda state, **_: state)),
+    "true results": ("the result is not true", 1, (PlanExecution, "set_begun", _as_planned)),
+    "logins": ("a needless restart", 7, (mover, "needs_probe", _nothing)),
+    "specs are restored": ("a spec is changed", 0, (spec_edits, "_restore_update", lambda now, _: now)),
+    "marks are removed": ("a node is changed", 3, (NodeMarks, "_stale_times", lambda *_: {})),
+}
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_without_a_rule_the_search_fails(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    harm, first, replacement = RULES[rule]
+    monkeypatch.setattr(*replacement)
+    found = []
+    for seed in range(first, first + 300):
+        try:
+            SmallSwarm(seed).run()
+        except HarmError as error:
+            found.append(str(error))
+            if found[-1].startswith(harm):
+                return
+    pytest.fail(f"no seed shows {harm!r}, only {found}")
