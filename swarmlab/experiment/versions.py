@@ -86,15 +86,30 @@ def check_out(ref: str, say: Callable[[str], None]) -> CodeVersion:
     python, ready = venv / "bin" / "python", venv / "ready"
     if not ready.is_file():
         say(f"Installing {ref} ({commit[:12]}) for the comparison; this is only needed once.")
-        shutil.rmtree(venv, ignore_errors=True)
-        _run_installer([sys.executable, "-m", "venv", str(venv)], ref)
-        [packages] = venv.glob("lib/python*/site-packages")
-        shared = [path for path in site.getsitepackages() if Path(path).is_dir()]
-        lines = [f"import site; site.addsitedir({path!r})\n" for path in shared]
-        (packages / "zz_shared.pth").write_text("".join(lines), encoding="utf-8")
-        _run_installer([str(python), "-m", "pip", "install", "--quiet", "--no-warn-conflicts", str(tree)], ref)
+        _install(tree, venv, ref)
         ready.touch()
     return replace(found, python=str(python))
+
+
+def _install(tree: Path, venv: Path, ref: str) -> None:
+    """Create an environment with the project of `tree` and the libraries of the current one. Raises StateError."""
+
+    def run(*command: str | Path) -> None:
+        _run_installer([str(word) for word in command], ref)
+
+    shutil.rmtree(venv, ignore_errors=True)
+    run(sys.executable, "-m", "venv", venv)
+    pip, wheels = (venv / "bin" / "python", "-m", "pip", "--quiet"), venv / "wheels"
+    # The project comes before the shared libraries. pip does not hide these from a build, which would then get their
+    # setuptools, and it would take a shared project of the same version for this one.
+    run(*pip, "wheel", "--no-deps", "--wheel-dir", wheels, tree)
+    [wheel] = wheels.iterdir()
+    run(*pip, "install", "--no-deps", wheel)
+    [packages] = venv.glob("lib/python*/site-packages")
+    shared = [path for path in site.getsitepackages() if Path(path).is_dir()]
+    lines = [f"import site; site.addsitedir({path!r})\n" for path in shared]
+    (packages / "zz_shared.pth").write_text("".join(lines), encoding="utf-8")
+    run(*pip, "install", "--no-warn-conflicts", wheel)  # Adds the requirements that are still missing.
 
 
 def simulate_in(python: str, run: Run) -> RunResult | FailedRun:

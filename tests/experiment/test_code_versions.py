@@ -1,6 +1,8 @@
 """Runs in the process of another version; here it is the same version."""
 
+import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -22,3 +24,39 @@ def test_another_version_runs_the_same_simulation(monkeypatch):
     monkeypatch.setattr("swarmlab.process.function_process.json.dumps", lambda *_, **__: "}")  # It ends the process.
     with pytest.raises(SwarmlabError, match="the process of the other version ended with exit code 1"):
         versions.simulate_in(sys.executable, RUN)
+
+
+#: A build backend without requirements, so that the test needs no registry.
+BACKEND = """
+import importlib.util, zipfile
+
+def build_wheel(folder, *_, **__):
+    assert importlib.util.find_spec("old_tool") is None, "the build sees a shared library"
+    with zipfile.ZipFile(f"{folder}/mine-1-py3-none-any.whl", "w") as wheel:
+        wheel.writestr("mine.py", "import old_tool")
+        wheel.writestr("mine-1.dist-info/METADATA", "Metadata-Version: 2.1\\nName: mine\\nVersion: 1\\n")
+        wheel.writestr("mine-1.dist-info/WHEEL", "Wheel-Version: 1.0\\nRoot-Is-Purelib: true\\nTag: py3-none-any\\n")
+        wheel.writestr("mine-1.dist-info/RECORD", "")
+    return "mine-1-py3-none-any.whl"
+"""
+
+
+def _project(folder: Path, backend: str) -> Path:
+    (folder / "backend.py").write_text(backend)
+    (folder / "pyproject.toml").write_text('[build-system]\nrequires=[]\nbuild-backend="backend"\nbackend-path=["."]\n')
+    return folder
+
+
+def test_shared_libraries_are_there_for_the_runs_but_not_for_the_build(tmp_path, monkeypatch):
+    shared = tmp_path / "shared"
+    shared.mkdir()
+    (shared / "old_tool.py").touch()
+    monkeypatch.setattr(versions.site, "getsitepackages", lambda: [str(shared)])
+    versions._install(_project(tmp_path, BACKEND), tmp_path / "venv", "HEAD")
+    subprocess.run([tmp_path / "venv/bin/python", "-c", "import mine"], check=True)
+
+
+def test_a_failed_installation_names_its_cause(tmp_path):
+    project = _project(tmp_path, "def build_wheel(*_, **__): raise ValueError('invalid license')")
+    with pytest.raises(SwarmlabError, match=r"(?s)HEAD cannot be installed:.*ValueError: invalid license"):
+        versions._install(project, tmp_path / "venv", "HEAD")
