@@ -241,6 +241,24 @@ class GateResult(api.Value, frozen=True, kw_only=True):
     high: float | None = None
 
 
+class GateFigure(api.Value, frozen=True, kw_only=True):
+    """Figure that a gate limits, with the interval that decides the gate.
+
+    For a share, this interval includes the variation of the baseline, and so differs from that of `effect`.
+    """
+
+    gate: Gate
+    #: That of the `GateResult`.
+    verdict: str
+    effect: MetricChange
+    #: Kind of the figure, as `Gate.of`. In place of a share of a baseline of 0, it is the difference.
+    of: str
+    mean: float
+    #: None: too few seeds.
+    low: float | None
+    high: float | None
+
+
 class Comparison(api.Value, frozen=True, kw_only=True):
     """Comparison of one candidate with the baseline."""
 
@@ -266,6 +284,12 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     def others(self) -> list[MetricChange]:
         """The metrics that do not."""
         return [effect for effect in self.effects if not effect.counts]
+
+    @property
+    def gate_figures(self) -> list[GateFigure]:
+        """The results of the gates, in the terms of their limits."""
+        effects = {effect.metric: effect for effect in self.effects}
+        return [_gate_figure(result, effects) for result in self.gates]
 
     def without_intervals(self) -> "Comparison":
         """Return a copy with the means and verdicts alone."""
@@ -446,6 +470,18 @@ def _gate_results(
         )
         for gate, found in zip(gates, ranges, strict=True)
     ]
+
+
+def _gate_figure(result: GateResult, effects: Mapping[str, MetricChange]) -> GateFigure:
+    gate = parse_gate(result.gate)
+    effect = effects[find_metric(gate.metric, effects)]
+    of = "difference" if gate.of == "share" and not effect.baseline else gate.of
+    scale = abs(effect.baseline) if of == "share" else 1.0
+    mean = (effect.candidate if of == "value" else effect.difference) / scale
+    # The interval of the excess is symmetric.
+    half = None if result.high is None else (result.high - result.excess) / scale
+    low, high = (None, None) if half is None else (mean - half, mean + half)
+    return GateFigure(gate=gate, verdict=result.verdict, effect=effect, of=of, mean=mean, low=low, high=high)
 
 
 def _gate_verdict(gates: Sequence[GateResult]) -> tuple[str, str]:

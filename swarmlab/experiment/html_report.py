@@ -11,6 +11,7 @@ from swarmlab.experiment.report_text import (
     describe_arm,
     describe_conditions,
     format_change,
+    format_gate_figure,
     format_number,
     reader_notes,
 )
@@ -130,9 +131,10 @@ def _section(
         parts.append(f"<h2>{escape(comparison.candidate)}: {_verdict_html(comparison.verdict)}</h2>")
     if comparison.gates:
         rows = "".join(
-            f"<tr><td><code>{escape(gate.gate)}</code><td>{_verdict_html(gate.verdict)}" for gate in comparison.gates
+            f"<tr><td><code>{escape(one.gate.text)}</code><td>{_verdict_html(one.verdict)}<td>{format_gate_figure(one)}"
+            for one in comparison.gate_figures
         )
-        parts.append(f"<div class=table><table><tr><th>gate<th>verdict{rows}</table></div>")
+        parts.append(f"<div class=table><table><tr><th>gate<th>verdict<th>measured{rows}</table></div>")
     parts.append(_table(comparison.judged))
     if comparison.others:
         parts.append(f"<details><summary>Not judged</summary>{_table(comparison.others)}</details>")

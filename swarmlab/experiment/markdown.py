@@ -7,6 +7,7 @@ from swarmlab.experiment.report_text import (
     describe_arm,
     describe_conditions,
     format_change,
+    format_gate_figure,
     format_number,
     reader_notes,
 )
@@ -26,9 +27,9 @@ def markdown_of(report: TrialReport, limit: int = LIMIT) -> str:
     """Return the report. Details and rows are left out if it would exceed `limit` bytes."""
     for details, rows in ((True, None), (False, None), (False, 50), (False, 5), (False, 0)):
         text = _text(report, details=details, rows=rows)
-        if len(text.encode()) <= limit:
+        if len(text.encode(errors="backslashreplace")) <= limit:
             return text
-    return text.encode()[: limit - 5].decode(errors="ignore") + " ...\n"
+    return text.encode(errors="backslashreplace")[: limit - 5].decode(errors="ignore") + " ...\n"
 
 
 def _text(report: TrialReport, *, details: bool, rows: int | None) -> str:
@@ -62,8 +63,11 @@ def _headline(report: TrialReport) -> str:
 def _gates(comparison: Comparison) -> list[str]:
     if not comparison.gates:
         return []
-    rows = [f"| `{gate.gate}` | {SIGNS[gate.verdict]} {gate.verdict} |" for gate in comparison.gates]
-    return ["| gate | |", "| --- | --- |", *rows, ""]
+    rows = [
+        f"| `{one.gate.text}` | {SIGNS[one.verdict]} {one.verdict} | {format_gate_figure(one)} |"
+        for one in comparison.gate_figures
+    ]
+    return ["| gate | | measured |", "| --- | --- | --- |", *rows, ""]
 
 
 def _table(effects: Sequence[MetricChange]) -> list[str]:

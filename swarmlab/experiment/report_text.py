@@ -1,7 +1,8 @@
 """Texts that all reports of a comparison share."""
 
 from swarmlab.api.quantities import format_duration
-from swarmlab.experiment.comparison import Comparison, MetricChange, needs_normality
+from swarmlab.edges.terminal import printable
+from swarmlab.experiment.comparison import Comparison, GateFigure, MetricChange, needs_normality
 from swarmlab.experiment.runs import Arm
 from swarmlab.experiment.trial import TrialPlan, TrialReport
 from swarmlab.traces.sources import is_scenario
@@ -44,6 +45,16 @@ def format_change(effect: MetricChange) -> str:
     return middle + unit if ends == (middle, middle) else f"{middle}{unit} ({ends[0]}..{ends[1]})"
 
 
+def format_gate_figure(figure: GateFigure) -> str:
+    """Format the figure that a gate limits, as `format_change` does."""
+    formatted = {"share": format_percent, "difference": format_difference, "value": format_number}[figure.of]
+    middle = formatted(figure.mean) + ("%" if figure.of == "share" else "")
+    if figure.low is None or figure.high is None:
+        return f"{middle} (?)"
+    low, high = formatted(figure.low), formatted(figure.high)
+    return middle if low == high else f"{middle} ({low}..{high})"
+
+
 def format_percent(share: float) -> str:
     """Format a signed share in per cent, without the per cent sign."""
     value = 100 * share
@@ -66,7 +77,7 @@ def describe_conditions(report: TrialReport) -> str:
     elif report.seeds < plan.seeds:
         clear = all(comparison.seeds for comparison in report.comparisons)
         seeds += f" of {plan.seeds}, stopped because {'the verdict was clear' if clear else 'an arm failed at each'}"
-    return f"{plan.setting.workload}{where}; {seeds}"
+    return printable(f"{plan.setting.workload}{where}; {seeds}")
 
 
 def reader_notes(report: TrialReport) -> list[str]:
@@ -103,6 +114,8 @@ def _interval_notes(plan: TrialPlan) -> list[str]:
             f"The verdicts hold for these tasks alone, with {sure} confidence.",
         ]
     found = [f"The intervals of all judged metrics hold together with {sure} confidence, also at interim analyses."]
+    if any(gate.of == "share" for gate in plan.rules.gates):
+        found.append("A gate in % is decided by its own interval, which includes the variation of the baseline.")
     if plan.window:
         length = format_duration(plan.window)
         found.append(f"Each seed ran another {length} of the workload: the intervals are about periods like these.")

@@ -17,7 +17,6 @@ from swarmlab.experiment.comparison import (
     MetricChange,
     compare_arms,
     interim_looks,
-    parse_gate,
 )
 from swarmlab.experiment.measures import find_metric, metric_info
 from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult
@@ -261,14 +260,15 @@ def _describe_possible_gain(effect: MetricChange) -> str:
 
 
 def _gate_sentence(comparison: Comparison, baseline: str) -> str:
-    name, gates = comparison.candidate, comparison.gates
+    name = comparison.candidate
+    wanted = {SAME: "kept", WORSE: "failed"}.get(comparison.verdict, INCONCLUSIVE)
+    figures = [figure for figure in comparison.gate_figures if figure.verdict == wanted]
+    found = [figure.gate.text for figure in figures]
+    changes = _describe_changes([figure.effect for figure in figures])
     if comparison.verdict == SAME:
-        return f"{name} keeps {'the limit' if len(gates) == 1 else f'all {len(gates)} limits'} against {baseline}."
-    wanted = "failed" if comparison.verdict == WORSE else INCONCLUSIVE
-    found = [gate.gate for gate in gates if gate.verdict == wanted]
-    effects = {effect.metric: effect for effect in comparison.effects}
-    metrics = dict.fromkeys(find_metric(parse_gate(text).metric, effects) for text in found)
-    changes = _describe_changes([effects[metric] for metric in metrics])
+        if len(found) > _METRICS:
+            return f"{name} keeps all {len(found)} limits against {baseline}."
+        return f"{name} keeps {_join(found)} against {baseline}: {changes}."
     if comparison.verdict == WORSE:
         return f"{name} breaks {_join(found)} against {baseline}: {changes}."
     return f"It is unclear whether {name} keeps {_join(found)} against {baseline}: {changes}. More seeds are needed."

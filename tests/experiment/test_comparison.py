@@ -19,7 +19,7 @@ from swarmlab.experiment.comparison import (
     parse_gate,
 )
 from swarmlab.experiment.measures import parse_measures
-from swarmlab.experiment.report_text import describe_conditions
+from swarmlab.experiment.report_text import describe_conditions, format_change, format_gate_figure
 from swarmlab.experiment.runs import FailedRun
 from swarmlab.experiment.trial import FailedSeed, Trial, verdict_sentence
 
@@ -221,3 +221,22 @@ def test_interruption_gives_a_partial_report() -> None:
     assert report.interrupted
     assert report.comparisons[0].seeds == 17  # the backend runs the seeds 30 to 14
     assert report.verdict == "worse"
+
+
+def test_a_gate_shows_the_interval_that_decides_it() -> None:
+    """The difference is always 100, but its share of the baseline varies."""
+    found = _compare(BASE, [value + 100 for value in BASE], gates=(parse_gate("moves <= +100%"),))
+    [figure] = found.gate_figures
+    assert format_change(found.effects[0]) == "+97.6%"
+    assert (figure.verdict, format_gate_figure(figure)) == ("inconclusive", "+97.6% (+90.0..+105)")
+
+
+@pytest.mark.parametrize(
+    ("gate", "baseline", "shown"), [("moves <= +5", 2.0, "+1"), ("moves <= 5", 2.0, "3"), ("moves >= +5%", 0.0, "+3")]
+)
+def test_a_kept_gate_is_named_with_its_figures(gate: str, baseline: float, shown: str) -> None:
+    found = _compare([baseline] * 8, [3.0] * 8, gates=(parse_gate(gate),))
+    assert format_gate_figure(found.gate_figures[0]) == shown
+    assert verdict_sentence(found, "old") == (
+        f"new keeps {gate} against old: the number of moved tasks is 3 instead of {baseline:g}."
+    )

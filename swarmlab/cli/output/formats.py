@@ -124,7 +124,8 @@ def output_file(flag: str, file: str | None) -> Path | None:
 def write_file(flag: str, path: Path, text: str) -> None:
     """Write the file that a flag names. Raises StateError."""
     try:
-        path.write_text(text, encoding="utf-8")
+        # A name of a file that is not UTF-8 has lone surrogates. In JSON, their escapes are valid, too.
+        path.write_text(text, encoding="utf-8", errors="backslashreplace")
     except OSError as error:
         raise api.StateError(f"{flag}: {path}: {error.strerror}") from error
 

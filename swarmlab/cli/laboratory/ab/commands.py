@@ -24,7 +24,7 @@ from swarmlab.experiment.comparison import (
     WORSE,
     Comparison,
     ComparisonRules,
-    GateResult,
+    GateFigure,
     MetricChange,
     parse_gate,
 )
@@ -33,6 +33,7 @@ from swarmlab.experiment.report_text import (
     comparison_heading,
     describe_conditions,
     format_change,
+    format_gate_figure,
     format_number,
     reader_notes,
 )
@@ -67,9 +68,10 @@ CANDIDATES: tuple[Column[Comparison], ...] = (
     Column("VERDICT", lambda comparison: comparison.verdict, style=lambda text: _STYLES.get(text, "")),
     Column("WHY", lambda comparison: comparison.reason, fold=True),
 )
-GATES: tuple[Column[GateResult], ...] = (
-    Column("GATE", lambda gate: gate.gate),
-    Column("VERDICT", lambda gate: gate.verdict, style=lambda text: _STYLES.get(text, "")),
+GATES: tuple[Column[GateFigure], ...] = (
+    Column("GATE", lambda figure: figure.gate.text),
+    Column("VERDICT", lambda figure: figure.verdict, style=lambda text: _STYLES.get(text, "")),
+    Column("MEASURED", format_gate_figure),
 )
 
 
@@ -283,15 +285,16 @@ def _print(report: TrialReport, output: str) -> None:
 
 def _print_comparison(report: TrialReport, comparison: Comparison, output: str) -> None:
     print(comparison_heading(report, comparison))
+    if comparison.gates:
+        print()
+        show(comparison.gate_figures, GATES, output=output)
     # Other metrics are shown only if they differ; with `wide` always.
     others = comparison.others
     shown = others if output == "wide" else [effect for effect in others if effect.verdict in (BETTER, WORSE)]
-    for title, effects in (("", comparison.judged), ("\nother metrics, not part of the verdict:", shown)):
+    heading = "\nmetrics; the gates alone decide the verdict:" if comparison.gates else ""
+    for title, effects in ((heading, comparison.judged), ("\nother metrics, not part of the verdict:", shown)):
         if effects:
             print(title)
             show(effects, EFFECTS, output=output)
-    if comparison.gates:
-        print()
-        show(comparison.gates, GATES, output=output)
     print()
     print(f"verdict: {comparison.verdict} ({comparison.reason})")
