@@ -206,9 +206,9 @@ def bars(
 def node_heatmap(title: str, about: str, unit: str, expr: str, width: int = 12) -> heatmap.Panel:
     """Return a heat map of series with the label `hostname`: nodes from top to bottom, time from left to right.
 
-    Grafana reverses the colours on a dark theme. With this scheme, 0 differs from the background on both themes.
+    Grafana reverses the colours by the theme. Both ends of this scheme differ clearly from both backgrounds.
     """
-    colours = heatmap.HeatmapColorOptions().mode(HeatmapColorMode.SCHEME).scheme("YlGnBu").steps(64).min(0)
+    colours = heatmap.HeatmapColorOptions().mode(HeatmapColorMode.SCHEME).scheme("Warm").steps(64).min(0)
     return (
         _panel(heatmap.Panel(), title, about, unit, [(expr, "{{hostname}}")], width, 9)
         .calculate(False)

@@ -4,8 +4,20 @@ from typing import Literal
 
 #: In a query, `@` stands for these matchers: `swarmlab_nodes{@,state="ready"}`.
 SCOPE = 'cluster="$cluster"'
-#: Has a value while the leader of the selected cluster is scraped.
-IS_SCRAPED = "count(swarmlab_nodes{@})"
+#: Age at which a scraped sample no longer tells the present. It is also Prometheus' default scrape interval.
+_STALE_SECONDS = 60
+
+
+def fresh(selector: str) -> str:
+    """Return the series that are still scraped.
+
+    Prometheus marks no series as ended that ends while it is down, and returns its last sample for five more minutes.
+    """
+    return f"({selector} and time() - timestamp({selector}) < {_STALE_SECONDS})"
+
+
+#: Has a value while the leader of the selected cluster is scraped. A simulated run may have fewer samples.
+IS_SCRAPED = "count(" + fresh("swarmlab_nodes{@}") + ' or swarmlab_nodes{@,run!=""})'
 #: Always has a value.
 ALWAYS = "vector(0)"
 
@@ -51,7 +63,7 @@ def stored(name: str, matchers: str) -> str:
 
 def final(name: str, matchers: str) -> str:
     """Return the values at the end of a stored run; for a live cluster, at the end of the time range."""
-    return f'({name}{{{matchers},run="live"}} or {stored(name, matchers)})'
+    return any_of(fresh(f'{name}{{{matchers},run="live"}}'), stored(name, matchers))
 
 
 def sampled(name: str, matchers: str, offset: str = "") -> str:

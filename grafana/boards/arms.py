@@ -37,16 +37,23 @@ def empty_nodes(scope: str) -> stat.Panel:
     samples = f'swarmlab_arm_measure{{{own},measure="nodes_empty"}}[$__range]'
     mean = f"sum(sum_over_time({samples})) / sum(count_over_time({samples}))"
     empty = f"({final_node_tasks(own)} == 0)"
+    ready = "sum(max by (measure) (" + final("swarmlab_arm_measure", f'{own},measure=~"nodes_empty|nodes_used"') + "))"
+    drawn = f"count({final_node_tasks(own)})"
+    part = f'count_values("drawn", {drawn}) * on () group_left (ready) count_values("ready", {ready} > {drawn})'
+    # Of a part of the nodes, the names would be arbitrary.
+    whole = f"unless on () {part}"
     return repeated(
         sentences(
             "Empty nodes: $arm",
             f"Nodes that could run tasks, and have none. At most {_NAMED} are named. The average is over time.",
             any_of(
                 sentence(f"{count} == 0", "text", "none at the end"),
-                number_sentence(f"{count} > 0", "blue", "$1 at the end:"),
-                sentence(f"topk({_NAMED}, {empty})", "blue", "$1", "hostname"),
-                sentence(f"{count} > {_NAMED}", "blue", "and more"),
+                number_sentence(f"{count} > 0 {whole}", "blue", "$1 at the end:"),
+                number_sentence(f"{count} > 0 and on () {part}", "blue", "$1 at the end"),
+                sentence(f"topk({_NAMED}, {empty}) {whole}", "blue", "$1", "hostname"),
+                sentence(f"{count} > {_NAMED} {whole}", "blue", "and more"),
                 number_sentence(f"round({mean}, 0.1)", "text", "$1 on average"),
+                sentence(f'label_join({part}, "of", " of ", "drawn", "ready")', "yellow", "$1 nodes are drawn", "of"),
             ),
             side_by_side=True,
         ).no_value(ENDED),
@@ -56,13 +63,14 @@ def empty_nodes(scope: str) -> stat.Panel:
 
 def placements(scope: str) -> heatmap.Panel:
     """Return a heat map for each arm. They share the row of the maximum, and with it one scale of colours."""
-    most = with_label(f"max({node_tasks(scope)})", "hostname", "(max)")
+    # The further label puts this row first, and keeps it apart from a node of the same name.
+    most = with_label(with_label(f"max({node_tasks(scope)})", "hostname", "(scale)"), "all", "arms")
     return repeated(
         node_heatmap(
             "Tasks on each node: $arm",
             "A row for each node, time from left to right. An empty node has the colour of 0, and one that is away has "
-            "a gap. The row (max) is the fullest node of all arms, so all pictures have one scale. At most "
-            "200 nodes are shown.",
+            "a gap. The row (scale) is no node: it has the highest value of all arms, so all pictures have one scale. "
+            "Of a larger cluster, a sample of 200 nodes is drawn.",
             "short",
             any_of(most, node_tasks(f"{scope},{THIS}")),
         ),

@@ -12,7 +12,7 @@ from panels import (
     sentences,
     with_colours,
 )
-from promql import ALWAYS, first_of, or_zero, sentence
+from promql import ALWAYS, first_of, fresh, or_zero, sentence
 
 from boards.status import NOT_ATTACHED, TARGETS, cluster_board
 
@@ -92,7 +92,7 @@ def create_board() -> Dashboard:
                 "Leading managers",
                 "Has to be 1. With 0, the state cannot change until a leader is elected; running tasks continue.",
                 "short",
-                "sum(swarmlab_raft_leader{@})",
+                "sum(" + fresh("swarmlab_raft_leader{@}") + ' or swarmlab_raft_leader{@,run!=""})',
                 ((None, "red"), (1, "green"), (2, "red")),
                 needs_leader=False,
             )

@@ -1,6 +1,6 @@
 """Dashboard that compares the arms of one run: of `ab`, of `sim run`, or the live clusters and their shadows."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from grafana_foundation_sdk.builders import stat, table, timeseries
 from grafana_foundation_sdk.builders.dashboard import Dashboard, QueryVariable, Row
@@ -18,22 +18,47 @@ from panels import (
     value_texts,
     with_all,
 )
-from promql import ALWAYS, Colour, any_of, final, first_of, number_sentence, sampled, sentence, stored, with_label
+from promql import (
+    ALWAYS,
+    COLOURS,
+    Colour,
+    any_of,
+    final,
+    first_of,
+    number_sentence,
+    sampled,
+    sentence,
+    stored,
+    with_label,
+)
 
 from boards.arms import CHOSEN, ENDED, THIS, arm_variable, empty_nodes, final_node_tasks, node_tasks, placements
 
 _RUN = "run=${run:doublequote}"
 _ARMS = f"{_RUN},{CHOSEN}"
 _POSITIONS = final("swarmlab_arm_position", _ARMS)
-_VERDICTS: dict[str, Colour] = {"better": "green", "worse": "red", "inconclusive": "yellow", "same": "blue"}
+_WAS_LIVE = f'last_over_time(swarmlab_arm_position{{{_RUN},run="live"}}[$__range])'
+_INFO = "swarmlab_experiment_info"
+#: Verdicts on a candidate, the worst first.
+_VERDICTS: dict[str, Colour] = {
+    "failed": "red",
+    "worse": "red",
+    "inconclusive": "yellow",
+    "same": "blue",
+    "better": "green",
+}
+_RANKS = {verdict: rank for rank, verdict in enumerate(_VERDICTS)}
 #: Cells of the scorecard's column "Verdict", by their value: (judged, verdict, text, colour).
-_CELLS = [
+_CELLS: list[tuple[str, str, str, Colour]] = [
+    ("yes", "kept", "kept", "green"),
     *(("yes", verdict, verdict, colour) for verdict, colour in _VERDICTS.items()),
-    *(("no", verdict, f"not judged: {verdict}", "text") for verdict in _VERDICTS),
+    *(("no", verdict, f"{verdict}, does not count", "text") for verdict in _VERDICTS if verdict != "failed"),
 ]
 _MEASURE_POSITION = "swarmlab_experiment_measure_position"
 #: Columns of the scorecard: a mean, and the ends of its interval.
-_CHANGE, _DIFFERENCE = ("Change", "Interval from", "Interval to"), ("Difference", "Diff. from", "Diff. to")
+_CHANGE = ("Relative change", "Interval from", "Interval to")
+_DIFFERENCE = ("Difference", "Diff. from", "Diff. to")
+_VALUE = ("Candidate", "Cand. from", "Cand. to")
 #: {measure that all arms have: its meaning}
 _MEASURES = {
     "imbalance_tasks": "0 is even",
@@ -63,6 +88,7 @@ def create_board() -> Dashboard:
         .with_panel(_scorecard())
         .with_panel(empty_nodes(_RUN))
         .with_panel(placements(_RUN))
+        .with_panel(_all_verdicts())
         .with_row(Row("At the end"))
         .with_panel(repeated(_services(), "arm"))
         .with_panel(
@@ -108,23 +134,33 @@ def _node_events(*, leave: bool) -> str:
     return with_label(f"group by (hostname) ({changed}) and on () {now} and on () {before}", "text", "$1", "hostname")
 
 
-def _verdict() -> stat.Panel:
-    verdicts = any_of(
+def _by_severity(values: Mapping[str, int]) -> str:
+    """Return the sentence of each candidate, the worst first. `values` is {verdict: value of its series}."""
+    return any_of(
         *(
-            sentence(stored("swarmlab_experiment_info", f'{_ARMS},verdict="{verdict}"'), colour, "$1", "summary")
-            for verdict, colour in _VERDICTS.items()
+            "group by (summary) (" + stored(_INFO, f'{_ARMS},verdict="{verdict}"') + f") * {values[verdict]}"
+            for verdict in _VERDICTS
         )
     )
-    # Three lines fit.
-    more = f"count({stored('swarmlab_experiment_info', _ARMS)}) - 2 > 1"
-    rest = number_sentence(more, "text", "There are $1 more candidates. Choose them under 'Arm', or see the scorecard.")
+
+
+def _verdict() -> stat.Panel:
+    coloured = _by_severity({verdict: COLOURS.index(colour) for verdict, colour in _VERDICTS.items()})
+    verdicts = with_label(coloured, "text", "$1", "summary")
+    # Three sentences of two lines fit.
+    more = f"count({stored(_INFO, _ARMS)}) - 2 > 1"
+    worst = f"({verdicts} and on (summary) bottomk(2, {_by_severity(_RANKS)}) and on () {more})"
+    rest = number_sentence(
+        more, "text", "There are $1 more candidates, none worse than these. See 'All verdicts' below."
+    )
     imbalances = "max by (title) (" + final("swarmlab_arm_measure", f'{_ARMS},measure="imbalance_tasks"') + ")"
     least = f"({imbalances} == scalar(min({imbalances})))"
     return sentences(
         "Verdict",
-        "The sentence of 'swarmlab ab' for each candidate. Green: better. Red: worse. Yellow: more seeds are needed.",
+        "The sentences of 'swarmlab ab', the worst first. Red: worse, or a run failed. Yellow: more seeds are needed. "
+        "Blue: as good, or within the gates. Green: better.",
         first_of(
-            any_of(f"bottomk(2, {verdicts}) and on () {more}", rest),
+            any_of(worst, rest),
             verdicts,
             sentence(
                 f"{imbalances} and on () count({imbalances}) == 1",
@@ -135,13 +171,16 @@ def _verdict() -> stat.Panel:
             sentence(f"count({least}) > 1", "blue", "No arm spreads the tasks more evenly than all others at the end."),
             sentence(least, "blue", "$1 spreads the tasks most evenly at the end.", "title"),
             sentence(
+                _WAS_LIVE, "yellow", "No live cluster answers at the end of this time range. The graphs show the past."
+            ),
+            sentence(
                 ALWAYS,
                 "yellow",
                 "No run at the end of this time range. Open the link that --grafana prints, or one under 'Other runs'.",
             ),
         ),
-        height=4,
-        size=18,
+        height=5,
+        size=16,
     )
 
 
@@ -150,21 +189,51 @@ def _conditions() -> stat.Panel:
         "How sure",
         "The confidence of the verdict and of the intervals, and what was run.",
         first_of(
-            sentence(stored("swarmlab_experiment_info", _RUN), "text", "$1", "conditions"),
-            sentence(_POSITIONS, "text", "One run of each arm has no interval. 'swarmlab ab' runs many seeds."),
+            sentence(stored(_INFO, _RUN), "text", "$1", "conditions"),
+            sentence(
+                any_of(_POSITIONS, _WAS_LIVE),
+                "text",
+                "One run of each arm has no interval. 'swarmlab ab' runs many seeds.",
+            ),
             sentence(ALWAYS, "text", "A stored run appears a few seconds after its command has ended."),
         ),
     )
 
 
+def _all_verdicts() -> table.Panel:
+    ranks = _by_severity(_RANKS)
+    cells = any_of(with_label(ranks, "column", "Position"), with_label(ranks, "column", "Verdict"))
+    no_verdict = with_label(with_label(ALWAYS, "summary", "Only 'swarmlab ab' gives verdicts."), "column", "Position")
+    panel = matrix(
+        "All verdicts",
+        "The sentence of 'swarmlab ab' for each candidate, the worst first.",
+        with_label(first_of(cells, no_verdict), "row", "$1", "summary"),
+        "Candidate",
+        ["Position", "Verdict"],
+    )
+    return _with_verdicts(panel, list(_VERDICTS.items()))
+
+
+def _with_verdicts(panel: table.Panel, texts: Sequence[tuple[str, Colour]]) -> table.Panel:
+    """Return the table with texts in its column "Verdict", whose values are their positions."""
+    coloured = [
+        setting("mappings", [value_texts(dict(enumerate(texts)))]),
+        setting("custom.cellOptions", {"type": "color-text"}),
+    ]
+    return panel.override_by_name("Verdict", [*coloured, setting("custom.width", 210), setting("custom.align", "left")])
+
+
 def _judged_cells() -> str:
-    """Return the cells of a run of `ab`: a row for each candidate and measure."""
+    """Return the cells of a run of `ab`: a row for each candidate and each measure or gate."""
 
     def column(expr: str, name: str) -> str:
         return with_label(expr, "column", name)
 
     def bounds(expr: str, *names: str) -> str:
         return _by_label(expr, "column", "bound", dict(zip(("mean", "low", "high"), names, strict=True)))
+
+    def figures(of: str) -> str:
+        return stored("swarmlab_experiment_gate_figure", f'{_RUN},of="{of}"')
 
     positions, outcomes = stored(_MEASURE_POSITION, _ARMS), stored("swarmlab_experiment_outcome", _RUN)
     baseline = f"({outcomes} and on (arm) {stored('swarmlab_arm_position', _RUN)} == 0)"
@@ -177,24 +246,35 @@ def _judged_cells() -> str:
         "0 * " + stored(_MEASURE_POSITION, f'{_RUN},judged="{counts}",verdict="{verdict}"') + f" + {value}"
         for value, (counts, verdict, _, _) in enumerate(_CELLS)
     )
+    amounts = any_of(
+        column(f"0 * {positions} + on (measure) group_left () {baseline}", "Baseline"),
+        column(f"0 * {positions} + on (arm, measure) group_left () {outcomes}", "Candidate"),
+        bounds(any_of(from_zero, figures("difference")), *_DIFFERENCE),
+        bounds(figures("value"), *_VALUE),
+    )
+    row = "on (arm, measure, gate)"
+    # Shares are in per cent, as in the sentence of the verdict.
+    factors = any_of("0 * " + stored(_MEASURE_POSITION, f'{_RUN},percent="yes"') + " + 100", f"0 * {positions} + 1")
     values = any_of(
         column(positions, "Position"),
         column(any_of(*verdicts), "Verdict"),
-        column(f"0 * {positions} + on (measure) group_left () {baseline}", "Baseline"),
-        column(outcomes, "Candidate"),
-        bounds(ratios, *_CHANGE),
-        bounds(from_zero, *_DIFFERENCE),
+        f"{amounts} * {row} group_left () {factors}",
+        bounds(any_of(ratios, figures("share")), *_CHANGE),
     )
     rows = f'label_join({positions}, "row", ": ", "title", "description")'
-    return f"({values} + on (arm, measure) group_left (row) 0 * {rows})"
+    return f"({values} + {row} group_left (row) 0 * {rows})"
 
 
 def _unjudged_cells() -> str:
     """Return the cells of a run without a verdict: a column for each arm."""
     rows = {name: f"{name} at the end ({meaning})" for name, meaning in _MEASURES.items()}
     ends = _by_label(final("swarmlab_arm_measure", _ARMS), "row", "measure", rows)
+    # The columns have the order of their first cells.
+    first = f"0 * sort(max by (title) ({_POSITIONS})) + on (title) group_left (row) max by (title, row) ({ends}"
+    first += f" and on (measure) {with_label(ALWAYS, 'measure', 'moves')})"
     whole = f"{stored('swarmlab_experiment_outcome', _RUN)} + on (arm) group_left (title) 0 * {_POSITIONS}"
-    return with_label(any_of(ends, with_label(whole, "row", "$1 of the whole run", "measure")), "column", "$1", "title")
+    cells = any_of(first, ends, with_label(whole, "row", "$1 of the whole run", "measure"))
+    return with_label(cells, "column", "$1", "title")
 
 
 def _by_label(expr: str, name: str, source: str, texts: Mapping[str, str]) -> str:
@@ -207,19 +287,19 @@ def _by_label(expr: str, name: str, source: str, texts: Mapping[str, str]) -> st
 def _scorecard() -> table.Panel:
     panel = matrix(
         "Scorecard",
-        "For 'ab': means over all seeds, judged measures first. The change is a share of the baseline, and its true "
-        "value lies in the interval; from a baseline of 0, a judged measure has a difference. Otherwise: each arm.",
+        "For 'ab': means over all seeds, gates or judged measures first. The relative change is a share of the "
+        "baseline, and its true value lies in the interval; from a baseline of 0, a judged measure has a difference. "
+        "A gate has the interval that decides it. Otherwise: each arm.",
         first_of(_judged_cells(), _unjudged_cells()),
         "Measure",
-        ["Position", "Verdict", "Baseline", "Candidate", *_CHANGE, *_DIFFERENCE],
+        ["Position", "Verdict", "Baseline", *_VALUE, *_CHANGE, *_DIFFERENCE],
     ).height(6)
-    texts = value_texts({value: (text, colour) for value, (_, _, text, colour) in enumerate(_CELLS)})
-    coloured = [setting("mappings", [texts]), setting("custom.cellOptions", {"type": "color-text"})]
     return (
-        panel.override_by_name("Verdict", [*coloured, setting("custom.width", 190), setting("custom.align", "left")])
+        _with_verdicts(panel, [(text, colour) for _, _, text, colour in _CELLS])
         .override_by_name("Measure", [setting("custom.minWidth", 480)])
-        .override_by_regexp("Baseline|Candidate|Change|Interval .*|Diff.*", [setting("custom.width", 104)])
-        .override_by_regexp("Change|Interval .*", [setting("unit", "percentunit"), setting("decimals", 1)])
+        .override_by_regexp("Baseline|Candidate|Cand[.] .*|Interval .*|Diff.*", [setting("custom.width", 108)])
+        .override_by_name(_CHANGE[0], [setting("custom.width", 136)])
+        .override_by_regexp("|".join(_CHANGE), [setting("unit", "percentunit"), setting("decimals", 1)])
     )
 
 

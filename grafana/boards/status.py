@@ -4,9 +4,10 @@ from collections.abc import Sequence
 
 from grafana_foundation_sdk.builders.dashboard import Dashboard, QueryVariable
 from panels import CLUSTER_TAG, board, ordered_variable, sentences, window_variable
-from promql import ALWAYS, IS_SCRAPED, any_of, first_of, number_sentence, sentence
+from promql import ALWAYS, IS_SCRAPED, any_of, first_of, fresh, number_sentence, sentence
 
-TARGETS = 'up{job="swarmlab",@}'
+_UP = 'up{job="swarmlab",@}'
+TARGETS = fresh(_UP)
 #: Text of panels that are empty for an attached swarm and for other reasons.
 NOT_ATTACHED = "Not measured in this time range. An attached swarm does not export it."
 
@@ -26,7 +27,7 @@ def cluster_board(
     """
     # Each start of a local cluster may have a new id. So clusters that answer come first, and of them the newest.
     started = 'max by (cluster) (last_over_time(process_start_time_seconds{job="swarmlab"}[$__range]))'
-    answers = f'2 * {started} and on (cluster) up{{job="swarmlab"}} == 1'
+    answers = f"2 * {started} and on (cluster) " + fresh('up{job="swarmlab"}') + " == 1"
     others = (
         f"group by (cluster) (last_over_time({name}[$__range]))" for name in ('up{job="swarmlab"}', "swarmlab_services")
     )
@@ -46,11 +47,13 @@ def present(name: str) -> str:
 
 def _status(attached: str, note: str) -> str:
     down = f"count({TARGETS} == 0)"
+    # After a restart, Prometheus has no targets of a cluster that has ended.
+    silent = f"last_over_time({_UP}[$__range]) unless on () {TARGETS} == 1"
     return first_of(
         any_of(
-            sentence(f"max({TARGETS}) == 0", "red", "This cluster does not answer. The graphs show its past."),
+            sentence(silent, "red", "This cluster does not answer. The graphs show its past."),
             sentence(
-                f"max({TARGETS}) == 0",
+                silent,
                 "red",
                 "If it still runs, check its --metrics address and the firewall. Otherwise choose another cluster.",
             ),

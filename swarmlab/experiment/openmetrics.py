@@ -1,13 +1,15 @@
 """Exports a comparison as OpenMetrics series for Prometheus."""
 
-from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING
+import itertools
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.comparison import BETTER, WORSE, Comparison, MetricChange
-from swarmlab.experiment.measures import ADVISORY
+from swarmlab.experiment.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
+from swarmlab.experiment.measures import ADVISORY, metric_info
 from swarmlab.experiment.report_text import describe_conditions
 from swarmlab.experiment.run_series import START, RunSeries, unique_run_name, with_series
 from swarmlab.experiment.runs import Arm, Interrupted, RunResult
@@ -30,6 +32,9 @@ _PLACEMENT = {
 _RESOURCES = ("cpu", "memory", "tasks")
 #: Series of a result that are measures of its arm, besides the judged ones, if the run is not repeated.
 _MEASURES = ("imbalance_tasks", "packing", "nodes_used", "waiting", "moves")
+#: Verdicts on candidates and gates, the worst first.
+_SEVERITY = ("failed", WORSE, INCONCLUSIVE, SAME, "kept", BETTER)
+_YES = {True: "yes", False: "no"}
 
 
 def comparison_series(
@@ -57,7 +62,9 @@ def comparison_series(
     of = {arm.name: arm_labels(run.name, arm.name, "" if place else "baseline") for place, arm in enumerate(arms)}
     seeds = [set(results) for results in outcomes.values() if results]
     seed = min(set.intersection(*seeds), default=None) if seeds else None
-    judged = {effect.metric for comparison in report.comparisons for effect in comparison.judged}
+    judged = {
+        row.effect.metric for comparison in report.comparisons for row in _scorecard_rows(comparison) if row.judged
+    }
     for position, arm in enumerate(arms):
         if seed is not None and seed in outcomes[arm.name]:
             result = outcomes[arm.name][seed]
@@ -69,8 +76,12 @@ def comparison_series(
             run.add_arm(of[arm.name], position, samples)
             _add_cluster(run, arm.name, samples, result)
     results, end = run.add_writer(), run.last_time
-    for comparison in report.comparisons:
-        results.add_snapshot(end, _comparison_metrics(of[comparison.candidate], comparison, _conditions(report, seed)))
+    # The candidates take turns in the scorecard, the worst first.
+    for rank, comparison in enumerate(sorted(report.comparisons, key=lambda one: _SEVERITY.index(one.verdict))):
+        own = of[comparison.candidate]
+        info: dict[Labels, float] = {(*own, *_verdict(report, comparison), _conditions(report, seed)): 1}
+        rows = _comparison_metrics(own, comparison, itertools.count(rank, len(report.comparisons)))
+        results.add_snapshot(end, {"swarmlab_experiment_info": info, **rows})
     effects = (effect for comparison in report.comparisons for effect in comparison.effects)
     means: dict[Labels, float] = {
         (run.name, arms[0].name, effect.metric): effect.baseline for effect in effects if effect.metric not in ADVISORY
@@ -133,36 +144,76 @@ def _conditions(report: TrialReport, seed: int | None) -> str:
     return f"Judged with {sure}, on {describe_conditions(report)}.{pictures}"
 
 
-def _comparison_metrics(labels: ArmLabels, comparison: Comparison, conditions: str) -> MetricsSnapshot:
-    """Return the verdicts on a candidate, its means, and its known differences from the baseline."""
+class _ScorecardRow(NamedTuple):
+    """A measure, or a gate on it."""
+
+    effect: MetricChange
+    #: Whether it decides the verdict on the candidate.
+    judged: bool
+    verdict: str
+    gate: str = ""
+
+    @property
+    def labels(self) -> Labels:
+        """Values of the labels of its position, after those of the arm."""
+        metric, better = self.effect.metric, self.effect.better
+        words, percent = describe_metric(metric), metric_info(metric).factor == 100
+        notes = [
+            *(["figures in %" if self.gate else "in %"] if percent else []),
+            *([f"{better} is better"] if better and not self.gate else []),
+        ]
+        description = f"gate {self.gate}" if self.gate else metric
+        description += (f" ({', '.join(notes)})" if notes else "") + (f", {words}" if words != metric else "")
+        return metric, _YES[self.judged], self.verdict or "none", description, _YES[percent], self.gate
+
+
+def _scorecard_rows(comparison: Comparison) -> list[_ScorecardRow]:
+    """Return the rows of a candidate, the reasons of its verdict first. If there are gates, they alone are judged."""
+    gates = [_ScorecardRow(one.effect, True, one.verdict, one.gate.text) for one in comparison.gate_figures]
+    gates.sort(key=lambda row: _SEVERITY.index(row.verdict))
+    left_out = {*ADVISORY, *(row.effect.metric for row in gates)}
+    effects = [effect for effect in comparison.effects if effect.metric not in left_out]
+    rows = [_ScorecardRow(effect, effect.counts and not gates, effect.verdict) for effect in effects]
+    reason = None if gates else comparison.verdict
+    rows.sort(key=lambda row: (not row.judged, row.verdict != reason, row.verdict not in (BETTER, WORSE)))
+    return gates + rows
+
+
+def _verdict(report: TrialReport, comparison: Comparison) -> tuple[str, str]:
+    """Return the verdict on a candidate as a word and as a sentence. A failed run comes first, as in the exit code."""
+    arms = report.plan.arms[0].name, comparison.candidate
+    failed = Counter(failure.arm for failure in report.failures if failure.arm in arms)
+    failures = [f"{arm} failed at {count} seed{'s' if count > 1 else ''}." for arm, count in failed.items()]
+    return "failed" if failed else comparison.verdict, " ".join([*failures, comparison.summary])
+
+
+def _comparison_metrics(labels: ArmLabels, comparison: Comparison, positions: Iterable[int]) -> MetricsSnapshot:
+    """Return the rows of a candidate in the scorecard, its means, and its known differences from the baseline."""
     run, arm, _ = labels
     effects = [effect for effect in comparison.effects if effect.metric not in ADVISORY]
-    effects.sort(
-        key=lambda one: (not one.counts, one.verdict != comparison.verdict, one.verdict not in (BETTER, WORSE))
-    )
 
-    def bounds(of: Callable[[MetricChange], tuple[float | None, ...]]) -> dict[Labels, float]:
+    def bounds(intervals: Mapping[Labels, tuple[float | None, ...]]) -> dict[Labels, float]:
         return {
-            (run, arm, effect.metric, bound): value
-            for effect in effects
-            for bound, value in zip(("low", "mean", "high"), of(effect), strict=True)
+            (run, arm, *key, bound): value
+            for key, interval in intervals.items()
+            for bound, value in zip(("low", "mean", "high"), interval, strict=True)
             if value is not None
         }
 
+    rows = zip(_scorecard_rows(comparison), positions, strict=False)
     return {
-        "swarmlab_experiment_info": {(*labels, comparison.verdict, comparison.summary, conditions): 1},
-        "swarmlab_experiment_measure_position": {
-            (*labels, one.metric, "yes" if one.counts else "no", one.verdict or "none", _describe(one)): position
-            for position, one in enumerate(effects)
-        },
+        "swarmlab_experiment_measure_position": {(*labels, *row.labels): position for row, position in rows},
         "swarmlab_experiment_outcome": {(run, arm, effect.metric): effect.candidate for effect in effects},
-        "swarmlab_experiment_difference_ratio": bounds(lambda one: (one.change_low, one.change, one.change_high)),
-        "swarmlab_experiment_difference": bounds(lambda one: (one.low, one.difference, one.high)),
+        "swarmlab_experiment_difference_ratio": bounds(
+            {(one.metric,): (one.change_low, one.change, one.change_high) for one in effects}
+        ),
+        "swarmlab_experiment_difference": bounds(
+            {(one.metric,): (one.low, one.difference, one.high) for one in effects}
+        ),
+        "swarmlab_experiment_gate_figure": bounds(
+            {
+                (one.effect.metric, one.gate.text, one.of): (one.low, one.mean, one.high)
+                for one in comparison.gate_figures
+            }
+        ),
     }
-
-
-def _describe(effect: MetricChange) -> str:
-    """Return a metric's name, its better direction and its meaning."""
-    words = describe_metric(effect.metric)
-    direction = f" ({effect.better} is better)" if effect.better else ""
-    return effect.metric + direction + (f", {words}" if words != effect.metric else "")

@@ -23,7 +23,7 @@ _NAME, _DIGEST = 48, 8
 def unique_run_name(words: str, *content: object) -> str:
     """Return a name that is fit for a file and a query: the words, and a digest of all that makes up the run."""
     digest = hashlib.sha256(repr((words, content)).encode()).hexdigest()[:_DIGEST]
-    return "-".join([*re.findall(r"[A-Za-z0-9_]+", words[:_NAME]), digest])
+    return "-".join([*re.findall(r"\w+", words[:_NAME]), digest])
 
 
 def with_series(

@@ -88,7 +88,8 @@ ARM = Label("arm", of="arms of the experiment, or the live and the shadow strate
 TITLE = Label("title", of="names of the arms on the dashboards")
 MEASURE = Label("measure", of="measures of docs/metrics.md")
 BOUND = Label("bound", ("low", "mean", "high"))
-VERDICT = Label("verdict", ("better", "worse", "same", "inconclusive", "none"))
+VERDICT = Label("verdict", ("better", "worse", "same", "inconclusive", "kept", "failed", "none"))
+GATE = Label("gate", of="gates of `ab`")
 
 
 def short_cluster_id(cluster_id: str) -> str:
@@ -403,7 +404,7 @@ _DEFINITIONS = {
             shown_by="run",
         ),
         "swarmlab_experiment_measure_position": _series(
-            "Position of a measure in the scorecard, judged ones first; the labels are the verdict on it",
+            "Position of a measure or a gate in the scorecard, deciding ones first; the labels are the verdict on it",
             RUN,
             ARM,
             TITLE,
@@ -411,6 +412,8 @@ _DEFINITIONS = {
             Label("judged", ("yes", "no")),
             VERDICT,
             Label("description", of="measures in words"),
+            Label("percent", ("yes", "no")),
+            GATE,
             unit="",
             shown_by="run",
         ),
@@ -438,6 +441,17 @@ _DEFINITIONS = {
             MEASURE,
             BOUND,
             unit="of the measure",
+            shown_by="run",
+        ),
+        "swarmlab_experiment_gate_figure": _series(
+            "Figure that a gate limits, with the interval that decides the gate",
+            RUN,
+            ARM,
+            MEASURE,
+            GATE,
+            Label("of", ("share", "difference", "value")),
+            BOUND,
+            unit="of the limit",
             shown_by="run",
         ),
     },

@@ -165,4 +165,6 @@ _CLOSING = dict.fromkeys(
 
 def _format_head(name: str, labels: Mapping[str, str]) -> str:
     text = ",".join(f'{key}="{value.translate(_ESCAPED)}"' for key, value in labels.items())
+    # A name of a file that is not UTF-8 has lone surrogates, for which the format has no escape.
+    text = text.encode(errors="replace").decode()
     return f"{name}{{{text}}}"

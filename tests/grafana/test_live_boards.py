@@ -142,6 +142,33 @@ def test_a_shadow_leaves_the_returned_node_empty_and_an_ended_cluster_is_not_gre
         eventually(nothing_is_green)
 
 
+def test_a_cluster_that_ends_while_prometheus_is_down_is_not_green(tmp_path: Path) -> None:
+    start = time.time() - 30
+    with (
+        local_cluster("--shadow", "random", "--shadow", "binpack", workers=1) as live,
+        compose_prometheus(copy_of_the_clone(tmp_path), live.port) as server,
+    ):
+
+        def the_arms_have_one_order() -> None:
+            assert "green" in colours_of_stats(OpenBoard(server, "cluster", start))
+            board = OpenBoard(server, "compare", start)
+            assert [arm.split()[0] for arm in board.options["arm"]] == ["spread", "random", "binpack"]
+            assert (
+                list(dict.fromkeys(cell.labels["column"] for cell in board.series("Scorecard"))) == board.options["arm"]
+            )
+
+        eventually(the_arms_have_one_order)
+    end = time.time() + 60
+    with compose_prometheus(tmp_path, live.port) as server:
+        server.wait_for("up == 1", time=end)
+        for name in OF_A_CLUSTER:
+            board = OpenBoard(server, name, start, end)
+            assert "green" not in colours_of_stats(board), name
+            assert board.colours("Status")["This cluster does not answer. The graphs show its past."] == "red"
+        [sentence] = OpenBoard(server, "compare", start, end).last("Verdict")
+        assert sentence.startswith("No live cluster answers")
+
+
 def test_no_graph_of_the_home_board_is_green() -> None:
     """Its past stays visible after a cluster has ended. Grafana's own palette begins with green."""
     for panel in panels(BOARDS["cluster"]):

@@ -14,12 +14,14 @@ from command_line import run_command
 
 from swarmlab.cli.laboratory import grafana_folder
 from swarmlab.experiment import openmetrics
+from swarmlab.experiment.measures import metric_info
 
 SCENARIOS = GRAFANA.parent / "examples" / "scenarios"
 REJOIN = str(SCENARIOS / "rejoin.yml")
 AB = ("ab", "--seeds", "6", "--jobs", "1", "-q", "--report-only")
 #: Tasks wait at times, so a further event in the simulation would change its decisions.
 TASKS = "poisson:rate=0.5/s,span=2m,lifetime=exponential:40s,cpu=choice:0.5:1:2"
+SMALL = ("--cluster", "6x8cpu/32GiB", "--workload", "poisson:rate=1/s,tasks=40,lifetime=exponential:20s")
 PACKING = (*AB, "--candidate", "binpack", "--metric", "packing", "--workload", TASKS)
 
 
@@ -46,6 +48,21 @@ def open_link(server: Prometheus, link: str) -> OpenBoard:
     return board
 
 
+def verdict_of(board: OpenBoard, title: str, cells: dict[str, float]) -> str:
+    """Return the text in the column "Verdict" of a row."""
+    [texts] = [
+        setting["value"][0]["options"]
+        for override in board.panels[title][0]["fieldConfig"]["overrides"]
+        for setting in override["properties"]
+        if setting["id"] == "mappings"
+    ]
+    return texts[f"{cells['Verdict']:.0f}"]["text"]
+
+
+def ordered_rows(board: OpenBoard, title: str) -> list[tuple[str, dict[str, float]]]:
+    return sorted(board.cells(title).items(), key=lambda row: row[1]["Position"])
+
+
 @needs_prometheus
 def test_ab_on_a_generator_shows_the_values_of_its_json(tmp_path: Path) -> None:
     link = store(*PACKING, "--cluster", "5x4cpu/16GiB", "--json", "ab.json", "--openmetrics", "ab.om")
@@ -59,24 +76,20 @@ def test_ab_on_a_generator_shows_the_values_of_its_json(tmp_path: Path) -> None:
         [conditions] = board.last("How sure")
         assert re.search("95 % confidence.*6 seeds", conditions)
         rows = {re.split(r"[ ,]", row)[1]: cells for row, cells in board.cells("Scorecard").items()}
-        [verdicts] = [
-            setting["value"][0]["options"]
-            for override in board.panels["Scorecard"][0]["fieldConfig"]["overrides"]
-            for setting in override["properties"]
-            if setting["id"] == "mappings"
-        ]
         assert rows["packing"]["Position"] == 0
-        names = {"Baseline": "baseline", "Candidate": "candidate", "Change": "change"}
+        names = {"Baseline": "baseline", "Candidate": "candidate", "Relative change": "change"}
         names |= {"Interval from": "change_low", "Interval to": "change_high"}
         effects = [one for one in comparison["effects"] if one.get("verdict")]
         assert len(effects) > 10
         for effect in effects:
             cells = rows[effect["metric"]]
+            effect |= {key: metric_info(effect["metric"]).factor * effect[key] for key in ("baseline", "candidate")}
             assert {name: cells.get(name) for name in names} == {name: effect.get(key) for name, key in names.items()}
-            judged = "" if effect["counts"] else "not judged: "
-            assert verdicts[f"{cells['Verdict']:.0f}"]["text"] == judged + effect["verdict"]
+            judged = "" if effect["counts"] else ", does not count"
+            assert verdict_of(board, "Scorecard", cells) == effect["verdict"] + judged
+        assert f"is {rows['packing']['Candidate']:.3g} % instead of" in comparison["summary"]
         spread, binpack = (board.series(f"Tasks on each node: {arm}") for arm in board.options["arm"])
-        assert [row.legend for row in binpack] == ["(max)", *(f"node-{number}" for number in range(1, 6))]
+        assert [row.legend for row in binpack] == ["(scale)", *(f"node-{number}" for number in range(1, 6))]
         # One scale: both pictures have the highest value of all.
         assert spread[0].values == binpack[0].values
         assert max(spread[0].values.values()) == max(max(row.values.values()) for row in spread[1:] + binpack[1:])
@@ -114,13 +127,87 @@ def test_a_scenario_shows_the_node_that_stays_empty(
 
 
 @needs_prometheus
-def test_the_verdict_counts_the_candidates_that_it_has_no_room_for(tmp_path: Path) -> None:
-    others = [word for name in ("random", "balanced", "spread") for word in ("--candidate", name)]
-    link = store(*PACKING, *others, "--cluster", "5x4cpu/16GiB", "--horizon", "20s")
+def test_failed_and_worse_candidates_come_first(tmp_path: Path) -> None:
+    Path("bad.py").write_text(
+        "from swarmlab.plugin import Strategy\n"
+        "class Bad(Strategy):\n"
+        "    name = 'bad'\n"
+        "    def score(self, group, nodes, view):\n"
+        "        raise KeyError('rack')\n"
+    )
+    candidates = [f"--candidate={name}" for name in ("binpack", "first-fit", "spread", "./bad.py:Bad")]
+    result = run_command([*AB, *SMALL, "--baseline", "random", *candidates, "--metric", "packing", "--grafana"])
+    assert result.code == 7
     with compose_prometheus(tmp_path) as server:
-        best, _, rest = open_link(server, link).last("Verdict")
-    assert best.startswith("binpack is better")
-    assert rest.startswith("There are 2 more candidates.")
+        board = OpenBoard.of_link(server, re.findall(r"http://\S+", result.out)[0])
+        (failed, red), (worse, also_red), (rest, _) = board.colours("Verdict").items()
+        assert failed.startswith("Bad failed at 6 seeds. ")
+        assert worse.startswith("spread is worse than random")
+        assert red == also_red == "red"
+        assert rest.startswith("There are 2 more candidates, none worse than these.")
+        verdicts = [verdict_of(board, "All verdicts", cells) for _, cells in ordered_rows(board, "All verdicts")]
+        assert verdicts == ["failed", "worse", "better", "better"]
+        assert ordered_rows(board, "Scorecard")[0][0].startswith("spread: packing")
+
+
+@needs_prometheus
+def test_gates_come_first_with_the_intervals_that_decide_them(tmp_path: Path) -> None:
+    gates = ["packing >= +5%", "packing >= +200%", "packing <= +5%", "moves <= +10", "packing <= 0.9"]
+    link = store(*AB, *SMALL, "--candidate", "binpack", *(f"--gate={gate}" for gate in gates))
+    with compose_prometheus(tmp_path) as server:
+        board = open_link(server, link)
+        rows = ordered_rows(board, "Scorecard")
+    assert board.options["measure"] == ["packing", "moves"]
+    shown = [
+        (re.split(r" \(|,", row)[0], verdict_of(board, "Scorecard", cells)) for row, cells in rows if "Verdict" in cells
+    ]
+    assert shown[:5] == [
+        (f"binpack: gate {gates[place]}", verdict)
+        for place, verdict in ((2, "failed"), (1, "inconclusive"), (0, "kept"), (3, "kept"), (4, "kept"))
+    ]
+    assert all(verdict.endswith(", does not count") for _, verdict in shown[5:])
+    failed, unclear, _, moves, value = (cells for _, cells in rows[:5])
+    assert failed["Relative change"] == unclear["Relative change"] == pytest.approx(1.526, abs=0.001)
+    assert failed["Interval to"] < 2 <= round(unclear["Interval to"], 6)
+    assert moves["Difference"] == moves["Diff. to"] == 0
+    assert 60 < value["Cand. from"] < value["Candidate"] < value["Cand. to"] < 90
+
+
+@needs_prometheus
+def test_a_large_cluster_says_how_many_nodes_are_drawn(tmp_path: Path) -> None:
+    link = store("sim", "run", "-q", "--cluster", "300x8cpu/32GiB", "--workload", "poisson:rate=5/s,tasks=20")
+    with compose_prometheus(tmp_path) as server:
+        shown = list(open_link(server, link).last("Empty nodes: spread"))
+    assert (shown[0], shown[2:]) == ("280 at the end", ["200 of 300 nodes are drawn"])
+
+
+@needs_prometheus
+def test_odd_names_of_a_file_a_run_and_a_node(tmp_path: Path) -> None:
+    file = os.fsdecode(b"caf\xe9.yml")
+    Path(file).write_text(Path(REJOIN).read_text())
+    reports = [f"--{name}={name}" for name in ("json", "markdown", "html", "junit", "openmetrics")]
+    link = store(*AB, "--candidate", "rebalance", "--workload", file, "--export-label", "run=日本語", *reports)
+    assert json.loads(Path("json").read_text())["plan"]["setting"]["workload"] == file
+    [stored] = Path("grafana/runs").iterdir()
+    assert stored.name.startswith("日本語-")
+    stored.write_text(stored.read_text().replace('"w4"', '"(scale)"'))
+    with compose_prometheus(tmp_path) as server:
+        board = OpenBoard.of_link(server, link)
+        assert r"on caf\udce9.yml;" in next(iter(board.last("How sure")))
+        rows = board.series("Tasks on each node: spread (baseline)")
+    assert [row.last for row in rows if row.legend == "(scale)"] == [4, 0]
+
+
+def test_a_folder_of_a_clone_uses_its_compose_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    words = ["sim", "run", "-q", "--scenario", REJOIN, "--grafana", "--strategy"]
+    run_command([*words, "spread"])
+    for name in (".git", "examples"):
+        Path(name).mkdir()
+    monkeypatch.chdir("examples")
+    result = run_command([*words, "rebalance"])
+    assert f"docker compose -f ../{COMPOSE_FILE} up" in result.out
+    assert (result.err, list(Path().iterdir())) == ("", [])
+    assert len(list(Path("../grafana/runs").iterdir())) == 2
 
 
 @needs_prometheus
@@ -225,6 +312,7 @@ def test_the_distribution_has_all_files_of_compose() -> None:
         (f"sim run --scenario {REJOIN} --grafana --export-label arm=a", "'arm' tells the arms of this run apart"),
         (f"sim run --scenario {REJOIN} --grafana --page", "--grafana cannot be combined with --page"),
         ("sim run --grafana --export openmetrics f --export-start 2026-01-02", "cannot be combined"),
+        ("sim run --grafana --export-start 2026-01-02", "--grafana and --export-start cannot be combined"),
     ],
 )
 def test_wrong_flags_store_nothing(words: str, error: str) -> None:

@@ -23,29 +23,38 @@ _READABLE = 0o644
 _EDITABLE = _FOLDER / "prometheus" / "prometheus.yml"
 
 
+def _find_home() -> Path:
+    """Return the relative path of the nearest folder of this git repository with the Compose file, or else "."."""
+    here = Path.cwd()
+    folders = [here, *here.parents]
+    depth = next((up for up, folder in enumerate(folders) if (folder / ".git").exists()), 0)
+    return next((Path(*[".."] * up) for up in range(depth + 1) if (folders[up] / COMPOSE_FILE).exists()), Path())
+
+
 def prepare_folder() -> None:
-    """Write the Compose file and what it mounts into the working directory, as far as they are missing.
+    """Write the Compose file and what it mounts, as far as they are missing.
 
     Raises:
         StateError: A file cannot be written, or the folder `grafana` belongs to something else.
     """
     try:
-        shipped = dict(_shipped_files(_SHIPPED))
-        if not COMPOSE_FILE.exists():
+        home = _find_home()
+        shipped = {home / path: data for path, data in _shipped_files(_SHIPPED)}
+        if not (home / COMPOSE_FILE).exists():
             for path in sorted(_FOLDER.rglob("*")):
                 if path.is_file() and RUNS not in path.parents and path.read_bytes() != shipped.get(path):
                     raise api.StateError(
                         f"--grafana: {path} is no file of this version of swarmlab, wanted: a working directory with "
                         f"{COMPOSE_FILE}, or without a folder {_FOLDER}"
                     )
-        for folder in sorted({RUNS, *(parent for path in shipped for parent in path.parents)}):
+        for folder in sorted({home / RUNS, *(parent for path in shipped for parent in path.parents)}):
             if not folder.is_dir():
                 folder.mkdir()
                 folder.chmod(_READABLE | 0o111)
         missing = [path for path in shipped if not path.exists()]
         for path in missing:
             write_lines(path, [shipped[path].decode()], _READABLE)
-        other = [str(path) for path, data in shipped.items() if path != _EDITABLE and path.read_bytes() != data]
+        other = [str(path) for path, data in shipped.items() if path != home / _EDITABLE and path.read_bytes() != data]
     except OSError as error:
         raise api.StateError(f"--grafana: {error.filename}: {error.strerror}") from error
     if COMPOSE_FILE in missing:
@@ -57,7 +66,7 @@ def prepare_folder() -> None:
 
 def store_run(run: "RunSeries") -> None:
     """Store a run with a unique name. Raises StateError."""
-    path = RUNS / f"{run.name}.om"
+    path = _find_home() / RUNS / f"{run.name}.om"
     try:
         write_lines(path, run.lines(), _READABLE)
     except OSError as error:
@@ -68,7 +77,7 @@ def print_link(run: "RunSeries", output: str) -> None:
     """Print the link to a stored run; on standard error if the `output` is for programs."""
     start, end = run.time_range
     link = f"{DASHBOARD}?{urlencode({'var-run': run.name, 'from': 1000 * start, 'to': 1000 * end})}"
-    for line in (f"Grafana: {link}", f"If it does not run yet: docker compose -f {COMPOSE_FILE} up"):
+    for line in (f"Grafana: {link}", f"If it does not run yet: docker compose -f {_find_home() / COMPOSE_FILE} up"):
         print_line(line, error=output not in ("table", "wide"))
 
 

@@ -56,7 +56,7 @@ def moment(text: str) -> datetime:
 
 def _check(options: argparse.Namespace) -> None:
     if options.export is None:
-        if options.export_start or (not options.grafana and (options.export_every or options.export_label)):
+        if not options.grafana and (options.export_start or options.export_every or options.export_label):
             raise UsageError("--export-every, --export-start and --export-label need --export")
     elif options.export[0] != OPENMETRICS:
         raise UsageError(f"--export: {options.export[0]!r}, wanted: {OPENMETRICS} FILE")
