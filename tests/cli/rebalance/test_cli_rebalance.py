@@ -89,7 +89,7 @@ def test_a_plan_is_shown_with_names_and_its_strategy(planned: CliHarness) -> Non
         "To make these moves: swarmlab rebalance apply --check-index 7",
     ]
     wide = planned.cli("rebalance", "plan", "-o", "wide").lines
-    assert wide[2].split() == ["TASK", "FROM", "TO", "REASON", "GAIN", "COST", "TASK", "ID"]
+    assert wide[2].split() == ["TASK", "FROM", "TO", "REASON", "ORDER", "GAIN", "COST", "TASK", "ID"]
     assert wide[3].split()[-3:] == ["0.5", "0.1", TASK.id]
     assert planned.cli("rebalance", "plan", "-o", "name").lines == [TASK.id]
 
@@ -106,8 +106,10 @@ def test_a_plan_as_json_has_all_its_fields_even_when_they_are_empty(planned: Cli
                 "reason": MOVE.reason,
                 "gain": 0.5,
                 "cost": 0.1,
+                "order": "",
             }
         ],
+        "notes": [],
         "lower_bound": 1,
         "imbalance_before": 2.0,
         "imbalance_after": 0.0,
