@@ -5,6 +5,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Map
 from contextlib import AsyncExitStack, aclosing, closing, suppress
 from pathlib import Path
 from typing import Any
+from urllib.parse import quote
 
 from msgspec.structs import replace
 
@@ -32,7 +33,7 @@ from swarmlab.edges.loop_driver import FailureSignal, LiveClock, LoopTimers, new
 from swarmlab.edges.plugin_process import PluginProcess
 from swarmlab.edges.prometheus import MetricsServer
 from swarmlab.manager.rebalancer.settings import AUTO, PLAN, TRIAL
-from swarmlab.manager.rebalancer.state import configure_start, encode_state, restore_state
+from swarmlab.manager.rebalancer.state import configure_start, encode_failures, encode_state, restore_state
 from swarmlab.node import Ports
 from swarmlab.store import Committed
 
@@ -67,6 +68,8 @@ class AttachedConfig(SchedulingConfig, frozen=True, kw_only=True):
     socket: Path
     #: Stores the settings, budgets and plans of the rebalancer. None: this is for one command, so they cannot change.
     state_dir: Path | None = None
+    #: Without `state_dir`: the folder that keeps only the failed moves, so that the next command does not repeat them.
+    failures_dir: Path | None = None
     #: Move tasks without a request.
     auto: bool = False
     #: Plan as with `auto`, but only log the moves.
@@ -334,9 +337,11 @@ class AttachedSwarm(StackedContext):
 
     def _restore_state(self, stack: AsyncExitStack) -> None:
         """Load the state of the rebalancer, and save it after each change."""
-        store, folder = self.core.store, self.config.state_dir
-        if folder is not None:
-            file = folder / _STATE_FILE
+        store, config = self.core.store, self.config
+        file, encode = config.state_dir and config.state_dir / _STATE_FILE, encode_state
+        if file is None and config.failures_dir is not None and (cluster := store.view.cluster()) is not None:
+            file, encode = config.failures_dir / f"failed-moves-{quote(cluster.id, safe='')}.json", encode_failures
+        if file is not None:
             saved = file.read_bytes() if file.exists() else b""
             if saved:
                 try:
@@ -346,8 +351,9 @@ class AttachedSwarm(StackedContext):
 
             def save(committed: Committed) -> None:
                 nonlocal saved
-                state = encode_state(committed.view)
+                state = encode(committed.view)
                 if state != saved:
+                    file.parent.mkdir(0o700, parents=True, exist_ok=True)
                     replace_file(file, state)
                     saved = state
 

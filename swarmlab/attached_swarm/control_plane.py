@@ -7,6 +7,7 @@ from typing import TypeVar
 
 from swarmlab import api
 from swarmlab.attached_swarm.attached_core import AttachedCore
+from swarmlab.manager.rebalancer.state import load_state, resume
 from swarmlab.node.decision_core import Request
 from swarmlab.store import Snapshot
 
@@ -25,7 +26,7 @@ class AttachedControlPlane:
     """The mirrored swarm for the services that users call. Only the rebalancer's state can be changed.
 
     Args:
-        is_lasting: The state is kept. If not, changes are refused.
+        is_lasting: The state is kept. If not, changes are refused, except that failed moves may be allowed again.
     """
 
     def __init__(self, core: AttachedCore, *, is_lasting: bool) -> None:
@@ -61,6 +62,6 @@ class AttachedControlPlane:
             kind = action.kind if isinstance(action, api.Delete) else type(action.object)
             if kind not in _OWN_KINDS:
                 raise api.Precondition(_DOCKERS)
-        if changes and not self._is_lasting:
+        if changes and not self._is_lasting and not (load_state(view).failures and changes == resume(view)[0]):
             raise api.Precondition(_NOT_KEPT)
         return changes, answer

@@ -621,7 +621,9 @@ class SwarmMover:
                 if moving is not None and attempt is not None:
                     node = self._view.node(task.node_id)
                     name = api.node_name(node) if node is not None else task.node_id
-                    moving.side_effect = f"Docker has stopped the task of slot {task.slot} on {name}: {cause}"
+                    which = f"of slot {task.slot} on {name}"
+                    first = f"Docker has stopped the task {which}: {cause}"
+                    moving.side_effect = f"{moving.side_effect}; also that {which}" if moving.side_effect else first
                     if attempt.ended_at is None and not attempt.new:
                         attempt.end(now, NOTHING_REPLACED)
 

@@ -1,5 +1,6 @@
 """The mounts of a task, by where their data is: nowhere, on its node, or on storage that all nodes reach."""
 
+import re
 from collections.abc import Iterator
 from posixpath import normpath
 from typing import NamedTuple
@@ -24,6 +25,8 @@ _SYSTEM_FILES = (
 _ENGINE_SOCKETS = ("/var/run/docker.sock", "/run/docker.sock")
 #: File systems of the driver `local` that are on a server.
 _NETWORK_TYPES = frozenset({"nfs", "nfs4", "cifs", "smb3", "ceph", "glusterfs", "lustre"})
+#: In the options or the device of such a volume: each node is its own server.
+_OWN_SERVER = re.compile(r"(addr=|,|//)(127\.[0-9.]+|localhost|\[?::1\]?)([,:/]|$)")
 #: Parts of the names of volume plugins whose volumes are on a server. Others, such as `local-persist`, may be local.
 _NETWORK_DRIVERS = (
     "nfs",
@@ -63,7 +66,7 @@ def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
         if is_bound_volume(driver):
             kind, source = "bind", driver.options.get("device", "")
         elif driver.options.get("type") in _NETWORK_TYPES or any(part in driver.name for part in _NETWORK_DRIVERS):
-            is_local = False
+            is_local = bool(_OWN_SERVER.search(f"{driver.options.get('o', '')},{driver.options.get('device', '')}"))
         without_data = (*_WITHOUT_DATA, *_ENGINE_SOCKETS, *(_SYSTEM_FILES if mount.readonly else ()))
         if kind != "bind" or not is_below(source, without_data):
             yield MountedData(kind, source, mount.target, is_local, not mount.readonly)

@@ -111,7 +111,7 @@ class MoveRules:
             return api.Reason(
                 "volume", "it has a local {} at {}; mount shared storage there, or {}", (kind, target, way_out)
             )
-        text = "it has a local {} at {} ({}); {} names storage that all nodes share, and {}"
+        text = "it has a local {} at {} ({}); --shared or {} names storage that all nodes share, and {}"
         return api.Reason("volume", text, (kind, target, source, self.SHARED, way_out))
 
     def find_local_data(self, task: TaskView, service: ServiceView) -> tuple[str, str, str] | None:

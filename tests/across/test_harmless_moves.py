@@ -64,7 +64,12 @@ def watch(cluster, seconds):
         ("--restart-condition on-failure --publish 8080:80", ""),
         ("--restart-condition on-failure --health-cmd true", ""),
         ("--restart-condition on-failure --label traefik.http.routers.web.rule=x", ""),
+        ("--restart-condition on-failure --label traefik.enable=true", ""),
+        ("--restart-condition on-failure --label traefik.enable=false", "it may be a job"),
         ("--restart-condition none --label swarmlab.rebalance.allow=jobs", ""),
+        (f"--mount {NFS},volume-opt=o=addr=10.0.0.127", ""),
+        (f"--mount {NFS},volume-opt=o=addr=127.0.0.1", "local volume at /www"),
+        ("--mount src=www,dst=/www,volume-opt=type=cifs,volume-opt=device=//localhost/www", "local volume at /www"),
     ],
 )
 def test_data_and_jobs_stay_and_the_plan_names_the_way_out(swarm, service, reason):
@@ -74,6 +79,31 @@ def test_data_and_jobs_stay_and_the_plan_names_the_way_out(swarm, service, reaso
         plan = cluster.type("rebalance plan")
         assert reason in plan
         assert "swarmlab.rebalance.allow=" in plan
+
+
+@pytest.mark.parametrize(
+    ("service", "reason"),
+    [
+        ("--label swarmlab.rebalance.order=stopfirst", "order=stopfirst, wanted: start-first or stop-first"),
+        ("--label swarmlab.rebalance.allow=jobs,volume", "allow=jobs,volume, wanted: one-replica, volumes, jobs or"),
+        ("--label swarmlab.rebalance.max-unavailable=10%", "max-unavailable=10%, wanted: a whole number"),
+        ("--label swarmlab.rebalance.oder=stop-first", "there is no label swarmlab.rebalance.oder"),
+        ("--label swarmlab.rebalence=never", "there is no label swarmlab.rebalence"),
+        ("--container-label swarmlab.rebalance=never", "(deploy.labels in a stack file)"),
+        ("--label swarmlab.rebalance.weight=2", ""),
+    ],
+)
+def test_a_service_with_a_mistake_in_a_label_stays(swarm, service, reason):
+    cluster = join(crowded(swarm, service))
+    assert cluster.running("web") == (STAYED if reason else MOVED)
+    assert reason in cluster.type("rebalance plan")
+
+
+def test_the_plan_names_two_writers_and_storage_that_nobody_mounts(swarm):
+    cluster = join(crowded(swarm, f"--mount {NFS} --update-order start-first", "mode=plan"))
+    plan = cluster.type("rebalance plan --shared www --shared media")
+    assert "can both write to their mounts for a moment, since the service starts first: web" in plan
+    assert "begin with its name): media\n" in plan
 
 
 def test_a_setting_or_a_flag_names_shared_storage(swarm):

@@ -55,6 +55,19 @@ async def test_commands_that_change_objects_name_the_docker_command(tmp_path: Pa
     assert "with the 'docker' command" in err
 
 
+async def test_commands_know_the_failed_moves_of_earlier_ones_and_keep_nothing_else(tmp_path: Path) -> None:
+    answers = recorded("28.5.2")
+    service, file = answers["services"][1][0], tmp_path / f".swarmlab/run/failed-moves-{answers['swarm'][1]['ID']}.json"
+    file.parent.mkdir(parents=True)
+    failure = {"at": 1, "service": service["ID"], "target": answers["nodes"][1][0]["ID"], "why": "No such image"}
+    file.write_bytes(msgspec.json.encode({"failures": [failure]}))
+    async with engine(tmp_path, **answers) as address:
+        assert f"a move of {service['Spec']['Name']} to" in (await run(tmp_path, address, "doctor"))[1]
+        assert "nothing would keep this setting" in (await run(tmp_path, address, "rebalance", "pause"))[2]
+        assert (await run(tmp_path, address, "rebalance", "resume"))[0] == 0
+        assert "a move of" not in (await run(tmp_path, address, "doctor"))[1]
+
+
 async def test_there_is_neither_a_cluster_nor_a_swarm(tmp_path: Path) -> None:
     async with engine(tmp_path, nodes=(503, {"message": "This node is not a swarm manager."})) as address:
         code, _, err = await run(tmp_path, address, "rebalance", "plan")

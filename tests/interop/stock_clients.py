@@ -127,8 +127,7 @@ def services_of_all_clients(stage: Stage) -> None:
                 until(lambda name=name: swarm.spread(name)[2] > 0, what=f"{name} has a task there")
             until(lambda: "no plan" in swarmlab("rebalance", "status"), what="all moves end")
             plan = steps.shown("swarmlab rebalance plan", swarmlab("rebalance", "plan"))
-            for name in refused:
-                steps.checked(f"{name}: its spec has no Placement" in plan, f"{name} is refused")
+            steps.checked(f"{', '.join(sorted(refused))}: its spec has no Placement" in plan, "these two are refused")
         steps.checked(all(swarm.placement(name) == before[name] for name in refused), "its tasks stay")
         steps.checked({name: stage.spec(name) for name in ids} == specs, "all specs are as before")
         before = {name: swarm.placement(name) for name in ids}

@@ -154,6 +154,14 @@ def a_replica_comes_back_and_its_move_is_not_repeated(stage: Stage) -> None:
             time.sleep(10)  # Ten times the cool-down and the drift. Plans without moves leave no trace to wait for.
             stage.says(swarmlab("rebalance", "plan"), "0 moves", "a move has failed")
             steps.checked(swarm.placement("wiki") == after, "it stays there")
+        steps.step("the same with single commands")
+        words = ("rebalance", "apply", "--allow", "one-replica")
+        stage.says(stage.swarmlab(*words, check=False), "No such image")
+        swarm.wait_spread("wiki", 1, 0, 0)
+        stage.says(stage.settled_plan(*words[2:]), "0 moves", "a move has failed")
+        stage.says(stage.swarmlab("doctor", check=False), "a move of wiki to worker3 failed")
+        stage.swarmlab("rebalance", "resume")
+        stage.says(stage.settled_plan(*words[2:]), "1 move")
     stage.spec("wiki")
     swarm.docker("service", "rm", "wiki")
 
@@ -250,7 +258,7 @@ def jobs_and_deployments_stay(stage: Stage) -> None:
         swarmlab = stack.enter_context(attached(swarm.manager, "jobs", "--auto"))
         for name in ("clock", "site"):
             swarm.wait_spread(name, 2, 2, 2)
-        until(lambda: "4 of 4 moves made" in swarmlab("rebalance", "status"), what="the plan ends")
+        until(lambda: "no plan" in swarmlab("rebalance", "status"), what="the plans end")
         stage.says(swarmlab("rebalance", "plan"), "nightly: it is a job", "import: it may be a job")
     stage.docker("service", "rollback", "--detach", "shop")
     stage.steps.checked(stage.spec("shop")["Labels"] == {"route": "old"}, "the rollback restores the old label")

@@ -10,7 +10,8 @@ def attach_arguments(parser: Parser) -> None:
     """The swarm stays as it is: its managers place tasks, and the 'docker' command works as before. swarmlab explains,
     measures and forecasts, and moves running tasks on 'swarmlab rebalance apply', or with --auto by itself after a node
     has joined or returned. Single replicas, jobs and tasks with local data stay. A move starts the new task first,
-    unless the task can write to a mount, or the service has the label swarmlab.rebalance.order=stop-first.
+    unless the task can write to a mount and its updates stop first, or the service has the label
+    swarmlab.rebalance.order=stop-first.
     """
     parser.own_exits = {Exit.OK: "stopped by Ctrl-C or a signal", Exit.INTERRUPTED: ""}
     parser.switch("--auto", "move tasks without a request")

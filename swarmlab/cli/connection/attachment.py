@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from swarmlab import api
+from swarmlab.cli.connection.paths import runtime_directory
 from swarmlab.cli.exit_codes import Unreachable, UsageError
 
 
@@ -33,7 +34,7 @@ async def attached_socket(options: argparse.Namespace, missing: Path) -> AsyncIt
     except api.SwarmlabError as error:
         raise Unreachable(f"{nothing}. A Docker Swarm was looked for, too: {error}") from error
     with tempfile.TemporaryDirectory(prefix="swarmlab-") as folder:
-        config = AttachedConfig(socket=Path(folder) / "control.sock")
+        config = AttachedConfig(socket=Path(folder) / "control.sock", failures_dir=runtime_directory())
         async with AttachedSwarm(config, connection) as swarm:
             print(f"This is {swarm.description}; no cluster of swarmlab runs here.", file=sys.stderr)
             if swarm.core.is_moving:

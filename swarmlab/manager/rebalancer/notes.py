@@ -3,10 +3,12 @@
 from collections.abc import Iterator, Sequence
 
 from swarmlab import api
+from swarmlab.manager.mounts import find_mounted_data, find_shared_writes
 from swarmlab.manager.moves import STOP_FIRST, load_promise
 from swarmlab.manager.rebalancer.rules import SlotRules, find_image, has_health_check, runs_containers
 from swarmlab.manager.scheduler.view import SchedulerView, to_service_view, to_task_view
 from swarmlab.plugin import Move
+from swarmlab.plugin.move_rules import is_below
 from swarmlab.store import Snapshot
 
 #: A note names at most so many services.
@@ -22,6 +24,15 @@ def write_notes(moves: Sequence[Move], view: Snapshot, rules: SlotRules, now: ap
             for note in _find_notes(move, service, task, view, rules, now):
                 names.setdefault(note, {})[api.name_of(service)] = None
     return tuple(f"{note}: {_format_names(list(services))}" for note, services in names.items())
+
+
+def write_shared_note(view: Snapshot, rules: SlotRules) -> Iterator[str]:
+    """Yield a note if a flag or setting names shared storage that no service mounts."""
+    services = view.services() if rules.shared else ()
+    sources = {mount.source for service in services for mount in find_mounted_data(service.spec.task)}
+    if unused := [name for name in rules.shared if not any(is_below(source, [name]) for source in sources)]:
+        names = _format_names(unused)
+        yield f"no service mounts this shared storage (the volumes of a stack begin with its name): {names}"
 
 
 def write_usage_note(view: SchedulerView) -> Iterator[str]:
@@ -48,6 +59,8 @@ def _find_notes(
         yield "away for a moment, since the only replica stops first"
     if move.order == STOP_FIRST and (move.releases or not promise.prepares_first):
         yield "the old task stops before the target has shown that it can create the new one"
+    if move.order != STOP_FIRST and find_shared_writes(task.spec):
+        yield "old and new task can both write to their mounts for a moment, since the service starts first"
     if rules.find_local_data(to_task_view(task, now), found):
         yield "data on the old node stays behind, as the label allows"
     yield from promise.notes

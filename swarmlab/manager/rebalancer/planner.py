@@ -12,7 +12,7 @@ from swarmlab import api
 from swarmlab.manager.moves import STOP_FIRST, TASK_GONE, max_unavailable
 from swarmlab.manager.orchestrator.slot_reconciler import blocking_reason
 from swarmlab.manager.orchestrator.slots import ServiceContexts, SlotKey, created_at, tasks_at
-from swarmlab.manager.rebalancer.notes import write_notes, write_usage_note
+from swarmlab.manager.rebalancer.notes import write_notes, write_shared_note, write_usage_note
 from swarmlab.manager.rebalancer.rules import ExcludedTasks, SlotRules, VettingContext
 from swarmlab.manager.rebalancer.settings import with_settings
 from swarmlab.manager.rebalancer.state import MoveBudget
@@ -181,7 +181,11 @@ def plan_moves(
         faults=host.caller.pop_faults(),
         again=wanted.again,
         scope=scope,
-        notes=(*write_notes(vetting.moves, snapshot, rules, context.now), *write_usage_note(view)),
+        notes=(
+            *write_notes(vetting.moves, snapshot, rules, context.now),
+            *write_shared_note(snapshot, rules),
+            *write_usage_note(view),
+        ),
     )
 
 

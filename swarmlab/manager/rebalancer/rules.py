@@ -13,6 +13,7 @@
 """
 
 from collections.abc import Collection, Mapping
+from difflib import get_close_matches
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -21,7 +22,7 @@ import numpy as np
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
 from swarmlab.manager.mounts import find_shared_writes, mounts_engine_socket
-from swarmlab.manager.moves import ORDER, START_FIRST, STOP_FIRST, load_promise, update_order
+from swarmlab.manager.moves import MAX_UNAVAILABLE, ORDER, START_FIRST, STOP_FIRST, load_promise, update_order
 from swarmlab.manager.rebalancer.state import MoveRecord, RebalancerState
 from swarmlab.plugin import Group, Move, MoveRules, NodeTable, Refusals, ServiceView, TaskView, Trigger
 from swarmlab.plugin.move_rules import JOBS, ONE_REPLICA, ONLY_REPLICA, UNKNOWN_IMAGE, VOLUMES, split_list
@@ -34,7 +35,17 @@ SERVER_AGE = api.Duration(24 * api.HOUR)
 #: Label of the services that swarm-cronjob starts.
 _CRON_LABEL = "swarm.cronjob.enable"
 #: Beginnings of the labels with which a service gets requests from a proxy.
-_PROXY_LABELS = ("traefik.http.", "traefik.tcp.", "traefik.udp.", "traefik.port", "caddy")
+_PROXY_LABELS = ("traefik.", "caddy")
+#: {label of a service about its moves: the values that it may have; empty: any}
+_LABELS = {
+    MoveRules.POLICY: (),
+    MoveRules.STATEFUL: (),
+    MoveRules.SHARED: (),
+    MoveRules.ALLOW: (ONE_REPLICA, VOLUMES, JOBS, UNKNOWN_IMAGE),
+    ORDER: (START_FIRST, STOP_FIRST),
+    MAX_UNAVAILABLE: (),
+    f"{MoveRules.POLICY}.return": (),
+}
 _JOB_WAY_OUT = f"{MoveRules.ALLOW}={JOBS} lets it move, and begin again"
 
 UNREADABLE_IMAGE = api.Reason(
@@ -92,6 +103,8 @@ class SlotRules(MoveRules):
         if why not in (None, ONLY_REPLICA) or found is None:
             return why
         is_requested, promise = trigger.kind in self.ON_DEMAND, load_promise(self._snapshot, service.id)
+        if mistake := _find_label_mistake(found):
+            return api.Reason("policy", "{}", (mistake,))
         if not self.allows(service, JOBS) and (sign := _find_job_sign(found)):
             return api.Reason("policy", "it is a job: {}; {}", (sign, _JOB_WAY_OUT))
         if promise.objection:
@@ -209,7 +222,7 @@ class ClosedNodes:
         ]
 
     def __call__(self, group: Group) -> list[Refusals]:
-        reason = "a move has failed"
+        reason = "a move has failed ('swarmlab rebalance resume' allows another)"
         return [*self._for_all, *self._refuse(self._failures.get(group.service, ()), reason, "moves")]
 
     def _refuse(self, ids: Collection[api.NodeId], reason: str, name: str) -> list[Refusals]:
@@ -247,6 +260,23 @@ def has_health_check(task: api.Task) -> bool:
     return image is not None and image.has_health_check
 
 
+def _find_label_mistake(service: api.Service) -> str:
+    """Return what is wrong with a label about moves; empty if nothing is. Its owner may have meant to forbid one."""
+    labels, container = service.spec.annotations.labels, service.spec.task.container
+    for key in container.labels if container is not None else ():
+        if key in _LABELS and key not in labels:
+            return f"{key} is a label of its containers, wanted: one of the service (deploy.labels in a stack file)"
+    for key, text in labels.items():
+        if wanted := _LABELS.get(key):
+            if not set(split_list(text) if key == MoveRules.ALLOW else [text]) <= set(wanted):
+                return f"the service says {key}={text}, wanted: {', '.join(wanted[:-1])} or {wanted[-1]}"
+        elif key == MAX_UNAVAILABLE and not (text.isascii() and text.isdigit()):
+            return f"the service says {key}={text}, wanted: a whole number"
+        elif key not in _LABELS and key.startswith("swarm") and (near := get_close_matches(key, _LABELS, 1, 0.92)):
+            return f"there is no label {key}{api.did_you_mean(near)}"
+    return ""
+
+
 def _find_job_sign(service: api.Service) -> str:
     """Return what shows that a replicated service is a job; empty if nothing does."""
     policy = api.restart_policy(service.spec.task)
@@ -263,8 +293,9 @@ def _may_be_job(service: api.Service, task: api.Task) -> bool:
     """Return whether the task ends for good when it succeeds, and nothing shows that it is a server."""
     if api.restart_policy(task.spec).condition != api.RestartCondition.ON_FAILURE:
         return False
+    labels = service.spec.annotations.labels
     has_ports = service.spec.endpoint is not None and bool(service.spec.endpoint.ports)
-    has_route = any(key.startswith(_PROXY_LABELS) for key in service.spec.annotations.labels)
+    has_route = any(key.startswith(_PROXY_LABELS) and text != "false" for key, text in labels.items())
     return not (has_ports or has_route or has_health_check(task))
 
 

@@ -178,6 +178,12 @@ def encode_state(view: Snapshot) -> bytes:
     return found.payload.value if found is not None and found.payload is not None else b""
 
 
+def encode_failures(view: Snapshot) -> bytes:
+    """Return a state with only the failed moves, as `restore_state` reads it; empty if there are none."""
+    failures = load_state(view).failures
+    return msgspec.json.encode(RebalancerState(failures=failures)) if failures else b""
+
+
 def restore_state(view: Snapshot, data: bytes) -> api.Changes:
     """Return the changes that save the state that `encode_state` returned. Raises `StateError` if it is damaged."""
     try:
