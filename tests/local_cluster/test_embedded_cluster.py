@@ -18,6 +18,7 @@ from swarmlab.api import (
     Annotations,
     ContainerSpec,
     ExecutorError,
+    GlobalService,
     InvalidSpec,
     NetworkAttachmentConfig,
     NetworkSpec,
@@ -492,7 +493,8 @@ async def test_a_disk_that_was_full_stops_the_cluster_for_a_while(tmp_path: Path
         failed.replica._on_disk_result(OSError("no space left on device"))
         while failed in cluster.managers or not cluster.has_leader:  # noqa: ASYNC110  # no commit tells it
             await asyncio.sleep(0.01)
-        await deploy(cluster, spec())
+        # Replicas would all go to the worker that is back first.
+        await deploy(cluster, replace(spec(), replicated=None, global_=GlobalService()))
         await until(
             cluster, lambda cluster: len(running_by_node(cluster.view).get("web", ())) == 2, "both nodes run it"
         )
