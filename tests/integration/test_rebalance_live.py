@@ -33,7 +33,7 @@ until: 120s
 
 
 def masked(plan: dict[str, Any], hostnames: dict[str, str]) -> bytes:
-    """Return the plan as bytes, with numbers for ids and names of nodes, and without the index."""
+    """Return the plan as bytes, with numbers for ids and names of nodes, and without the index and notes on images."""
     seen: dict[str, str] = {}
 
     def name(kind: str, text: str) -> str:
@@ -46,7 +46,7 @@ def masked(plan: dict[str, Any], hostnames: dict[str, str]) -> bytes:
     by_hostname = {hostname: seen[node] for node, hostname in hostnames.items() if node in seen}
     for move in plan["moves"]:
         move["reason"] = " ".join(by_hostname.get(word, word) for word in move["reason"].split(" "))
-    plan["check_index"] = 0
+    plan["check_index"], plan["notes"] = 0, []
     return json.dumps(plan, indent=2).encode()
 
 
@@ -97,8 +97,10 @@ def check_plan_and_apply(cluster: LiveCluster, folder: Path) -> dict[str, Any]:
     assert counts(before) == [4, 4, 4]
     text = cluster.ok("rebalance", "plan", "-o", "json")
     plan: dict[str, Any] = json.loads(text)
-    assert list(plan) == ["moves", "lower_bound", "imbalance_before", "imbalance_after", "check_index", "kept"]
-    assert [list(move) for move in plan["moves"]] == [["task", "service", "from", "to", "reason", "gain", "cost"]] * 4
+    assert list(plan) == ["moves", "lower_bound", "imbalance_before", "imbalance_after", "check_index", "kept", "notes"]
+    assert [list(move) for move in plan["moves"]] == [
+        ["task", "service", "from", "to", "reason", "gain", "cost", "order"]
+    ] * 4
     assert plan["lower_bound"] == 4
     assert running(cluster) == before
     nodes = json.loads(cluster.ok("node", "ls", "-o", "json"))
