@@ -15,8 +15,8 @@ def test_half_of_the_seeds(seed):
     assert seed < 500_000
 
 @given(strategies.integers(0, 10**9))
-def test_small_numbers(number):
-    assert number < 10**6
+def test_negative_numbers(number):
+    assert number < 0
 """
 
 
