@@ -180,6 +180,13 @@ class Stage(NamedTuple):
         """Wait until nothing of a move is left in the service."""
         until(lambda: not has_remains(self.read(service)), what=f"no part of a move is left in {service}")
 
+    def clear(self) -> None:
+        """Remove what a failed chapter has left, so that the next ones do not fail because of it."""
+        for service in self.swarm.docker("service", "ls", "--quiet").split():
+            self.swarm.docker("service", "rm", service)
+        for worker in self.swarm.workers:
+            self.swarm.docker("node", "update", "--availability", "active", worker)
+
     def node(self, name: str) -> str:
         """Return the id of the node."""
         return next(node for node, host in self.swarm.nodes().items() if host == name)

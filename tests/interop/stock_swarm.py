@@ -24,6 +24,8 @@ IMAGE = "busybox:latest"
 QUICK = ("--detach", "--no-resolve-image", "--stop-grace-period", "1s")
 #: A node is down after three periods without a heartbeat. Docker's default is 5 s.
 HEARTBEAT = "3s"
+#: A move writes five times, so it can overtake so many commands.
+_OVERTAKEN_AT_MOST = 5
 
 
 class StockSwarm:
@@ -73,7 +75,17 @@ class StockSwarm:
         return self.manager.docker_host
 
     def docker(self, *words: str, check: bool = True, seconds: float = 60) -> str:
-        """Return the output of `docker WORDS` on the manager."""
+        """Return the output of `docker WORDS` on the manager.
+
+        The command reads a node or a service and writes it back. If somebody else writes in between, as a move does,
+        Docker refuses it, and it is typed again.
+        """
+        for _ in range(_OVERTAKEN_AT_MOST):
+            try:
+                return self.manager.docker(*words, check=check, seconds=seconds)
+            except RuntimeError as error:
+                if "update out of sequence" not in str(error):
+                    raise
         return self.manager.docker(*words, check=check, seconds=seconds)
 
     def api(self) -> APIClient:

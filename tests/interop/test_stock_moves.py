@@ -22,5 +22,9 @@ def opened() -> Iterator[Stage]:
 @pytest.mark.parametrize("chapter", SHORT, ids=lambda chapter: chapter.__name__)
 def test_chapter(opened: Stage, chapter: Callable[[Stage], None]) -> None:
     """Run the chapter."""
-    with with_host_logs(opened):
-        chapter(opened)
+    try:
+        with with_host_logs(opened):
+            chapter(opened)
+    except Exception:
+        opened.clear()
+        raise
