@@ -251,21 +251,21 @@ def _with_work(result: RunResult, trace: Trace, player: TracePlayer, cluster: Vi
     Tasks without a job may still wait at the end of a run. For these metrics alone, it goes on until they have started.
     """
     run, notes = result.run, list(result.notes)
-    jobs = job_results(trace, player.times, cluster.elapsed)
+    jobs = job_results(trace, player.progress.times, cluster.elapsed)
     is_wanted = not run.metrics or any(name.partition("_")[0] in JOB_METRICS for name in run.metrics)
     is_cut = bool(run.horizon) or result.done < 1
-    is_long = not is_cut and not trace.jobs and player.unstarted > LONG_QUEUE
+    is_long = not is_cut and not trace.jobs and player.progress.unstarted > LONG_QUEUE
     if is_wanted and not is_cut and not is_long:
         player.run_until_all_start()
-    elif not is_wanted and player.unstarted and not trace.jobs:
+    elif not is_wanted and player.progress.unstarted and not trace.jobs:
         return result
-    if waiting := count_waiting(trace, player.times, cluster.elapsed):
+    if waiting := count_waiting(trace, player.progress.times, cluster.elapsed):
         why = "the run ended" if is_long or result.done < 1 or cluster.elapsed == run.horizon else "nothing could start"
         notes.append(
             f"{'Jobs' if trace.jobs else 'Batches'} that still waited when {why}: {waiting:,}. They count as started "
             f"then, so completion, slowdown and makespan are too low{_USE_JOBS if is_long else ''}"
         )
-    if player.times.preemptions.any() and not any(run.preemption_cost):
+    if player.progress.times.preemptions.any() and not any(run.preemption_cost):
         notes.append("Preempted jobs lose no time here; --preemption-cost adds some")
     if player.longest_delay > REPORT_PERIOD and is_wanted:
         late = format_duration(api.Duration(-(-player.longest_delay // api.SECOND) * api.SECOND))
@@ -274,7 +274,7 @@ def _with_work(result: RunResult, trace: Trace, player: TracePlayer, cluster: Vi
     for node in cluster.view.nodes():
         if node.description is not None and node.description.resources is not None:
             capacity.update(amounts(node.description.resources))
-    metrics = job_metrics(trace, player.times, capacity, run.warmup, cluster.elapsed)
+    metrics = job_metrics(trace, player.progress.times, capacity, run.warmup, cluster.elapsed)
     return replace(result, metrics={**result.metrics, **metrics}, notes=tuple(notes), jobs=jobs)
 
 

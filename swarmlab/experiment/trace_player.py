@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.component.virtual_time import ScheduledEvent
-from swarmlab.experiment.job_metrics import NOT_STARTED, TaskTimes
+from swarmlab.experiment.work_progress import WorkProgress
 from swarmlab.experiment.replica_player import ReplicaPlayer
 from swarmlab.experiment.run_metrics import FAILED
 from swarmlab.experiment.trace_objects import pending_task
@@ -68,19 +68,12 @@ class TracePlayer:
         self._nodes = nodes
         self._rejected = np.zeros(len(trace), np.bool_) if rejected is None else rejected
         self._on_restarts = on_restarts
-        self._preemption_cost = preemption_cost
-        #: {job: the cost of its preemptions so far}
-        self._costs: Counter[int] = Counter()
+        self.progress = WorkProgress(trace, self._rejected, preemption_cost)
         #: Number of turns with preemptions since the last end.
         self._preemptions = 0
         self._specs = specs
-        replicas = np.array([kind.service for kind in trace.kinds], np.bool_)[trace.kind]
-        is_work = (trace.lifetime != ENDLESS) & ~replicas & ~self._rejected
-        unknown = np.full(len(trace), NOT_STARTED, np.int64)
-        self.times = TaskTimes(is_work, unknown, unknown.copy(), *np.zeros((2, len(trace)), np.int32))
-        #: Number of tasks with `is_work` that do not run yet or again, and of those in jobs that have not ended.
-        self.unstarted = int(is_work.sum())
-        self._open_job_tasks = int((is_work & (trace.job != NO_JOB)).sum())
+        #: Number of tasks with `is_work` in jobs that have not ended.
+        self._open_job_tasks = int((self.progress.times.is_work & (trace.job != NO_JOB)).sum())
         #: Longest time by which the report of an end was late while tasks were pending.
         self.longest_delay = 0
         #: Index of the first task of each arrival time, then the number of tasks.
@@ -93,8 +86,6 @@ class TracePlayer:
         self._job_tasks: dict[int, dict[api.TaskId, None]] = {}
         #: {job of which a part runs: the number of these tasks}
         self._starting: Counter[int] = Counter()
-        #: {task that was created again: its remaining lifetime}
-        self._remaining: dict[api.TaskId, int] = {}
         #: {running task without a service: end of its lifetime}
         self._end_of: dict[api.TaskId, api.Instant] = {}
         #: Heap of (end, task without a service). A task that was lost is created again with another id.
@@ -123,7 +114,7 @@ class TracePlayer:
 
     def run_until_all_start(self) -> None:
         """Run until the end of each task with `is_work` is known, or nothing can start any more."""
-        self._run_while(lambda: self.unstarted > 0, _NEVER)
+        self._run_while(lambda: self.progress.unstarted > 0, _NEVER)
 
     def _run_while(self, is_open: Callable[[], bool], limit: api.Instant) -> None:
         idle = 0
@@ -168,6 +159,10 @@ class TracePlayer:
         period = min(self._period, REPORT_PERIOD) if 0 < self._pending <= LONG_QUEUE else self._period
         return api.after(start, api.Duration(-(-(end - start) // period) * period))
 
+    @property
+    def _elapsed(self) -> int:
+        return self._control_plane.heap.now - self._control_plane.heap.start
+
     def _schedule(self, elapsed: int, action: Callable[[], None]) -> ScheduledEvent:
         heap = self._control_plane.heap
         return heap.schedule_at(api.after(heap.start, api.Duration(elapsed)), action)
@@ -211,9 +206,7 @@ class TracePlayer:
         actions: list[api.Action] = []
         for name, kind, job in zip(names, *columns, strict=True):
             if (kind, job) not in models:
-                own = None if job == NO_JOB else self._trace.jobs[job]
-                if own is not None and own.requested and job in self._costs:
-                    own = replace(own, requested=api.Duration(own.requested + self._costs[job]))
+                own = None if job == NO_JOB else replace(self._trace.jobs[job], requested=self.progress.requested(job))
                 models[kind, job] = pending_task(self._trace.kinds[kind], self._specs[kind], own)
             if job != NO_JOB:
                 self._job_tasks.setdefault(job, {})[name] = None
@@ -267,24 +260,14 @@ class TracePlayer:
                     self._begin_lifetime(name)
 
     def _begin_lifetime(self, name: api.TaskId) -> None:
-        lifetime = self._lifetime(name)
-        self._set_times(_number(name), lifetime)
+        lifetime = self.progress.start(_number(name), self._elapsed)
         if lifetime != ENDLESS:
             end = self._end_of[name] = api.after(self._control_plane.heap.now, api.Duration(lifetime))
             heapq.heappush(self._ends, (end, name))
 
     def _set_times(self, number: int, lifetime: int) -> None:
-        """Record that a task of the trace runs from now on."""
-        times, now = self.times, self._control_plane.heap.now - self._control_plane.heap.start
-        if times.starts[number] == NOT_STARTED:
-            times.starts[number] = now
-        if times.is_work[number]:
-            times.ends[number] = now + lifetime
-            self.unstarted -= 1
-
-    def _lifetime(self, name: api.TaskId) -> int:
-        remaining = self._remaining.get(name)
-        return int(self._trace.lifetime[_number(name)]) if remaining is None else remaining
+        """Record that a replica runs from now on."""
+        self.progress.record_run(number, self._elapsed, lifetime)
 
     def _end(self, until: api.Instant) -> None:
         """Delete all tasks whose lifetime has ended. With jobs, arrivals of that instant are in the same commit."""
@@ -295,7 +278,7 @@ class TracePlayer:
             last, name = heapq.heappop(self._ends)
             # A task that was lost continues under another id.
             if self._end_of.pop(name, None) is not None:
-                self._open_job_tasks -= self._forget(name) and bool(self.times.is_work[_number(name)])
+                self._open_job_tasks -= self._forget(name) and bool(self.progress.times.is_work[_number(name)])
                 ended.append(name)
         heap.now = max(heap.now, last)
         self._preemptions = 0 if ended else self._preemptions
@@ -309,7 +292,6 @@ class TracePlayer:
 
     def _forget(self, name: api.TaskId) -> bool:
         """Drop the entries of a task that is deleted. Return whether it belongs to a job."""
-        self._remaining.pop(name, None)
         job = self._job_of(name)
         if job != NO_JOB:
             del self._job_tasks[job][name]
@@ -327,28 +309,22 @@ class TracePlayer:
 
     def _create_again(self, lost: Sequence[api.Task], *, is_preemption: bool = False) -> None:
         """Create lost tasks again, with the others of their jobs. No orchestrator does this without a service."""
-        view, now = self._control_plane.view, self._control_plane.heap.now
+        view, now = self._control_plane.view, self._elapsed
         names = dict.fromkeys(task.id for task in lost if view.task(task.id) is not None)
-        costs: Counter[int] = Counter()
         for job in dict.fromkeys(map(self._job_of, names)):
-            if is_preemption:
-                costs[job] = self._preemption_cost[len(self._job_tasks[job]) > 1]
             self._starting.pop(job, None)
             others = [view.task(name) for name in self._job_tasks.get(job, ()) if name not in names]
             self._on_restarts(sum(task is not None and task.status.state is _RUNNING for task in others))
             names |= self._job_tasks.get(job, {})
-        self._costs.update(costs)
+            if job != NO_JOB:
+                self.progress.stop(list(map(_number, self._job_tasks[job])), now, is_preemption=is_preemption)
         actions: list[api.Action] = []
         for old in names:
-            number, until = _number(old), self._end_of.pop(old, None)
-            (self.times.preemptions if is_preemption else self.times.restarts)[number] += 1
+            if self._job_of(old) == NO_JOB:
+                self.progress.stop([_number(old)], now, is_preemption=False)
+            self._end_of.pop(old, None)
             base, _, turn = old.partition(".")
             name = api.TaskId(f"{base}.{int(turn or 0) + 1}")
-            rest = self._lifetime(old) if until is None else max(0, until - now)
-            self._remaining[name] = rest if rest == ENDLESS else rest + costs[self._job_of(old)]
-            if self.times.ends[number] != NOT_STARTED:
-                self.times.ends[number] = NOT_STARTED
-                self.unstarted += 1
             self._forget(old)
             actions += [api.Delete(api.Task, old), *self._create([name])]
         self._control_plane.commit(api.Changes.each(actions))
