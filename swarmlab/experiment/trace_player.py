@@ -11,10 +11,10 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.component.virtual_time import ScheduledEvent
-from swarmlab.experiment.work_progress import WorkProgress
 from swarmlab.experiment.replica_player import ReplicaPlayer
 from swarmlab.experiment.run_metrics import FAILED
 from swarmlab.experiment.trace_objects import pending_task
+from swarmlab.experiment.work_progress import WorkProgress
 from swarmlab.manager.scheduler.round import PREEMPTED
 from swarmlab.manager.virtual_cluster import LOST_AFTER, VirtualCluster
 from swarmlab.store import Committed
