@@ -1,10 +1,12 @@
 """Jobs as a queue sees them, and the messages between a queue and the scheduler."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from functools import lru_cache
 from typing import Any, NamedTuple
 
 from swarmlab import api
+from swarmlab.plugin.availability_profile import mask_of, pack_units
 
 #: Estimate of a job without a requested time: 100 years.
 UNKNOWN_RUN_TIME = api.Duration(100 * 365 * 24 * api.HOUR)
@@ -23,6 +25,12 @@ class ResourceAmounts(NamedTuple):
 def to_amounts(units: Sequence[int]) -> ResourceAmounts:
     """Convert `Units`."""
     return ResourceAmounts(units[0] / 10**9, units[1], units[2] / 1000)
+
+
+@lru_cache(1 << 12)
+def _convert_units(units: Units) -> tuple[ResourceAmounts, int, int]:
+    """Return the amounts, and the packed amount and the mask for an availability profile."""
+    return to_amounts(units), pack_units(units), mask_of(units)
 
 
 class JobState(api.Value, frozen=True, kw_only=True):
@@ -69,18 +77,31 @@ class JobPlacer(ABC):
         """Stop a running job."""
 
 
+class QueueTimes:
+    """The times that all jobs of a queue share."""
+
+    __slots__ = ("now", "releases")
+
+    def __init__(self) -> None:
+        self.now = api.Instant(0)
+        #: Cache of the expected ends of the running jobs, as `AvailabilityProfile` takes them; None if it is outdated.
+        self.releases: list[tuple[int, int]] | None = None
+
+
 class QueuedJob:
     """A job that waits, runs or has ended. It is the same object in all turns. Set only `estimate` and `data`."""
 
     __slots__ = (
-        *("_clock", "_estimate", "_ran", "_units", "arrived", "data", "name", "need", "priority", "queue"),
-        *("requested", "reserved", "started", "tasks", "user"),
+        *("_amount", "_end", "_estimate", "_mask", "_ran", "_times", "_units", "arrived", "data", "name", "need"),
+        *("priority", "queue", "requested", "reserved", "started", "tasks", "user"),
     )
     #: Begins the error for a misspelled member; see `summarize_exception`.
     __missing_member__ = "a job has no"
 
-    def __init__(self, state: JobState, clock: Callable[[], api.Instant]) -> None:
-        self._clock = clock
+    def __init__(self, state: JobState, times: QueueTimes) -> None:
+        self._times = times
+        #: While it runs: its expected end in `QueueTimes.releases`, and in the profile of the turn.
+        self._end = 0
         #: Its number in the log.
         self.name = state.name
         #: Empty if unknown.
@@ -97,11 +118,11 @@ class QueuedJob:
         self._apply(state)
 
     def _apply(self, state: JobState) -> None:
-        if state.requested and self.requested:
+        if state.requested != self.requested and state.requested and self.requested:
             self._estimate = api.Duration(self._estimate + state.requested - self.requested)
         self.requested, self.tasks = state.requested, state.tasks
         #: Of all tasks together.
-        self.need = to_amounts(state.units)
+        self.need, self._amount, self._mask = _convert_units(state.units)
         #: Its latest start; None unless it runs.
         self.started = state.started
         self._units, self._ran = state.units, state.ran
@@ -109,7 +130,7 @@ class QueuedJob:
     @property
     def ran(self) -> api.Duration:
         """Time that it has run so far, over all starts."""
-        return self._ran if self.started is None else api.Duration(self._ran + self._clock() - self.started)
+        return self._ran if self.started is None else api.Duration(self._ran + self._times.now - self.started)
 
     @property
     def estimate(self) -> api.Duration:
@@ -120,12 +141,15 @@ class QueuedJob:
     def estimate(self, duration: float) -> None:
         if not duration >= 1:
             raise ValueError(f"the estimate of job {self.name} is {duration!r}, wanted: nanoseconds, at least 1")
-        self._estimate = api.Duration(int(min(duration, UNKNOWN_RUN_TIME)))
+        estimate = api.Duration(int(min(duration, UNKNOWN_RUN_TIME)))
+        if estimate != self._estimate and self.started is not None:
+            self._times.releases = None
+        self._estimate = estimate
 
     @property
     def remaining(self) -> api.Duration:
         """Expected rest of the run. Beyond its estimate, its request counts; beyond that, `UNKNOWN_RUN_TIME`."""
-        ran = self.ran
+        ran = self._ran if self.started is None else self.ran
         whole = self._estimate if self._estimate > ran else self.requested or 0
         return api.Duration(whole - ran) if whole > ran else UNKNOWN_RUN_TIME
 

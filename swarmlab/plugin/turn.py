@@ -1,24 +1,28 @@
 """Turn of a queue: it decides which jobs start and stop now. It runs in the process of the queue."""
 
+from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from operator import le
 from typing import Any
 
 from swarmlab import api
-from swarmlab.plugin.availability_profile import AvailabilityProfile
+from swarmlab.plugin.availability_profile import AvailabilityProfile, pack_units
 from swarmlab.plugin.jobs import (
     UNKNOWN_RUN_TIME,
     JobPlacer,
     JobState,
     QueuedJob,
+    QueueTimes,
     ResourceAmounts,
     TurnUpdate,
+    Units,
     to_amounts,
 )
 
 #: Number of ended jobs that are kept of each user.
 HISTORY = 100
+#: Limit for timers: so many turns in a row, each less than a millisecond after the last, in which no job has changed.
+MOST_QUICK_TURNS = 10_000
 
 
 class QueueState:
@@ -31,51 +35,91 @@ class QueueState:
 
     def __init__(self, function: Callable[..., Any], arguments: Sequence[str]) -> None:
         self._function, self._arguments = function, arguments
-        self.now = api.Instant(0)
+        self._takes_only_turn = tuple(arguments) == ("turn",)
+        self.times = QueueTimes()
+        self._quick_turns = 0
         #: {name: job}, in the order in which they began to wait or run.
         self.waiting: dict[str, QueuedJob] = {}
         self.running: dict[str, QueuedJob] = {}
         #: {user: latest ended jobs}, and {user: units of the running ones}
         self.ended: dict[str, deque[QueuedJob]] = {}
-        self.held: dict[str, list[int]] = {}
+        self.held: dict[str, Units] = {}
 
     def run_turn(self, update: TurnUpdate, placer: JobPlacer, options: Mapping[str, Any]) -> int | None:
         """Call the queue. Return the time of its timer, if it has set one."""
-        self.now = update.now
-        jobs = [self._apply(state) for state in update.jobs]
-        turn = Turn(
-            self, update, placer, [job for job, state in zip(jobs, update.jobs, strict=True) if state.has_ended]
-        )
-        given = {"turn": turn, "options": options}
-        result = self._function(*[given[name] for name in self._arguments])
+        is_quick = not update.jobs and update.now - self.times.now < api.MILLISECOND
+        self._quick_turns = self._quick_turns + 1 if is_quick else 0
+        if self._quick_turns > MOST_QUICK_TURNS:
+            raise ValueError(f"{MOST_QUICK_TURNS:,} timers in a row were less than 1 ms apart; times are nanoseconds")
+        self.times.now = update.now
+        ended = []
+        for state in update.jobs:
+            job = self._apply(state)
+            if state.has_ended:
+                ended.append(job)
+        turn = Turn(self, update, placer, ended)
+        if self._takes_only_turn:
+            result = self._function(turn)
+        else:
+            given = {"turn": turn, "options": options}
+            result = self._function(*[given[name] for name in self._arguments])
         if result is not None:
             raise TypeError(f"swarmlab_schedule returned {type(result).__name__}, wanted: None; call turn.start(job)")
-        return turn._timer
+        return turn._next_turn() if turn._timers or turn._period_end else None
 
     def _apply(self, state: JobState) -> QueuedJob:
         """Update a job. One that still waits or runs keeps its place."""
-        job = self.waiting.get(state.name) or self.running.get(state.name)
+        name = state.name
+        job = self.running.get(name) or self.waiting.get(name)
         if job is None:
-            job = QueuedJob(state, lambda: self.now)
-        elif job.started is not None:
-            self.hold(job, -1)
-        job._apply(state)
-        own = None if state.has_ended else self.waiting if state.started is None else self.running
-        for jobs in (self.waiting, self.running):
-            if jobs is own:
-                jobs[job.name] = job
-            else:
-                jobs.pop(job.name, None)
+            job = QueuedJob(state, self.times)
+        else:
+            if job.started is not None:
+                self.release(job)
+            job._apply(state)
         if state.has_ended:
-            self.ended.setdefault(job.user, deque(maxlen=HISTORY)).append(job)
-        elif job.started is not None:
-            self.hold(job, 1)
+            if self.running.pop(name, None) is None:
+                self.waiting.pop(name, None)
+            if job.user not in self.ended:
+                self.ended[job.user] = deque(maxlen=HISTORY)
+            self.ended[job.user].append(job)
+        elif state.started is None:
+            self.running.pop(name, None)
+            self.waiting[name] = job
+        else:
+            self.waiting.pop(name, None)
+            self.running[name] = job
+            self.hold(job)
         return job
 
-    def hold(self, job: QueuedJob, sign: int) -> None:
-        """Add the job to what its user holds with the sign 1, or remove it with -1."""
-        held = self.held.get(job.user, (0, 0, 0))
-        self.held[job.user] = [before + sign * amount for before, amount in zip(held, job._units, strict=True)]
+    def hold(self, job: QueuedJob) -> None:
+        """Add a job that runs to what its user holds, and to the expected ends."""
+        held, units, times = self.held.get(job.user, (0, 0, 0)), job._units, self.times
+        self.held[job.user] = held[0] + units[0], held[1] + units[1], held[2] + units[2]
+        remaining = job.remaining
+        job._end = times.now + remaining
+        if remaining == UNKNOWN_RUN_TIME:  # Such an end moves with the time.
+            times.releases = None
+        elif times.releases is not None:
+            insort(times.releases, (job._end, -job._amount))
+
+    def release(self, job: QueuedJob) -> None:
+        """Undo `hold`."""
+        held, units, releases = self.held[job.user], job._units, self.times.releases
+        self.held[job.user] = held[0] - units[0], held[1] - units[1], held[2] - units[2]
+        if releases is not None:
+            del releases[bisect_left(releases, (job._end, -job._amount))]
+
+    def list_releases(self) -> list[tuple[int, int]]:
+        """Return the expected ends of the running jobs, as a new list for an `AvailabilityProfile`."""
+        times = self.times
+        if times.releases is not None and not (times.releases and times.releases[0][0] <= times.now):
+            return times.releases.copy()
+        for job in self.running.values():
+            job._end = times.now + job.remaining
+        releases = sorted([(job._end, -job._amount) for job in self.running.values()])
+        times.releases = None if releases and releases[-1][0] - times.now >= UNKNOWN_RUN_TIME else releases.copy()
+        return releases
 
 
 class Turn:
@@ -90,14 +134,12 @@ class Turn:
     def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
         self._state, self._placer = state, placer
         self.now = update.now
-        #: Resources of the nodes that accept tasks.
-        self.total = to_amounts(update.total)
         #: Jobs that have ended since the last turn.
         self.just_ended = ended
-        self._total, self._free = update.total, list(update.free)
+        self._total, self._free = update.total, update.free
         #: Exists from the first reservation on.
         self._profile: AvailabilityProfile | None = None
-        #: {name of a job: (start, duration)} of the reservations, and of the running jobs in the profile.
+        #: {name of a job: (start, end)} of the reservations.
         self._bookings: dict[str, tuple[int, int]] = {}
         #: {name of a job: start of its reservation} of those with a timer, and the first time that `every` asks for.
         self._timers: dict[str, int] = {}
@@ -112,6 +154,11 @@ class Turn:
     def running(self) -> list[QueuedJob]:
         """Jobs in the order of their starts."""
         return list(self._state.running.values())
+
+    @property
+    def total(self) -> ResourceAmounts:
+        """Resources of the nodes that accept tasks."""
+        return to_amounts(self._total)
 
     @property
     def free(self) -> ResourceAmounts:
@@ -129,8 +176,8 @@ class Turn:
 
     def every(self, duration: int) -> bool:
         """Set a timer for the next multiple of `duration`. Return whether now is a multiple."""
-        if not duration >= 1:
-            raise ValueError(f"every({duration!r}), wanted: nanoseconds, at least 1")
+        if not duration >= api.MILLISECOND:
+            raise ValueError(f"every({duration!r}), wanted: nanoseconds, at least 1 ms, such as 60 * SECOND")
         turns, rest = divmod(self.now, int(duration))
         end = (turns + 1) * int(duration)
         self._period_end = min(end, self._period_end or end)
@@ -142,28 +189,29 @@ class Turn:
         It does not start if it has no room, or if by its estimate it would delay the reservation of another job. If it
         needs their room, jobs of `instead_of` are preempted in this order, and those that it does not need are spared.
         """
-        if not self._waits(job):
-            return job.started is not None
-        candidates = [other for other in dict.fromkeys(instead_of) if self._runs(other)] if instead_of else []
-        free: Iterable[int] = self._free
-        if candidates:
-            free = map(sum, zip(free, *(other._units for other in candidates), strict=True))
-        if not all(map(le, job._units, free)):
+        # Most calls end here, so this part makes no further calls.
+        if type(job) is not QueuedJob or self._state.waiting.get(job.name) is not job:
+            return self._runs(job)
+        units, free = job._units, self._free
+        victims: Sequence[QueuedJob] | None = ()
+        if instead_of:
+            victims = self._find_victims(job, instead_of)
+        elif units[0] > free[0] or units[1] > free[1] or units[2] > free[2]:
             return False
-        names = self._placer.find_victims(job.name, [other.name for other in candidates]) if candidates else []
-        if names is None:
+        if victims is None or (self._profile is not None and not self._keeps_reservations(job, victims)):
             return False
-        victims = [self._state.running[name] for name in names]
-        if not self._keeps_reservations(job, victims) or not self._placer.start(job.name, names):
+        if not self._placer.start(job.name, [victim.name for victim in victims] if victims else []):
             return False
         for victim in victims:
             self._stop(victim)
-        self._timers.pop(job.name, None)
-        self._book(job, self.now)
-        del self._state.waiting[job.name]
-        self._state.running[job.name] = job
+        state, free = self._state, self._free
+        self._free = free[0] - units[0], free[1] - units[1], free[2] - units[2]
+        state.running[job.name] = state.waiting.pop(job.name)
+        state.hold(job)
         job.started, job.reserved = self.now, None
-        self._hold(job, 1)
+        if self._profile is not None:
+            self._cancel_reservation(job)
+            self._profile.add(self.now, job._end, job._amount)
         return True
 
     def reserve(self, job: QueuedJob, at: int | None = None, *, timer: bool = True) -> bool:
@@ -172,21 +220,23 @@ class Turn:
         That begins `at` this time, by default at the earliest one by the estimates of the running jobs and the other
         reservations. With `timer`, the queue has a turn then.
         """
-        if not self._waits(job):
+        if self._state.waiting.get(_name_of(job)) is not job:
             return False
         if self._profile is None:
-            running = self._state.running.values()
-            self._bookings = {other.name: (self.now, other.remaining) for other in running}
-            releases = [(self.now + self._bookings[other.name][1], other._units) for other in running]
-            self._profile = AvailabilityProfile(self.now, self._free, releases)
-        self._book(job, None)
-        self._timers.pop(job.name, None)
-        start = self._profile.earliest(job.remaining, job._units) if at is None else max(int(at), self.now)
-        job.reserved = None if start is None else api.Instant(start)
-        self._book(job, start)
-        if timer and start is not None and start > self.now:
+            self._profile = AvailabilityProfile(self.now, pack_units(self._free), self._state.list_releases())
+        else:
+            self._cancel_reservation(job)
+        duration = job.remaining
+        start = self._profile.earliest(duration, job._amount, job._mask) if at is None else max(int(at), self.now)
+        if start is None:
+            job.reserved = None
+            return False
+        job.reserved = api.Instant(start)
+        self._bookings[job.name] = start, start + duration
+        self._profile.add(start, start + duration, job._amount)
+        if timer and start > self.now:
             self._timers[job.name] = start
-        return start is not None
+        return True
 
     def preempt(self, job: QueuedJob) -> None:
         """Stop a job. It waits again behind the others, and keeps its progress. One that does not run is ignored."""
@@ -194,50 +244,53 @@ class Turn:
             self._placer.preempt(job.name)
             self._stop(job)
 
-    @property
-    def _timer(self) -> int | None:
-        """Time of the next turn. Reservations behind a job of unknown length have none."""
-        found = min(self._timers.values(), default=self._period_end)
-        if found is not None:
-            found = min(found, self._period_end or found)
+    def _next_turn(self) -> int | None:
+        """Return the time of the first timer. Reservations behind a job of unknown length have none."""
+        found = min(self._timers.values()) if self._timers else self._period_end
+        if found is not None and self._period_end is not None:
+            found = min(found, self._period_end)
         return found if found is not None and found - self.now < UNKNOWN_RUN_TIME // 2 else None
-
-    def _waits(self, job: QueuedJob) -> bool:
-        return self._state.waiting.get(_name_of(job)) is job
 
     def _runs(self, job: QueuedJob) -> bool:
         return self._state.running.get(_name_of(job)) is job
 
-    def _hold(self, job: QueuedJob, sign: int) -> None:
-        self._free = [free - sign * amount for free, amount in zip(self._free, job._units, strict=True)]
-        self._state.hold(job, sign)
+    def _find_victims(self, job: QueuedJob, instead_of: Iterable[QueuedJob]) -> list[QueuedJob] | None:
+        """Return the jobs that must stop for this one; None if all of them are not enough."""
+        candidates = [other for other in dict.fromkeys(instead_of) if self._runs(other)]
+        free = map(sum, zip(self._free, *(other._units for other in candidates), strict=True))
+        if any(amount > most for amount, most in zip(job._units, free, strict=True)):
+            return None
+        names = self._placer.find_victims(job.name, [other.name for other in candidates]) if candidates else []
+        return None if names is None else [self._state.running[name] for name in names]
 
     def _stop(self, job: QueuedJob) -> None:
-        self._book(job, None)
-        self._hold(job, -1)
+        if self._profile is not None:
+            self._profile.remove(self.now, job._end, job._amount)
+        free, units = self._free, job._units
+        self._free = free[0] + units[0], free[1] + units[1], free[2] + units[2]
+        self._state.release(job)
         job._ran, job.started = job.ran, None
         self._state.waiting[job.name] = self._state.running.pop(job.name)
 
-    def _book(self, job: QueuedJob, start: int | None) -> None:
-        """Replace the booking of a job in the profile, if there is a profile."""
-        if self._profile is None:
-            return
-        if job.name in self._bookings:
-            self._profile.add(*self._bookings.pop(job.name), job._units, 1)
-        if start is not None:
-            self._bookings[job.name] = start, job.remaining
-            self._profile.add(start, job.remaining, job._units, -1)
+    def _cancel_reservation(self, job: QueuedJob) -> None:
+        if self._profile is not None and job.name in self._bookings:
+            self._profile.remove(*self._bookings.pop(job.name), job._amount)
+            self._timers.pop(job.name, None)
 
     def _keeps_reservations(self, job: QueuedJob, victims: Sequence[QueuedJob]) -> bool:
         """Return whether the job fits beside the reservations of others, once the victims have stopped."""
-        if self._profile is None:
-            return True
-        released = [(*self._bookings[one.name], one._units) for one in (job, *victims) if one.name in self._bookings]
+        profile = self._profile
+        assert profile is not None, "there is a reservation"
+        if not victims and job.name not in self._bookings:
+            return profile.fits_until(self.now + job.remaining, job._amount, job._mask)
+        released = [(int(self.now), victim._end, victim._amount) for victim in victims]
+        if job.name in self._bookings:
+            released.append((*self._bookings[job.name], job._amount))
         for booking in released:
-            self._profile.add(*booking, 1)
-        fits = self._profile.fits_now(job.remaining, job._units)
+            profile.remove(*booking)
+        fits = profile.fits_until(self.now + job.remaining, job._amount, job._mask)
         for booking in released:
-            self._profile.add(*booking, -1)
+            profile.add(*booking)
         return fits
 
 
