@@ -39,11 +39,11 @@ ROWS = {
     "daemon": 8,
     "local_cluster": 9,
     "attached_swarm": 9,
-    "testing": 10,
     "experiment": 10,
     "bench": 10,
-    "strategy_search": 11,
-    "cli": 12,
+    "testing": 11,
+    "strategy_search": 12,
+    "cli": 13,
 }
 #: Packages that decide: no clock, no chance, no I/O.
 CORES = {

@@ -12,6 +12,8 @@ from swarmlab.cli.parser import Parser
 
 #: First words of commands for experiments.
 _LABORATORY = ("ab", "bench", "demo", "evolve", "plugin", "replay", "reproduce", "sim", "trace")
+#: Beginnings of the commands that take a strategy, but have workloads of their own.
+_WITHOUT_JOBS = ("bench", "demo", "plugin trace", "reproduce openb", "reproduce bounds", "reproduce frontier")
 #: {first word of a command: folder of its modules}; by default the word itself.
 _FOLDERS = {
     "daemon": "swarm",
@@ -49,6 +51,8 @@ class Command(NamedTuple):
         # A result of an experiment would hide that a value was dropped.
         parser.refuses_repetitions = declare.__module__.startswith("swarmlab.cli.laboratory.")
         declare(parser)
+        if self.words.startswith(_WITHOUT_JOBS):
+            parser.missing_flags["--queue"] = "this command has no jobs for a queue; 'sim run' and 'ab' run them"
 
     def function(self) -> Callable[..., Any]:
         """Return the function that runs the command. It may be a coroutine function; "_" follows a Python keyword."""

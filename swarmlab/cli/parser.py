@@ -51,6 +51,8 @@ class Parser(argparse.ArgumentParser):
         self.own_exits: dict[int, str] = {}
         #: Whether a flag with two different values is refused. Otherwise a warning says that the last one counts.
         self.refuses_repetitions = False
+        #: {flag that only similar commands have: why this one does not}
+        self.missing_flags: dict[str, str] = {}
         #: {flag with one value: the one that was given}
         self._given: dict[argparse.Action, object] = {}
         self.register("action", None, SingleValue)
@@ -114,7 +116,9 @@ class Parser(argparse.ArgumentParser):
         # argparse reports this argument as missing, although it may be empty.
         message = message.replace(", COMMAND ARG...", "")
         unknown = message.partition("unrecognized arguments: ")[2].split(" ")[0].split("=")[0]
-        if unknown.startswith("-"):
+        if unknown in self.missing_flags:
+            message = f"{unknown} has no meaning here: {self.missing_flags[unknown]}"
+        elif unknown.startswith("-"):
             message = f"unknown flag {unknown}{suggest_names(unknown, self.flags())}"
         elif unknown:
             message = f"unexpected argument {quote(unknown)}"

@@ -13,9 +13,11 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.experiment.measures import (
     ADVISORY,
+    JUDGED_WITH_JOBS,
     MOVE_METRICS,
     Measure,
     find_metric,
+    has_jobs,
     is_bought_by_moves,
     measure_of,
     metric_order,
@@ -361,8 +363,10 @@ def _classify_metrics(pairs: MetricPairs, rules: ComparisonRules) -> tuple[list[
         measure = requested.get(name) or measure_of(name)
         if name in ADVISORY or measure is None:
             others_without_direction.append(name)
-        elif name in requested or (
-            not requested and (measure.counts or (moves_differ and is_bought_by_moves(name, rules.aim)))
+            continue
+        is_usual = name in JUDGED_WITH_JOBS if has_jobs(pairs[0][0]) else measure.counts
+        if name in requested or (
+            not requested and (is_usual or (moves_differ and is_bought_by_moves(name, rules.aim)))
         ):
             counted.append(Measure(name, measure.better, measure.floor, counts=True))
         else:

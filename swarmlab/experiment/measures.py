@@ -14,6 +14,8 @@ NEUTRAL = ("tasks", "nodes_used", "placed")
 UNITS = frozenset({"seconds", "ms", "bytes"})
 #: Metrics of the price of moves.
 MOVE_METRICS = frozenset({"moves"})
+#: Metrics that decide the verdict by default if the workload has jobs. Allocation would punish jobs that run faster.
+JUDGED_WITH_JOBS = frozenset({"completion_seconds_mean", "slowdown_mean", "unplaced", "rejected", "restarts", "moves"})
 
 Direction = Literal["lower", "higher", ""]
 
@@ -60,9 +62,13 @@ _METRICS: Mapping[str, MetricInfo] = {
     "restarts": MetricInfo("lower", 0.5, True, "the number of restarted tasks"),
     "moves": MetricInfo("lower", 0.5, True, "the number of moved tasks"),
     "disruption": MetricInfo("lower", 0.001, False, "the number of moves and restarts for each placement"),
+    "completion_seconds_mean": MetricInfo("lower", 0.1, False, "the mean completion time of a job", " s"),
     "completion": MetricInfo("lower", 0.1),
-    "preemptions": MetricInfo("lower", 0.5),
+    "preemptions": MetricInfo("lower", 0.5, False, "the number of preemptions"),
+    "wait_seconds_mean": MetricInfo("lower", 0.1, False, "the mean wait of a job", " s"),
+    "wait_seconds_max": MetricInfo("lower", 0.1, False, "the longest wait of a job", " s"),
     "wait": MetricInfo("lower", 0.1),
+    "slowdown_mean": MetricInfo("lower", 0.01, False, "the mean slowdown"),
     "slowdown": MetricInfo("lower", 0.01),
     "makespan": MetricInfo("lower", 0.1),
     "use": MetricInfo("higher", 0.002),
@@ -88,6 +94,11 @@ _METRICS: Mapping[str, MetricInfo] = {
 def metric_info(metric: str) -> MetricInfo:
     """Return what is known about a metric."""
     return _METRICS.get(metric) or _METRICS.get(metric.partition("_")[0]) or MetricInfo("")
+
+
+def has_jobs(metrics: Mapping[str, float]) -> bool:
+    """Return whether these are the metrics of a workload with jobs."""
+    return "wait_seconds_mean" in metrics
 
 
 def better_direction(metric: str) -> Direction:

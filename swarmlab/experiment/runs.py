@@ -29,6 +29,13 @@ class CandidateLimits(api.Value, frozen=True, kw_only=True):
 #: Limits for files of the user, who can stop a long run.
 OWN_FILES = CandidateLimits(run=api.Duration(0), memory=0)
 
+#: Default cluster and workload for queues: jobs of 1 to 24 tasks that keep about 85 % of the CPUs busy.
+JOB_CLUSTER = "8x4cpu/16GiB"
+JOB_WORKLOAD = (
+    "poisson:rate=24/h,tasks=1000,batch=choice:1:1:2:4:8:24,lifetime=exponential:10m"
+    " | jobs:users=6,priorities=3,request=uniform:1:3"
+)
+
 NO_COST = (api.Duration(0), api.Duration(0))
 _LARGEST_COST = 24 * api.HOUR
 

@@ -14,15 +14,21 @@ from swarmlab import api
 from swarmlab.experiment.backends import ProcessPool, RunJob
 from swarmlab.experiment.candidate_process import fork_server, open_catalog
 from swarmlab.experiment.measures import Measure
-from swarmlab.experiment.runs import Arm, CandidateLimits, FailedRun, Run, name_arms
+from swarmlab.experiment.runs import NO_COST, Arm, CandidateLimits, FailedRun, Run, RunResult, name_arms
 from swarmlab.plugin.circuit_breaker import LimitExceeded
-from swarmlab.plugin.loading import is_file, split_spec
+from swarmlab.plugin.loading import is_file, queue_specs, split_spec
 from swarmlab.strategy_search.baseline_cache import BaselineCache
 from swarmlab.strategy_search.default_task import CLUSTER, WORKLOAD
 from swarmlab.strategy_search.feedback import describe_runs
 from swarmlab.strategy_search.held_out import part_of_workload, secret_seeds
 from swarmlab.strategy_search.judged_run import JudgedRun, run_judged
-from swarmlab.strategy_search.scoring import DEFAULT_METRICS, CandidateScore, default_measures, score_candidate
+from swarmlab.strategy_search.scoring import (
+    DEFAULT_METRICS,
+    JOB_DEFAULTS,
+    CandidateScore,
+    default_measures,
+    score_candidate,
+)
 from swarmlab.traces.sources import is_recorded, is_scenario, open_machines, open_trace
 
 #: Seeds of the second stage.
@@ -38,6 +44,7 @@ _CHECKS = {
     "all-placed": "It leaves tasks pending that fit on a node",
     "deterministic": "Two equal runs differ, so its score is partly chance; use view.rng and no clock",
 }
+_JOB_CHECKS = {"jobs-contract": "", "jobs-end": "", "jobs-deterministic": "Its score is partly chance"}
 #: "refused": the candidate breaks its contract or raised an exception.
 Status = Literal["ok", "refused", "too-slow", "too-large"]
 
@@ -54,6 +61,7 @@ class EvaluationTask(api.Value, frozen=True, kw_only=True):
     #: Empty: see `default_measures`.
     measures: tuple[Measure, ...] = ()
     seeds: int = 4
+    preemption_cost: tuple[api.Duration, api.Duration] = NO_COST
     #: Candidates are always confined.
     limits: CandidateLimits = CandidateLimits(run=api.Duration(api.MINUTE))
 
@@ -102,7 +110,8 @@ def evaluate(
     if isinstance(notes, FailedRun):
         return failed(notes, CONTRACT)
     if last == CONTRACT:
-        return Evaluation(feedback=notes or ("It places tasks validly on small clusters.",))
+        what = "ends all jobs" if candidate.queue else "places tasks validly"
+        return Evaluation(feedback=notes or (f"It {what} on small clusters.",))
     import_module("swarmlab.experiment.simulate")  # The processes of the runs share it.
     with ProcessPool(min(jobs, 2 * task.seeds), fork=True) if jobs > 1 else nullcontext() as pool:
         found = judge.run_stage(FEW, min(FEW_SEEDS, task.seeds), pool, progress)
@@ -135,8 +144,9 @@ class Judge:
             workload=workload,
             cluster=task.cluster,
             strategy="",
+            preemption_cost=task.preemption_cost,
             limits=replace(task.limits, confined=True),
-            metrics=tuple(measure.name for measure in task.measures) or DEFAULT_METRICS,
+            metrics=tuple(measure.name for measure in task.measures) or (*DEFAULT_METRICS, *JOB_DEFAULTS),
             all_series=bool(task.measures),
         )
         self._same_tasks = is_recorded(workload)
@@ -151,16 +161,23 @@ class Judge:
 
         run = self._candidate.run(self._setting, 0)
         try:
-            with open_catalog([run.strategy], run.limits) as catalog:
-                report = conformance(run.strategy, (), run.parameters, cases=0, checks=tuple(_CHECKS), catalog=catalog)
+            with open_catalog([run.strategy, *queue_specs(run.queue)], run.limits) as catalog:
+                own = {name: value for name, value in run.parameters.items() if not run.queue or "." not in name}
+                results = conformance(run.strategy, (), own, cases=0, checks=tuple(_CHECKS), catalog=catalog).results
+                if run.queue:
+                    from swarmlab.testing.job_conformance import job_conformance
+
+                    results += job_conformance(
+                        run.queue, run.strategy, (), run.parameters, cases=0, checks=tuple(_JOB_CHECKS), catalog=catalog
+                    ).results
         except api.PluginError as error:
             return FailedRun(error=str(error), status=error.status if isinstance(error, LimitExceeded) else "refused")
-        broken = [result for result in report.results if result.broken]
+        broken, warnings = [result for result in results if result.broken], _CHECKS | _JOB_CHECKS
         for result in broken:
-            if not _CHECKS[result.check]:
+            if not warnings[result.check]:
                 why = f"{result.broken} (smallest cluster that shows it: {result.case})"
                 return FailedRun(error=why, status="refused")
-        return tuple(f"{_CHECKS[result.check]}: {result.broken}." for result in broken)
+        return tuple(f"{warnings[result.check]}: {result.broken}." for result in broken)
 
     def run_stage(
         self, stage: int, seeds: int, pool: ProcessPool | None, progress: Callable[[float], None] | None
@@ -180,9 +197,12 @@ class Judge:
             if progress is not None:
                 progress(len(self._results[_CANDIDATE]) / len(self._seeds))
         old, new = ([runs[seed] for seed in self._seeds[:seeds]] for runs in self._results.values())
+        for one, other in zip(old, new, strict=True):
+            if why := _describe_abandoned_jobs(one.result, other.result):
+                return failed(FailedRun(error=why), stage)
         metrics, new_metrics = ([judged.result.metrics for judged in runs] for runs in (old, new))
         score = score_candidate(self._task.measures or default_measures(metrics), metrics, new_metrics)
-        feedback = describe_runs(score.parts, old, new, name_arms([self._task.baseline])[0].name)
+        feedback = describe_runs(score.parts, old, new, baseline_name(self._task.baseline))
         return Evaluation(score=score, feedback=feedback, stage=stage, same_tasks=self._same_tasks)
 
     def _jobs(self, seeds: Sequence[int]) -> Iterator[RunJob]:
@@ -196,6 +216,20 @@ class Judge:
                     self._results[_BASELINE][seed] = stored
             if seed not in self._results[_CANDIDATE]:
                 yield RunJob(arm=_CANDIDATE, run=self._candidate.run(self._setting, seed))
+
+
+def baseline_name(baseline: Arm) -> str:
+    """Return the short name of the baseline's strategy, with that of its queue."""
+    return name_arms([baseline, replace(baseline, queue="")])[0].name
+
+
+def _describe_abandoned_jobs(baseline: RunResult, candidate: RunResult) -> str:
+    """Return a sentence if jobs end only under the baseline. They count as started, which would flatter a queue."""
+    ended = {job.job for job in baseline.jobs if job.end_seconds is not None}
+    left = [job.job for job in candidate.jobs if job.end_seconds is None and job.job in ended]
+    if not left:
+        return ""
+    return f"Jobs that end only under the baseline: {len(left):,}, such as job {left[0]}; wanted: each job ends"
 
 
 def _run_jobs(jobs: Sequence[RunJob], pool: ProcessPool | None) -> Iterator[tuple[RunJob, JudgedRun | FailedRun]]:
@@ -235,9 +269,9 @@ def _select_workload(task: EvaluationTask, *, held_out: bool) -> tuple[str, list
 
 
 def _read_strategy(arm: Arm) -> Iterator[bytes]:
-    """Yield a strategy's file and its neighbours, which it may import. Installed ones are a part of the code."""
-    if is_file(arm.strategy):
-        for path in sorted(Path(split_spec(arm.strategy)[0]).parent.glob("*.py")):
+    """Yield the files of strategy and queue, and their neighbours. Installed ones are a part of the code."""
+    for spec in filter(is_file, (arm.strategy, arm.queue)):
+        for path in sorted(Path(split_spec(spec)[0]).parent.glob("*.py")):
             yield path.read_bytes()
 
 

@@ -2,6 +2,8 @@
 
 from collections.abc import Iterator, Sequence
 
+import numpy as np
+
 from swarmlab import api
 from swarmlab.experiment.comparison import MetricChange
 from swarmlab.experiment.trial import describe_change
@@ -21,6 +23,7 @@ def describe_runs(
     return (
         *_describe_parts(parts, name),
         *_describe_worst_moment(baseline, candidate, name),
+        *_describe_worst_job(baseline, candidate, name),
         *_describe_waits(baseline, candidate, name),
     )
 
@@ -47,7 +50,11 @@ def _describe_worst_moment(baseline: Sequence[JudgedRun], candidate: Sequence[Ju
         (at, run, new, old)
         for run, (one, other) in enumerate(zip(baseline, candidate, strict=True), 1)
         for at, old, new in zip(
-            other.result.at, one.result.series["waiting"], other.result.series["waiting"], strict=True
+            other.result.at,
+            # Runs of jobs last until the last one ends, so their samples have other times.
+            np.interp(other.result.at, one.result.at, one.result.series["waiting"], right=0.0).tolist(),
+            other.result.series["waiting"],
+            strict=True,
         )
     ]
     seconds, run, waiting, usual = max(moments, key=lambda moment: moment[2] - moment[3])
@@ -57,6 +64,21 @@ def _describe_worst_moment(baseline: Sequence[JudgedRun], candidate: Sequence[Ju
             f"Worst moment: {at} after the start of run {run}, "
             f"{waiting:.0f} tasks wait for a node, with {name} {usual:.0f}."
         )
+
+
+def _describe_worst_job(baseline: Sequence[JudgedRun], candidate: Sequence[JudgedRun], name: str) -> Iterator[str]:
+    """Describe the job whose end is most behind that under the baseline."""
+    delays = [
+        (new.end_seconds - old.end_seconds, run, new)
+        for run, (one, other) in enumerate(zip(baseline, candidate, strict=True), 1)
+        for old, new in zip(one.result.jobs, other.result.jobs, strict=True)
+        if old.end_seconds is not None and new.end_seconds is not None and new.end_seconds >= old.end_seconds + 1
+    ]
+    if delays:
+        seconds, run, job = max(delays, key=lambda delay: delay[0])
+        late = api.format_duration(round(seconds) * api.SECOND)
+        tasks = api.count_of(job.tasks, "task")
+        yield f"Worst job: {job.job} of run {run}, with {tasks}, ends {late} later than with {name}."
 
 
 def _describe_waits(baseline: Sequence[JudgedRun], candidate: Sequence[JudgedRun], name: str) -> Iterator[str]:

@@ -35,7 +35,7 @@ class JudgedRun(api.Value, frozen=True, kw_only=True):
 def run_judged(job: RunJob) -> JudgedRun | FailedRun:
     """Execute a run in this process."""
     waits = WaitObserver()
-    result = run_job(job, watch=waits.watch)
+    result = run_job(job, watch=None if job.run.queue else waits.watch)  # With a queue, a wait is a decision.
     return result if isinstance(result, FailedRun) else JudgedRun(result=result, waiting=waits.kinds())
 
 

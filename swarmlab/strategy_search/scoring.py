@@ -7,12 +7,14 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.experiment.comparison import intervals
-from swarmlab.experiment.measures import Measure, find_metric, measure_of
+from swarmlab.experiment.measures import Measure, find_metric, has_jobs, measure_of, parse_measures
 
 #: Score of a candidate that is as good as the baseline.
 EQUAL = 0.5
 #: Metrics that are judged by default, or their first words.
 DEFAULT_METRICS = ("waiting", "allocation", "fragmentation", "disruption", "unmet")
+#: The same for a workload with jobs. The first start alone says little: a queue could preempt each job at once.
+JOB_DEFAULTS = ("completion_seconds_mean", "completion_seconds_p99", "slowdown_mean")
 #: Metrics with 1.0 as their best value, by their first word. Their loss is what is missing.
 _BEST_IS_ONE = frozenset({"allocation", "packing", "fairness"})
 #: Losses are compared after adding this many times the smallest relevant difference, so that 0 has a slope, too.
@@ -47,8 +49,10 @@ def default_measures(baseline: Sequence[Mapping[str, float]]) -> tuple[Measure, 
     """Return what every strategy should do well: place tasks soon, use full capacity, and leave them where they are.
 
     Allocation and fragmentation count for the scarcest resource only, the one with the highest allocation under the
-    baseline. Those of the others often get worse if this one gets better.
+    baseline. Those of the others often get worse if this one gets better. Jobs should end soon.
     """
+    if has_jobs(baseline[0]):
+        return parse_measures(JOB_DEFAULTS)
     allocations = [name for name in baseline[0] if name.startswith("allocation_")]
     scarcest = max(allocations, key=lambda name: fmean(metrics[name] for metrics in baseline)).partition("_")[2]
     names = [name if name in baseline[0] else f"{name}_{scarcest}" for name in DEFAULT_METRICS]

@@ -101,6 +101,7 @@ class Report(api.Value, frozen=True, kw_only=True):
 
     strategy: str
     plugins: tuple[str, ...] = ()
+    queue: str = ""
     seed: int
     results: tuple[Result, ...]
     #: What is allowed, but probably a mistake; "" if there is nothing.
@@ -121,7 +122,7 @@ class Report(api.Value, frozen=True, kw_only=True):
                 shared.setdefault(same.check, []).append(result.check)
             else:
                 shown.append(result)
-        lines = [f"{', '.join((self.strategy, *self.plugins))}: seed {self.seed}"]
+        lines = [f"{', '.join(filter(None, (self.queue, self.strategy, *self.plugins)))}: seed {self.seed}"]
         for result in shown:
             mark = "ok" if not result.broken else "allowed" if result.allowed else "BROKEN"
             lines.append(f"  {mark:<8} {result.check}: {result.promise}")

@@ -17,6 +17,10 @@ from swarmlab.testing.trace import trace_of
 
 #: Two values of PYTHONHASHSEED that give small sets of strings different orders.
 SEEDS = ("1", "4242")
+DIFFERENCE = (
+    f"PYTHONHASHSEED={SEEDS[0]} and {SEEDS[1]} give different decisions: does a set, hash(), a clock, or "
+    "a random generator other than view.rng decide?"
+)
 
 
 class HashSeedJob(api.Value, frozen=True, kw_only=True):
@@ -38,11 +42,24 @@ def find_hash_differences(
     a class is in no file, this is a difference too.
     """
     job = HashSeedJob(strategies=tuple(strategies), plugins=tuple(plugins), parameters=parameters, cases=tuple(cases))
+    digests = run_with_hash_seeds(__name__, job)
+    if isinstance(digests, str):
+        return dict.fromkeys(strategies, (digests, None))
+    found: dict[str, tuple[str, Case | None]] = {}
+    for strategy, one, other in zip(strategies, *digests, strict=True):
+        differ = [case for case, first, second in zip(cases, one, other, strict=True) if first != second]
+        if differ:
+            found[strategy] = DIFFERENCE, min(differ, key=lambda case: len(str(case)))
+    return found
+
+
+def run_with_hash_seeds(module: str, request: object) -> list[list[list[str]]] | str:
+    """Return the output of the module's `main` for each of `SEEDS`, or the error of one. Input and output are JSON."""
 
     def run(seed: str) -> "subprocess.CompletedProcess[bytes]":
-        return subprocess.run(
-            [sys.executable, "-c", "from swarmlab.testing.hash_seed import main; main()"],
-            input=msgspec.json.encode(job),
+        return subprocess.run(  # noqa: S603 - a module of this package
+            [sys.executable, "-c", f"from {module} import main; main()"],
+            input=msgspec.json.encode(request),
             env={**os.environ, "PYTHONHASHSEED": seed},
             capture_output=True,
             check=False,
@@ -50,22 +67,11 @@ def find_hash_differences(
 
     with ThreadPoolExecutor(len(SEEDS)) as threads:
         results = list(threads.map(run, SEEDS))
-    digests: list[list[list[str]]] = []
     for done in results:
         if done.returncode:
             lines = done.stderr.decode(errors="replace").strip().splitlines() or [f"exit code {done.returncode}"]
-            return dict.fromkeys(strategies, (f"another process could not run it: {lines[-1]}", None))
-        digests.append(msgspec.json.decode(done.stdout, type=list[list[str]]))
-    found: dict[str, tuple[str, Case | None]] = {}
-    for strategy, one, other in zip(strategies, *digests, strict=True):
-        differ = [case for case, first, second in zip(cases, one, other, strict=True) if first != second]
-        if differ:
-            found[strategy] = (
-                f"PYTHONHASHSEED={SEEDS[0]} and {SEEDS[1]} give different decisions: does a set, hash(), a clock, or "
-                "a random generator other than view.rng decide?",
-                min(differ, key=lambda case: len(str(case))),
-            )
-    return found
+            return f"another process could not run it: {lines[-1]}"
+    return [msgspec.json.decode(done.stdout, type=list[list[str]]) for done in results]
 
 
 def main() -> None:

@@ -1,11 +1,12 @@
-"""Files of a new strategy or plugin, with tests that pass."""
+"""Files of a new strategy, plugin or queue, with tests that pass."""
 
 import re
 
 from swarmlab import api
 from swarmlab.plugin import API
+from swarmlab.plugin.loading import QUEUE_PREFIX
 
-KINDS = ("strategy", "filter", "score", "observe")
+KINDS = ("strategy", "filter", "score", "observe", "queue")
 _NAME = re.compile(r"[a-z][a-z0-9]*(-[a-z0-9]+)*")
 
 _BODIES = {
@@ -60,6 +61,20 @@ def swarmlab_observe(decision):
     placed, pending = len(decision.placed), len(decision.pending)
     print(f"{{decision.service_name}}: {{placed}} placed, {{pending}} pending", file=sys.stderr)
 ''',
+    "queue": '''"""Queue {name}: short jobs first, without a delay for the oldest one."""
+
+from swarmlab.plugin import hookimpl
+
+
+@hookimpl
+def swarmlab_schedule(turn):
+    """Start jobs in their order until one does not fit. Reserve for it, then try the others, the shortest first."""
+    for job in turn.waiting:
+        if not turn.start(job) and turn.reserve(job):
+            break
+    for job in sorted(turn.waiting, key=lambda job: job.estimate):
+        turn.start(job)
+''',
 }
 
 _REGISTER = {
@@ -74,7 +89,7 @@ _REGISTER_PLUGIN = """
 
 @hookimpl
 def swarmlab_register_plugins():
-    return {{"{name}": sys.modules[__name__]}}
+    return {{"{registered}": sys.modules[__name__]}}
 """
 
 _HEAD = '''"""Tests of {name}."""
@@ -147,6 +162,33 @@ def test_it_prints_each_decision(capsys):
 def test_it_passes_the_conformance_suite():
     assert_conforms("spread", [FILE], cases=10)
 """,
+    "queue": '''"""Tests of {name}."""
+
+from pathlib import Path
+
+import {module}
+
+from swarmlab.experiment.python_run import run_workload
+from swarmlab.testing.job_conformance import assert_queue_conforms
+
+FILE = str(Path({module}.__file__))
+JOBS = """job,arrival,lifetime,requested,count,cpus
+first,0,100,100,3,1
+wide,1,100,100,4,1
+long,2,500,500,1,1
+short,3,50,50,1,1
+"""
+
+
+def test_a_short_job_passes_a_blocked_one_and_does_not_delay_it(tmp_path):
+    (tmp_path / "jobs.csv").write_text(JOBS)
+    result = run_workload(tmp_path / "jobs.csv", "4x1cpu/1GiB", queue=FILE)
+    assert {{job.job: job.start_seconds for job in result.jobs}} == {{"first": 0, "short": 3, "wide": 100, "long": 200}}
+
+
+def test_it_passes_the_conformance_suite():
+    assert_queue_conforms(FILE, cases=10)
+''',
 }
 
 _PROJECT = """[build-system]
@@ -186,6 +228,7 @@ def skeleton(name: str, kind: str = "strategy", *, package: bool = True) -> dict
     words = {
         "name": name,
         "kind": kind,
+        "registered": f"{QUEUE_PREFIX}{name}" if kind == "queue" else name,
         "title": title,
         "module": module,
         "api": ".".join(map(str, API)),

@@ -26,17 +26,6 @@ HEAD = "job,arrival,lifetime,requested,count,cpus"
 MIXED = "poisson:rate=1/m,tasks=60,batch=choice:1:2:5,lifetime=exponential:4m | jobs:users=3,priorities=3,request=2"
 
 
-@pytest.fixture
-def table(tmp_path):
-    """Return a function that writes lines to a file, and returns its path."""
-
-    def write(*lines, name="tasks.csv"):
-        (tmp_path / name).write_text("\n".join(lines) + "\n")
-        return str(tmp_path / name)
-
-    return write
-
-
 def starts(result):
     return {job.job: job.start_seconds for job in result.jobs}
 

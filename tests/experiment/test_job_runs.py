@@ -23,17 +23,6 @@ HEAD = "job,arrival,lifetime,count,cpus"
 
 
 @pytest.fixture
-def table(tmp_path):
-    """Return a function that writes the lines of a table, and returns its path."""
-
-    def write(*lines, name="tasks.csv"):
-        (tmp_path / name).write_text("\n".join(lines) + "\n")
-        return str(tmp_path / name)
-
-    return write
-
-
-@pytest.fixture
 def fcfs(table):
     """Return the strategy of the manual that lets no job pass."""
     [file] = [step for step in read_page(ROOT / "docs/jobs.md") if isinstance(step, DocFile) and step.name == "fcfs.py"]

@@ -102,3 +102,35 @@ def test_parameters_and_metrics(evaluate):
     code, error = evaluate("--metric", "pakcing")
     assert code == Exit.INVALID
     assert "did you mean packing?" in error
+
+
+JOBS = ("--cluster", "4x1cpu/2GiB", "--workload", "poisson:rate=1/m,tasks=40,batch=choice:1:3 | jobs:request=1")
+QUEUE = """
+from swarmlab.plugin import hookimpl
+
+@hookimpl
+def swarmlab_schedule(turn):
+    for job in sorted(turn.waiting, key=lambda job: job.estimate):
+        if {condition}:
+            turn.start(job)
+"""
+
+
+def evaluate_queue(folder, condition):
+    (folder / "mine.py").write_text(QUEUE.format(condition=condition))
+    flags = ("--baseline-queue", "fcfs", "--seeds", "1", "--jobs", "1", "-o", "json")
+    return json.loads(run_command(["evaluate", "--queue", str(folder / "mine.py"), *JOBS, *flags]).out)
+
+
+def test_a_queue_is_scored_by_the_ends_of_jobs(tmp_path):
+    found = evaluate_queue(tmp_path, "True")
+    assert list(found["parts"]) == ["completion_seconds_mean", "completion_seconds_p99", "slowdown_mean"]
+    assert found["parts"]["slowdown_mean"] > 0.5
+    assert "later than with best-fit fcfs" in found["feedback"]
+
+
+def test_a_queue_gains_nothing_by_jobs_that_it_never_starts(tmp_path):
+    """No job of the small workloads in the first stage has three tasks."""
+    found = evaluate_queue(tmp_path, "job.tasks != 3")
+    assert (found["status"], found["stage"], found["combined_score"]) == ("refused", 2, None)
+    assert "end only under the baseline" in found["feedback"]

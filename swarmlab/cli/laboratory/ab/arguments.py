@@ -27,7 +27,9 @@ def ab_arguments(parser: Parser) -> None:
         "MACHINES",
         "machines, such as 20x8cpu/32GiB, or a trace with machines (default: the machines of the workload)",
     )
-    parser.value("--workload", "TRACE", "trace, generator or scenario (default: mixed tasks for 10 minutes)")
+    parser.value(
+        "--workload", "TRACE", "trace, generator or scenario (default: mixed tasks for 10 minutes; with a queue, jobs)"
+    )
     parser.value("--warmup", "DURATION", "measure only after this virtual time (default 0)", span)
     parser.value("--horizon", "DURATION", "end the runs at this virtual time (default: the end of the workload)", span)
     parser.many(

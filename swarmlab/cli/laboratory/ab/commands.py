@@ -37,7 +37,7 @@ from swarmlab.experiment.report_text import (
     format_number,
     reader_notes,
 )
-from swarmlab.experiment.runs import NO_COST, Arm, CandidateLimits, Run, name_arms
+from swarmlab.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, NO_COST, Arm, CandidateLimits, Run, name_arms
 from swarmlab.experiment.trial import Trial, TrialPlan, TrialReport
 from swarmlab.traces.sources import is_recorded, window_length
 
@@ -130,7 +130,8 @@ def _plan(options: argparse.Namespace) -> TrialPlan:
     if not workload:
         if cluster:
             raise UsageError("--cluster needs --workload", "swarmlab ab")
-        cluster, workload = CLUSTER, WORKLOAD
+        has_queue = options.queue or options.baseline_queue or options.candidate_queue
+        cluster, workload = (JOB_CLUSTER, JOB_WORKLOAD) if has_queue else (CLUSTER, WORKLOAD)
     if options.windows and not is_recorded(workload):
         raise UsageError("--windows needs a --workload with recorded tasks; for others, use --seeds", "swarmlab ab")
     arms, aim = _arms(options)

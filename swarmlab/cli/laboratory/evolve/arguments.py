@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from swarmlab.cli.exit_codes import Exit, UsageError
-from swarmlab.cli.parser import Parser, add_results, memory, positive, span
+from swarmlab.cli.parser import Parser, add_preemption_cost, add_results, memory, positive, span
 
 MODEL = "gpt-5-mini"
 API_BASE = "https://api.openai.com/v1"
@@ -16,14 +16,15 @@ STAGES = ("1", "2", "3")
 def evaluate_arguments(parser: Parser) -> None:
     """The candidate and a baseline run the same workload. The result is one score: 0.5 is as good as the baseline,
     and higher is better. Its parts and the feedback help to write the next candidate.
-    A candidate that is invalid or far behind ends early.
+    A candidate that is invalid or far behind ends early. With --queue and no strategy, the queue is the candidate.
     """
     parser.own_exits = {
         Exit.OK: "the candidate is valid",
         Exit.INVALID: "the candidate is refused, too slow or too large; or the workload or baseline is invalid",
     }
-    parser.argument("strategy", "FILE[:CLASS]", "strategy to evaluate; also the name of an installed one")
-    parser.many("--set", "KEY=VALUE", "parameter of the strategy; may be repeated")
+    parser.argument("strategy", "FILE[:CLASS]", "strategy to evaluate; also the name of an installed one", "?")
+    parser.many("--set", "KEY=VALUE", "parameter of the strategy, or QUEUE.KEY=VALUE; may be repeated")
+    parser.checks.append(_require_candidate)
     add_task(parser)
     parser.value(
         "--stage", STAGES, "last stage: 1 the contract on small clusters, 2 a few seeds, 3 all seeds (default 3)"
@@ -33,12 +34,22 @@ def evaluate_arguments(parser: Parser) -> None:
     add_results(parser)
 
 
+def _require_candidate(options: argparse.Namespace) -> None:
+    if not options.strategy and not options.queue:
+        raise UsageError("nothing to evaluate, wanted: FILE[:CLASS], or --queue NAME|FILE", "swarmlab evaluate")
+
+
 def add_task(parser: Parser) -> None:
     """Add the flags that describe what candidates are judged by."""
     parser.value("--workload", "TRACE", "trace, generator or scenario (default: tasks that fill a GPU cluster)")
     parser.value("--cluster", "MACHINES", "machines, such as 20x8cpu/32GiB (default: the machines of the workload)")
     parser.value("--held-out-workload", "TRACE", "workload of --held-out (default: the later half of a trace)")
     parser.value("--baseline", "NAME|FILE:CLASS", "strategy to compare with (default best-fit)")
+    parser.value("--queue", "NAME|FILE", "queue of jobs for the candidate; the default workload then has jobs")
+    parser.value(
+        "--baseline-queue", "NAME|FILE", "queue of the baseline (default: easy if a queue is evaluated, else the same)"
+    )
+    add_preemption_cost(parser)
     parser.many("--metric", "NAME", "metric to judge; may be repeated (default: see docs/referee.md)")
     parser.value("--seeds", "N", "number of runs, each with another seed (default 4)", positive)
     parser.value("--decision-timeout", "DURATION", "maximum time of one decision (default 10s)", span)
@@ -50,6 +61,8 @@ def add_task(parser: Parser) -> None:
 def _check_task(options: argparse.Namespace) -> None:
     if options.cluster and not options.workload:
         raise UsageError("--cluster needs --workload", "swarmlab evaluate")
+    if options.preemption_cost is not None and not (options.queue or options.baseline_queue):
+        raise UsageError("--preemption-cost needs a queue", "swarmlab evaluate")
 
 
 def new_arguments(parser: Parser) -> None:

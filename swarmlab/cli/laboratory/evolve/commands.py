@@ -28,9 +28,10 @@ def new(options: argparse.Namespace) -> int:
     folder: Path = options.folder
     if folder.exists() and not (folder.is_dir() and not any(folder.iterdir())):
         raise CommandError(f"{folder} exists already, wanted: a new or empty folder", Exit.CONFLICT)
-    task = task_of(options)
+    task = task_of(options, default_queue=options.queue)
     with progress_bar("evaluating the first strategy") as progress:
-        seed = evaluate(task, Arm(strategy=str(SEED)), jobs=os.cpu_count() or 1, progress=progress)
+        first = Arm(strategy=str(SEED), queue=options.queue or "")
+        seed = evaluate(task, first, jobs=os.cpu_count() or 1, progress=progress)
     if seed.score is None:
         raise api.InvalidSpec(
             f"the first strategy has no score with this task: {seed.status}: {' '.join(seed.feedback)}"

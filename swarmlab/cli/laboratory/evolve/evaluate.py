@@ -1,4 +1,4 @@
-"""`evaluate`: scores a strategy against a baseline."""
+"""`evaluate`: scores a strategy or a queue against a baseline."""
 
 import argparse
 import os
@@ -10,11 +10,13 @@ from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import labels
 from swarmlab.experiment.measures import parse_measures
 from swarmlab.experiment.report_text import format_number
-from swarmlab.experiment.runs import Arm, CandidateLimits
-from swarmlab.strategy_search.evaluation import ALL, Evaluation, EvaluationTask
+from swarmlab.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, NO_COST, Arm, CandidateLimits
+from swarmlab.strategy_search.evaluation import ALL, Evaluation, EvaluationTask, baseline_name
 from swarmlab.strategy_search.evaluation import evaluate as evaluate_candidate
 from swarmlab.strategy_search.scoring import EQUAL, ScorePart
 
+#: Queue that another queue is compared with.
+BASELINE_QUEUE = "easy"
 PARTS: tuple[Column[ScorePart], ...] = (
     Column("PART", lambda part: part.metric),
     Column("BASELINE", lambda part: format_number(part.baseline)),
@@ -24,9 +26,10 @@ PARTS: tuple[Column[ScorePart], ...] = (
 
 
 def evaluate(options: argparse.Namespace) -> int:
-    """Evaluate a strategy; the exit code says whether it is valid."""
-    task = task_of(options)
-    candidate = Arm(strategy=options.strategy, parameters=labels("--set", options.set))
+    """Evaluate a strategy or a queue; the exit code says whether it is valid."""
+    task = task_of(options, default_queue=options.queue if options.strategy else BASELINE_QUEUE)
+    strategy = options.strategy or task.baseline.strategy
+    candidate = Arm(strategy=strategy, parameters=labels("--set", options.set), queue=options.queue or "")
     with progress_bar("evaluating", quiet=bool(options.quiet)) as progress:
         found = evaluate_candidate(
             task,
@@ -38,19 +41,23 @@ def evaluate(options: argparse.Namespace) -> int:
         )
     name = found.status if found.score is None else f"{found.score.combined:.6f}"
     if not show_data([name], document_of(found), options.output):
-        _print(found, task.baseline.strategy, options.output)
+        _print(found, baseline_name(task.baseline), options.output)
     return Exit.OK if found.status == "ok" else Exit.INVALID
 
 
-def task_of(options: argparse.Namespace) -> EvaluationTask:
-    """Return the task that the flags of `add_task` describe."""
+def task_of(options: argparse.Namespace, default_queue: str | None) -> EvaluationTask:
+    """Return the task that the flags of `add_task` describe. `default_queue`: for a baseline without its own."""
     usual = EvaluationTask()
+    if options.queue or options.baseline_queue:
+        usual = EvaluationTask(workload=JOB_WORKLOAD, cluster=JOB_CLUSTER)
+    queue = options.baseline_queue or default_queue or ""
     limits = CandidateLimits()
     return EvaluationTask(
         workload=options.workload or usual.workload,
         cluster=(options.cluster or "") if options.workload else usual.cluster,
         held_out_workload=options.held_out_workload or "",
-        baseline=Arm(strategy=options.baseline) if options.baseline else usual.baseline,
+        baseline=Arm(strategy=options.baseline or usual.baseline.strategy, queue=queue),
+        preemption_cost=options.preemption_cost or NO_COST,
         measures=parse_measures(options.metric),
         seeds=options.seeds or usual.seeds,
         limits=CandidateLimits(

@@ -1,6 +1,8 @@
 """Flags of the plugin commands."""
 
-from swarmlab.cli.exit_codes import Exit
+import argparse
+
+from swarmlab.cli.exit_codes import Exit, UsageError
 from swarmlab.cli.parser import Parser, add_connection, add_limits, add_output, add_query, count
 
 
@@ -11,6 +13,7 @@ def new_arguments(parser: Parser) -> None:
         ("filter", "create a plugin that excludes nodes"),
         ("score", "create a plugin that scores nodes"),
         ("observe", "create a plugin that observes decisions"),
+        ("queue", "create a queue, which decides when jobs start"),
     ):
         kinds.add_argument(f"--{kind}", dest="kind", action="store_const", const=kind, default="strategy", help=what)
     shapes = parser.add_mutually_exclusive_group()
@@ -20,13 +23,18 @@ def new_arguments(parser: Parser) -> None:
     shapes.add_argument(
         "--file", dest="package", action="store_false", help="create a single file and its test in this folder"
     )
-    parser.argument("name", "NAME", "name of the strategy or plugin: lower-case words joined by '-'")
+    parser.argument("name", "NAME", "name of the strategy, plugin or queue: lower-case words joined by '-'")
 
 
 def check_arguments(parser: Parser) -> None:
-    """For a check that fails, the smallest cluster that shows the fault is printed."""
+    """For a check that fails, the smallest cluster that shows the fault is printed. A queue is tried on
+    small workloads of jobs.
+    """
     parser.own_exits = {Exit.OK: "all checks passed", Exit.ERROR: "failure, or a check failed"}
     _subject(parser)
+    parser.argument("subject", "NAME|FILE[:CLASS]", "strategy, plugin or queue", "?")
+    parser.value("--queue", "NAME|FILE", "queue to check, also with the strategy or plugin that is named")
+    parser.checks.append(_require_subject)
     parser.value("--cases", "N", "number of random clusters for each check (default 60)", count)
     parser.value("--seed", "N", "seed of the random clusters (default 0)", count)
     parser.many("--allow", "CHECK", "check that may fail, such as all-placed; may be repeated")
@@ -34,9 +42,15 @@ def check_arguments(parser: Parser) -> None:
     add_output(parser)
 
 
+def _require_subject(options: argparse.Namespace) -> None:
+    if not options.subject and not options.queue:
+        raise UsageError("nothing to check, wanted: NAME|FILE[:CLASS], or --queue NAME|FILE", "swarmlab plugin check")
+
+
 def trace_arguments(parser: Parser) -> None:
     """One scheduling round and one rebalance plan run on the cluster."""
     _subject(parser)
+    parser.argument("subject", "NAME|FILE[:CLASS]", "strategy or plugin")
     parser.value("--seed", "N", "use a random cluster with this seed (default: three equal nodes)", count)
     add_output(parser)
 
@@ -63,6 +77,5 @@ def reload_arguments(parser: Parser) -> None:
 
 
 def _subject(parser: Parser) -> None:
-    parser.value("--strategy", "NAME|FILE:CLASS", "for a plugin: strategy to use with it (default spread)")
+    parser.value("--strategy", "NAME|FILE:CLASS", "for a plugin or queue: strategy to use with it (default spread)")
     parser.many("--set", "KEY=VALUE", "parameter of the strategy, or PLUGIN.KEY=VALUE of a plugin; may be repeated")
-    parser.argument("subject", "NAME|FILE[:CLASS]", "strategy or plugin")

@@ -6,9 +6,9 @@ import os
 import subprocess
 import sys
 from collections.abc import Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from swarmlab import api
 from swarmlab.cli.connection.client import connect
@@ -22,6 +22,7 @@ from swarmlab.experiment.runs import OWN_FILES, CandidateLimits
 
 if TYPE_CHECKING:
     from swarmlab.plugin import Catalog
+    from swarmlab.testing import Report
 
 COLUMNS: tuple[Column[api.PluginInfo], ...] = (
     Column("NAME", lambda row: row.name),
@@ -75,22 +76,12 @@ def new(options: argparse.Namespace) -> None:
 def check(options: argparse.Namespace) -> int:
     """Run the conformance suite; exit code 1 if a check fails."""
     from swarmlab.plugin.circuit_breaker import LimitExceeded
-    from swarmlab.testing import Report, Result, conformance
-    from swarmlab.testing.conformance import CASES
+    from swarmlab.testing import Report, Result
 
-    seed = options.seed or 0
     with _open_catalog(options, limits_of(options)) as catalog:
-        strategy, plugins = _subject(options, catalog)
+        strategy, plugins, queue = _subject_with_queue(options, catalog)
         try:
-            report = conformance(
-                strategy,
-                plugins,
-                labels("--set", options.set),
-                cases=CASES if options.cases is None else options.cases,
-                seed=seed,
-                allow=options.allow,
-                catalog=catalog,
-            )
+            report = _run_checks(options, strategy, plugins, queue, catalog)
         except api.UnknownPlugin:
             raise
         except api.PluginError as error:
@@ -98,11 +89,27 @@ def check(options: argparse.Namespace) -> int:
             if isinstance(error, LimitExceeded):
                 check, promise = "limits", "each call keeps the limits of time and memory"
             broken = Result(check=check, promise=promise, broken=str(error))
-            report = Report(strategy=strategy, plugins=plugins, seed=seed, results=(broken,))
+            report = Report(strategy=strategy, plugins=plugins, queue=queue, seed=options.seed or 0, results=(broken,))
     broken_checks = (result.check for result in report.results if result.broken and not result.allowed)
     if not show_data(broken_checks, report, options.output):
         print(report)
     return Exit.OK if report.passed else Exit.ERROR
+
+
+def _run_checks(
+    options: argparse.Namespace, strategy: str, plugins: Sequence[str], queue: str, catalog: "Catalog"
+) -> "Report":
+    """Return the checks of jobs if there is a queue, otherwise those of placements."""
+    from swarmlab.testing.conformance import CASES, conformance
+
+    parameters = labels("--set", options.set)
+    cases = CASES if options.cases is None else options.cases
+    settings: dict[str, Any] = {"cases": cases, "seed": options.seed or 0, "allow": options.allow, "catalog": catalog}
+    if not queue:
+        return conformance(strategy, plugins, parameters, **settings)
+    from swarmlab.testing.job_conformance import job_conformance
+
+    return job_conformance(queue, strategy, plugins, parameters, **settings)
 
 
 def test(options: argparse.Namespace) -> int:
@@ -133,8 +140,31 @@ def trace(options: argparse.Namespace) -> None:
 def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> "AbstractContextManager[Catalog]":
     """Return the catalog. What does not ship with swarmlab runs in one process for the whole command."""
     from swarmlab.experiment.candidate_process import open_catalog
+    from swarmlab.plugin.loading import queue_specs
 
-    return open_catalog([options.subject, options.strategy or "spread"], limits)
+    names = [options.subject, options.strategy, *queue_specs(getattr(options, "queue", None) or "")]
+    return open_catalog([name for name in names if name], limits)
+
+
+def _subject_with_queue(options: argparse.Namespace, catalog: "Catalog") -> tuple[str, tuple[str, ...], str]:
+    """Return the strategy, the plugins and the queue to check. The argument may be any of them."""
+    from swarmlab.plugin.hook_implementations import hooks_of
+    from swarmlab.plugin.loading import QUEUE_PREFIX, is_file, is_strategy, load_plugin
+
+    subject, strategy = options.subject, options.strategy or "spread"
+    if not subject:
+        return strategy, (), options.queue
+    if not options.queue:
+        is_queue = f"{QUEUE_PREFIX}{subject}" in catalog.plugins and subject not in {
+            *catalog.strategies,
+            *catalog.plugins,
+        }
+        if is_file(subject) and not is_strategy(subject, catalog):
+            with suppress(api.PluginError):  # The check "loads" reports it.
+                is_queue = "swarmlab_schedule" in hooks_of(load_plugin(subject, catalog)[0])
+        if is_queue:
+            return strategy, (), subject
+    return *_subject(options, catalog), options.queue or ""
 
 
 def _subject(options: argparse.Namespace, catalog: "Catalog") -> tuple[str, tuple[str, ...]]:

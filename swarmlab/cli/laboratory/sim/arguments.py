@@ -66,6 +66,7 @@ def place_arguments(parser: Parser) -> None:
       swarmlab sim place cluster.json --strategy kube --strategy binpack --service web
     """
     parser.many("--strategy", "NAME|FILE:CLASS", "strategy to try; may be repeated (default spread)")
+    parser.value("--queue", "NAME|FILE", "queue that starts the jobs; only those without an end are counted")
     parser.many("--service", "NAME", "count only the tasks of this service; may be repeated")
     parser.value("--cluster", "MACHINES", "machines, such as 20x8cpu/32GiB (default: the machines of the workload)")
     parser.value("--seed", "N", "seed of all random choices (default 0)", count)

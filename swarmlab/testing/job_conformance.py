@@ -1,0 +1,232 @@
+"""Conformance suite for queues: checks on small workloads of jobs."""
+
+import random
+import sys
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+
+import msgspec
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.experiment.runs import Run, RunResult
+from swarmlab.experiment.simulate import simulate_trace
+from swarmlab.plugin import Catalog, Host
+from swarmlab.plugin.circuit_breaker import LimitExceeded
+from swarmlab.plugin.loading import load_installed
+from swarmlab.testing.conformance import CASES, Report, Result
+from swarmlab.testing.hash_seed import DIFFERENCE, run_with_hash_seeds
+from swarmlab.traces import TaskKind, Trace, TraceJob
+from swarmlab.traces.sources import open_machines
+from swarmlab.traces.trace import build_trace
+
+#: {name: what holds for a queue that passes}
+JOB_CHECKS = {
+    "jobs-contract": "no call raises an exception or returns something invalid",
+    "jobs-end": "each job ends within two days, on a cluster that needs minutes for all",
+    "jobs-deterministic": "the same jobs start and end at the same times in a second run",
+    "jobs-hash-seed": "the same jobs start and end at the same times under another PYTHONHASHSEED",
+}
+_HORIZON = api.Duration(48 * api.HOUR)
+
+
+class SmallJob(api.Value, frozen=True):
+    """Job of a case. Times are in seconds, and sizes are those of one task."""
+
+    arrival: int = 0
+    lifetime: int = 60
+    #: 0: unknown.
+    requested: int = 120
+    tasks: int = 1
+    cpus: int = 1
+    gpus: int = 0
+    user: str = "ada"
+    priority: int = 0
+
+    def __str__(self) -> str:
+        return " ".join(f"{name}={value}" for name, value in msgspec.structs.asdict(self).items() if value)
+
+
+class JobCase(api.Value, frozen=True):
+    """Small cluster with jobs that fit on it."""
+
+    #: As for `--cluster`.
+    cluster: str
+    jobs: tuple[SmallJob, ...]
+
+    def __str__(self) -> str:
+        return "; ".join([self.cluster, *(f"job {number}: {job}" for number, job in enumerate(self.jobs, 1))])
+
+    def to_trace(self) -> Trace:
+        """Return the workload, whose jobs have the numbers from 1 on."""
+        kinds, jobs = [], []
+        for number, job in enumerate(self.jobs, 1):
+            gpus = api.GenericResource(discrete_resource_spec=api.DiscreteGenericResource("gpu", job.gpus))
+            resources = api.Resources(job.cpus * 10**9, 1 << 30, (gpus,) if job.gpus else ())
+            kinds.append(TaskKind(name=f"job-{number}", resources=resources))
+            requested = api.seconds(job.requested)
+            jobs.append(TraceJob(name=str(number), user=job.user, priority=job.priority, requested=requested))
+        own = np.repeat(np.arange(len(jobs), dtype=np.int32), [job.tasks for job in self.jobs])
+        at, lifetime = np.array([(job.arrival, job.lifetime) for job in self.jobs], np.int64)[own].T * api.SECOND
+        return build_trace("case", kinds, at, own, lifetime, own, jobs=jobs, job=own)
+
+
+_CPUS = "2x4cpu/16GiB"
+#: Inputs that logs have and that queues forget.
+JOB_CORNERS = (
+    JobCase(_CPUS, (SmallJob(),)),
+    # Neither requests nor users.
+    JobCase(_CPUS, (SmallJob(requested=0, tasks=5, user=""),) * 3),
+    # Equal jobs, each of which fills the cluster and arrives at the end of another one.
+    JobCase(_CPUS, tuple(SmallJob(arrival, requested=60, tasks=8) for arrival in (0, 0, 0, 0, 60, 120))),
+    # The free CPUs are enough in sum, but on no node.
+    JobCase(_CPUS, (SmallJob(tasks=2, cpus=3), SmallJob(1, cpus=2, user="bob", priority=1))),
+)
+
+
+def random_job_case(rng: random.Random) -> JobCase:
+    """Return two to eight jobs that compete for up to three nodes."""
+    nodes, gpus = rng.randint(1, 3), rng.choice((0, 2))
+    jobs = []
+    for arrival in sorted(10 * rng.randrange(10) for _ in range(rng.randint(2, 8))):
+        lifetime = rng.choice((1, 10, 30, 100))
+        sizes = rng.randint(1, nodes), rng.randint(1, 4), rng.randint(0, gpus)
+        requested = lifetime * rng.choice((0, 1, 2, 10))
+        jobs.append(SmallJob(arrival, lifetime, requested, *sizes, rng.choice(("ada", "bob", "cy")), rng.randrange(3)))
+    return JobCase(f"{nodes}x4cpu/16GiB{f'/gpu={gpus}' if gpus else ''}@rack=r1..r2", tuple(jobs))
+
+
+def job_conformance(
+    queue: str,
+    strategy: str = "spread",
+    plugins: Sequence[str] = (),
+    parameters: Mapping[str, Any] | None = None,
+    *,
+    cases: int = CASES,
+    seed: int = 0,
+    allow: Sequence[str] = (),
+    catalog: Catalog | None = None,
+    checks: Sequence[str] = (),
+) -> Report:
+    """Run the `JOB_CHECKS` on the corner cases and on `cases` random workloads.
+
+    `queue` is a name or a file; empty: each job starts as soon as it fits. The other arguments and the errors are
+    those of `conformance`.
+    """
+    if unknown := sorted({*allow, *checks} - set(JOB_CHECKS)):
+        known = ", ".join(JOB_CHECKS)
+        raise api.PluginError(queue or strategy, "", f"there is no check {unknown[0]!r} of jobs; there are: {known}")
+    run = Run(
+        workload="",
+        strategy=strategy,
+        parameters={name: str(value) for name, value in (parameters or {}).items()},
+        plugins=tuple(plugins),
+        queue=queue,
+        horizon=_HORIZON,
+        metrics=("wait_seconds_mean",),
+        all_series=False,
+    )
+    subject = QueueUnderTest(run, load_installed() if catalog is None else catalog)
+    rng = random.Random(seed)
+    tried = [*JOB_CORNERS, *(random_job_case(rng) for _ in range(cases))]
+    finders = (subject.find_error, subject.find_waiting_job, subject.find_difference, None)
+    results = []
+    for (name, promise), find in zip(JOB_CHECKS.items(), finders, strict=True):
+        if not checks or name in checks:
+            broken, case = _first_failure(find, tried) if find else _compare_hash_seeds(subject, tried)
+            count, allowed = len(tried), name in allow
+            results.append(Result(check=name, promise=promise, broken=broken, case=case, cases=count, allowed=allowed))
+    return Report(strategy=strategy, plugins=run.plugins, queue=queue, seed=seed, results=tuple(results))
+
+
+def assert_queue_conforms(queue: str, **options: Any) -> None:
+    """Fail with the whole report unless `job_conformance` with these arguments passes."""
+    report = job_conformance(queue, **options)
+    assert report.passed, f"\n{report}"
+
+
+class QueueUnderTest:
+    """The queue, strategy and plugins of `run`. Each check returns what failed in a case, in a sentence, or "".
+
+    Raises the errors of `Host.load`.
+    """
+
+    def __init__(self, run: Run, catalog: Catalog) -> None:
+        self.run, self._catalog = run, catalog
+        self._results: dict[JobCase, RunResult | str] = {}
+        self._load_host()
+
+    def _load_host(self) -> Host:
+        run = self.run
+        return Host.load(run.strategy, run.plugins, run.parameters, strict=True, catalog=self._catalog, queue=run.queue)
+
+    def simulate(self, case: JobCase) -> RunResult | str:
+        """Return the result of a new run, or its error."""
+        try:
+            return simulate_trace(self.run, case.to_trace(), open_machines(case.cluster)[0], self._load_host())
+        except LimitExceeded:
+            raise
+        except api.PluginError as error:
+            return str(error)
+
+    def _first_run(self, case: JobCase) -> RunResult | str:
+        if case not in self._results:
+            self._results[case] = self.simulate(case)
+        return self._results[case]
+
+    def find_error(self, case: JobCase) -> str:
+        result = self._first_run(case)
+        return result if isinstance(result, str) else ""
+
+    def find_waiting_job(self, case: JobCase) -> str:
+        result = self._first_run(case)
+        if isinstance(result, str):
+            return result
+        name = next((job.job for job in result.jobs if job.end_seconds is None), "")
+        return name and f"job {name} does not end; a queue that holds jobs back needs a timer, such as turn.every(HOUR)"
+
+    def find_difference(self, case: JobCase) -> str:
+        first = self._first_run(case)
+        if isinstance(first, str):
+            return first
+        for one, other in zip(_describe_jobs(first), _describe_jobs(self.simulate(case)), strict=False):
+            if one != other:
+                return f"{one}, then {other}: does a set, a clock, a file or chance decide?"
+        return ""
+
+
+def _describe_jobs(result: RunResult | str) -> list[str]:
+    if isinstance(result, str):
+        return [result]
+    return [f"job {job.job} runs from {job.start_seconds} s to {job.end_seconds} s" for job in result.jobs]
+
+
+def _first_failure(find: Callable[[JobCase], str], tried: Sequence[JobCase]) -> tuple[str, str]:
+    """Return what fails, and the first such case without the jobs that it does not need; empty texts if none fails."""
+    for case in tried:
+        if broken := find(case):
+            least = case
+            for place in reversed(range(len(case.jobs))):
+                fewer = replace(least, jobs=(*least.jobs[:place], *least.jobs[place + 1 :]))
+                if fewer.jobs and (found := find(fewer)):
+                    least, broken = fewer, found
+            return broken, str(least)
+    return "", ""
+
+
+def _compare_hash_seeds(subject: QueueUnderTest, tried: Sequence[JobCase]) -> tuple[str, str]:
+    """Return the difference between two processes, and the smallest case that shows it; empty texts for none."""
+    found = run_with_hash_seeds(__name__, (subject.run, tried))
+    if isinstance(found, str):
+        return found, ""
+    differ = [case for case, one, other in zip(tried, *found, strict=True) if one != other]
+    return (DIFFERENCE, str(min(differ, key=lambda case: len(case.jobs)))) if differ else ("", "")
+
+
+def main() -> None:
+    """Read a run and cases from standard input, and print the times of the jobs in each case."""
+    run, tried = msgspec.json.decode(sys.stdin.buffer.read(), type=tuple[Run, list[JobCase]])
+    output, sys.stdout = sys.stdout.buffer, sys.stderr  # A queue may print.
+    subject = QueueUnderTest(run, load_installed())
+    output.write(msgspec.json.encode([_describe_jobs(subject.simulate(case)) for case in tried]))
