@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.edges.call_alarm import CallInterrupted, run_interruptible
 from swarmlab.edges.plugin_wire import (
+    ADVANCE_POOL,
     BRANCHES,
     SERVER,
     Answer,
@@ -294,7 +295,12 @@ class PluginProcess:
 #: The process whose host makes the running call: a clone of a host has its own.
 _ACTIVE: ContextVar[PluginProcess | None] = ContextVar("plugin process", default=None)
 #: Names under which the host reports the methods of a strategy.
-_HOOK_NAMES = {"plan_in_background": "think", "rank": "standing", "evaluate": "judge"}
+_HOOK_NAMES = {
+    "plan_in_background": "think",
+    "rank": "standing",
+    "evaluate": "judge",
+    ADVANCE_POOL: "swarmlab_schedule",
+}
 
 
 class _ProcessConnection(PluginConnection):
@@ -514,6 +520,8 @@ def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: Loade
         return hookimpl(call)
 
     functions = {name: hook(name, names) for name, names in described.hooks.items()}
+    if "swarmlab_schedule" in functions:
+        functions["swarmlab_schedule"].advance_pool = hook(ADVANCE_POOL, ())  # type: ignore[attr-defined]
     if described.options:
         functions["swarmlab_add_options"] = hookimpl(lambda: described.options)
     return SimpleNamespace(**functions, api=described.api, __file__=remote.spec)

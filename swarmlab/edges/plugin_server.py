@@ -10,6 +10,7 @@ import resource
 import signal
 import socket
 import sys
+import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import cache, cached_property
@@ -20,6 +21,7 @@ import msgspec
 
 from swarmlab.api import Value
 from swarmlab.edges.plugin_wire import (
+    ADVANCE_POOL,
     BRANCHES,
     SERVER,
     Answer,
@@ -46,6 +48,7 @@ from swarmlab.plugin.loading import (
     load_strategy_class,
     use_source,
 )
+from swarmlab.plugin.pool import PoolLoop
 from swarmlab.plugin.registry import create_strategy
 from swarmlab.plugin.validation import check_type, constructor_parameters
 from swarmlab.process.message_socket import MessageSocket, connect_owner
@@ -187,9 +190,11 @@ class PluginServer(PluginConnection):
         with use_source(spec, source) as used:
             plugin, name = load_plugin(spec, self._installed)
         hooks = collect_hook_implementations({name: plugin}, {})
-        own = self._plugins[number] = {
-            hook: getattr(hooks, field)[0] for field, hook in _HOOKS.items() if getattr(hooks, field)
-        }
+        own = {hook: getattr(hooks, field)[0] for field, hook in _HOOKS.items() if getattr(hooks, field)}
+        self._plugins[number] = dict(own)
+        if hooks.queues:
+            loop = PoolLoop(hooks.queues[0].function, time.perf_counter_ns)
+            self._plugins[number][ADVANCE_POOL] = HookFunction(name, loop.advance, ("request", "options"))
         return LoadedPlugin(
             name=name,
             api=getattr(plugin, "api", API),

@@ -16,6 +16,7 @@ import numpy as np
 from swarmlab import api
 from swarmlab.plugin import CallCancelled, ClusterView, Moves, NodeTable, Option, Placement, Plan, hookspecs
 from swarmlab.plugin.jobs import JobPlacer
+from swarmlab.plugin.pool import PoolLoop
 from swarmlab.plugin.turn import QueueState
 from swarmlab.plugin.validation import InvalidResult
 
@@ -25,6 +26,8 @@ _NUMBERS, _TEXTS = 1, 2
 SERVER = 0
 #: Most bytes of a request to the process that forks plugin servers.
 LARGEST_REQUEST = 1 << 16
+#: Call of the `PoolLoop` of a queue.
+ADVANCE_POOL = "advance_pool"
 #: State of a `random.Random`.
 RngState = tuple[int, tuple[int, ...], float | None]
 #: Calls of `ClusterView.after`, by the type of their argument.
@@ -137,7 +140,8 @@ def types_of(function: Callable[..., Any]) -> tuple[tuple[Any, ...], Any]:
 
 def hook_signature(hook: str) -> Callable[..., Any]:
     """Return the function whose annotations are the types of a hook's call. A turn itself stays in the process."""
-    found: Callable[..., Any] = QueueState.run_turn if hook == "swarmlab_schedule" else getattr(hookspecs, hook)
+    own: dict[str, Callable[..., Any]] = {"swarmlab_schedule": QueueState.run_turn, ADVANCE_POOL: PoolLoop.advance}
+    found: Callable[..., Any] = own.get(hook) or getattr(hookspecs, hook)
     return found
 
 

@@ -48,12 +48,14 @@ def find_rejected(
         group = view.register_group(to_group(f"kind:{kind}x{count}", api.Task(spec=specs[kind]), None, count))
         return bool(view.capacity(group).sum() >= count)
 
-    kinds, names = trace.kind.tolist(), []
     firsts, afters = job_bounds(trace)
-    for job, first, after in zip(trace.jobs, firsts.tolist(), afters.tolist(), strict=True):
-        if arrives[first] and not all(fits(kind, count) for kind, count in Counter(kinds[first:after]).items()):
+    # The tasks that fit on no machine are known already, and so are the jobs of a single task.
+    doubtful = np.flatnonzero(arrives[firsts] & (mask[firsts] | (afters - firsts > 1)))
+    names = []
+    for job, first, after in zip(doubtful.tolist(), firsts[doubtful].tolist(), afters[doubtful].tolist(), strict=True):
+        if not all(fits(kind, count) for kind, count in Counter(trace.kind[first:after].tolist()).items()):
             mask[first:after] = True
-            names.append(job.name)
+            names.append(trace.jobs[job].name)
     if names:
         listed = ", ".join(names[:LISTED_IN_NOTE]) + ", ..." * (len(names) > LISTED_IN_NOTE)
         notes.append(f"Jobs left out, since they do not fit on the empty machines: {len(names):,} ({listed})")

@@ -102,6 +102,11 @@ class TaskCounter:
         """Reset the counters of placements and restarts."""
         self.restarts, self._warmup_placements = 0, len(self._created)
 
+    def add_placements(self, placements: Sequence[tuple[int, int]]) -> None:
+        """Count tasks that got a node without a commit: (creation, placement) of each."""
+        self._created.extend([created for created, _ in placements])
+        self._wait_times.extend([placed - created for created, placed in placements])
+
     def on_commit(self, event: Committed) -> None:
         """Update the counters with a commit."""
         for change in event.changes:
@@ -238,6 +243,11 @@ class RunMetrics:
         self._has_changed = True
         if not self._host.evaluator.paused and len(self._host.evaluator.proofs) > self._evaluated:
             self._host.evaluator.paused = True
+
+    def count_placements(self, placements: Sequence[tuple[int, int]], waiting: int) -> None:
+        """Update the metrics of a run without commits: (creation, placement) of new tasks, and the pending ones."""
+        self._task_counter.add_placements(placements)
+        self._task_counter.waiting, self._has_changed = waiting, True
 
     def count_restarts(self, tasks: int) -> None:
         """Count running tasks that were deleted to start again, which no commit shows."""

@@ -21,6 +21,7 @@ from swarmlab.component.virtual_time import EPOCH, LogLine
 from swarmlab.experiment.admission import find_rejected
 from swarmlab.experiment.candidate_process import open_catalog
 from swarmlab.experiment.job_metrics import JOB_METRICS, count_waiting, job_metrics, job_results
+from swarmlab.experiment.pool_player import PoolCluster, PoolPlayer, is_pool_run
 from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ClusterSample, RunMetrics
 from swarmlab.experiment.runs import Interrupted, Run, RunResult
@@ -37,7 +38,7 @@ from swarmlab.plugin.loading import Offers, queue_specs, raw_offers
 from swarmlab.plugin.validation import require_decisions
 from swarmlab.store import Snapshot
 from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
-from swarmlab.traces.sources import is_scenario, open_machines, open_trace
+from swarmlab.traces.sources import as_pool, is_scenario, open_machines, open_trace
 from swarmlab.traces.trace import NO_JOB, amounts, report_notes
 
 if TYPE_CHECKING:
@@ -139,7 +140,7 @@ def simulate(
             if run.queue:
                 raise api.InvalidSpec(f"{run.workload}: a scenario has no jobs for the queue {run.queue}")
             return simulate_scenario(run, host, log, progress, watch)
-        trace = open_trace(run.workload, run.seed)
+        trace = open_trace(as_pool(run.workload) if run.queue and not run.cluster else run.workload, run.seed)
         machines, notes = open_machines(run.cluster) if run.cluster else (trace.machines, [])
         notes = [*report_notes(trace.about), *notes]
         return simulate_trace(run, trace, machines, host, log=log, progress=progress, watch=watch, notes=notes)
@@ -185,14 +186,18 @@ def simulate_trace(
     _check_times(run, end)
     notes = [*notes, *rejected.notes, *_unused_input_notes(trace, arrives, host, own_machines=own_machines)]
     decision_log, spans = DecisionLog(log), list[int]()
-    cluster = found_virtual_cluster(
-        run.decision_seed,
-        host,
-        nodes,
-        decision_log,
-        lambda scheduler: TimedComponent(scheduler, spans, debounces=not trace.jobs),
-        exact=bool(trace.jobs),
-    )
+    cluster: VirtualCluster | PoolCluster
+    if watch is None and is_pool_run(run, trace, machines, host):
+        cluster = PoolCluster(trace, specs, nodes[0], host)
+    else:
+        cluster = found_virtual_cluster(
+            run.decision_seed,
+            host,
+            nodes,
+            decision_log,
+            lambda scheduler: TimedComponent(scheduler, spans, debounces=not trace.jobs),
+            exact=bool(trace.jobs),
+        )
     run_metrics = RunMetrics(
         run,
         host,
@@ -204,13 +209,17 @@ def simulate_trace(
         lambda: decision_log.counts.get("moved", 0),
         on_sample,
     )
-    cluster.subscribe(run_metrics.on_commit)
-    if watch is not None:
-        watch(cluster, end)
-    own_nodes = [node.id for node in nodes] if own_machines else ()
-    player = TracePlayer(
-        trace, specs, cluster, own_nodes, rejected.mask, run_metrics.count_restarts, run.preemption_cost
-    )
+    player: TracePlayer | PoolPlayer
+    if isinstance(cluster, PoolCluster):
+        player = PoolPlayer(run, cluster, rejected.mask, run_metrics, decision_log, spans)
+    else:
+        cluster.subscribe(run_metrics.on_commit)
+        if watch is not None:
+            watch(cluster, end)
+        own_nodes = [node.id for node in nodes] if own_machines else ()
+        player = TracePlayer(
+            trace, specs, cluster, own_nodes, rejected.mask, run_metrics.count_restarts, run.preemption_cost
+        )
 
     def finish(done: float) -> RunResult:
         decision_log.close()  # It does not depend on the metrics that are wanted, for which the run may go on.
@@ -233,6 +242,9 @@ def simulate_trace(
         except KeyboardInterrupt as error:
             raise Interrupted(finish((step - 1) / STEPS)) from error
         except LimitExceeded as error:
+            if isinstance(cluster, PoolCluster):  # A call has many turns.
+                message = f"{error.message}; after {cluster.elapsed / api.SECOND:.2f} s of the run"
+                raise LimitExceeded(error.plugin, error.hook, message, error.status) from error
             raise _with_decision(error, cluster.view, cluster.heap.now) from error
 
 
@@ -245,7 +257,9 @@ def _planned_end(run: Run, trace: Trace, rejected: NDArray[np.bool_]) -> api.Dur
     return run.horizon or api.Duration(max(last, trace.span + AFTER))
 
 
-def _with_work(result: RunResult, trace: Trace, player: TracePlayer, cluster: VirtualCluster) -> RunResult:
+def _with_work(
+    result: RunResult, trace: Trace, player: TracePlayer | PoolPlayer, cluster: VirtualCluster | PoolCluster
+) -> RunResult:
     """Return the result with the metrics of batch work, the notes about them, and the jobs.
 
     Tasks without a job may still wait at the end of a run. For these metrics alone, it goes on until they have started.
@@ -303,7 +317,7 @@ def _unused_input_notes(trace: Trace, arrives: NDArray[np.bool_], host: Host, *,
     return notes
 
 
-def _idle_notes(run: Run, cluster: VirtualCluster) -> list[str]:
+def _idle_notes(run: Run, cluster: VirtualCluster | PoolCluster) -> list[str]:
     """Return a note if the cluster was empty for more than the last tenth of the time until the horizon."""
     busy = cluster.last_change - cluster.heap.start
     if cluster.elapsed != run.horizon or busy >= 0.9 * run.horizon or any(map(is_live, cluster.view.tasks())):

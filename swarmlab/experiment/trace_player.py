@@ -17,6 +17,7 @@ from swarmlab.experiment.trace_objects import pending_task
 from swarmlab.experiment.work_progress import WorkProgress
 from swarmlab.manager.scheduler.round import PREEMPTED
 from swarmlab.manager.virtual_cluster import LOST_AFTER, VirtualCluster
+from swarmlab.plugin import Host
 from swarmlab.store import Committed
 from swarmlab.traces import ENDLESS, MachineEvent, Trace
 from swarmlab.traces.trace import NO_JOB, is_service
@@ -30,8 +31,8 @@ REPORT_PERIOD = api.SECOND
 #: With more pending tasks than this, or with none, they are reported at most `REPORTS` times: a round reads them all.
 LONG_QUEUE, REPORTS = 1000, 10_000
 #: Time after which the cluster has handled each change of the player, also the loss of a machine.
-_SETTLED = api.Duration(2 * LOST_AFTER)
-#: Limits for a queue whose timers go on for ever: events while no end is in sight, and preemptions without any end.
+SETTLED = api.Duration(2 * LOST_AFTER)
+#: Limits for a queue whose timers go on for ever: turns while no end is in sight, and preemptions without any end.
 MOST_IDLE_EVENTS = MOST_PREEMPTIONS = 100_000
 _NEVER = api.Instant(2**63 - 1)
 
@@ -71,6 +72,8 @@ class TracePlayer:
         self.progress = WorkProgress(trace, self._rejected, preemption_cost)
         #: Number of turns with preemptions since the last end.
         self._preemptions = 0
+        #: Number of the queue's timers in a row while no end was in sight, after the planned end of the run.
+        self._idle_turns = 0
         self._specs = specs
         #: Number of tasks with `is_work` in jobs that have not ended.
         self._open_job_tasks = int((self.progress.times.is_work & (trace.job != NO_JOB)).sum())
@@ -117,15 +120,16 @@ class TracePlayer:
         self._run_while(lambda: self.progress.unstarted > 0, _NEVER)
 
     def _run_while(self, is_open: Callable[[], bool], limit: api.Instant) -> None:
-        idle = 0
         while is_open():
-            idle = 0 if self._ends else idle + 1
-            timer = self._control_plane.scheduler.next_turn if idle < MOST_IDLE_EVENTS else None
+            self._idle_turns = 0 if self._ends else self._idle_turns
+            timer = self._control_plane.scheduler.next_turn if self._idle_turns < MOST_IDLE_EVENTS else None
+            is_idle = not self._ends
             last = max(self._last_change, self._replicas.last_end, timer or self._last_change)
-            until = limit if self._ends else min(limit, api.after(last, _SETTLED))
+            until = limit if self._ends else min(limit, api.after(last, SETTLED))
             if not self._step(until):
                 self._control_plane.heap.run_until(until)
                 return
+            self._idle_turns += is_idle and self._control_plane.heap.now == timer
 
     def _step(self, until: api.Instant) -> bool:
         """Report the next ends, or run the next event. Return False if there is none until then."""
@@ -302,10 +306,9 @@ class TracePlayer:
     def _requeue(self, preempted: Sequence[api.Task]) -> None:
         """Let preempted jobs wait again. Raises PluginError if the queue does nothing else any more."""
         self._preemptions += 1
-        if self._preemptions > MOST_PREEMPTIONS:
-            queue = self._control_plane.host.hooks.queues[0].plugin
-            raise api.PluginError(queue, "", f"preempted jobs in {MOST_PREEMPTIONS:,} turns, and none has ended since")
+        check_preemptions(self._preemptions, self._control_plane.host)
         self._create_again(preempted, is_preemption=True)
+        self._ends = sorted(end for end in self._ends if end[1] in self._end_of)
 
     def _create_again(self, lost: Sequence[api.Task], *, is_preemption: bool = False) -> None:
         """Create lost tasks again, with the others of their jobs. No orchestrator does this without a service."""
@@ -339,6 +342,13 @@ class TracePlayer:
             self._control_plane.stop(node)
         elif event.resources is not None:
             self._control_plane.resize(node, event.resources)
+
+
+def check_preemptions(turns: int, host: Host) -> None:
+    """Raise PluginError if the queue has preempted jobs in too many turns since the last end."""
+    if turns > MOST_PREEMPTIONS:
+        queue = host.hooks.queues[0].plugin
+        raise api.PluginError(queue, "", f"preempted jobs in {MOST_PREEMPTIONS:,} turns, and none has ended since")
 
 
 def _number(name: api.TaskId) -> int:

@@ -5,9 +5,11 @@ or `InvalidSpec`.
 """
 
 import re
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
 from fractions import Fraction
+from itertools import repeat
 
 from swarmlab import api
 from swarmlab.traces.distributions import DAY, parse_span
@@ -34,6 +36,7 @@ CPU_UNITS = {
     **dict.fromkeys(("cores", "cpus", "vcpus"), Fraction(1)),
 }
 _NUMBER = re.compile(r"([0-9]{1,19})(?:\.([0-9]*))?")
+_SECONDS = re.compile(r"[0-9]{1,9}(?:\.[0-9]{1,9})?")
 _CLOCK = re.compile(r"(?:([0-9]{1,6})(?:-| days?,? \+?))?([0-9]{1,4}):([0-9]{2}):([0-9]{2})(?:\.([0-9]{1,9}))?")
 _DATE = re.compile(r"[0-9]{4}[-/][0-9]{1,2}[-/][0-9]{1,2}([ T].*)?")
 _GERMAN_DATE = re.compile(r"([0-9]{1,2})\.([0-9]{1,2})\.([0-9]{4})(.*)")
@@ -62,6 +65,13 @@ def parse_instant(cell: str, unit: str = "") -> int:
         # Unix time, since so many seconds are thousands of years.
         unit = "ms" if len(number[1]) < 15 else "us" if len(number[1]) < 18 else "ns"
     return parse_time(cell, unit)
+
+
+def parse_seconds(cells: Sequence[str]) -> list[int] | None:
+    """Parse a column of plain seconds, much faster than `parse_time`; None if any cell has another form."""
+    if not all(map(_SECONDS.fullmatch, cells)):
+        return None
+    return [int(whole + part.ljust(9, "0")) for whole, _, part in map(str.partition, cells, repeat("."))]
 
 
 def is_endless(cell: str) -> bool:

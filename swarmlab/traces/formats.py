@@ -103,7 +103,9 @@ def locate_trace(path: Path) -> tuple[str, Path]:
         return RECORDING, path
     else:
         start = read_text(path, START)
-        found = dict.fromkeys(_formats_of(start), path)
+        # Trying all formats imports all readers.
+        is_log = plain_name(path).endswith(".swf") and find_reader("swf").file(start)
+        found = dict.fromkeys(["swf"] if is_log else _formats_of(start), path)
         seen = repr(start.lstrip().partition("\n")[0][:60])
     if len(found) > 1:
         first = next(iter(found))

@@ -14,30 +14,34 @@ MOST_TASKS = 1_000_000
 
 
 class JobSplit(NamedTuple):
-    """How a job becomes tasks: one for each node, or one for each `processors`.
+    """How a job becomes tasks: one for each node, one for each `processors`, or a single one.
 
     The processors of a job are its GPUs if it has any, otherwise its CPUs.
     """
 
-    #: 0: one task for each node of the job.
+    #: 0: one task for each node of the job; -1: one for the whole job.
     processors: int = 0
 
 
 NODES = JobSplit()
 PROCESSORS = JobSplit(1)
+WHOLE = JobSplit(-1)
+_NAMED = {"node": NODES, "processor": PROCESSORS, "job": WHOLE}
 
 
 def parse_split(text: str) -> JobSplit:
-    """Parse the setting `per`: `node`, `processor`, or a number of processors.
+    """Parse the setting `per`: `node`, `processor`, `job`, or a number of processors.
 
     Raises:
         InvalidSpec: The text is something else.
     """
-    if text in ("node", "processor"):
-        return NODES if text == "node" else PROCESSORS
+    if text in _NAMED:
+        return _NAMED[text]
     if text.isdecimal() and 0 < int(text) <= MOST_TASKS:
         return JobSplit(int(text))
-    raise api.InvalidSpec(f"per={text}, wanted: node, processor, or a number of processors for each task such as 16")
+    raise api.InvalidSpec(
+        f"per={text}, wanted: node, processor, job, or a number of processors for each task such as 16"
+    )
 
 
 @lru_cache(1 << 16)
@@ -46,6 +50,8 @@ def split_job(job: api.Resources, nodes: int, split: JobSplit) -> Mapping[api.Re
 
     All CPU and memory is divided in proportion; generic resources stay whole, so tasks may differ by one unit.
     """
+    if split == WHOLE:
+        return {job: 1}
     if split == NODES:
         return _divide(job, [(1, nodes)]) if nodes > 1 else {job: 1}
     gpus = next((item.discrete_resource_spec.value for item in job.generic if _is_gpu(item)), 0)  # type: ignore[union-attr]

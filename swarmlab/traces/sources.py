@@ -23,6 +23,7 @@ from swarmlab.traces.trace import NO_JOB, Trace, TraceMachine, build_trace, merg
 #: Source for a running Docker swarm: `swarm`, or `swarm:ADDRESS` of a manager.
 SWARM = "swarm"
 
+_STEPS_WITH_NODES = ("machines", "failures", "services")
 _JOINTS = re.compile(r"\s*(\|)\s*|\s+(\+)\s+")
 
 
@@ -115,6 +116,24 @@ def is_scenario(workload: str) -> bool:
     from swarmlab.traces.text_files import read_text
 
     return not (path.is_file() and is_kubernetes(read_text(path, START)))
+
+
+def as_pool(workload: str) -> str:
+    """Return the workload with `per=job` if it is a log in the Standard Workload Format that brings its machines.
+
+    A log stays as it is if it has the setting `per`, further sources, or steps that need single machines.
+    """
+    from swarmlab.traces.formats import locate_trace
+
+    (_, source), *rest = _split(workload)
+    if any(joint == "+" or piece.partition(":")[0] in _STEPS_WITH_NODES for joint, piece in rest):
+        return workload
+    file, _, settings = (source, "", "") if path_of(source) else source.partition("?")
+    path = path_of(file) if file else None
+    is_log = locate_trace(path)[0] == "swf" if path else file.startswith("swf:")
+    if not is_log or "?" in file or re.search(r"(^|&)\s*per\s*=", settings):
+        return workload
+    return " | ".join([f"{file}?{settings}{'&' * bool(settings)}per=job", *(piece for _, piece in rest)])
 
 
 def is_recorded(workload: str) -> bool:

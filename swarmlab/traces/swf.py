@@ -14,7 +14,7 @@ import numpy as np
 from swarmlab import api
 from swarmlab.traces.column_names import TableSettings
 from swarmlab.traces.formats import TraceReader
-from swarmlab.traces.jobs import NODES, PROCESSORS, JobSplit
+from swarmlab.traces.jobs import NODES, PROCESSORS, WHOLE, JobSplit
 from swarmlab.traces.machines import name_machines
 from swarmlab.traces.tables import TextTable, read_table
 from swarmlab.traces.task_table import read_tasks
@@ -36,7 +36,7 @@ _FIRST = re.compile(r"(?:[ \t]*(?:[;#][^\n]*|\r)?\n)*[ \t]*(-?[0-9.]+(?:[ \t]+-?
 
 
 def read_swf(path: Path, settings: TableSettings) -> Trace:
-    """Read a log. Its jobs become tasks, by default one for each processor.
+    """Read a log. Its jobs become tasks, by default one for each processor. With `per=job`, there is one machine.
 
     Raises InvalidSpec also if the header lacks the size of a node for `per=node`.
     """
@@ -49,7 +49,12 @@ def read_swf(path: Path, settings: TableSettings) -> Trace:
     limits = {name: int(value) for name, value in _HEADER.findall(start)}
     nodes = limits.get("MaxNodes", limits.get("MaxProcs", 0))
     processors = max(limits.get("MaxProcs", nodes) // nodes, 1) if nodes else 0
-    if split == NODES:
+    if split == WHOLE and nodes:
+        nodes, processors = 1, limits.get("MaxProcs") or nodes
+        table.left_out.note(
+            f"{path}: the {processors:,} processors are one pool, so no strategy has a choice; ?per=node gives nodes"
+        )
+    elif split == NODES:
         if not processors:
             raise api.InvalidSpec(
                 f"{path}: per=node, but the header has no MaxNodes; wanted: a number of processors, such as per=16"
@@ -67,10 +72,14 @@ def read_swf(path: Path, settings: TableSettings) -> Trace:
 def _add_columns(table: TextTable) -> int:
     """Add the columns of tasks, leave out rows that are no jobs, and return the largest memory of a processor in KB."""
 
-    def known(*columns: str) -> list[str]:
+    def known(column: str, *others: str) -> Sequence[str]:
         """Return the first known value of each row."""
-        cells = [table.texts(column) for column in columns]
-        return [next((cell for cell in row if not cell.startswith("-1")), "") for row in zip(*cells, strict=True)]
+        cells = table.texts(column)
+        unknown = {cell for cell in set(cells) if cell.startswith("-1")}
+        if not unknown:
+            return cells
+        instead = known(*others) if others else [""] * len(cells)
+        return [other if cell in unknown else cell for cell, other in zip(cells, instead, strict=True)]
 
     status, ran = table.texts("status"), known("ran")
     processors = known("processors_requested", "processors")
@@ -78,7 +87,7 @@ def _add_columns(table: TextTable) -> int:
     never = [cell == _CANCELLED and (not time or not float(time)) for cell, time in zip(status, ran, strict=True)]
     table.leave_out(never, "jobs that were cancelled before they started")
     for column, cells, wanted in (("ran", ran, "the seconds that it ran"), ("processors", processors, "a number")):
-        for row, cell in enumerate(cells):
+        for row, cell in enumerate(cells if "" in cells else ()):
             if not cell:
                 table.skip_row(row, f"{column} is -1, wanted: {wanted}")
     memory = known("memory_requested", "memory_used")

@@ -17,7 +17,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.cells import EMPTY, CellError
+from swarmlab.traces.cells import EMPTY, CellError, parse_seconds
 from swarmlab.traces.column_names import NO_SETTINGS, TableSettings, squeeze
 from swarmlab.traces.text_files import open_lines, read_text
 from swarmlab.traces.trace import SkippedRows
@@ -121,13 +121,15 @@ class TextTable:
             if grouped and not grouped[1]:
                 raise CellError("a number without points, since this table has decimal commas")
             text = (text.replace(".", "") if grouped else text).replace(",", ".")
-        return f"{Decimal(text):f}" if _EXPONENT.fullmatch(text) else text
+        return f"{Decimal(text):f}" if ("e" in text or "E" in text) and _EXPONENT.fullmatch(text) else text
 
     def numbers(
         self, column: str, least: float = 0, most: float = 2.0**53, *, empty: float | None = None, whole: bool = False
     ) -> NDArray[np.float64]:
         """Parse a column of numbers from `least` to `most`. `empty` is the value of empty cells."""
         cells = self.texts(column)
+        if empty is not None and column not in self:
+            return np.full(len(self), float(empty))
         if empty is not None:
             cells = [cell or repr(empty) for cell in cells]
         try:
@@ -165,12 +167,18 @@ class TextTable:
             for row, text in enumerate(cells):
                 if text in bad:
                     self.skip_row(row, f"{column} is {text!r}, wanted: {bad[text]}")
-        return [known[text] for text in cells]
+        return list(map(known.__getitem__, cells))
 
     def read_amounts(self, column: str, reader: Callable[[str, str], Any], wanted: str) -> list[Any]:
         """Parse a column with a function of the cell and the unit of plain numbers. The value of bad cells is 0."""
         unit, _ = self.units.get(column, ("", ""))
         return self.read(column, lambda cell: reader(self.plain(cell), unit), wanted, 0)
+
+    def read_times(self, column: str, reader: Callable[[str, str], int], wanted: str) -> NDArray[np.int64]:
+        """Parse a column of times, as `read_amounts`. Without a unit, `reader` must take plain numbers as seconds."""
+        has_seconds = not self._comma and not self.units.get(column, ("", ""))[0]
+        found = parse_seconds(self.texts(column)) if has_seconds else None
+        return np.array(self.read_amounts(column, reader, wanted) if found is None else found, dtype=np.int64)
 
     def names(self, column: str) -> Sequence[str]:
         """Return a column of unique names. Rows with an empty or duplicate name are skipped."""
@@ -283,10 +291,11 @@ def read_table(
     if numbered:
         # Such a table may have comments above it. Their lines stay, so that the other lines keep their numbers.
         source = ("\n" if line.startswith(_COMMENTS) else line for line in source)
-        top = [line for line in text.splitlines() if line.strip() and not line.startswith(_COMMENTS)]
+        top = list(itertools.islice(filter(_is_row, text.splitlines()), TOP))
     top = top[:TOP]
     delimiter = _delimiter(top, wanted, rename)
-    if numbered and not any(delimiter in line for line in top):
+    has_words = numbered and not any(delimiter in line for line in top)
+    if has_words:
         delimiter, source = " ", (" ".join(line.split()) + "\n" for line in source)
     chunks = _chunks(path, csv.reader(source, delimiter=delimiter, strict=True))
     rows, lines = next(chunks, ([], []))
@@ -310,12 +319,16 @@ def read_table(
         kept += numbers
         for column, more in zip(cells, zip(*some, strict=True), strict=False):
             column += more
-    spaces = any(sign in text for sign in " \t\xa0")
-    comma = delimiter != "," and _COMMA.search(text) is not None
+    spaces = any(sign in text for sign in ('"' if has_words else " \t\xa0"))
+    comma = delimiter not in ", " and _COMMA.search(text) is not None
     # Further columns may have the same header, or none.
     unique = [name if name and name not in columns[:place] else f"{name} {place}" for place, name in enumerate(columns)]
     found = dict(zip(unique, cells, strict=True))
     return TextTable(path, found, kept, left_out, settings, headers=headers, comma=comma, clean=not spaces)
+
+
+def _is_row(line: str) -> bool:
+    return bool(line.strip()) and not line.startswith(_COMMENTS)
 
 
 def has_columns(start: str, wanted: Sequence[str], rename: Renaming = list) -> bool:

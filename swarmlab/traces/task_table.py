@@ -58,7 +58,7 @@ def read_tasks(
     """
     table.skip_chosen()
     has_sizes = any(size in table for size in (*SIZES, "gpu"))
-    at = np.array(table.read_amounts("arrival", parse_instant, TIME_WANTED), dtype=np.int64)
+    at = table.read_times("arrival", parse_instant, TIME_WANTED)
     lifetime = _lifetimes(table, at)
     count = table.numbers("count", 1, 10**6, empty=1, whole=True).astype(np.int64)
     names = table.texts("kind")
@@ -96,16 +96,18 @@ def read_tasks(
             key = (label, resources, constraints, most, labels, bool(service))
             pieces[-1].append((kinds.setdefault(key, len(kinds)), tasks))
     # Each row without a job and a batch number is a separate batch.
-    batch, _ = factorize(
-        (cell or row) if of == NO_JOB else -1 - of
-        for row, (cell, of) in enumerate(zip(batches, job.tolist(), strict=True))
-    )
+    batch = job
+    if (job == NO_JOB).any():
+        batch, _ = factorize(
+            (cell or row) if of == NO_JOB else -1 - of
+            for row, (cell, of) in enumerate(zip(batches, job.tolist(), strict=True))
+        )
     count = np.where(table.good, count, 0)
     total = int(np.dot(np.array([sum(tasks for _, tasks in some) for some in pieces])[number], count))
     if total > MAX_TASKS:
         raise api.InvalidSpec(
             f"{table.path}: {total:,} tasks, wanted: at most {MAX_TASKS:,}; "
-            "add ?per=node for fewer tasks of each job, or ?thin=0.1 for a part of the jobs"
+            "add ?per=node or ?per=job for fewer tasks of each job, or ?thin=0.1 for a part of the jobs"
         )
     rows, kind_of = _expand(number, pieces, count)
     return build_trace(
@@ -151,7 +153,7 @@ def _lifetimes(table: TextTable, at: NDArray[np.int64]) -> NDArray[np.int64]:
     """Return the lifetimes, or the times from `start`, otherwise from the arrival, to `end`."""
     has_lifetime = "lifetime" in table
     wanted = f"{TIME_WANTED}, or nothing"
-    lifetime = np.array(table.read_amounts("lifetime", parse_lifetime, wanted), dtype=np.int64) if has_lifetime else at
+    lifetime = table.read_times("lifetime", parse_lifetime, wanted) if has_lifetime else at
     if "end" not in table:
         return lifetime if has_lifetime else np.full(len(at), ENDLESS, dtype=np.int64)
     if has_lifetime and "start" not in table:

@@ -129,7 +129,7 @@ def test_a_duration_that_includes_the_wait_is_no_lifetime(tmp_path: Path) -> Non
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
-        ("per=core", "per=core, wanted: node, processor, or a number of processors"),
+        ("per=core", "per=core, wanted: node, processor, job, or a number of processors"),
         ("skip=state", "wanted: skip=COLUMN:VALUE,VALUE"),
         ("skip=status:DONE", "no column status; seen: submit, cpus, state"),
         ("skip=state:DONE", "no row is left; rows left out: 1, state is done; the first in line 2"),

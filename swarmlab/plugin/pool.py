@@ -1,0 +1,202 @@
+"""Event loop of jobs that share one pool of resources. In the process of the queue, one call has many turns."""
+
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from heapq import heapify, heappop, heappush
+from typing import Any
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.plugin.jobs import JobPlacer, JobState, TurnUpdate, Units
+from swarmlab.plugin.validation import InvalidResult
+
+#: The function `QueueState.run_turn` of a queue.
+TurnFunction = Callable[[TurnUpdate, JobPlacer, Mapping[str, Any]], int | None]
+#: Real time after which a call begins no further turn, so that its deadline is nearly that of a single turn.
+TIME_SLICE = 20 * api.MILLISECOND
+#: Timers from this instant on, in the year 2116, are dropped: times have 64 bits.
+NEVER = api.Instant(2**62)
+
+
+class PoolRequest(api.Value, frozen=True, kw_only=True):
+    """Input of a call of `PoolLoop.advance`."""
+
+    total: Units
+    #: Time of the last event that may be handled. All arrivals until then are in this request or in earlier ones.
+    until: api.Instant
+    #: (job, its lifetime), in the order of their arrivals.
+    arrivals: Sequence[tuple[JobState, int]] = ()
+    #: (name, requested time, remaining lifetime) of the victims of the last turn.
+    victims: Sequence[tuple[str, api.Duration | None, int]] = ()
+    #: Number of turns in a row without a running job after which timers are dropped; None: no limit.
+    most_idle: int | None = None
+
+
+class PoolDecisions(api.Value, frozen=True, kw_only=True):
+    """Result of a call of `PoolLoop.advance`."""
+
+    #: (time, victims, started jobs, real nanoseconds) of each turn that has changed something.
+    turns: list[tuple[api.Instant, list[str], list[str], int]]
+    #: Time of the last event that was handled.
+    now: api.Instant
+    #: Whether no event is left until `PoolRequest.until`.
+    is_done: bool
+    #: Whether the queue has a later timer.
+    has_timer: bool
+
+
+class PoolLoop(JobPlacer):
+    """Gives a queue its turns as the scheduler does. A job has room if its amounts are free.
+
+    Args:
+        run_turn: The queue.
+        clock: Returns real nanoseconds. No decision depends on it.
+    """
+
+    def __init__(self, run_turn: TurnFunction, clock: Callable[[], int]) -> None:
+        self._run_turn, self._clock = run_turn, clock
+        self._now = api.Instant(0)
+        self._timer: int = NEVER
+        self._idle_turns = self._arrived = 0
+        #: Amounts that the jobs hold, with the decisions of the present turn.
+        self._used: Units = (0, 0, 0)
+        self._total: Units = (0, 0, 0)
+        self._arrivals: deque[tuple[JobState, int]] = deque()
+        #: {name: (job, its place among the arrivals, its lifetime from its next or latest start on)}
+        self._jobs: dict[str, tuple[JobState, int, int]] = {}
+        #: {name: (end, place among the arrivals, name)} of the running jobs, and a heap of these values.
+        self._running: dict[str, tuple[int, int, str]] = {}
+        self._ends: list[tuple[int, int, str]] = []
+        #: Input of the next turn. Starts are left out, since the queue has made them itself.
+        self._changes: dict[str, JobState] = {}
+        #: Decisions of the present turn, as ordered sets.
+        self._starts: dict[str, None] = {}
+        self._victims: dict[str, None] = {}
+
+    def advance(self, request: PoolRequest, options: Mapping[str, Any]) -> PoolDecisions:
+        """Handle events until `request.until`, a turn with preemptions, or the end of `TIME_SLICE`."""
+        self._total = total = request.total
+        arrivals, ends, jobs, running, clock = self._arrivals, self._ends, self._jobs, self._running, self._clock
+        arrivals.extend(request.arrivals)
+        self._requeue(request.victims)
+        turns: list[tuple[api.Instant, list[str], list[str], int]] = []
+        began = clock()
+        pause, until = began + TIME_SLICE, min(request.until, NEVER - 1)
+        while True:
+            if request.most_idle is not None and self._idle_turns >= request.most_idle:
+                self._timer = NEVER
+            next_event = min(self._timer, ends[0][0] if ends else NEVER, arrivals[0][0].arrived if arrivals else NEVER)
+            if next_event > until or began > pause:
+                break
+            now = self._now = api.Instant(next_event)
+            if request.most_idle is not None:
+                self._idle_turns = 0 if ends else self._idle_turns + 1
+            while ends and ends[0][0] == now:
+                self._end(heappop(ends)[2])
+            while arrivals and arrivals[0][0].arrived == now:
+                state, lifetime = arrivals.popleft()
+                self._changes[state.name] = state
+                jobs[state.name] = state, self._arrived, lifetime
+                self._arrived += 1
+            self._timer = NEVER
+            if len(jobs) == len(running):
+                continue
+            used, changes, self._changes = self._used, self._changes, {}
+            free = total[0] - used[0], total[1] - used[1], total[2] - used[2]
+            began = clock()
+            timer = self._run_turn(
+                TurnUpdate(now=now, total=total, free=free, jobs=(*changes.values(),)), self, options
+            )
+            if timer is not None and now < timer < NEVER:
+                self._timer = timer
+            if self._starts or self._victims:
+                self._idle_turns = 0 if self._starts else self._idle_turns
+                turns.append((now, [*self._victims], [*self._starts], clock() - began))
+                if self._victims:
+                    break
+                self._commit_starts()
+        is_done = next_event > until
+        return PoolDecisions(turns=turns, now=self._now, is_done=is_done, has_timer=self._timer != NEVER)
+
+    def _end(self, name: str) -> None:
+        state, _, lifetime = self._jobs.pop(name)
+        del self._running[name]
+        used, units = self._used, state.units
+        self._used = used[0] - units[0], used[1] - units[1], used[2] - units[2]
+        self._changes.pop(name, None)  # Ends are listed in their order.
+        self._changes[name] = replace(state, ran=state.ran + lifetime, has_ended=True)
+
+    def _commit_starts(self) -> None:
+        for name in self._starts:
+            state, place, lifetime = self._jobs[name]
+            end = self._running[name] = self._now + lifetime, place, name
+            heappush(self._ends, end)
+            if name in self._changes:
+                self._changes[name] = replace(state, started=self._now)
+        self._starts.clear()
+
+    def _requeue(self, victims: Sequence[tuple[str, api.Duration | None, int]]) -> None:
+        """Finish a turn with preemptions."""
+        if not victims:
+            return
+        for name, requested, remaining in victims:
+            state, place, lifetime = self._jobs[name]
+            ran = state.ran + lifetime - (self._running.pop(name)[0] - self._now)
+            self._changes[name] = state = replace(state, requested=requested, ran=ran)
+            self._jobs[name] = state, place, remaining
+        self._ends[:] = self._running.values()
+        heapify(self._ends)
+        self._victims.clear()
+        self._commit_starts()
+
+    def find_victims(self, job: str, candidates: list[str]) -> list[str] | None:
+        self._check(job, candidates)
+        sizes = range(len(candidates) + 1)
+        needed = next((size for size in sizes if self._used_after(job, candidates[:size])), None)
+        if needed is None:
+            return None
+        victims = candidates[:needed]
+        for spared in reversed(victims[:-1]):
+            others = [victim for victim in victims if victim != spared]
+            if self._used_after(job, others):
+                victims = others
+        return victims
+
+    def start(self, job: str, victims: list[str]) -> bool:
+        if victims or job in self._running or job in self._starts or job not in self._jobs:
+            self._check(job, victims)
+        used = self._used_after(job, victims)
+        if used is None:
+            return False
+        for victim in victims:
+            self.preempt(victim)
+        self._used, self._starts[job] = used, None
+        return True
+
+    def preempt(self, job: str) -> None:
+        self._check(None, [job])
+        used, units = self._used, self._jobs[job][0].units
+        self._used = used[0] - units[0], used[1] - units[1], used[2] - units[2]
+        if job in self._starts:
+            del self._starts[job]
+        else:
+            self._victims[job] = None
+
+    def _used_after(self, job: str, victims: Sequence[str]) -> Units | None:
+        """Return the used amounts once the job has replaced the victims; None if they are too large."""
+        (cpus, memory, gpus), units, total = self._used, self._jobs[job][0].units, self._total
+        cpus, memory, gpus = cpus + units[0], memory + units[1], gpus + units[2]
+        for victim in victims:
+            units = self._jobs[victim][0].units
+            cpus, memory, gpus = cpus - units[0], memory - units[1], gpus - units[2]
+        return (cpus, memory, gpus) if cpus <= total[0] and memory <= total[1] and gpus <= total[2] else None
+
+    def _check(self, waiting: str | None, running: Sequence[str]) -> None:
+        if waiting is not None and (waiting not in self._jobs or self._runs(waiting)):
+            raise InvalidResult(f"starts the job {waiting!r}, wanted: one that waits")
+        if len(set(running)) < len(running) or not all(map(self._runs, running)):
+            raise InvalidResult(f"preempts the jobs {running!r}, wanted: different ones that run")
+
+    def _runs(self, job: str) -> bool:
+        return job in self._starts or (job in self._running and job not in self._victims)
