@@ -1,7 +1,7 @@
 """What earlier versions stored opens whole.
 
-Release 0.1.0 wrote the files in `v1/`, and 0.2.0 those in `v2/`; they are never written again. `v2/fields.json` has the
-fields of its JSON outputs, which scripts read.
+Release 0.1.0 wrote the files in `v1/`, 0.2.0 those in `v2/`, and 9a52a936 those in `v3/`; they are never written again.
+`fields.json` has the fields of a version's JSON outputs, which scripts read.
 """
 
 import json
@@ -17,7 +17,7 @@ import pytest
 from command_line import SWARMLAB, run_command
 from waiting import PATIENCE_SECONDS, wait_until
 
-V1, V2 = (Path(__file__).parent / name for name in ("v1", "v2"))
+V1, V2, V3 = (Path(__file__).parent / name for name in ("v1", "v2", "v3"))
 #: The stored services publish port 8080, which other programs may have at 127.0.0.1.
 OWN_ADDRESS = "--publish-addr=127.0.30.1"
 
@@ -72,13 +72,13 @@ def field_paths(value: Any, prefix: str = "") -> set[str]:
     return {path for item in value for path in field_paths(item, prefix)} if isinstance(value, list) else set()
 
 
-def lost_fields(command: str, *words: str, socket: Path | None = None) -> set[str]:
-    """Return the fields of 0.2.0 that the JSON output of a command lacks."""
+def lost_fields(version: Path, command: str, *words: str, socket: Path | None = None) -> set[str]:
+    """Return the fields of that version that the JSON output of a command lacks."""
     output = json.loads(run_command([*command.split(), *words, "-o", "json"], socket).out)
-    return set(json.loads((V2 / "fields.json").read_text())[command]) - field_paths(output)
+    return set(json.loads((version / "fields.json").read_text())[command]) - field_paths(output)
 
 
-@pytest.mark.parametrize(("version", "agents"), [(V1, 2), (V2, 3)], ids=["v1", "v2"])
+@pytest.mark.parametrize(("version", "agents"), [(V1, 2), (V2, 3), (V3, 3)], ids=["v1", "v2", "v3"])
 def test_a_cluster_of_one_process_starts_from_its_directory(tmp_path: Path, version: Path, agents: int) -> None:
     socket, stored_specs = tmp_path / "s", json.loads((version / "specs.json").read_text())["alone"]
     flags = ["--strategy=rebalance", "--executor=process", "--workers=3", "--metrics=off", "--state-dir=alone"]
@@ -91,15 +91,19 @@ def test_a_cluster_of_one_process_starts_from_its_directory(tmp_path: Path, vers
         stored = [path.read_bytes() for path in (tmp_path / "alone/nodes/manager/manager").iterdir()]
         names = [spec["annotations"]["name"].encode() for spec in stored_specs["secret"].values()]
         assert not [name for name in names for content in stored if name in content]
-        if version == V2:
+        if version != V1:
             assert read(socket, "rebalance", "status")["paused"]
-            more, fewer = (lost_fields("plan", "scale", f"web={count}", socket=socket) for count in (7, 5))
+            more, fewer = (lost_fields(version, "plan", "scale", f"web={count}", socket=socket) for count in (7, 5))
             assert more & fewer == set()
             assert run_command(["strategy", "set", "rebalance"], socket).code == 0
-            assert lost_fields("rebalance plan", socket=socket) == set()
+            assert lost_fields(version, "rebalance plan", socket=socket) == set()
 
 
-@pytest.mark.parametrize(("version", "wanted"), [(V1, {"web": 4}), (V2, {"agent": 4, "web": 4})], ids=["v1", "v2"])
+@pytest.mark.parametrize(
+    ("version", "wanted"),
+    [(V1, {"web": 4}), (V2, {"agent": 4, "web": 4}), (V3, {"agent": 4, "web": 4})],
+    ids=["v1", "v2", "v3"],
+)
 def test_locked_managers_start_from_their_directories(tmp_path: Path, version: Path, wanted: dict[str, int]) -> None:
     """Three managers and a worker. New tasks run on all four nodes."""
     sockets = [tmp_path / f"swarm/n{number}/swarmlab.sock" for number in (1, 2, 3)]
@@ -123,26 +127,31 @@ def test_locked_managers_start_from_their_directories(tmp_path: Path, version: P
 
 @pytest.mark.parametrize(
     ("version", "result"),
-    [(V1, "10s: 7 of 7 placements"), (V2, "14s: 5 of 5 placements, 2 of 2 planned moves")],
-    ids=["v1", "v2"],
+    [
+        (V1, "10s: 7 of 7 placements"),
+        (V2, "14s: 5 of 5 placements, 2 of 2 planned moves"),
+        (V3, "14s: 7 of 7 placements, 2 of 2 planned moves"),
+    ],
+    ids=["v1", "v2", "v3"],
 )
 def test_a_recording_is_replayed_with_the_same_decisions(version: Path, result: str) -> None:
     found = run_command(["replay", str(version / "recording")])
     assert (found.code, found.lines[-1]) == (0, f"rebalance, {result} are the same")
 
 
-def test_results_traces_and_strategies_open(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("version", [V2, V3], ids=["v2", "v3"])
+def test_results_traces_and_strategies_open(version: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """`policy.py` is from the Gymnasium environment, and `initial.py` from `evolve new`."""
-    unpack(V2 / "experiments.tar.gz", tmp_path)
+    unpack(version / "experiments.tar.gz", tmp_path)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     for words in (
         ["sim", "show", "results"],
-        ["trace", "info", str(V2 / "trace.json")],
+        ["trace", "info", str(version / "trace.json")],
         ["plugin", "check", "policy.py:Policy", "--allow=all-placed", "--cases=2"],
     ):
         found = run_command(words)
         assert found.code == 0, found
     task = ["--workload=poisson:rate=2/s,tasks=20", "--cluster=4x16cpu/64GiB", "--seeds=2", "--jobs=1"]
-    assert lost_fields("evaluate", "initial.py", *task, "--baseline=spread", "--metric=packing") == set()
-    assert lost_fields("ab", "--candidate=binpack", *task) == set()
+    assert lost_fields(version, "evaluate", "initial.py", *task, "--baseline=spread", "--metric=packing") == set()
+    assert lost_fields(version, "ab", "--candidate=binpack", *task) == set()

@@ -18,7 +18,7 @@ from swarmlab.cli.parser import Parser
 from swarmlab.plugin import hookspecs
 
 
-@pytest.fixture(params=["v1", "v2"])
+@pytest.fixture(params=["v1", "v2", "v3"])
 def surface(request: pytest.FixtureRequest) -> dict[str, Any]:
     return json.loads(gzip.decompress((Path(__file__).parent / request.param / "surface.json.gz").read_bytes()))
 
