@@ -10,7 +10,7 @@ STAMP := $(VENV)/.installed
 # modules, and without the cache each would compile them again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo page quick test soak fleet month interop check bench install clean
+.PHONY: demo page quick test soak fleet month interop ray check bench install clean
 
 install: $(STAMP)
 
@@ -57,6 +57,16 @@ month: $(STAMP)
 interop: $(STAMP)
 	.ci/engine install
 	PYTHONPATH=tests $(BIN)/python -m interop.main $(CHAPTERS)
+
+# `ab --backend ray` on two Ray nodes, in a network without other machines. Ray is large, and has its own environment.
+ray: $(VENV)/ray/.installed
+	.ci/ray $(VENV)/ray/bin/python -m pytest --noconftest -W ignore::ResourceWarning tests/experiment/ray_nodes.py
+
+# Before you change the version, check that the settings in .ci/ray still keep Ray from contacting other machines.
+$(VENV)/ray/.installed: pyproject.toml
+	$(PYTHON) -m venv $(VENV)/ray
+	$(VENV)/ray/bin/python -m pip install --quiet --editable '.[ray]' 'ray==2.61.*' pytest pytest-asyncio pytest-timeout
+	@touch $@
 
 check: $(STAMP)
 	$(BIN)/ruff check .
