@@ -394,7 +394,7 @@ def add_limits(parser: Parser) -> None:
 
 
 def add_preemption_cost(parser: Parser) -> None:
-    """Add `--preemption-cost`."""
+    """Add `--preemption-cost` and `--checkpoint`."""
 
     def parse(text: str) -> object:
         from swarmlab import api
@@ -407,6 +407,8 @@ def add_preemption_cost(parser: Parser) -> None:
 
     what = "with a queue: time that a preemption adds to a job; after a comma, to one of several tasks (default 0)"
     parser.value("--preemption-cost", "DURATION[,DURATION]", what, parse)
+    what = "a job that is stopped loses its progress since the last multiple of this running time (default: none)"
+    parser.value("--checkpoint", "DURATION", what, span)
 
 
 def limits_of(options: argparse.Namespace) -> "CandidateLimits":

@@ -456,7 +456,7 @@ class _ProcessConnection(PluginConnection):
                 return self._placements.setdefault(key, value)
             case Plan():
                 return replace(value, placements=tuple(map(self.same, value.placements)))
-            case list() | tuple():
+            case list() | tuple() if not hasattr(value, "_fields"):  # Named tuples have only plain values.
                 return type(value)(map(self.same, value))
         return value
 

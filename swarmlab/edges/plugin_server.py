@@ -61,6 +61,8 @@ _HOOKS = {
     "scorers": "swarmlab_score",
     "affinities": "swarmlab_affinity",
     "observers": "swarmlab_observe",
+    "speeds": "swarmlab_speed",
+    "metrics": "swarmlab_metrics",
     "usages": "swarmlab_usage",
     "limits": "swarmlab_limit",
     "gangs": "swarmlab_gang",

@@ -1,23 +1,25 @@
-"""Metrics of batch work, and the result of each job.
+"""Metrics of batch work, and the result of each job and user.
 
 A job, or another batch of tasks that end, is one unit of work. Source of its slowdown: Feitelson et al., "Theory and
 Practice in Parallel Job Scheduling", JSSPP 1997.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from operator import attrgetter
 from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.experiment.runs import JobResult
+from swarmlab.experiment.runs import UserResult
 from swarmlab.metrics.quality import percentile
+from swarmlab.plugin import Host, JobPeriod, JobResult
 from swarmlab.traces import Trace
-from swarmlab.traces.trace import amounts, job_bounds
+from swarmlab.traces.trace import NO_JOB, amounts, factorize
 
 #: First words of the metrics of batch work.
-JOB_METRICS = ("completion", "slowdown", "makespan", "use", "wait", "preemptions")
+JOB_METRICS = ("completion", "slowdown", "makespan", "use", "wait", "preemptions", "lost", "share")
 #: Shorter jobs count as this long in the slowdown, which they would dominate otherwise.
 SHORTEST = 10 * api.SECOND
 #: Value for tasks that have not started.
@@ -36,6 +38,36 @@ class TaskTimes(NamedTuple):
     #: How often it was created again, after a loss and after a preemption.
     restarts: NDArray[np.int32]
     preemptions: NDArray[np.int32]
+    #: Its latest start; `NOT_STARTED` while it waits.
+    since: NDArray[np.int64]
+    #: Time that it ran before its stops, and running time that these have added.
+    held: NDArray[np.int64]
+    lost: NDArray[np.int64]
+    #: Not a column: (job, start, stop) of each period that a preemption or a loss has ended.
+    stopped: list[tuple[int, int, int]]
+
+
+class _WorkTimes(NamedTuple):
+    """Columns with an entry for each job or other batch that the metrics cover."""
+
+    #: Their tasks, and the place of each one's first task among these.
+    tasks: NDArray[np.intp]
+    first: NDArray[np.intp]
+    arrival: NDArray[np.int64]
+    wait: NDArray[np.int64]
+    end: NDArray[np.int64]
+    slowdown: NDArray[np.float64]
+
+
+def _work_times(trace: Trace, times: TaskTimes, warmup: api.Duration, now: api.Duration) -> _WorkTimes:
+    tasks = np.flatnonzero(times.is_work & (trace.at >= warmup) & (trace.at <= now))
+    lifetime, starts, ends = trace.lifetime[tasks], times.starts[tasks], times.ends[tasks]
+    first = np.flatnonzero(np.diff(trace.batch[tasks], prepend=-1))
+    arrival = trace.at[tasks][first]
+    end = np.maximum.reduceat(np.where(ends == NOT_STARTED, now + lifetime, ends), first)
+    wait = np.maximum.reduceat(np.where(starts == NOT_STARTED, now, starts), first) - arrival
+    slowdown = np.maximum((end - arrival) / np.maximum(np.maximum.reduceat(lifetime, first), SHORTEST), 1.0)
+    return _WorkTimes(tasks, first, arrival, wait, end, slowdown)
 
 
 def job_metrics(
@@ -50,37 +82,86 @@ def job_metrics(
         warmup: Duration at the start that is not measured.
         now: End of the run.
     """
-    tasks = np.flatnonzero(times.is_work & (trace.at >= warmup) & (trace.at <= now))
+    work = _work_times(trace, times, warmup, now)
+    tasks = work.tasks
     if not len(tasks):
         return {}
-    lifetime, starts, ends = trace.lifetime[tasks], times.starts[tasks], times.ends[tasks]
-    first = np.flatnonzero(np.diff(trace.batch[tasks], prepend=-1))
-    arrival = trace.at[tasks][first]
-    end = np.maximum.reduceat(np.where(ends == NOT_STARTED, now + lifetime, ends), first)
-    completion = end - arrival
-    slowdown = np.maximum(completion / np.maximum(np.maximum.reduceat(lifetime, first), SHORTEST), 1.0)
-    makespan = int(end.max() - arrival.min())
+    completion = work.end - work.arrival
+    makespan = int(work.end.max() - work.arrival.min())
     found = {
         "completion_seconds_mean": float(completion.mean()) / 1e9,
         "completion_seconds_p99": percentile(completion / 1e9, 0.99),
-        "slowdown_mean": float(slowdown.mean()),
+        "slowdown_mean": float(work.slowdown.mean()),
         "makespan_seconds": makespan / 1e9,
     }
     if trace.jobs:
-        waits = np.maximum.reduceat(np.where(starts == NOT_STARTED, now, starts), first) - arrival
-        found |= {"wait_seconds_mean": float(waits.mean()) / 1e9, "wait_seconds_max": int(waits.max()) / 1e9}
-        found["preemptions"] = float(np.maximum.reduceat(times.preemptions[tasks], first).sum())
-        users = [trace.jobs[job].user if job >= 0 else "" for job in trace.job[tasks][first].tolist()]
-        if any(users):
-            names, user = np.unique(users, return_inverse=True)
-            means = np.bincount(user, weights=slowdown) / np.bincount(user)
-            found["slowdown_user_max"] = float(means[names != ""].max())
-    durations = np.bincount(trace.kind[tasks], weights=lifetime, minlength=len(trace.kinds))
+        found |= {"wait_seconds_mean": float(work.wait.mean()) / 1e9, "wait_seconds_max": int(work.wait.max()) / 1e9}
+        found["preemptions"] = float(np.maximum.reduceat(times.preemptions[tasks], work.first).sum())
+    durations, lost = (
+        np.bincount(trace.kind[tasks], weights=column[tasks], minlength=len(trace.kinds))
+        for column in (trace.lifetime, times.lost)
+    )
+    for name, sizes in _sizes(trace, capacity).items():
+        if (used := float(np.dot(durations, sizes))) and makespan:
+            word = "cpu" if name == "cpus" else name
+            found[f"use_{word}"] = used / capacity[name] / makespan
+            if trace.jobs:
+                found[f"lost_work_{word}"] = float(np.dot(lost, sizes)) / used
+    return found
+
+
+def _sizes(trace: Trace, capacity: Mapping[str, float]) -> dict[str, NDArray[np.float64]]:
+    """Return {resource of the machines: amount of each kind of task}."""
     requests = [amounts(kind.resources) for kind in trace.kinds]
-    for name, total in capacity.items():
-        used = float(np.dot(durations, [request.get(name, 0.0) for request in requests]))
-        if used and total and makespan:
-            found[f"use_{'cpu' if name == 'cpus' else name}"] = used / total / makespan
+    return {name: np.array([one.get(name, 0.0) for one in requests]) for name, total in capacity.items() if total}
+
+
+def user_results(
+    trace: Trace, times: TaskTimes, capacity: Mapping[str, float], warmup: api.Duration, now: api.Duration
+) -> tuple[UserResult, ...]:
+    """Return the result of each user, for the same jobs and arguments as `job_metrics`."""
+    if not any(job.user for job in trace.jobs):
+        return ()
+    # The last entry is that of `NO_JOB`.
+    of_job, names = factorize([*(job.user for job in trace.jobs), ""])
+    work = _work_times(trace, times, warmup, now)
+    of_task = of_job[trace.job[work.tasks]]
+    user, since = of_task[work.first], times.since[work.tasks]
+    running = np.where(since == NOT_STARTED, 0, np.minimum(times.ends[work.tasks], now) - since)
+    held = times.held[work.tasks] + running
+    share_time = np.zeros(len(names))
+    for name, sizes in _sizes(trace, capacity).items():
+        own = np.bincount(of_task, held * sizes[trace.kind[work.tasks]], len(names))
+        share_time = np.maximum(share_time, own / capacity[name])
+    found = []
+    order = np.argsort(user, kind="stable")
+    for jobs in np.split(order, np.flatnonzero(np.diff(user[order])) + 1):
+        if len(jobs) and (name := names[user[jobs[0]]]):
+            # Length of the union of the times from arrival to end. The jobs are in the order of their arrivals.
+            reach = np.maximum.accumulate(np.minimum(work.end[jobs], now))
+            active = int((reach - np.maximum(work.arrival[jobs], np.append(0, reach[:-1]))).sum())
+            wait, slowdown = float(work.wait[jobs].mean()) / 1e9, float(work.slowdown[jobs].mean())
+            found.append(UserResult(name, len(jobs), wait, slowdown, float(share_time[user[jobs[0]]]) / max(active, 1)))
+    return tuple(sorted(found))
+
+
+def user_metrics(users: Sequence[UserResult]) -> dict[str, float]:
+    """Return the metrics of the users who fare worst; empty without users."""
+    if not users:
+        return {}
+    slowdown, share = max(user.slowdown_mean for user in users), min(user.share for user in users)
+    return {"slowdown_user_max": slowdown, "share_user_min": share}
+
+
+def with_plugin_metrics(
+    metrics: Mapping[str, float], host: Host, jobs: Sequence[JobResult], periods: Sequence[JobPeriod]
+) -> dict[str, float]:
+    """Return the metrics with those of the plugins. Raises PluginError if one fails, or repeats a name."""
+    found = dict(metrics)
+    for plugin, own in host.measure(jobs, periods):
+        if taken := [name for name in own if name in found]:
+            raise api.PluginError(plugin, "swarmlab_metrics", f"gave {taken[0]}, which exists; wanted another name")
+        found |= own
     return found
 
 
@@ -89,30 +170,47 @@ def count_waiting(trace: Trace, times: TaskTimes, now: api.Duration) -> int:
     return len(np.unique(trace.batch[times.is_work & (times.ends == NOT_STARTED) & (trace.at <= now)]))
 
 
-def job_results(trace: Trace, times: TaskTimes, now: api.Duration) -> tuple[JobResult, ...]:
-    """Return the result of each job that has arrived by `now`."""
+def job_results(
+    trace: Trace, times: TaskTimes, now: api.Duration
+) -> tuple[tuple[JobResult, ...], tuple[JobPeriod, ...]]:
+    """Return the result of each job that has arrived by `now`, and the periods in which they ran."""
+    tasks = np.flatnonzero((trace.job != NO_JOB) & (trace.at <= now))
+    first = np.flatnonzero(np.diff(trace.job[tasks], prepend=NO_JOB))
+    # Jobs are in the order of their arrivals, so these are the first ones.
+    jobs, kinds = trace.jobs[: len(first)], trace.kind[tasks]
     sizes = [amounts(kind.resources) for kind in trace.kinds]
-    cpus = [kind.resources.nano_cpus for kind in trace.kinds]
-    gpus = [size.get("gpu", 0) + size.get("gpu_any", 0) / 1000 for size in sizes]
-    columns = (trace.kind, trace.at, times.starts, times.ends, times.restarts, times.preemptions)
-    kinds, arrivals, starts, ends, restarts, preemptions = (column.tolist() for column in columns)
-    firsts, afters = job_bounds(trace)
-    return tuple(
-        JobResult(
-            job=job.name,
-            user=job.user,
-            queue=job.queue,
-            priority=job.priority,
-            tasks=after - first,
-            cpus=sum(map(cpus.__getitem__, kinds[first:after])) / 1e9,
-            gpus=round(sum(map(gpus.__getitem__, kinds[first:after])), 3),
-            requested_seconds=job.requested / 1e9 if job.requested else None,
-            arrival_seconds=arrivals[first] / 1e9,
-            start_seconds=None if starts[first] == NOT_STARTED else starts[first] / 1e9,
-            end_seconds=last / 1e9 if (last := max(ends[first:after])) <= now and min(ends[first:after]) >= 0 else None,
-            restarts=max(restarts[first:after]),
-            preemptions=max(preemptions[first:after]),
-        )
-        for job, first, after in zip(trace.jobs, firsts.tolist(), afters.tolist(), strict=True)
-        if arrivals[first] <= now
+    task_cpus = np.array([kind.resources.nano_cpus for kind in trace.kinds], np.int64)[kinds]
+    task_gpus = np.array([size.get("gpu", 0) + size.get("gpu_any", 0) / 1000 for size in sizes], np.float64)[kinds]
+    cpus, gpus = np.add.reduceat(task_cpus, first) / 1e9, np.add.reduceat(task_gpus, first).round(3)
+    starts, since, last, restarts, preemptions, lost = (
+        np.maximum.reduceat(column[tasks], first)
+        for column in (times.starts, times.since, times.ends, times.restarts, times.preemptions, times.lost)
     )
+    is_running = np.minimum.reduceat(times.since[tasks], first) != NOT_STARTED  # Or it has ended.
+    has_ended = (last <= now) & (np.minimum.reduceat(times.ends[tasks], first) != NOT_STARTED)
+    results = map(
+        JobResult,
+        *(map(attrgetter(name), jobs) for name in ("name", "user", "queue", "priority")),
+        np.diff(first, append=len(tasks)).tolist(),
+        cpus.tolist(),
+        gpus.tolist(),
+        [job.requested / 1e9 if job.requested else None for job in jobs],
+        (trace.at[tasks][first] / 1e9).tolist(),
+        _to_seconds(starts, starts != NOT_STARTED),
+        _to_seconds(last, has_ended),
+        restarts.tolist(),
+        preemptions.tolist(),
+        (lost / 1e9).tolist(),
+    )
+    latest = np.column_stack((np.arange(len(first)), since, np.where(has_ended, last, now)))[is_running]
+    rows = np.concatenate((np.array(times.stopped, np.int64).reshape(-1, 3), latest))
+    job, start, end = rows[np.lexsort((rows[:, 0], rows[:, 1]))].T
+    columns = (cpus[job], gpus[job], start / 1e9, end / 1e9)
+    periods = map(JobPeriod, [jobs[place].name for place in job.tolist()], *(column.tolist() for column in columns))
+    return tuple(results), tuple(periods)
+
+
+def _to_seconds(nanoseconds: NDArray[np.int64], is_known: NDArray[np.bool_]) -> list[float | None]:
+    return [
+        value if known else None for value, known in zip((nanoseconds / 1e9).tolist(), is_known.tolist(), strict=True)
+    ]

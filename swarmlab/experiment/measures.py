@@ -70,6 +70,9 @@ _METRICS: Mapping[str, MetricInfo] = {
     "wait": MetricInfo("lower", 0.1),
     "slowdown_mean": MetricInfo("lower", 0.01, False, "the mean slowdown"),
     "slowdown": MetricInfo("lower", 0.01),
+    "share_user_min": MetricInfo("higher", 0.002, False, "the smallest share of a user", " %", 100),
+    "lost": MetricInfo("lower", 0.001),
+    "power_cost": MetricInfo("lower", 0.0, False, "the cost of power"),
     "makespan": MetricInfo("lower", 0.1),
     "use": MetricInfo("higher", 0.002),
     "stranded": MetricInfo(
@@ -169,8 +172,8 @@ def parse_measures(words: Iterable[str]) -> tuple[Measure, ...]:
             raise api.InvalidSpec(f"metric {text!r}, wanted: {wanted}")
         if not sign and known is None and name not in NEUTRAL:
             near = get_close_matches(name, [*_METRICS, *NEUTRAL], n=3)
-            hint = api.did_you_mean(near) or "; docs/metrics.md lists all"
-            raise api.InvalidSpec(f"there is no metric {name!r}{hint}")
+            hint = api.did_you_mean(near) or "; docs/metrics.md lists all."
+            raise api.InvalidSpec(f"there is no metric {name!r}{hint} For one of a plugin, write {wanted}")
         if not sign and known is None:
             raise api.InvalidSpec(f"metric {name!r} has no known better direction, wanted: {wanted}")
         found.append(

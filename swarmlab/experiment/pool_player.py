@@ -52,7 +52,7 @@ def is_pool_run(run: Run, trace: Trace, machines: Sequence[TraceMachine], host: 
         and not (trace.events or run.regret or (trace.lifetime == ENDLESS).any())
         and not any(kind.constraints or kind.labels or kind.service for kind in trace.kinds)
         and all(map(_to_units, [machines[0].resources, *(kind.resources for kind in trace.kinds)]))
-        and all(one in hooks.queues or one.plugin in DEFAULT_PLUGINS for one in functions)
+        and all(one in (*hooks.queues, *hooks.metrics) or one.plugin in DEFAULT_PLUGINS for one in functions)
         and strategy.name in POOL_STRATEGIES
         and strategy.__module__.startswith("swarmlab_strategies.")
         and host.registry.rebalance_strategy is None
@@ -160,7 +160,7 @@ class PoolPlayer:
     ) -> None:
         trace, description = cluster.trace, cluster.node.description
         self._cluster, self._metrics, self._on_record, self._spans = cluster, metrics, on_record, spans
-        self.progress = WorkProgress(trace, rejected, run.preemption_cost)
+        self.progress = WorkProgress(trace, rejected, run.preemption_cost, run.checkpoint)
         total = _to_units(description.resources) if description and description.resources else None
         assert total is not None, "`is_pool_run` has checked the machine"
         self._total = self._free = total

@@ -28,11 +28,12 @@ def run_workload(
     plugins: Sequence[str] = (),
     queue: str | QueueFunction = "",
     preemption_cost: str = "0",
+    checkpoint: str = "0",
     seed: int = 0,
     warmup: str = "0",
     horizon: str = "0",
 ) -> RunResult:
-    """Return the result of `swarmlab sim run` with these flags: its `metrics`, `notes`, and a row for each of `jobs`.
+    """Return the result of `swarmlab sim run` with these flags: its `metrics`, `notes`, `jobs`, `periods`, `users`.
 
     `strategy` is a name, a class, or a function `score(group, nodes, view)`. `queue` is a name, a file, or a
     function of a turn. `parameters` are the values of `--set`.
@@ -51,6 +52,7 @@ def run_workload(
         plugins=tuple(plugins),
         queue=queue if isinstance(queue, str) else _QUEUE_NAME,
         preemption_cost=parse_preemption_cost(preemption_cost),
+        checkpoint=parse_duration(checkpoint),
         seed=seed,
         warmup=parse_duration(warmup),
         horizon=parse_duration(horizon),

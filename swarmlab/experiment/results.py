@@ -5,6 +5,8 @@ metrics.csv          metric, value, better: "lower", "higher" or empty
 series.csv           a row for each sample: seconds, then each series
 heat.csv             a row for each sample: seconds, then the tasks on each node
 jobs.csv             a row for each job, if the workload has jobs
+periods.csv          a row for each start of a job
+users.csv            a row for each user, if jobs have users
 decisions.jsonl[.gz] decision log, one JSON object per line
 """
 
@@ -23,12 +25,14 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.experiment.measures import better_direction
-from swarmlab.experiment.runs import JobResult, Run, RunResult
+from swarmlab.experiment.runs import Run, RunResult, UserResult
+from swarmlab.plugin import JobPeriod, JobResult
 from swarmlab.plugin.loading import is_file
 from swarmlab.traces.sources import path_of
 
 MANIFEST, METRICS, SERIES, HEAT, DECISIONS = "manifest.json", "metrics.csv", "series.csv", "heat.csv", "decisions.jsonl"
-JOBS = "jobs.csv"
+#: {field of `RunResult`, and its file without ".csv": type of a row}
+_TABLES: dict[str, Any] = {"jobs": JobResult, "periods": JobPeriod, "users": UserResult}
 #: Version of the directory's format. Later versions are rejected.
 FORMAT = 1
 #: Size in bytes above which the log is compressed.
@@ -85,9 +89,10 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
         _write(directory / SERIES, ("seconds", *names), zip(*(map(repr, column) for column in columns), strict=True))
         numbers = [f"node-{place}" for place in range(len(outcome.heat))]
         _write(directory / HEAT, ("seconds", *numbers), zip(map(repr, outcome.at), *outcome.heat, strict=True))
-        (directory / JOBS).unlink(missing_ok=True)
-        if outcome.jobs:
-            _write(directory / JOBS, JobResult._fields, outcome.jobs)
+        for name, row_type in _TABLES.items():
+            (directory / f"{name}.csv").unlink(missing_ok=True)
+            if table := getattr(outcome, name):
+                _write(directory / f"{name}.csv", row_type._fields, table)
         if log is not None:
             _move_log(log, directory)
     except OSError as error:
@@ -120,18 +125,21 @@ def load(directory: Path) -> RunResult:
             heat=tuple(tuple(map(int, row)) for row in list(zip(*counts, strict=True))[1:]),
             notes=manifest.notes,
             done=manifest.done,
-            jobs=_read_jobs(directory / JOBS) if (directory / JOBS).exists() else (),
+            **{name: _read_table(directory / f"{name}.csv", row_type) for name, row_type in _TABLES.items()},
         )
     except (OSError, ValueError, IndexError, msgspec.MsgspecError) as error:
         raise api.InvalidSpec(f"{directory}: cannot read the results: {error}") from error
 
 
-def _read_jobs(path: Path) -> tuple[JobResult, ...]:
-    """Read the rows of jobs. An empty time is None."""
+def _read_table(path: Path, row_type: Any) -> Any:
+    """Return the rows of a file as named tuples; none if it does not exist. An empty time is None."""
+    if not path.exists():
+        return ()
     head, *rows = _read(path)
-    columns = [(head.index(name), name.endswith("_seconds")) for name in JobResult._fields]
+    names = [name for name in row_type._fields if name in head or name not in row_type._field_defaults]
+    columns = [(head.index(name), name.endswith("_seconds")) for name in names]
     cells = [[row[place] or None if is_time else row[place] for place, is_time in columns] for row in rows]
-    return msgspec.convert(cells, tuple[JobResult, ...], strict=False)
+    return msgspec.convert(cells, tuple[row_type, ...], strict=False)
 
 
 def _versions() -> Iterable[tuple[str, str]]:

@@ -8,6 +8,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult
 
 
 class CandidateLimits(api.Value, frozen=True, kw_only=True):
@@ -67,6 +68,8 @@ class Run(api.Value, frozen=True, kw_only=True):
     queue: str = ""
     #: Running time that a preemption adds to a job of one task, and to one of several.
     preemption_cost: tuple[api.Duration, api.Duration] = NO_COST
+    #: Running time between the checkpoints of a job, to which a stop sets it back; 0: it keeps all progress.
+    checkpoint: api.Duration = api.Duration(0)
     seed: int = 0
     #: Changes all random choices except the workload. This shows how much the metrics vary by chance.
     luck: int = 0
@@ -92,28 +95,15 @@ class Run(api.Value, frozen=True, kw_only=True):
         return (0 if self.limits.confined else self.seed) + (self.luck << 40)
 
 
-class JobResult(NamedTuple):
-    """Result of a job: a row of `jobs.csv`. Times count from the start of the run."""
+class UserResult(NamedTuple):
+    """Result of the jobs of a user: a row of `users.csv`."""
 
-    #: Its number in the log.
-    job: str
     user: str
-    queue: str
-    priority: int
-    tasks: int
-    #: Of all tasks together.
-    cpus: float
-    gpus: float
-    requested_seconds: float | None
-    arrival_seconds: float
-    #: The first start; None if it has not started.
-    start_seconds: float | None
-    #: None if it has not ended.
-    end_seconds: float | None
-    #: How often it lost a machine and waited again.
-    restarts: int
-    #: How often the queue stopped it.
-    preemptions: int
+    jobs: int
+    wait_seconds_mean: float
+    slowdown_mean: float
+    #: Mean share of the cluster that the user held while having jobs, of the resource with the highest one.
+    share: float
 
 
 class RunResult(api.Value, frozen=True, kw_only=True):
@@ -136,6 +126,10 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     done: float = 1.0
     #: In the order of their arrivals; empty if the workload has no jobs.
     jobs: tuple[JobResult, ...] = ()
+    #: In the order of their starts.
+    periods: tuple[JobPeriod, ...] = ()
+    #: Sorted by name; empty if no job has a user.
+    users: tuple[UserResult, ...] = ()
 
 
 class FailedRun(api.Value, frozen=True, kw_only=True):

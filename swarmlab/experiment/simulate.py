@@ -20,7 +20,15 @@ from swarmlab.component import Component, Effect, Event, Propose, TimerFired, de
 from swarmlab.component.virtual_time import EPOCH, LogLine
 from swarmlab.experiment.admission import find_rejected
 from swarmlab.experiment.candidate_process import open_catalog
-from swarmlab.experiment.job_metrics import JOB_METRICS, count_waiting, job_metrics, job_results
+from swarmlab.experiment.job_metrics import (
+    JOB_METRICS,
+    count_waiting,
+    job_metrics,
+    job_results,
+    user_metrics,
+    user_results,
+    with_plugin_metrics,
+)
 from swarmlab.experiment.pool_player import PoolCluster, PoolPlayer, is_pool_run
 from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ClusterSample, RunMetrics
@@ -137,8 +145,8 @@ def simulate(
         )
         require_decisions(host.strategy, has_scorers=bool(host.hooks.scorers))
         if is_scenario(run.workload):
-            if run.queue:
-                raise api.InvalidSpec(f"{run.workload}: a scenario has no jobs for the queue {run.queue}")
+            if what := _what_needs_jobs(run, host):
+                raise api.InvalidSpec(f"{run.workload}: a scenario has no jobs for {what}")
             return simulate_scenario(run, host, log, progress, watch)
         trace = open_trace(as_pool(run.workload) if run.queue and not run.cluster else run.workload, run.seed)
         machines, notes = open_machines(run.cluster) if run.cluster else (trace.machines, [])
@@ -169,10 +177,8 @@ def simulate_trace(
         )
     if not machines:
         raise api.InvalidSpec(f"{trace.name} has no machines, wanted: a cluster such as 100x16cpu/64GiB")
-    if run.queue and not trace.jobs:
-        raise api.InvalidSpec(
-            f"{trace.name} has no jobs for the queue {run.queue}, wanted: a log of jobs, or the step `| jobs`"
-        )
+    if not trace.jobs and (what := _what_needs_jobs(run, host)):
+        raise api.InvalidSpec(f"{trace.name} has no jobs for {what}, wanted: a log of jobs, or the step `| jobs`")
     specs = [task_spec(kind) for kind in trace.kinds]
     own_machines = tuple(machines) == trace.machines
     nodes = _nodes(machines, trace.events if own_machines else (), run.decision_seed)
@@ -218,7 +224,14 @@ def simulate_trace(
             watch(cluster, end)
         own_nodes = [node.id for node in nodes] if own_machines else ()
         player = TracePlayer(
-            trace, specs, cluster, own_nodes, rejected.mask, run_metrics.count_restarts, run.preemption_cost
+            trace,
+            specs,
+            cluster,
+            own_nodes,
+            rejected.mask,
+            run_metrics.count_restarts,
+            run.preemption_cost,
+            run.checkpoint,
         )
 
     def finish(done: float) -> RunResult:
@@ -265,7 +278,7 @@ def _with_work(
     Tasks without a job may still wait at the end of a run. For these metrics alone, it goes on until they have started.
     """
     run, notes = result.run, list(result.notes)
-    jobs = job_results(trace, player.progress.times, cluster.elapsed)
+    jobs, periods = job_results(trace, player.progress.times, cluster.elapsed)
     is_wanted = not run.metrics or any(name.partition("_")[0] in JOB_METRICS for name in run.metrics)
     is_cut = bool(run.horizon) or result.done < 1
     is_long = not is_cut and not trace.jobs and player.progress.unstarted > LONG_QUEUE
@@ -279,7 +292,7 @@ def _with_work(
             f"{'Jobs' if trace.jobs else 'Batches'} that still waited when {why}: {waiting:,}. They count as started "
             f"then, so completion, slowdown and makespan are too low{_USE_JOBS if is_long else ''}"
         )
-    if player.progress.times.preemptions.any() and not any(run.preemption_cost):
+    if player.progress.times.preemptions.any() and not any(run.preemption_cost) and not run.checkpoint:
         notes.append("Preempted jobs lose no time here; --preemption-cost adds some")
     if player.longest_delay > REPORT_PERIOD and is_wanted:
         late = format_duration(api.Duration(-(-player.longest_delay // api.SECOND) * api.SECOND))
@@ -289,7 +302,9 @@ def _with_work(
         if node.description is not None and node.description.resources is not None:
             capacity.update(amounts(node.description.resources))
     metrics = job_metrics(trace, player.progress.times, capacity, run.warmup, cluster.elapsed)
-    return replace(result, metrics={**result.metrics, **metrics}, notes=tuple(notes), jobs=jobs)
+    users = user_results(trace, player.progress.times, capacity, run.warmup, cluster.elapsed)
+    metrics = with_plugin_metrics({**result.metrics, **metrics, **user_metrics(users)}, cluster.host, jobs, periods)
+    return replace(result, metrics=metrics, notes=tuple(notes), jobs=jobs, periods=periods, users=users)
 
 
 def _unused_input_notes(trace: Trace, arrives: NDArray[np.bool_], host: Host, *, own_machines: bool) -> list[str]:
@@ -340,7 +355,16 @@ def _with_decision(error: LimitExceeded, view: Snapshot, now: api.Instant) -> Li
     return LimitExceeded(error.plugin, error.hook, message, error.status)
 
 
+def _what_needs_jobs(run: Run, host: Host) -> str:
+    """Return a setting of the run that has no effect without jobs; empty if there is none."""
+    if run.queue:
+        return f"the queue {run.queue}"
+    return next((f"the plugin {name}" for name in host.hooks.simulation_plugins), "checkpoints" * bool(run.checkpoint))
+
+
 def _check_times(run: Run, end: api.Duration) -> None:
+    if run.checkpoint < 0:
+        raise api.InvalidSpec(f"the time between checkpoints is {run.checkpoint / 1e9:g} s, wanted: 0 or more")
     if run.horizon < 0 or not 0 <= run.warmup < end:
         raise api.InvalidSpec(
             f"the warm-up is {run.warmup / 1e9:g} s, wanted: 0 or more, and less than the run of {end / 1e9:g} s"

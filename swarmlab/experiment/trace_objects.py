@@ -1,12 +1,17 @@
 """Converts the machines, task kinds and jobs of a trace to objects of the store."""
 
+from collections import Counter
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
 from swarmlab.manager.constraint import Constraints
 from swarmlab.manager.scheduler.demand import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL
+from swarmlab.plugin import JobNode, PlacedJob
 from swarmlab.plugin.run_times import RUN_TIME_LABEL
+from swarmlab.store import Snapshot
 from swarmlab.traces import TaskKind, TraceJob, TraceMachine
 from swarmlab.traces.machines import USUAL_LABELS
 
@@ -30,6 +35,23 @@ def node_of(machine: TraceMachine, node_id: api.NodeId, state: api.NodeState = a
         spec=api.NodeSpec(annotations=api.Annotations(labels={**USUAL_LABELS, **machine.labels})),
         status=api.NodeStatus(state=state),
         description=api.NodeDescription(hostname=machine.name, resources=resources),
+    )
+
+
+def placed_job(job: TraceJob, tasks: Sequence[api.Task], view: Snapshot) -> PlacedJob:
+    """Return a job as the hook `swarmlab_speed` sees it. Its tasks are on nodes."""
+    nodes = [
+        JobNode(name=node.description.hostname, labels=node.spec.annotations.labels, tasks=count)
+        for node_id, count in Counter(task.node_id for task in tasks).items()
+        if (node := view.node(node_id)) is not None and node.description is not None
+    ]
+    return PlacedJob(
+        name=job.name,
+        user=job.user,
+        queue=job.queue,
+        priority=job.priority,
+        labels={key: value for task in tasks for key, value in task.service_annotations.labels.items()},
+        nodes=tuple(sorted(nodes, key=lambda node: node.name)),
     )
 
 

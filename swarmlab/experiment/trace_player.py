@@ -13,7 +13,7 @@ from swarmlab import api
 from swarmlab.component.virtual_time import ScheduledEvent
 from swarmlab.experiment.replica_player import ReplicaPlayer
 from swarmlab.experiment.run_metrics import FAILED
-from swarmlab.experiment.trace_objects import pending_task
+from swarmlab.experiment.trace_objects import pending_task, placed_job
 from swarmlab.experiment.work_progress import WorkProgress
 from swarmlab.manager.scheduler.round import PREEMPTED
 from swarmlab.manager.virtual_cluster import LOST_AFTER, VirtualCluster
@@ -52,6 +52,7 @@ class TracePlayer:
         rejected: Whether each task can never start. Those of jobs are not created.
         on_restarts: Called with the number of running tasks that are deleted because their job has lost another one.
         preemption_cost: Time that a preemption adds to the run and the request of a job of one task, and of several.
+        checkpoint: As for `WorkProgress`.
     """
 
     def __init__(
@@ -63,13 +64,14 @@ class TracePlayer:
         rejected: NDArray[np.bool_] | None = None,
         on_restarts: Callable[[int], None] = lambda _: None,
         preemption_cost: tuple[int, int] = (0, 0),
+        checkpoint: int = 0,
     ) -> None:
         self._trace = trace
         self._control_plane = control_plane
         self._nodes = nodes
         self._rejected = np.zeros(len(trace), np.bool_) if rejected is None else rejected
         self._on_restarts = on_restarts
-        self.progress = WorkProgress(trace, self._rejected, preemption_cost)
+        self.progress = WorkProgress(trace, self._rejected, preemption_cost, checkpoint)
         #: Number of turns with preemptions since the last end.
         self._preemptions = 0
         #: Number of the queue's timers in a row while no end was in sight, after the planned end of the run.
@@ -260,11 +262,17 @@ class TracePlayer:
             self._starting[job] += 1
             if self._starting[job] == len(self._job_tasks[job]):
                 del self._starting[job]
+                speed = self._speed(job) if self._control_plane.host.hooks.speeds else 1.0
                 for name in self._job_tasks[job]:
-                    self._begin_lifetime(name)
+                    self._begin_lifetime(name, speed)
 
-    def _begin_lifetime(self, name: api.TaskId) -> None:
-        lifetime = self.progress.start(_number(name), self._elapsed)
+    def _speed(self, job: int) -> float:
+        view = self._control_plane.view
+        tasks = [task for name in self._job_tasks[job] if (task := view.task(name)) is not None]
+        return self._control_plane.host.speed(placed_job(self._trace.jobs[job], tasks, view))
+
+    def _begin_lifetime(self, name: api.TaskId, speed: float = 1.0) -> None:
+        lifetime = self.progress.start(_number(name), self._elapsed, speed)
         if lifetime != ENDLESS:
             end = self._end_of[name] = api.after(self._control_plane.heap.now, api.Duration(lifetime))
             heapq.heappush(self._ends, (end, name))

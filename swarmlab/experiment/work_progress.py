@@ -1,4 +1,4 @@
-"""Progress of the tasks and jobs of a run: starts, stops, the cost of preemptions, and ends."""
+"""Progress of the tasks and jobs of a run: starts, speeds, stops with their cost, and ends."""
 
 from collections.abc import Sequence
 
@@ -8,6 +8,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.experiment.job_metrics import NOT_STARTED, TaskTimes
 from swarmlab.traces import ENDLESS, Trace
+from swarmlab.traces.trace import NO_JOB, check_time_limit
 
 
 class WorkProgress:
@@ -17,21 +18,26 @@ class WorkProgress:
         trace: The workload.
         rejected: Whether each task can never start.
         preemption_cost: Time that a preemption adds to the run and the request of a job of one task, and of several.
+        checkpoint: Running time between the checkpoints of a job, counted from each start; 0: a stop loses nothing.
     """
 
-    def __init__(self, trace: Trace, rejected: NDArray[np.bool_], preemption_cost: tuple[int, int] = (0, 0)) -> None:
-        self._trace, self._preemption_cost = trace, preemption_cost
+    def __init__(
+        self, trace: Trace, rejected: NDArray[np.bool_], preemption_cost: tuple[int, int] = (0, 0), checkpoint: int = 0
+    ) -> None:
+        self._trace, self._preemption_cost, self._checkpoint = trace, preemption_cost, checkpoint
         replicas = np.array([kind.service for kind in trace.kinds], np.bool_)[trace.kind]
         is_work = (trace.lifetime != ENDLESS) & ~replicas & ~rejected
         unknown = np.full(len(trace), NOT_STARTED, np.int64)
-        self.times = TaskTimes(is_work, unknown, unknown.copy(), *np.zeros((2, len(trace)), np.int32))
+        restarts, preemptions = np.zeros((2, len(trace)), np.int32)
+        held, lost = np.zeros((2, len(trace)), np.int64)
+        self.times = TaskTimes(is_work, unknown, unknown.copy(), restarts, preemptions, unknown.copy(), held, lost, [])
         #: Number of tasks with `is_work` that do not run yet or again.
         self.unstarted = int(is_work.sum())
         #: Lifetime that each task has left at its next start, or had at the latest one if it runs.
         self._remaining = trace.lifetime.copy()
-        #: Latest start of each task; `NOT_STARTED` while it waits.
-        self._since = unknown.copy()
-        #: {job: the cost of its preemptions so far}
+        #: {running task: its speed}, unless that is 1.
+        self._speeds: dict[int, float] = {}
+        #: {job: the time that its stops have added so far}
         self._costs: dict[int, int] = {}
 
     def remaining(self, task: int) -> int:
@@ -39,14 +45,17 @@ class WorkProgress:
         return self._remaining.item(task)
 
     def requested(self, job: int) -> api.Duration:
-        """Return the requested time of a job with the cost of its preemptions; 0 if it has none."""
+        """Return the requested time of a job with the time that its stops have added; 0 if it has none."""
         requested = self._trace.jobs[job].requested
         return api.Duration(requested and requested + self._costs.get(job, 0))
 
-    def start(self, task: int, now: int) -> int:
+    def start(self, task: int, now: int, speed: float = 1.0) -> int:
         """Record that a task runs from now on. Return the time until its end, or `ENDLESS`."""
         lifetime = self._remaining.item(task)
-        self._since[task] = now
+        if speed != 1.0 and lifetime != ENDLESS:
+            self._speeds[task], lifetime = speed, round(lifetime / speed)
+            check_time_limit(lifetime, f"job {self._trace.jobs[self._trace.job[task]].name} at the speed {speed:g}")
+        self.times.since[task] = now
         self.record_run(task, now, lifetime)
         return lifetime
 
@@ -62,15 +71,23 @@ class WorkProgress:
     def stop(self, tasks: Sequence[int], now: int, *, is_preemption: bool) -> None:
         """Record that the open tasks of one job, or a task without a job, wait again after a preemption or a loss."""
         times, cost = self.times, self._preemption_cost[len(tasks) > 1] if is_preemption else 0
-        if cost:
-            job = self._trace.job.item(tasks[0])
-            self._costs[job] = self._costs.get(job, 0) + cost
+        job, since = self._trace.job.item(tasks[0]), times.since.item(tasks[0])
+        # The tasks of a job start together.
+        ran = 0 if since == NOT_STARTED else now - since
+        unsaved = ran % self._checkpoint if self._checkpoint and job != NO_JOB else 0
+        if job != NO_JOB:
+            self._costs[job] = self._costs.get(job, 0) + cost + unsaved
+            if ran:
+                times.stopped.append((job, since, now))
         for task in tasks:
             (times.preemptions if is_preemption else times.restarts)[task] += 1
-            rest, since = self._remaining.item(task), self._since.item(task)
+            rest, speed = self._remaining.item(task), self._speeds.pop(task, None)
             if rest != ENDLESS:
-                self._remaining[task] = (rest if since == NOT_STARTED else max(0, since + rest - now)) + cost
-            self._since[task] = NOT_STARTED
+                done = ran - unsaved if speed is None else round((ran - unsaved) * speed)
+                self._remaining[task] = max(0, rest - done) + cost
+            times.since[task] = NOT_STARTED
+            times.held[task] += ran
+            times.lost[task] += cost + unsaved
             if times.ends[task] != NOT_STARTED:
                 times.ends[task] = NOT_STARTED
                 self.unstarted += 1

@@ -101,6 +101,7 @@ from swarmlab.plugin.registry import (
 from swarmlab.plugin.reload import reload_plugins
 from swarmlab.plugin.renamed import serve_old_names
 from swarmlab.plugin.run_times import AGE_CLASSES, RUN_TIME_LABEL, RunTimeHistory, RunTimes, declared_run_time
+from swarmlab.plugin.simulated_jobs import JobNode, JobPeriod, JobResult, PlacedJob
 from swarmlab.plugin.strategy import API, Strategy, are_opposed
 from swarmlab.plugin.terms import AFFINITY_LABEL, NODE_KEYS, affinity_labels, affinity_terms, format_term, parse_term
 from swarmlab.plugin.turn import Turn
@@ -149,6 +150,9 @@ __all__ = [
     "Instant",
     "Ints",
     "InvalidSpec",
+    "JobNode",
+    "JobPeriod",
+    "JobResult",
     "Limit",
     "Move",
     "MoveRules",
@@ -161,6 +165,7 @@ __all__ = [
     "NotFound",
     "Option",
     "PendingEvaluation",
+    "PlacedJob",
     "Placement",
     "Plan",
     "PlanEvaluation",

@@ -118,6 +118,13 @@ class HookImplementations(NamedTuple):
     given: Mapping[str, Any]
     #: Each takes the arguments of `QueueState.run_turn`.
     queues: tuple[HookFunction, ...] = ()
+    speeds: tuple[HookFunction, ...] = ()
+    metrics: tuple[HookFunction, ...] = ()
+
+    @property
+    def simulation_plugins(self) -> list[str]:
+        """Names of the plugins with hooks that only simulated jobs call."""
+        return list(dict.fromkeys(hook.plugin for hook in (*self.speeds, *self.metrics)))
 
 
 def _to_queue(hook: HookFunction) -> HookFunction:
@@ -168,4 +175,6 @@ def collect_hook_implementations(plugins: Mapping[str, Any], parameters: Mapping
         functions("swarmlab_gang"),
         dict(parameters),
         tuple(map(_to_queue, functions("swarmlab_schedule"))),
+        speeds=functions("swarmlab_speed"),
+        metrics=functions("swarmlab_metrics"),
     )

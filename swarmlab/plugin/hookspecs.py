@@ -20,6 +20,7 @@ from swarmlab import api
 from swarmlab.plugin.decisions import Decision, Limit, Refusals, Scores, Terms
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import NodeTable, Samples
+from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult, PlacedJob
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.turn import Turn
 from swarmlab.plugin.views import ClusterView
@@ -103,6 +104,24 @@ def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
 
     A plugin with this hook is a queue, and a simulation has at most one. It is called while jobs wait: after arrivals,
     ends, changes of nodes, and its timers. A package registers the queue NAME as the plugin "queue-NAME".
+    """
+
+
+@hookspec
+def swarmlab_speed(job: PlacedJob, options: Mapping[str, Any]) -> float | None:
+    """Return the speed of a job on its nodes: at 0.5, it needs twice its lifetime; None: 1. Provisional.
+
+    Called at each start of a job, only in simulations. The speeds of several plugins are multiplied.
+    """
+
+
+@hookspec
+def swarmlab_metrics(
+    jobs: Sequence[JobResult], periods: Sequence[JobPeriod], options: Mapping[str, Any]
+) -> Mapping[str, float] | None:
+    """Return further metrics of a run, {name: value}. Provisional.
+
+    Called once at the end of a simulation with jobs. A name must differ from those of all other metrics.
     """
 
 

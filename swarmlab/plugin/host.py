@@ -2,6 +2,7 @@
 
 import copy
 import inspect
+import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple, Self, TypeVar
@@ -49,6 +50,7 @@ from swarmlab.plugin.registry import (
     reset_strategy,
 )
 from swarmlab.plugin.run_times import RunTimeHistory
+from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult, PlacedJob
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.validation import (
     InvalidResult,
@@ -56,12 +58,14 @@ from swarmlab.plugin.validation import (
     constructor_parameters,
     validate_gang,
     validate_limits,
+    validate_metrics,
     validate_moves,
     validate_order,
     validate_plan,
     validate_refusals,
     validate_samples,
     validate_scores,
+    validate_speed,
     validate_standing,
     validate_terms,
     validate_thinking,
@@ -120,6 +124,7 @@ class Host:
             raise api.PluginError(hooks.queues[0].plugin, "", _ONLY_AS_QUEUE)
         self.caller = PluginCaller(strict=strict, watch=watch, limits=limits)
         self.registry = PluginRegistry(strategy, hooks, catalog, origin, mover, sources, self.caller.add_fault)
+        _check_simulation_plugins(hooks, is_live=watch is not None)
         self.evaluator = yardstick or NO_EVALUATION
         self.fallback = fallback
         #: Usage samples, and when they were read.
@@ -359,6 +364,16 @@ class Host:
             self._samples = now, None if interval is None else Samples(samples=combined, interval=interval)
         return self._samples[1]
 
+    def speed(self, job: PlacedJob) -> float:
+        """Return the product of the speeds that the plugins give a simulated job."""
+        found = self._call_hooks(self.hooks.speeds, "swarmlab_speed", validate_speed, job=job)
+        return math.prod(speed for _, speed in found)
+
+    def measure(self, jobs: Sequence[JobResult], periods: Sequence[JobPeriod]) -> list[tuple[str, dict[str, float]]]:
+        """Return (plugin, its metrics) for the jobs of a simulation."""
+        hooks = self.hooks.metrics
+        return list(self._call_hooks(hooks, "swarmlab_metrics", validate_metrics, jobs=jobs, periods=periods))
+
     def observe(self, decision: Decision) -> None:
         """Send the decision to all observers."""
         for _ in self._call_hooks(self.hooks.observers, "swarmlab_observe", _check_observer, decision=decision):
@@ -537,6 +552,17 @@ def _call_hook(hook: HookFunction, arguments: Mapping[str, Any], check: Callable
 
 def _check_timer(result: object, _: int, __: str) -> int:
     return check_type(result, int)
+
+
+def _check_simulation_plugins(hooks: HookImplementations, *, is_live: bool) -> None:
+    """Raise PluginError if speeds or metrics come from a queue, which they judge, or would have no effect."""
+    for name in hooks.simulation_plugins:
+        if is_live:
+            raise api.PluginError(name, "", "gives speeds or metrics of simulated jobs, wanted: with `sim run` or `ab`")
+        if any(queue.plugin == name for queue in hooks.queues):
+            raise api.PluginError(
+                name, "", "is a queue that gives speeds or metrics, wanted: these in another --plugin"
+            )
 
 
 def _check_observer(result: object, _: int, __: str) -> None:

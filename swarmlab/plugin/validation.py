@@ -28,6 +28,7 @@ from swarmlab.plugin.decisions import (
 )
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import Sample, Samples
+from swarmlab.plugin.simulated_jobs import FASTEST, SLOWEST, is_metric, is_speed
 from swarmlab.plugin.strategy import AIMS, API, Strategy
 from swarmlab.plugin.views import ClusterView
 
@@ -184,6 +185,21 @@ def validate_gang(given: object, _: int, __: str) -> str:
     if not isinstance(given, str):
         raise InvalidResult(f"gave {_kind(given)}, wanted the name of a gang")
     return given
+
+
+def validate_speed(given: Any, _: int, __: str) -> float:
+    """Return the speed of a job."""
+    if not is_speed(given):
+        raise InvalidResult(f"gave {given!r:.60}, wanted a number from {SLOWEST:g} to {FASTEST:g}")
+    return float(given)
+
+
+def validate_metrics(given: object, _: int, __: str) -> dict[str, float]:
+    """Return the metrics of a plugin."""
+    for name, value in (metrics := check_type(given, dict)).items():
+        if not is_metric(name, value):
+            raise InvalidResult(f"gave {name!r:.60}: {value!r:.60}, wanted a name such as my_cost and a finite number")
+    return {name: float(value) for name, value in metrics.items()}
 
 
 def validate_scores(given: object, n: int, plugin: str) -> Scores:

@@ -62,6 +62,7 @@ class EvaluationTask(api.Value, frozen=True, kw_only=True):
     measures: tuple[Measure, ...] = ()
     seeds: int = 4
     preemption_cost: tuple[api.Duration, api.Duration] = NO_COST
+    checkpoint: api.Duration = api.Duration(0)
     #: Candidates are always confined.
     limits: CandidateLimits = CandidateLimits(run=api.Duration(api.MINUTE))
 
@@ -145,6 +146,7 @@ class Judge:
             cluster=task.cluster,
             strategy="",
             preemption_cost=task.preemption_cost,
+            checkpoint=task.checkpoint,
             limits=replace(task.limits, confined=True),
             metrics=tuple(measure.name for measure in task.measures) or (*DEFAULT_METRICS, *JOB_DEFAULTS),
             all_series=bool(task.measures),

@@ -119,6 +119,7 @@ def test_shipped_queues_decide_and_measure_as_on_the_whole_cluster(seed, queue, 
         preemption_cost=(rng.choice([0, 7 * SECOND]),) * 2,
         warmup=rng.choice([0, 100 * SECOND + 1]),
         horizon=rng.choice([0, 0, 10 * MINUTE, 30 * MINUTE, 24 * HOUR]),
+        checkpoint=rng.choice([0, 20 * SECOND]) if queue == "priority" else 0,
     )
     assert_equal_to_whole(run, whole_runs)
 

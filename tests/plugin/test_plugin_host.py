@@ -21,6 +21,7 @@ from swarmlab.plugin import (
     Moves,
     NodeTable,
     Option,
+    PlacedJob,
     Plan,
     PluginError,
     Refusals,
@@ -84,8 +85,10 @@ def test_swarmlab_register_plugins() -> None:
         "decisions",
         "flapping",
         "gang",
+        "power",
         "prefer",
         "quota",
+        "speed",
         "usage_file",
         "usage_prometheus",
         "zone",
@@ -120,9 +123,20 @@ def test_swarmlab_gang() -> None:
 def test_swarmlab_schedule() -> None:
     """The host returns the timer of the turn."""
     seen = []
-    host = a_host(own=plugin(schedule=lambda turn: seen.append((turn.total.cpus, turn.every(10)))))
-    assert host.schedule(TurnUpdate(now=25, total=(2 * 10**9, 0, 0), free=(0, 0, 0)), None) == 30
+    host = a_host(own=plugin(schedule=lambda turn: seen.append((turn.total.cpus, turn.every(10**9)))))
+    assert host.schedule(TurnUpdate(now=25, total=(2 * 10**9, 0, 0), free=(0, 0, 0)), None) == 10**9
     assert seen == [(2, False)]
+
+
+def test_swarmlab_speed() -> None:
+    """The speeds of all plugins are multiplied."""
+    host = a_host(a=plugin(speed=lambda job: job.priority), b=plugin(speed=lambda: None), c=plugin(speed=lambda: 0.5))
+    assert host.speed(PlacedJob(name="1", user="", queue="", priority=3, labels={}, nodes=())) == 1.5
+
+
+def test_swarmlab_metrics() -> None:
+    host = a_host(a=plugin(metrics=lambda jobs: {"count": np.int64(len(jobs))}), b=plugin(metrics=lambda: None))
+    assert host.measure((), ()) == [("a", {"count": 0.0})]
 
 
 def test_swarmlab_add_options() -> None:

@@ -151,6 +151,7 @@ def _plan(options: argparse.Namespace) -> TrialPlan:
             warmup=api.Duration(options.warmup or 0),
             horizon=api.Duration(options.horizon or 0),
             preemption_cost=options.preemption_cost or NO_COST,
+            checkpoint=api.Duration(options.checkpoint or 0),
             limits=limits_of(options),
         ),
         seeds=options.windows or options.seeds or SEEDS,

@@ -58,6 +58,7 @@ def task_of(options: argparse.Namespace, default_queue: str | None) -> Evaluatio
         held_out_workload=options.held_out_workload or "",
         baseline=Arm(strategy=options.baseline or usual.baseline.strategy, queue=queue),
         preemption_cost=options.preemption_cost or NO_COST,
+        checkpoint=api.Duration(options.checkpoint or 0),
         measures=parse_measures(options.metric),
         seeds=options.seeds or usual.seeds,
         limits=CandidateLimits(

@@ -10,6 +10,8 @@ from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.cli.connection.client import connect
 from swarmlab.cli.connection.paths import socket_path
@@ -99,17 +101,26 @@ def check(options: argparse.Namespace) -> int:
 def _run_checks(
     options: argparse.Namespace, strategy: str, plugins: Sequence[str], queue: str, catalog: "Catalog"
 ) -> "Report":
-    """Return the checks of jobs if there is a queue, otherwise those of placements."""
+    """Return the checks of placements, or with a queue those of jobs. A plugin for simulated jobs gets both."""
+    from swarmlab.plugin import Host
     from swarmlab.testing.conformance import CASES, conformance
 
     parameters = labels("--set", options.set)
     cases = CASES if options.cases is None else options.cases
-    settings: dict[str, Any] = {"cases": cases, "seed": options.seed or 0, "allow": options.allow, "catalog": catalog}
-    if not queue:
-        return conformance(strategy, plugins, parameters, **settings)
-    from swarmlab.testing.job_conformance import job_conformance
+    settings: dict[str, Any] = {"cases": cases, "seed": options.seed or 0, "catalog": catalog}
+    if not queue and not (
+        plugins and Host.load(strategy, plugins, parameters, catalog=catalog).hooks.simulation_plugins
+    ):
+        return conformance(strategy, plugins, parameters, allow=options.allow, **settings)
+    from swarmlab.testing.job_conformance import JOB_CHECKS, job_conformance
 
-    return job_conformance(queue, strategy, plugins, parameters, **settings)
+    allowed = [name for name in options.allow if queue or name in JOB_CHECKS]
+    report = job_conformance(queue, strategy, plugins, parameters, allow=allowed, **settings)
+    if queue:
+        return report
+    others = [name for name in options.allow if name not in allowed]
+    placements = conformance(strategy, plugins, parameters, allow=others, **settings)
+    return replace(placements, results=(*placements.results, *report.results))
 
 
 def test(options: argparse.Namespace) -> int:

@@ -30,7 +30,7 @@ def run(options: argparse.Namespace) -> int:
         return run_workload(options, _objective(options), log)
     if options.scenario is None:
         raise UsageError("--scenario FILE or --workload TRACE is missing", "swarmlab sim run")
-    for flag in ("cluster", "plugin", "queue", "warmup", "horizon", "results"):
+    for flag in ("cluster", "plugin", "queue", "checkpoint", "warmup", "horizon", "results"):
         if getattr(options, flag):
             name = "output" if flag == "results" else flag
             raise UsageError(f"--{name} needs --workload; it accepts scenario files too", "swarmlab sim run")

@@ -1,0 +1,37 @@
+"""Plugin `power`: the bill for the power of simulated jobs, which is cheap at the beginning of each day."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from swarmlab.plugin import JobPeriod, Option, hookimpl
+
+
+@hookimpl
+def swarmlab_add_options() -> Sequence[Option]:
+    """Return the options: the power of resources, and the tariff."""
+    return (
+        Option("cpu_watts", 10.0, "power of a CPU that a job holds"),
+        Option("gpu_watts", 300.0, "power of a GPU that a job holds"),
+        Option("night_hours", 6.0, "hours from midnight on in which power has the night's price"),
+        Option("night_price", 0.1, "price of a kWh at night"),
+        Option("day_price", 0.3, "price of a kWh in the rest of the day"),
+    )
+
+
+@hookimpl
+def swarmlab_metrics(periods: Sequence[JobPeriod], options: Mapping[str, Any]) -> dict[str, float]:
+    """Return `power_cost`. Idle machines cost nothing."""
+    night, night_price, day_price = (options[f"power.{name}"] for name in ("night_hours", "night_price", "day_price"))
+    if not 0 <= night <= 24:
+        raise ValueError(f"power.night_hours is {night:g}, wanted: 0 to 24")
+
+    def cost_until(seconds: float) -> float:
+        """Return the cost of 1 kW since the start of the run, which is at midnight."""
+        days, hour = divmod(seconds / 3600, 24)
+        return float(seconds / 3600 * day_price + (days * night + min(hour, night)) * (night_price - day_price))
+
+    total = 0.0
+    for period in periods:
+        watts = period.cpus * options["power.cpu_watts"] + period.gpus * options["power.gpu_watts"]
+        total += watts / 1000 * (cost_until(period.end_seconds) - cost_until(period.start_seconds))
+    return {"power_cost": total}

@@ -1,0 +1,24 @@
+"""Plugin `speed`: simulated jobs run slower across racks, and at the speed of their slowest node."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from swarmlab.plugin import Option, PlacedJob, hookimpl
+
+
+@hookimpl
+def swarmlab_add_options() -> Sequence[Option]:
+    """Return the options: the labels that it reads, and the speed across racks."""
+    return (
+        Option("domain", "rack", "label of nodes whose value is the rack"),
+        Option("across", 0.5, "speed of a job whose nodes are in several racks"),
+        Option("label", "speed", "label of nodes whose value is their speed, such as 2 for a faster kind of GPU"),
+    )
+
+
+@hookimpl
+def swarmlab_speed(job: PlacedJob, options: Mapping[str, Any]) -> float:
+    """Return the speed of the slowest node, reduced if the job has several racks. A node without the label has 1."""
+    racks = {node.labels.get(options["speed.domain"]) for node in job.nodes}
+    slowest = min(float(node.labels.get(options["speed.label"], 1)) for node in job.nodes)
+    return slowest * (float(options["speed.across"]) if len(racks) > 1 else 1.0)

@@ -1,0 +1,84 @@
+"""Jobs as the hooks of simulations see them: placed ones for `swarmlab_speed`, results for `swarmlab_metrics`."""
+
+import math
+import re
+from collections.abc import Mapping
+from numbers import Real
+from typing import NamedTuple
+
+from swarmlab import api
+
+#: Limits of a speed, so that the end of a job stays a plausible time.
+SLOWEST, FASTEST = 0.001, 1000.0
+_METRIC_NAME = re.compile(r"[a-z][a-z0-9_]*")
+
+
+class JobNode(api.Value, frozen=True, kw_only=True):
+    """Node with tasks of a job."""
+
+    name: str
+    #: As in `--cluster`, such as {"rack": "r1"}.
+    labels: Mapping[str, str]
+    #: Number of the job's tasks on it.
+    tasks: int
+
+
+class PlacedJob(api.Value, frozen=True, kw_only=True):
+    """Job at one of its starts."""
+
+    name: str
+    user: str
+    queue: str
+    priority: int
+    #: Those of its tasks in the workload.
+    labels: Mapping[str, str]
+    #: Sorted by name.
+    nodes: tuple[JobNode, ...]
+
+
+class JobResult(NamedTuple):
+    """Result of a job: a row of `jobs.csv`. Times count from the start of the run."""
+
+    #: Its number in the log.
+    job: str
+    user: str
+    queue: str
+    priority: int
+    tasks: int
+    #: Of all tasks together.
+    cpus: float
+    gpus: float
+    requested_seconds: float | None
+    arrival_seconds: float
+    #: The first start; None if it has not started.
+    start_seconds: float | None
+    #: None if it has not ended.
+    end_seconds: float | None
+    #: How often it lost a machine and waited again.
+    restarts: int
+    #: How often the queue stopped it.
+    preemptions: int
+    #: Running time that these stops have added: their cost, and the time since the last checkpoint.
+    lost_seconds: float = 0.0
+
+
+class JobPeriod(NamedTuple):
+    """Time from a start of a job until it ends or stops, or the run ends: a row of `periods.csv`."""
+
+    job: str
+    #: Of the whole job.
+    cpus: float
+    gpus: float
+    start_seconds: float
+    end_seconds: float
+
+
+def is_speed(value: object) -> bool:
+    """Return whether a value is a valid result of `swarmlab_speed`."""
+    return isinstance(value, Real) and not isinstance(value, bool) and SLOWEST <= float(value) <= FASTEST
+
+
+def is_metric(name: object, value: object) -> bool:
+    """Return whether these are a valid entry in the result of `swarmlab_metrics`."""
+    is_name = isinstance(name, str) and _METRIC_NAME.fullmatch(name) is not None
+    return is_name and isinstance(value, Real) and math.isfinite(value)
