@@ -1,12 +1,14 @@
-"""HTML report: the verdict, a playable picture of one seed, tables and plots; one file that loads nothing else."""
+"""HTML report: the verdict, a playable picture or Gantt chart, tables and plots; one file that loads nothing else."""
 
 from collections.abc import Mapping, Sequence
 from html import escape
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from swarmlab import api
 from swarmlab.experiment import plots
 from swarmlab.experiment.comparison import Comparison, MetricChange
+from swarmlab.experiment.gantt import gantt_html
 from swarmlab.experiment.report_text import (
     describe_arm,
     describe_conditions,
@@ -16,12 +18,16 @@ from swarmlab.experiment.report_text import (
     reader_notes,
 )
 from swarmlab.experiment.runs import RunResult
+from swarmlab.experiment.sweep import SweepReport
 from swarmlab.experiment.trial import TrialReport
 from swarmlab.page import Scene, page_html
 
 if TYPE_CHECKING:
     from matplotlib.figure import Figure
 
+#: Number of arms with a Gantt chart.
+_MOST_CHARTS = 4
+_FIGURES = "<th class=number>baseline<th class=number>candidate<th class=number>change<th>verdict"
 _STYLE = """
 :root { color-scheme: light dark; --ink: #22272e; --faint: #b3bac4; --paper: #ffffff; --card: #f5f6f8;
   --better: #1f7d44; --worse: #c23030; --inconclusive: #94650a; --same: #66707d; }
@@ -38,6 +44,11 @@ code { font: 13px/1.5 ui-monospace, monospace; overflow-wrap: anywhere; }
   margin: 1rem 0 .5rem calc(50% - min(50vw - 1.5rem, 44rem)); border: 1px solid var(--faint); border-radius: .5rem; }
 .plot { background: var(--card); border-radius: .5rem; padding: .75rem; margin: .5rem 0; overflow-x: auto; }
 .plot svg { display: block; width: 100%; min-width: 36rem; height: auto; }
+.gantt canvas { display: block; width: 100%; cursor: crosshair; touch-action: pan-y; }
+.gantt .bar { display: flex; flex-wrap: wrap; gap: .4rem; align-items: center; font-size: 13px; }
+.gantt .bar span span { margin-left: .6rem; padding-left: .25rem; border-left: .9rem solid; white-space: nowrap; }
+.gantt .title { margin: .75rem 0 .25rem; white-space: nowrap; overflow: hidden; text-overflow: ellipsis; }
+.gantt output { margin-left: 1rem; }
 .table { overflow-x: auto; margin: 0 0 1.25rem; }
 table { border-collapse: collapse; width: 100%; font-variant-numeric: tabular-nums; }
 th, td { text-align: left; padding: .3rem .75rem .3rem 0; border-bottom: 1px solid var(--faint); white-space: nowrap; }
@@ -62,24 +73,79 @@ def html_report(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResu
         outcomes: {arm: {seed: result}}
         scene: What the picture plays, or why there is none.
     """
-    baseline = report.plan.arms[0].name
-    title = " and ".join(comparison.candidate for comparison in report.comparisons[:3])
-    if len(report.comparisons) > 3:
-        title = f"{len(report.comparisons)} candidates"
-    heading = f"{escape(title)} against {escape(baseline)}: {_verdict_html(report.verdict)}"
-    sentences = [escape(comparison.summary) for comparison in report.comparisons]
-    one = len(sentences) == 1
+    return to_document(f"{_title(report)}: {report.verdict}", _body(report, outcomes, scene))
+
+
+def sweep_html(sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, RunResult]]]) -> str:
+    """Return the page of several workloads: their judged metrics, then each report without its playable picture."""
+    title, rows = f"{_title(sweep.reports[0])} on {len(sweep.reports)} workloads", sweep.rows
+    cells = "".join(
+        f"<tr><td>{escape(effect.metric)}<td>{escape(candidate)}<td>{escape(workload)}{_figures(effect)}"
+        for workload, candidate, effect in rows
+    )
+    body = [
+        f"<h1>{escape(title)}: {_verdict_html(sweep.verdict)}</h1>",
+        "<p class=note>The worst verdict counts. Each workload is a comparison with its own confidence.</p>",
+        _missing_plots() or (_plot(plots.plot_sweep(sweep)) if rows else ""),
+        f"<div class=table><table><tr><th>metric<th>candidate<th>workload{_FIGURES}{cells}</table></div>",
+    ]
+    for name, report, runs in zip(sweep.workloads, sweep.reports, outcomes, strict=True):
+        summary = f"<summary>{escape(name)}: {_verdict_html(report.verdict)}</summary>"
+        body += [f"<details>{summary}", *_body(report.for_readers(), runs, ""), "</details>"]
+    return to_document(f"{title}: {sweep.verdict}", body)
+
+
+def jobs_html(runs: Mapping[str, RunResult]) -> str:
+    """Return a page with the Gantt charts and the waits of {name: run with jobs}."""
+    title = f"Jobs of {' and '.join(runs)}"
+    waits = _missing_plots() or _plot(plots.plot_waits({name: [run] for name, run in runs.items()}))
+    return to_document(title, [f"<h1>{escape(title)}</h1>", gantt_html(runs), "<h2>Waits</h2>", waits])
+
+
+def _title(report: TrialReport) -> str:
+    names = [comparison.candidate for comparison in report.comparisons]
+    return f"{f'{len(names)} candidates' if len(names) > 3 else ' and '.join(names)} against {report.plan.arms[0].name}"
+
+
+def _missing_plots() -> str:
+    """Return a note if matplotlib is missing."""
     try:
         plots.require_matplotlib()
-        missing = ""
     except api.Unsupported as error:
-        missing = f"<p class=note>{escape(str(error))}</p>"
+        return f"<p class=note>{escape(str(error))}</p>"
+    return ""
+
+
+def _jobs(outcomes: Mapping[str, Mapping[int, RunResult]], *, drawn: bool) -> list[str]:
+    """Return the Gantt charts of one seed, and the waits at the seeds that have jobs in all arms."""
+    arms = {arm: runs for arm, runs in outcomes.items() if any(run.jobs for run in runs.values())}
+    seeds = sorted(
+        set.intersection(*({seed for seed in runs if runs[seed].jobs} for runs in arms.values())) if arms else ()
+    )
+    if not seeds:
+        return []
+    charted = dict(
+        islice(((arm, runs[seeds[0]]) for arm, runs in arms.items() if runs[seeds[0]].periods), _MOST_CHARTS)
+    )
+    parts = [f"<h2>Jobs at seed {seeds[0]}</h2>", gantt_html(charted)] if charted else []
+    if drawn:
+        waits = plots.plot_waits({arm: [runs[seed] for seed in seeds] for arm, runs in arms.items()})
+        parts += [f"<h2>Waits at {api.count_of(len(seeds), 'seed')}</h2>", _plot(waits)]
+    return parts
+
+
+def _body(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: Scene | str) -> list[str]:
+    heading = f"{escape(_title(report))}: {_verdict_html(report.verdict)}"
+    sentences = [escape(comparison.summary) for comparison in report.comparisons]
+    one = len(sentences) == 1
+    missing = _missing_plots()
     # Runs of another version may have no series.
     runs = {arm: drawn for arm, found in outcomes.items() if (drawn := [run for run in found.values() if run.at])}
     body = [
         f"<h1>{sentences[0] if one else heading}</h1>",
         *(f"<p>{sentence}</p>" for sentence in sentences if not one),
         _picture(scene),
+        *_jobs(outcomes, drawn=not missing),
         f"<h2>{heading}</h2>" if one else "",
         f"<p><code>{escape(describe_conditions(report))}</code></p>",
         missing,
@@ -95,8 +161,7 @@ def html_report(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResu
             f"<h2>Tasks on each node</h2><p class=note>At seed {seed}. Of large clusters, only some nodes.</p>",
             _plot(plots.plot_heat_maps(firsts)),
         ]
-    body += [_failures(report), _about(report)]
-    return to_document(f"{title} against {baseline}: {report.verdict}", body)
+    return [*body, _failures(report), _about(report)]
 
 
 def to_document(title: str, body: Sequence[str]) -> str:
@@ -150,16 +215,14 @@ def _section(
 
 
 def _table(effects: Sequence[MetricChange]) -> str:
-    rows = [
-        f"<tr><td>{escape(effect.metric)}<td>{effect.better}<td class=number>{format_number(effect.baseline)}"
-        f"<td class=number>{format_number(effect.candidate)}<td class=number>{escape(format_change(effect))}"
-        f"<td>{_verdict_html(effect.verdict)}"
-        for effect in effects
-    ]
-    head = (
-        "<tr><th>metric<th>better<th class=number>baseline<th class=number>candidate<th class=number>change<th>verdict"
-    )
-    return f"<div class=table><table>{head}\n{chr(10).join(rows)}</table></div>"
+    rows = "\n".join(f"<tr><td>{escape(effect.metric)}<td>{effect.better}{_figures(effect)}" for effect in effects)
+    return f"<div class=table><table><tr><th>metric<th>better{_FIGURES}\n{rows}</table></div>"
+
+
+def _figures(effect: MetricChange) -> str:
+    """Return the cells below `_FIGURES`."""
+    texts = (format_number(effect.baseline), format_number(effect.candidate), escape(format_change(effect)))
+    return "".join(f"<td class=number>{text}" for text in texts) + f"<td>{_verdict_html(effect.verdict)}"
 
 
 def _plot(figure: "Figure") -> str:

@@ -32,6 +32,12 @@ def markdown_of(report: TrialReport, limit: int = LIMIT) -> str:
     return text.encode(errors="backslashreplace")[: limit - 5].decode(errors="ignore") + " ...\n"
 
 
+def markdown_of_all(reports: Sequence[TrialReport]) -> str:
+    """Return the reports of several workloads as one comment."""
+    first, *others = (markdown_of(report, LIMIT // len(reports)) for report in reports)
+    return "".join([first, *(text.removeprefix(MARKER) for text in others)])
+
+
 def _text(report: TrialReport, *, details: bool, rows: int | None) -> str:
     lines = [MARKER, f"### {SIGNS[report.verdict]} {_headline(report)}", ""]
     for comparison in report.comparisons:

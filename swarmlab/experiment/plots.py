@@ -11,7 +11,9 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.experiment.comparison import BETTER, INCONCLUSIVE, WORSE, Comparison, MetricChange
+from swarmlab.experiment.gantt import MOST_PERIODS, gantt_resource, stack_periods
 from swarmlab.experiment.runs import RunResult
+from swarmlab.experiment.sweep import SweepReport
 
 if TYPE_CHECKING:
     from matplotlib.axes import Axes
@@ -26,6 +28,12 @@ VERDICTS = {BETTER: "#2a9d57", WORSE: "#d64545", INCONCLUSIVE: "#c98a0c"}
 RESOLUTION = 130
 #: Maximum number of metrics in a plot of distributions.
 ROWS = 12
+#: Maximum number of steps of a distribution, and of boxes that are drawn as vectors.
+_POINTS = 2000
+#: Styles of lines, for print without colours.
+_LINES = ("-", "--", "-.", ":")
+#: {seconds: label on an axis of waits}
+_WAITS = {0: "0", 1: "1 s", 10: "10 s", 60: "1 min", 600: "10 min", 3600: "1 h", 86_400: "1 d", 864_000: "10 d"}
 
 
 _STYLE: Any = {
@@ -43,6 +51,10 @@ _STYLE: Any = {
     "grid.alpha": 0.5,
     "legend.labelcolor": INK,
     "text.color": INK,
+    # Names from users may have dollar signs.
+    "text.parse_math": False,
+    # Publishers refuse the default, fonts of type 3.
+    "pdf.fonttype": 42,
     "xtick.color": INK,
     "ytick.color": INK,
     "svg.fonttype": "none",
@@ -201,6 +213,84 @@ def plot_distributions(comparison: Comparison, arms: Mapping[str, Mapping[int, R
         axis.set_title(name, loc="left", fontsize=8)
         axis.set_xticks([0, 1], ["baseline", "candidate"])
         axis.set_xlim(-0.5, 1.5)
+    return figure
+
+
+@_styled
+def plot_waits(arms: Mapping[str, Sequence[RunResult]]) -> "Figure":
+    """Plot the cumulative distribution of the waits after the warm-up. Jobs without a start keep it below 100 %."""
+    figure, [axis] = _figure(6.0, 2.8)
+    axis.set_xscale("symlog", linthresh=1, linscale=0.5)
+    longest = 10.0
+    for place, (arm, runs) in enumerate(arms.items()):
+        jobs = [job for run in runs for job in run.jobs if job.arrival_seconds >= run.run.warmup / 1e9]
+        waits = np.sort([job.start_seconds - job.arrival_seconds for job in jobs if job.start_seconds is not None])
+        shown = np.unique(waits[np.linspace(0, len(waits) - 1, min(len(waits), _POINTS)).round().astype(int)])
+        shares = 100 * np.searchsorted(waits, shown, side="right") / max(len(jobs), 1)
+        style = _LINES[place % len(_LINES)]
+        axis.step([0, *shown], [0, *shares], style, where="post", color=ARMS[place % len(ARMS)], label=arm)
+        longest = max(longest, waits.max(initial=0))
+    ticks = {seconds: text for seconds, text in _WAITS.items() if seconds <= 1.2 * longest}
+    axis.set_xticks(list(ticks), list(ticks.values()))
+    axis.minorticks_off()
+    axis.set(xlim=(0, 1.2 * longest), ylim=(0, 101), xlabel="wait", ylabel="jobs with at most this wait, %")
+    axis.legend(loc="lower right", frameon=False)
+    return figure
+
+
+@_styled
+def plot_gantt(arms: Mapping[str, RunResult]) -> "Figure":
+    """Plot a box for each period of a job, as high as its CPUs or GPUs. A job has the same colour in all arms."""
+    from matplotlib.collections import PolyCollection
+
+    first = next(iter(arms.values()))
+    resource, (unit, word) = gantt_resource(first), _clock(first)
+    figure, axes = _figure(9.0, 1.9 * len(arms) + 0.4, len(arms))
+    for axis, (arm, run) in zip(axes, arms.items(), strict=True):
+        number = {job.job: place for place, job in enumerate(run.jobs)}
+        corners, colours = [], []
+        for period, bottom, height in stack_periods(run.periods, resource):
+            left, right, top = period.start_seconds / unit, period.end_seconds / unit, bottom + height
+            corners.append(((left, bottom), (right, bottom), (right, top), (left, top)))
+            colours.append(ARMS[number[period.job] % len(ARMS)])
+        is_large = len(corners) > _POINTS
+        edge = 0.0 if is_large else 0.3
+        axis.add_collection(PolyCollection(corners, fc=colours, ec="white", linewidths=edge, rasterized=is_large))
+        if axis is not axes[0]:
+            axis.sharex(axes[0])
+        cut = f", the first {MOST_PERIODS:,} starts" if len(run.periods) > MOST_PERIODS else ""
+        axis.set_title(arm + cut, loc="left")
+        axis.set_ylabel(f"{resource[:3].upper()}s")
+        axis.grid(visible=False)
+    for axis in axes:
+        axis.margins(0)
+        axis.autoscale_view()
+    axes[-1].set_xlabel(f"virtual time in {word}")
+    return figure
+
+
+@_styled
+def plot_sweep(sweep: SweepReport) -> "Figure":
+    """Plot the mean of each judged metric over the workloads, with a line for each arm."""
+    #: {metric: {arm: {place of the workload: value}}}
+    values: dict[str, dict[str, dict[int, float]]] = {}
+    names = [arm.name for arm in sweep.reports[0].plan.arms]
+    for workload, candidate, effect in sweep.rows:
+        for arm, value in ((names[0], effect.baseline), (candidate, effect.candidate)):
+            values.setdefault(effect.metric, {}).setdefault(arm, {})[sweep.workloads.index(workload)] = value
+    metrics = list(values)[:ROWS]
+    columns = min(3, len(metrics))
+    rows = -(-len(metrics) // columns)
+    figure, axes = _figure(9.0, 2.8 * rows, rows, columns)
+    for axis in axes[len(metrics) :]:
+        axis.set_axis_off()
+    labels = [name if len(name) <= 24 else f"...{name[-21:]}" for name in sweep.workloads]
+    for axis, metric in zip(axes, metrics, strict=False):
+        for arm, points in values[metric].items():
+            axis.plot(list(points), list(points.values()), "o-", color=ARMS[names.index(arm) % len(ARMS)], label=arm)
+        axis.set_title(metric, loc="left")
+        axis.set_xticks(range(len(labels)), labels, rotation=20, ha="right")
+    axes[0].legend(frameon=False)
     return figure
 
 

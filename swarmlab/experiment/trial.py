@@ -1,6 +1,6 @@
 """Runs a comparison of arms, from the first seed to the verdict and the sentence that explains it."""
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -18,7 +18,7 @@ from swarmlab.experiment.comparison import (
     compare_arms,
     interim_looks,
 )
-from swarmlab.experiment.measures import find_metric, metric_info
+from swarmlab.experiment.measures import ADVISORY, find_metric, metric_info
 from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult
 
 if TYPE_CHECKING:
@@ -59,6 +59,19 @@ class FailedSeed(api.Value, frozen=True, kw_only=True):
     error: str
 
 
+class SeedMetrics(api.Value, frozen=True, kw_only=True):
+    """Metrics of one run, without those that depend on the machine."""
+
+    arm: str
+    seed: int
+    metrics: Mapping[str, float]
+
+
+def worst_verdict(verdicts: Iterable[str]) -> str:
+    """Return the verdict that counts for several candidates or workloads."""
+    return min(verdicts, key=(WORSE, INCONCLUSIVE, SAME, BETTER).index)
+
+
 class TrialReport(api.Value, frozen=True, kw_only=True):
     """Result of a comparison."""
 
@@ -67,6 +80,8 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
     verdict: str
     comparisons: tuple[Comparison, ...]
     failures: tuple[FailedSeed, ...] = ()
+    #: The successful runs, by arm and seed.
+    runs: tuple[SeedMetrics, ...] = ()
     #: Number of seeds that were run.
     seeds: int
     #: Whether the user stopped it.
@@ -120,7 +135,7 @@ class Trial:
                 jobs = [self._job(arm, seed) for seed in seeds for arm in plan.arms if arm.name not in ended]
                 for job, result in backend.results(jobs):
                     self._check(result)
-                    self.results[job.arm][job.run.seed] = result
+                    self.results[job.arm][job.run.seed] = self._without_unused_rows(result)
                     done += 1
                     if progress is not None:
                         progress(done / total)
@@ -139,6 +154,12 @@ class Trial:
             self._interrupted = True
             return self.report()
         return report
+
+    def _without_unused_rows(self, result: RunResult | FailedRun) -> RunResult | FailedRun:
+        """Drop the rows that no report shows. Those of a long log would take gigabytes for all seeds."""
+        if isinstance(result, FailedRun) or result.run.seed == self.plan.first_seed:
+            return result
+        return replace(result, periods=(), jobs=() if self.plan.same_tasks else result.jobs)
 
     def _can_compare(self, ended: Collection[str]) -> bool:
         """Return whether the baseline and a candidate still run."""
@@ -165,16 +186,20 @@ class Trial:
         plan = self.plan
         baseline, *candidates = plan.arms
         comparisons = tuple(self._compare(baseline, arm, len(candidates)) for arm in candidates)
-        ranks = {"worse": 0, INCONCLUSIVE: 1, "same": 2, "better": 3}
         return TrialReport(
             plan=plan,
-            verdict=min((comparison.verdict for comparison in comparisons), key=lambda word: ranks[word]),
+            verdict=worst_verdict(comparison.verdict for comparison in comparisons),
             comparisons=comparisons,
             failures=tuple(
                 FailedSeed(arm=arm.name, seed=seed, error=result.error)
                 for arm in plan.arms
                 for seed, result in sorted(self.results[arm.name].items())
                 if isinstance(result, FailedRun)
+            ),
+            runs=tuple(
+                SeedMetrics(arm=arm.name, seed=seed, metrics=_comparable_metrics(run))
+                for arm in plan.arms
+                for seed, run in self.outcomes(arm.name).items()
             ),
             seeds=len({seed for results in self.results.values() for seed in results}),
             interrupted=self._interrupted,
@@ -212,6 +237,10 @@ class Trial:
         """Return the number of pairs at each analysis, without failed seeds. The last one is the current number."""
         found = [sum(seed < self.plan.first_seed + count for seed in seeds) for count in self._analyses]
         return sorted({*found, len(seeds)} - {0})
+
+
+def _comparable_metrics(run: RunResult) -> dict[str, float]:
+    return {name: float(value) for name, value in sorted(run.metrics.items()) if name not in ADVISORY}
 
 
 #: Maximum number of metrics in the sentence. The tables have the others.

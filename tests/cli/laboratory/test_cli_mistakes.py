@@ -31,7 +31,7 @@ def mine(tmp_path):
 @pytest.mark.parametrize(
     "line",
     [
-        "ab --workload a --workload b",
+        "ab --cluster a --cluster b",
         "sim run --seed 1 --seed=2",
         "sim run -o json --format yaml",
         "sim run --output a --output b",

@@ -3,6 +3,7 @@
 import argparse
 
 from swarmlab.cli.exit_codes import Exit, UsageError
+from swarmlab.cli.laboratory.ab.sweeps import parameter_points, swept_workloads
 from swarmlab.cli.laboratory.export_flags import add_grafana, export_labels
 from swarmlab.cli.parser import Parser, add_limits, add_preemption_cost, add_results, count, percentage, positive, span
 
@@ -27,8 +28,10 @@ def ab_arguments(parser: Parser) -> None:
         "MACHINES",
         "machines, such as 20x8cpu/32GiB, or a trace with machines (default: the machines of the workload)",
     )
-    parser.value(
-        "--workload", "TRACE", "trace, generator or scenario (default: mixed tasks for 10 minutes; with a queue, jobs)"
+    parser.many(
+        "--workload",
+        "TRACE",
+        "trace, generator or scenario; if repeated, a comparison for each (default: mixed tasks; with a queue, jobs)",
     )
     parser.value("--warmup", "DURATION", "measure only after this virtual time (default 0)", span)
     parser.value("--horizon", "DURATION", "end the runs at this virtual time (default: the end of the workload)", span)
@@ -38,7 +41,10 @@ def ab_arguments(parser: Parser) -> None:
     parser.many("--baseline-set", "KEY=VALUE", "parameter of the baseline only; may be repeated")
     parser.many("--candidate-set", "KEY=VALUE", "parameter of the candidates only; may be repeated")
     parser.many(
-        "--sweep", "KEY=V,V,...", "run a candidate for each value of a parameter; if repeated, for each combination"
+        "--sweep",
+        "KEY=V,V,...",
+        "run a candidate for each value of a parameter, or a comparison for each value of {KEY} in --workload or "
+        "--cluster; if repeated, for each combination",
     )
     parser.many("--plugin", "NAME|FILE", "plugin for baseline and candidates; may be repeated")
     parser.many("--baseline-plugin", "NAME|FILE", "plugin for the baseline only; may be repeated")
@@ -69,9 +75,12 @@ def ab_arguments(parser: Parser) -> None:
     parser.value("--jobs", "N", "number of processes (default: one for each processor)", positive)
     parser.value("--backend", BACKENDS, "local (processes on this machine) or ray (a Ray cluster) (default local)")
     parser.value("--markdown", "FILE", "write a report for a pull request to this file")
-    parser.value("--html", "FILE", "write a page with the verdict, a playable picture and plots to this file")
+    parser.value(
+        "--html", "FILE", "write a page with the verdict, a playable picture or Gantt chart, and plots to this file"
+    )
     parser.value("--junit", "FILE", "write the verdicts as JUnit test results to this file")
     parser.value("--json", "FILE", "write the output of -o json to this file")
+    parser.value("--csv", "FILE", "write the metrics of each run to this file, a row for each workload, arm and seed")
     parser.value("--openmetrics", "FILE", "write the metrics of all runs for Prometheus to this file")
     add_grafana(parser)
     parser.many(
@@ -87,16 +96,17 @@ def ab_arguments(parser: Parser) -> None:
 def _check(options: argparse.Namespace) -> None:
     ways = (
         "candidate",
-        "sweep",
         *(f"{arm}_{way}" for arm in ("baseline", "candidate") for way in ("set", "plugin", "queue", "ref")),
     )
-    if not any(getattr(options, way) for way in ways):
+    if not any(getattr(options, way) for way in ways) and parameter_points(options) == [{}]:
         raise UsageError(
             "nothing to compare; add --candidate NAME or FILE:CLASS, or another difference such as --sweep",
             "swarmlab ab",
         )
     if export_labels(options, "arm", "title") and not (options.openmetrics or options.grafana):
         raise UsageError("--export-label needs --openmetrics or --grafana", "swarmlab ab")
+    if (options.openmetrics or options.grafana) and len(swept_workloads(options)) > 1:
+        raise UsageError("--openmetrics and --grafana show one comparison, wanted: one workload", "swarmlab ab")
     if options.preemption_cost is not None and not (options.queue or options.baseline_queue or options.candidate_queue):
         raise UsageError("--preemption-cost needs a queue", "swarmlab ab")
     if options.queue and options.baseline_queue and options.candidate_queue:

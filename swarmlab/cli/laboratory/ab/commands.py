@@ -1,21 +1,23 @@
 """`ab`: compares strategies on the same workload, with a verdict."""
 
 import argparse
-import itertools
 import json
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit, UsageError
+from swarmlab.cli.laboratory.ab.sweeps import SweptWorkload, parameter_points, swept_workloads
 from swarmlab.cli.laboratory.export_flags import export_labels
 from swarmlab.cli.laboratory.grafana_folder import prepare_folder, print_link, store_run
 from swarmlab.cli.output.formats import output_file, plain, print_line, progress_bar, show, show_data, write_file
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import labels, limits_of
+from swarmlab.edges.terminal import printable
 from swarmlab.experiment.backends import create_backend
 from swarmlab.experiment.comparison import (
     BETTER,
@@ -38,8 +40,9 @@ from swarmlab.experiment.report_text import (
     reader_notes,
 )
 from swarmlab.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, NO_COST, Arm, CandidateLimits, Run, name_arms
-from swarmlab.experiment.trial import Trial, TrialPlan, TrialReport
-from swarmlab.traces.sources import is_recorded, window_length
+from swarmlab.experiment.sweep import SweepReport, SweepRow, runs_csv
+from swarmlab.experiment.trial import Trial, TrialPlan, TrialReport, worst_verdict
+from swarmlab.traces.sources import is_recorded, is_scenario, open_machines, open_trace, window_length
 
 if TYPE_CHECKING:
     from swarmlab.experiment.run_series import RunSeries
@@ -50,7 +53,7 @@ CLUSTER = "20x8cpu/32GiB"
 WORKLOAD = "poisson:rate=1/s,span=10m,lifetime=exponential:2m,cpu=choice:0.5:1:2,memory=choice:1GiB:2GiB:8GiB"
 SEEDS = 30
 #: Flags that write a report to a file.
-FILES = ("markdown", "html", "junit", "json")
+FILES = ("markdown", "html", "junit", "json", "csv")
 #: {verdict: its colour}
 _STYLES = {BETTER: "green", "kept": "green", WORSE: "red", "failed": "red", INCONCLUSIVE: "yellow", SAME: "dim"}
 
@@ -68,6 +71,15 @@ CANDIDATES: tuple[Column[Comparison], ...] = (
     Column("VERDICT", lambda comparison: comparison.verdict, style=lambda text: _STYLES.get(text, "")),
     Column("WHY", lambda comparison: comparison.reason, fold=True),
 )
+SWEEP: tuple[Column[SweepRow], ...] = (
+    Column("METRIC", lambda row: row.effect.metric),
+    Column("CANDIDATE", lambda row: row.candidate),
+    Column("WORKLOAD", lambda row: row.workload, fold=True),
+    Column("BASE", lambda row: format_number(row.effect.baseline)),
+    Column("NEW", lambda row: format_number(row.effect.candidate)),
+    Column("CHANGE", lambda row: format_change(row.effect)),
+    Column("VERDICT", lambda row: row.effect.verdict, style=lambda text: _STYLES.get(text, "")),
+)
 GATES: tuple[Column[GateFigure], ...] = (
     Column("GATE", lambda figure: figure.gate.text),
     Column("VERDICT", lambda figure: figure.verdict, style=lambda text: _STYLES.get(text, "")),
@@ -76,8 +88,12 @@ GATES: tuple[Column[GateFigure], ...] = (
 
 
 def ab(options: argparse.Namespace) -> int:
-    """Run all arms; the exit code is the verdict."""
-    plan = _plan(options)
+    """Run all arms on each workload; the exit code is the verdict."""
+    workloads = swept_workloads(options)
+    arms, aim = _arms(options)
+    plans = [_plan(options, workload, arms, aim) for workload in workloads]
+    for plan in plans[1:]:
+        _check_input(plan.setting)
     files = {name: output_file(f"--{name}", getattr(options, name)) for name in FILES}
     series_file = output_file("--openmetrics", options.openmetrics)
     if options.grafana:
@@ -86,55 +102,84 @@ def ab(options: argparse.Namespace) -> int:
         from swarmlab.cli.laboratory.sim.results import can_draw
 
         can_draw()  # Warns now that the page will have no plots.
-    trial = Trial(plan, _versions(plan))
-    backend = create_backend(options.backend or "local", options.jobs)
-    try:
-        with progress_bar(f"{' / '.join(arm.name for arm in plan.arms)}"[:40], quiet=bool(options.quiet)) as progress:
-            report = trial.run(backend, progress)
-    finally:
-        backend.close()
-    from swarmlab.cli.main import version
-
-    report = replace(report, command=options.line, version=version())
+    trials, reports = _run_trials(plans, options)
+    names = tuple(workload.name or plan.setting.workload for workload, plan in zip(workloads, plans, strict=True))
+    verdict = worst_verdict(report.verdict for report in reports)
+    sweep = SweepReport(verdict=verdict, workloads=names[: len(reports)], reports=tuple(reports))
+    result = sweep if len(plans) > 1 else reports[0]
     try:
         for name, path in files.items():
             if path is not None:
-                write_file(f"--{name}", path, _report_text(name, report, trial))
-        series = _series(report, trial, options) if series_file or options.grafana else None
+                text = runs_csv(sweep.workloads, reports) if name == "csv" else _report_text(name, result, trials)
+                write_file(f"--{name}", path, text)
+        series = _series(reports[0], trials[0], options) if series_file or options.grafana else None
         if series is not None and series_file is not None:
             write_file("--openmetrics", series_file, "".join(series.lines()))
         if series is not None and options.grafana:
             store_run(series)
     finally:
-        _print(report, options.output)
+        if len(plans) > 1:
+            _print_sweep(sweep, options.output)
+        else:
+            _print(reports[0], options.output)
     if series is not None and options.grafana:
         print_link(series, options.output)
-    for failure in report.failures:
-        print(f"Failed: {failure.arm} at seed {failure.seed}: {failure.error}", file=sys.stderr)
-    return _exit(report, report_only=bool(options.report_only))
+    for name, report in zip(names, reports, strict=False):
+        where = f" on {name}" if len(plans) > 1 else ""
+        for failure in report.failures:
+            print(f"Failed: {failure.arm} at seed {failure.seed}{where}: {failure.error}", file=sys.stderr)
+    return _exit(sweep, report_only=bool(options.report_only))
 
 
-def _exit(report: TrialReport, *, report_only: bool) -> Exit:
+def _check_input(setting: Run) -> None:
+    """Raise the error of a workload or cluster now, not after the comparisons on earlier ones."""
+    if is_scenario(setting.workload):
+        from swarmlab.sim import load_scenario
+
+        load_scenario(Path(setting.workload))
+    else:
+        open_trace(setting.workload)
+    if setting.cluster:
+        open_machines(setting.cluster)
+
+
+def _run_trials(plans: Sequence[TrialPlan], options: argparse.Namespace) -> tuple[list[Trial], list[TrialReport]]:
+    """Run the plans one after the other, until Ctrl-C."""
+    from swarmlab.cli.main import version
+
+    versions, trials, reports = _versions(plans[0]), list[Trial](), list[TrialReport]()
+    backend = create_backend(options.backend or "local", options.jobs)
+    try:
+        for plan in plans:
+            trials.append(Trial(plan, versions))
+            with progress_bar(" / ".join(arm.name for arm in plan.arms)[:40], quiet=bool(options.quiet)) as progress:
+                reports.append(replace(trials[-1].run(backend, progress), command=options.line, version=version()))
+            if reports[-1].interrupted:
+                break
+    finally:
+        backend.close()
+    return trials, reports
+
+
+def _exit(sweep: SweepReport, *, report_only: bool) -> Exit:
     """Return the exit code: an interruption or a failed run comes before the verdict."""
-    if report.interrupted:
+    if sweep.reports[-1].interrupted:
         return Exit.INTERRUPTED
-    if report.failures:
+    if any(report.failures for report in sweep.reports):
         return Exit.INVALID
     if report_only:
         return Exit.OK
-    return {WORSE: Exit.ERROR, INCONCLUSIVE: Exit.INCONCLUSIVE}.get(report.verdict, Exit.OK)
+    return {WORSE: Exit.ERROR, INCONCLUSIVE: Exit.INCONCLUSIVE}.get(sweep.verdict, Exit.OK)
 
 
-def _plan(options: argparse.Namespace) -> TrialPlan:
-    cluster, workload = options.cluster or "", options.workload or ""
+def _plan(options: argparse.Namespace, swept: SweptWorkload, arms: tuple[Arm, ...], aim: str) -> TrialPlan:
+    _, workload, cluster = swept
     if not workload:
         if cluster:
             raise UsageError("--cluster needs --workload", "swarmlab ab")
-        has_queue = options.queue or options.baseline_queue or options.candidate_queue
-        cluster, workload = (JOB_CLUSTER, JOB_WORKLOAD) if has_queue else (CLUSTER, WORKLOAD)
+        cluster, workload = (JOB_CLUSTER, JOB_WORKLOAD) if any(arm.queue for arm in arms) else (CLUSTER, WORKLOAD)
     if options.windows and not is_recorded(workload):
         raise UsageError("--windows needs a --workload with recorded tasks; for others, use --seeds", "swarmlab ab")
-    arms, aim = _arms(options)
     rules = ComparisonRules(
         measures=parse_measures(options.metric),
         gates=tuple(parse_gate(text) for text in options.gate),
@@ -188,7 +233,7 @@ def _arms(options: argparse.Namespace) -> tuple[tuple[Arm, ...], str]:
         )
         for strategy in options.candidate or [baseline.strategy]
         for queue in options.candidate_queue or [options.queue or ""]
-        for point in _points(options.sweep)
+        for point in parameter_points(options)
     ]
     arms = name_arms([baseline, *candidates])
     aims = [_load_aim(arm, limits_of(options)) for arm in arms if not arm.ref]
@@ -207,17 +252,6 @@ def _load_aim(arm: Arm, limits: CandidateLimits) -> str:
         return host.strategy.aim
 
 
-def _points(sweeps: Sequence[str]) -> list[Mapping[str, str]]:
-    """Return all combinations of the values of `KEY=V,V,...`; a single empty one without --sweep."""
-    axes = []
-    for text in sweeps:
-        key, sign, values = text.partition("=")
-        if not key or not sign or not all(values.split(",")):
-            raise UsageError(f"--sweep: {text!r}, wanted: KEY=VALUE,VALUE,...", "swarmlab ab")
-        axes.append([(key, value) for value in values.split(",")])
-    return [dict(point) for point in itertools.product(*axes)]
-
-
 def _versions(plan: TrialPlan) -> "dict[str, CodeVersion]":
     """Check out the versions of --baseline-ref and --candidate-ref; return {arm: version}."""
     refs = sorted({arm.ref for arm in plan.arms if arm.ref})
@@ -232,24 +266,28 @@ def _versions(plan: TrialPlan) -> "dict[str, CodeVersion]":
     return {arm.name: found[arm.ref] for arm in plan.arms if arm.ref}
 
 
-def _report_text(name: str, report: TrialReport, trial: Trial) -> str:
-    """Return the text of the file that a flag of `FILES` names."""
+def _report_text(name: str, result: TrialReport | SweepReport, trials: Sequence[Trial]) -> str:
+    """Return the text of the report that a flag of `FILES` names."""
     if name == "json":
-        return json.dumps(plain(report), ensure_ascii=False, indent=2) + "\n"
-    report = report.for_readers()
+        return json.dumps(plain(result), ensure_ascii=False, indent=2) + "\n"
+    reports = [report.for_readers() for report in (result.reports if isinstance(result, SweepReport) else [result])]
     if name == "markdown":
-        from swarmlab.experiment.markdown import markdown_of
+        from swarmlab.experiment.markdown import markdown_of_all
 
-        return markdown_of(report)
+        return markdown_of_all(reports)
     if name == "junit":
         from swarmlab.experiment.junit import junit_report
 
-        return junit_report(report)
-    outcomes = {arm.name: trial.outcomes(arm.name) for arm in report.plan.arms}
-    from swarmlab.experiment.html_report import html_report
+        return junit_report(*reports)
+    outcomes = [{arm.name: trial.outcomes(arm.name) for arm in trial.plan.arms} for trial in trials]
+    from swarmlab.experiment.html_report import html_report, sweep_html
     from swarmlab.experiment.run_scenes import trial_scene
 
-    return html_report(report, outcomes, trial_scene(report, outcomes))
+    if isinstance(result, SweepReport):
+        return sweep_html(result, outcomes)
+    # Jobs have a Gantt chart in place of the scene.
+    has_jobs = any(run.periods for runs in outcomes[0].values() for run in runs.values())
+    return html_report(reports[0], outcomes[0], "" if has_jobs else trial_scene(reports[0], outcomes[0]))
 
 
 def _series(report: TrialReport, trial: Trial, options: argparse.Namespace) -> "RunSeries":
@@ -266,6 +304,19 @@ def _series(report: TrialReport, trial: Trial, options: argparse.Namespace) -> "
     if options.grafana:
         series.shift_into_the_past()
     return series
+
+
+def _print_sweep(sweep: SweepReport, output: str) -> None:
+    pairs = list(zip(sweep.workloads, sweep.reports, strict=True))
+    lines = (f"{one.candidate} on {name}: {one.verdict}" for name, report in pairs for one in report.comparisons)
+    if not show_data(lines, sweep, output):
+        for name, report in pairs:
+            print(f"== {printable(name)}")
+            _print(report, output)
+            print()
+        print("== all workloads")
+        show(sweep.rows, SWEEP, output=output)
+        print(f"\nverdict: {sweep.verdict} (the worst of {len(pairs)} comparisons, each with its own confidence)")
 
 
 def _print(report: TrialReport, output: str) -> None:

@@ -94,7 +94,8 @@ def soak_arguments(parser: Parser) -> None:
 def show_arguments(parser: Parser) -> None:
     """DIR is a folder that 'sim run --output DIR' wrote. The command also draws plots of the metrics over time and
     of the tasks on each node. Several runs are shown side by side.
-    --page and --html repeat the runs, and play them.
+    --page and --html repeat the runs, and play them. For jobs, there are also plots of their waits and a Gantt
+    chart, and --html shows these.
     """
     parser.argument("directories", "DIR", "folder with the results of a run", "+")
     parser.value("--into", "DIR", "write the plots to this folder (default: the first DIR)")

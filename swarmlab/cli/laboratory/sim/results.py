@@ -11,7 +11,7 @@ from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.scene_page import show_page, wants_page
 from swarmlab.cli.laboratory.sim.commands import format_figure
-from swarmlab.cli.output.formats import print_line, show_data
+from swarmlab.cli.output.formats import print_line, show_data, write_file
 from swarmlab.cli.output.formats import show as show_rows
 from swarmlab.cli.output.table import Column
 
@@ -25,6 +25,12 @@ def show(options: argparse.Namespace) -> int:
 
     paths = [Path(text) for text in options.directories]
     runs = {str(path): load(path) for path in paths}
+    if wants_page(options) and options.html and all(run.periods for run in runs.values()):
+        from swarmlab.experiment.html_report import jobs_html
+
+        write_file("--html", Path(options.html), jobs_html(_by_strategy(runs)))
+        print_line(f"written: {options.html}; open it in a browser")
+        return Exit.OK
     if wants_page(options):
         return _play(_by_strategy(runs), options)
     # Before the output, so that the plots exist even if its reader closes the pipe early.
@@ -124,6 +130,9 @@ def _draw(runs: Mapping[str, "RunResult"], folder: Path, picture: str) -> list[P
         "over-time": plots.plot_over_time({name: [run] for name, run in drawn.items()}),
         "nodes": plots.plot_heat_maps(drawn),
     }
+    if with_jobs := {name: run for name, run in drawn.items() if run.periods}:
+        figures["waits"] = plots.plot_waits({name: [run] for name, run in with_jobs.items()})
+        figures["gantt"] = plots.plot_gantt(with_jobs)
     found = []
     try:
         folder.mkdir(parents=True, exist_ok=True)
