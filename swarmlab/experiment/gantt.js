@@ -132,7 +132,7 @@
 
   function describe(arm, place) {
     const [name, user, size, , end] = arm.jobs[place], periods = [...arm.periods[place]]
-    const who = `job ${name}${user && ` of ${user}`}, ${size} ${resource}`
+    const who = `job ${name}${user && ` of user ${user}`}, ${size} ${resource}`
     if (!periods.length) return `${who}: has no start here`
     const ran = duration(periods.reduce((sum, [start, stop]) => sum + stop - start, 0))
     const parts = periods.length > 1 ? ` in ${periods.length} periods` : ""

@@ -130,7 +130,8 @@ def _jobs(outcomes: Mapping[str, Mapping[int, RunResult]], *, drawn: bool) -> li
     parts = [f"<h2>Jobs at seed {seeds[0]}</h2>", gantt_html(charted)] if charted else []
     if drawn:
         waits = plots.plot_waits({arm: [runs[seed] for seed in seeds] for arm, runs in arms.items()})
-        parts += [f"<h2>Waits at {api.count_of(len(seeds), 'seed')}</h2>", _plot(waits)]
+        where = f"{len(seeds)} seeds" if len(seeds) > 1 else f"seed {seeds[0]}"
+        parts += [f"<h2>Waits at {where}</h2>", _plot(waits)]
     return parts
 
 

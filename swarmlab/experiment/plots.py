@@ -217,9 +217,9 @@ def plot_distributions(comparison: Comparison, arms: Mapping[str, Mapping[int, R
 
 
 @_styled
-def plot_waits(arms: Mapping[str, Sequence[RunResult]]) -> "Figure":
+def plot_waits(arms: Mapping[str, Sequence[RunResult]], width: float = 9.0) -> "Figure":
     """Plot the cumulative distribution of the waits after the warm-up. Jobs without a start keep it below 100 %."""
-    figure, [axis] = _figure(6.0, 2.8)
+    figure, [axis] = _figure(width, 2.8)
     axis.set_xscale("symlog", linthresh=1, linscale=0.5)
     longest = 10.0
     for place, (arm, runs) in enumerate(arms.items()):

@@ -177,7 +177,10 @@ class Arm(api.Value, frozen=True, kw_only=True):
 
 
 def name_arms(arms: Iterable[Arm]) -> tuple[Arm, ...]:
-    """Return the arms with unique names: strategy, version, and the queues and parameters in which they differ."""
+    """Return the arms with unique names: strategy, version, and the queues and parameters in which they differ.
+
+    If the strategies are equal and the queues are not, the queue stands in place of the strategy.
+    """
     arms = tuple(arms)
     common = {
         key: value for key, value in arms[0].parameters.items() if all(arm.parameters.get(key) == value for arm in arms)
@@ -185,9 +188,10 @@ def name_arms(arms: Iterable[Arm]) -> tuple[Arm, ...]:
     found: list[Arm] = []
     for arm in arms:
         own = [f"{key}={value}" for key, value in arm.parameters.items() if key not in common]
+        words = [_short(arm.strategy)]
         if arm.queue and any(other.queue != arm.queue for other in arms):
-            own.insert(0, _short(arm.queue))
-        name = " ".join([_short(arm.strategy) + (f"@{arm.ref}" if arm.ref else ""), *own])
+            words = [*(words if any(other.strategy != arm.strategy for other in arms) else ()), _short(arm.queue)]
+        name = " ".join([" ".join(words) + (f"@{arm.ref}" if arm.ref else ""), *own])
         taken = {other.name for other in found}
         number = 2
         unique = name

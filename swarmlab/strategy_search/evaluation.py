@@ -204,7 +204,7 @@ class Judge:
                 return failed(FailedRun(error=why), stage)
         metrics, new_metrics = ([judged.result.metrics for judged in runs] for runs in (old, new))
         score = score_candidate(self._task.measures or default_measures(metrics), metrics, new_metrics)
-        feedback = describe_runs(score.parts, old, new, baseline_name(self._task.baseline))
+        feedback = describe_runs(score.parts, old, new, name_arms([self._task.baseline, self._candidate])[0].name)
         return Evaluation(score=score, feedback=feedback, stage=stage, same_tasks=self._same_tasks)
 
     def _jobs(self, seeds: Sequence[int]) -> Iterator[RunJob]:
@@ -218,11 +218,6 @@ class Judge:
                     self._results[_BASELINE][seed] = stored
             if seed not in self._results[_CANDIDATE]:
                 yield RunJob(arm=_CANDIDATE, run=self._candidate.run(self._setting, seed))
-
-
-def baseline_name(baseline: Arm) -> str:
-    """Return the short name of the baseline's strategy, with that of its queue."""
-    return name_arms([baseline, replace(baseline, queue="")])[0].name
 
 
 def _describe_abandoned_jobs(baseline: RunResult, candidate: RunResult) -> str:

@@ -292,5 +292,5 @@ def test_ab_gives_each_side_its_queue(tmp_path):
     queues = ["--queue", "fcfs", "--candidate-queue", "fcfs", "--candidate-queue", "priority"]
     result = run_command([*words, *queues, "--preemption-cost", "1s", "--gate", "preemptions <= +0", "--report-only"])
     first, second = result.out.splitlines()
-    assert first == "spread fcfs (2): same"
-    assert second in ("spread priority: worse", "spread priority: inconclusive")
+    assert first == "fcfs (2): same"
+    assert second in ("priority: worse", "priority: inconclusive")

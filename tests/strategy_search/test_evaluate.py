@@ -126,7 +126,7 @@ def test_a_queue_is_scored_by_the_ends_of_jobs(tmp_path):
     found = evaluate_queue(tmp_path, "True")
     assert list(found["parts"]) == ["completion_seconds_mean", "completion_seconds_p99", "slowdown_mean"]
     assert found["parts"]["slowdown_mean"] > 0.5
-    assert "later than with best-fit fcfs" in found["feedback"]
+    assert "later than with fcfs" in found["feedback"]
 
 
 def test_a_queue_gains_nothing_by_jobs_that_it_never_starts(tmp_path):

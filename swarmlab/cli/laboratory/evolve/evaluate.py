@@ -11,7 +11,7 @@ from swarmlab.cli.parser import labels
 from swarmlab.experiment.measures import parse_measures
 from swarmlab.experiment.report_text import format_number
 from swarmlab.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, NO_COST, Arm, CandidateLimits
-from swarmlab.strategy_search.evaluation import ALL, Evaluation, EvaluationTask, baseline_name
+from swarmlab.strategy_search.evaluation import ALL, Evaluation, EvaluationTask
 from swarmlab.strategy_search.evaluation import evaluate as evaluate_candidate
 from swarmlab.strategy_search.scoring import EQUAL, ScorePart
 
@@ -41,7 +41,8 @@ def evaluate(options: argparse.Namespace) -> int:
         )
     name = found.status if found.score is None else f"{found.score.combined:.6f}"
     if not show_data([name], document_of(found), options.output):
-        _print(found, baseline_name(task.baseline), options.output)
+        baseline = task.baseline.strategy if options.strategy else task.baseline.queue
+        _print(found, baseline, options.output)
     return Exit.OK if found.status == "ok" else Exit.INVALID
 
 

@@ -131,7 +131,7 @@ def _draw(runs: Mapping[str, "RunResult"], folder: Path, picture: str) -> list[P
         "nodes": plots.plot_heat_maps(drawn),
     }
     if with_jobs := {name: run for name, run in drawn.items() if run.periods}:
-        figures["waits"] = plots.plot_waits({name: [run] for name, run in with_jobs.items()})
+        figures["waits"] = plots.plot_waits({name: [run] for name, run in with_jobs.items()}, width=4.5)
         figures["gantt"] = plots.plot_gantt(with_jobs)
     found = []
     try:
