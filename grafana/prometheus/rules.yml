@@ -57,7 +57,7 @@ groups:
           description: "`swarmlab swarm ca --rotate` creates a new one; running nodes accept it."
 
       - alert: SwarmlabTasksPending
-        expr: sum by (cluster, reason) (swarmlab_scheduler_pending_tasks) > 0
+        expr: sum by (cluster, reason) (swarmlab_scheduler_pending_tasks{reason!="turn"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

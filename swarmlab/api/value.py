@@ -44,7 +44,8 @@ class _Redacted:
 
 
 #: Codes for tasks without a node: the filter that refused most nodes, or another reason. "plugin": a plugin refused the
-#: nodes, affinity included. "queued": the scheduler has not tried to place the task yet.
+#: nodes, affinity included. "queued": the scheduler has not tried to place the task yet. "turn": its job
+#: waits in a queue.
 PendingCode = Literal[
     "ready",
     "resources",
@@ -58,6 +59,7 @@ PendingCode = Literal[
     "gang",
     "strategy",
     "queued",
+    "turn",
 ]
 #: Codes for moves that are not made. "policy": the service's labels or mode forbid it. "recent": the task is new, or
 #: its slot was moved recently. "target": the node is gone, accepts no tasks, or is flapping. "placement": the strategy

@@ -12,6 +12,7 @@ from swarmlab import api
 from swarmlab.docker_api.process import DockerTcpConfig
 from swarmlab.edges.interface_address import interface_address
 from swarmlab.plugin import DeadlineRunner, Host, with_default_plugins
+from swarmlab.plugin.host import PREEMPTION_BUDGET
 
 #: Port and address on which managers listen, as in Docker.
 PORT = 2377
@@ -46,6 +47,9 @@ class SchedulingConfig(api.Value, frozen=True, kw_only=True):
     regret_sample: float = 0.0
     parameters: Mapping[str, str] = field(default_factory=dict)
     plugins: tuple[str, ...] = ()
+    #: Name or file of the queue of jobs, and how many it may preempt in ten minutes.
+    queue: str = ""
+    preemption_budget: int = PREEMPTION_BUDGET
     #: Shadow strategies: their decisions are compared, never applied.
     shadow: tuple[str, ...] = ()
     #: How long the scheduler waits for further commits after each one.
@@ -67,6 +71,8 @@ class SchedulingConfig(api.Value, frozen=True, kw_only=True):
             mover=self.rebalance,
             yardstick="optimal" if self.regret_sample else "",
             sample=self.regret_sample,
+            queue=self.queue,
+            preemption_budget=self.preemption_budget,
         )
 
 

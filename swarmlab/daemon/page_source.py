@@ -98,7 +98,7 @@ def _tasks_of_slot(view: Snapshot, service: api.Service, slot: str) -> tuple[api
 
 def _rank_in_slot(task: api.Task) -> tuple[bool, int]:
     """The newest task that should run serves a slot."""
-    return task.desired_state <= api.TaskState.RUNNING, task.meta.created_at or 0
+    return task.desired_state <= api.TaskState.COMPLETE, task.meta.created_at or 0
 
 
 async def _last_lines(read_logs: LogReader, selector: api.LogSelector, names: Mapping[api.TaskId, str]) -> Detail:

@@ -46,7 +46,7 @@ from swarmlab.plugin import (
     hookimpl,
 )
 from swarmlab.plugin.circuit_breaker import CodeInterrupted, LimitExceeded
-from swarmlab.plugin.jobs import JobPlacer
+from swarmlab.plugin.jobs import ClusterPlacer, JobPlacer
 from swarmlab.process.message_socket import MessageSocket, OversizedMessage
 from swarmlab.process.owned_process import OwnedProcess, Program, StartProcess
 
@@ -419,7 +419,7 @@ class _ProcessConnection(PluginConnection):
             self._objects.pop(number, None)
         target, name = self._objects[call.target], call.name
         if isinstance(target, JobPlacer):
-            return getattr(target, name)(*self.decode(call.arguments, types_of(members_of(JobPlacer)[name][0])[0]))
+            return getattr(target, name)(*self.decode(call.arguments, types_of(members_of(ClusterPlacer)[name][0])[0]))
         if name in BRANCHES:
             return self._register(target.after(self.same(*self.decode(call.arguments, (BRANCHES[name],)))))
         if name == "rng":

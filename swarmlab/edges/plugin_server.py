@@ -38,7 +38,7 @@ from swarmlab.edges.plugin_wire import (
 )
 from swarmlab.plugin import API, Catalog, ClusterView, NodeTable, Option, Strategy
 from swarmlab.plugin.hook_implementations import HookFunction, collect_hook_implementations
-from swarmlab.plugin.jobs import JobPlacer
+from swarmlab.plugin.jobs import ClusterPlacer, JobPlacer, TurnReport
 from swarmlab.plugin.loading import (
     is_file,
     is_strategy,
@@ -355,7 +355,7 @@ class RemoteView(_ViewMembers):  # type: ignore[misc]
         return RemoteView(self._server, self._server.call(self.number, name, (change,), int), self._shared)
 
 
-class RemotePlacer(JobPlacer):
+class RemotePlacer(ClusterPlacer):
     """The placer of a turn, which is in the manager."""
 
     def __init__(self, server: PluginServer, number: int) -> None:
@@ -370,6 +370,22 @@ class RemotePlacer(JobPlacer):
 
     def preempt(self, job: str) -> None:
         self._server.call(self._number, "preempt", (job,), None)
+
+    def count_ends(self, job: str, running: list[str], least: int) -> int | None:
+        found: int | None = self._server.call(self._number, "count_ends", (job, running, least), int | None)
+        return found
+
+    def start_beside(self, job: str, victims: list[str], reserved: str, ending: list[str]) -> bool | None:
+        found: bool | None = self._server.call(
+            self._number, "start_beside", (job, victims, reserved, ending), bool | None
+        )
+        return found
+
+    def may_preempt(self, job: str) -> bool:
+        return bool(self._server.call(self._number, "may_preempt", (job,), bool))
+
+    def report(self, report: TurnReport) -> None:
+        self._server.call(self._number, "report", (report,), None)
 
 
 def default_memory() -> int:

@@ -9,9 +9,10 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.manager.job_labels import STOPPED
 from swarmlab.manager.moves import MOVE_FROM
 from swarmlab.manager.rebalancer.state import RESOURCE_ID, load_state, state_changes
-from swarmlab.manager.recording.frames import AnyFrame
+from swarmlab.manager.recording.frames import AnyFrame, PluginHostConfig
 from swarmlab.manager.recording.history import RecordedHistory
 from swarmlab.manager.scheduler.demand import is_active, occupies_node, reservations
 from swarmlab.manager.scheduler.run_times import RUN_TIMES_KIND
@@ -42,6 +43,14 @@ class ClusterSummary(api.Value, frozen=True, kw_only=True):
     imbalance: Mapping[str, float]
     #: {service: {node: number of tasks at the end}}
     tasks: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
+    #: Name of the queue, and number of tasks that it has preempted.
+    queue: str = ""
+    preempted: int = 0
+
+    @property
+    def name(self) -> str:
+        """The strategy, with the queue if there is one."""
+        return f"{self.strategy}+{self.queue}" if self.queue else self.strategy
 
 
 class Counterfactual(api.Value, frozen=True, kw_only=True):
@@ -57,9 +66,9 @@ class Counterfactual(api.Value, frozen=True, kw_only=True):
 
 
 def compute_counterfactual(
-    frames: Callable[[], Iterable[AnyFrame]], strategy: str, parameters: Mapping[str, str]
+    frames: Callable[[], Iterable[AnyFrame]], strategy: str, parameters: Mapping[str, str], queue: str = ""
 ) -> Counterfactual:
-    """Simulate a recorded cluster with `strategy`, and with the same requests, failures and ends of tasks.
+    """Simulate a recorded cluster with `strategy` or `queue`, and with the same requests, failures and ends of tasks.
 
     Raises:
         UnknownPlugin, PluginError: This or the recorded strategy or a plugin is missing or invalid, or this strategy
@@ -68,9 +77,9 @@ def compute_counterfactual(
     """
     history = RecordedHistory(frames)
     live = history.began.cast.host()
-    other = live.clone(strategy, parameters)
+    other = _load_other(history.began.cast, live, strategy, parameters, queue)
     notes: list[str] = []
-    recorded = _recorded(history, live.strategy.name)
+    recorded = _recorded(history, live)
     return Counterfactual(
         seconds=(history.end - history.began.at) / 1e9,
         recorded=recorded,
@@ -80,7 +89,17 @@ def compute_counterfactual(
     )
 
 
-def _recorded(history: RecordedHistory, strategy: str) -> ClusterSummary:
+def _load_other(cast: PluginHostConfig, live: Host, strategy: str, parameters: Mapping[str, str], queue: str) -> Host:
+    if not queue:
+        return live.clone(strategy, parameters)
+    before = tuple(f"{hook.plugin}." for hook in live.hooks.queues)
+    options = {key: value for key, value in cast.options.items() if not key.startswith(before)}
+    options |= {key: value for key, value in parameters.items() if "." in key or not strategy}
+    own = {key: value for key, value in parameters.items() if key not in options}
+    return replace(cast, queue=queue, options=options).host().clone(strategy, own)
+
+
+def _recorded(history: RecordedHistory, host: Host) -> ClusterSummary:
     counter = _IntervalCounter(history)
     view = history.view
     for step in history.steps():
@@ -88,7 +107,7 @@ def _recorded(history: RecordedHistory, strategy: str) -> ClusterSummary:
         counter.on_commit(Committed(step.after, tuple(step.changes)))
         view = step.after
     counter.sample(history.end, view)
-    return counter.summary(strategy, view)
+    return counter.summary(host, view)
 
 
 def _rerun(history: RecordedHistory, host: Host, notes: list[str], *, afresh: bool) -> ClusterSummary:
@@ -101,7 +120,7 @@ def _rerun(history: RecordedHistory, host: Host, notes: list[str], *, afresh: bo
     name = host.strategy.name
     notes += [f"{name}: {text}" for text in rerun.refused]
     notes += [f"{name}: {text}" for text in rerun.faults]
-    return counter.summary(name, rerun.cluster.view)
+    return counter.summary(host, rerun.cluster.view)
 
 
 class Rerun:
@@ -135,8 +154,8 @@ class Rerun:
         self.refused: list[str] = []
         #: Errors of strategies and plugins.
         self.faults: list[str] = []
-        self._strategy = host.strategy.name
-        #: First error of the host's strategy.
+        self._deciders = {host.strategy.name, *(hook.plugin for hook in host.hooks.queues)}
+        #: First error of the host's strategy or queue.
         self.failure: api.PluginError | None = None
         self.cluster = VirtualCluster(
             state,
@@ -164,7 +183,7 @@ class Rerun:
         if event == "plugin-failed":
             plugin, hook, error = fields["plugin"], fields["hook"], fields["error"]
             self.faults.append(error)
-            if plugin == self._strategy and not self.failure:
+            if plugin in self._deciders and not self.failure:
                 self.failure = api.PluginError(plugin, hook, error.removeprefix(f"{plugin}: {hook}: "))
 
     def _repeat(self, actions: Sequence[api.Action]) -> None:
@@ -265,7 +284,7 @@ class _IntervalCounter:
     def __init__(self, history: RecordedHistory) -> None:
         start, end = history.began.at, history.end
         self._sample_times = deque(api.after(start, (end - start) * n // MOMENTS) for n in range(1, MOMENTS))
-        self._placements = self._moves = 0
+        self._placements = self._moves = self._preempted = 0
         self._waits: list[float] = []
         self._samples: list[tuple[float, float, float, float]] = []
 
@@ -273,6 +292,8 @@ class _IntervalCounter:
         """Count the placements of a commit."""
         for change in event.changes:
             task, old = change.object, change.old
+            if isinstance(task, api.Task) and isinstance(old, api.Task) and is_active(old) and not is_active(task):
+                self._preempted += bool(task.node_id) and STOPPED in task.annotations.labels
             if (
                 isinstance(task, api.Task)
                 and isinstance(old, api.Task)
@@ -292,7 +313,7 @@ class _IntervalCounter:
             sample = sample or _measure(view)
             self._samples.append(sample)
 
-    def summary(self, strategy: str, view: Snapshot) -> ClusterSummary:
+    def summary(self, host: Host, view: Snapshot) -> ClusterSummary:
         """Return the summary. `view` is the final state."""
         means = np.array(self._samples or [_measure(view)]).mean(axis=0).round(4).tolist()
         waits = np.array(self._waits)
@@ -302,7 +323,9 @@ class _IntervalCounter:
             if occupies_node(task) and is_active(task):
                 tasks.setdefault(task.service_annotations.name, Counter())[names.get(task.node_id, task.node_id)] += 1
         return ClusterSummary(
-            strategy=strategy,
+            strategy=host.strategy.name,
+            queue=next((hook.plugin for hook in host.hooks.queues), ""),
+            preempted=self._preempted,
             placements=self._placements,
             moves=self._moves,
             wait_p50=round(percentile(waits, 0.5), 3),

@@ -4,8 +4,9 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 
 from swarmlab import api
-from swarmlab.manager.recording.frames import AnyFrame, Gap, RecordingEnd, SnapshotStart
+from swarmlab.manager.recording.frames import AnyFrame, Gap, RecordingEnd, RoundFrame, SnapshotStart
 from swarmlab.manager.recording.replayer import FrameReplayer, RecordedMoves, ReplayedCommit
+from swarmlab.manager.scheduler.job_queue import TurnRecord
 from swarmlab.plugin import Host
 
 #: Name of the shadow scheduler that runs the recorded strategy.
@@ -24,7 +25,7 @@ class DecisionDifference(api.Value, frozen=True, kw_only=True):
     recorded: str
     #: Node of the replay; empty: none.
     replayed: str
-    #: "placement" or "move".
+    #: "placement" or "move"; or a decision of the queue, "start" or "preemption", whose job is in `service`.
     what: str = "placement"
 
 
@@ -61,6 +62,9 @@ class ReplayResult(api.Value, frozen=True, kw_only=True):
     differences: tuple[DecisionDifference, ...]
     #: Errors of strategies and plugins, without duplicates.
     faults: tuple[str, ...]
+    #: Number of starts and preemptions of the queue, and number of equal ones.
+    job_decisions: int = 0
+    same_job_decisions: int = 0
 
     @property
     def identical(self) -> bool:
@@ -87,6 +91,7 @@ class _ReplayRun:
         self._first: api.Instant | None = None
         self._last = api.Instant(0)
         self._missed = self._unasked = self._moves = self._same_moves = 0
+        self._job_decisions = self._same_job_decisions = 0
         self._whole = False
         #: {(service, recorded node, node of the replay, whether they are the same): number of placements}
         self._placed: Counter[tuple[str, str, str, bool]] = Counter()
@@ -104,6 +109,8 @@ class _ReplayRun:
                     self._compare(decision)
                 else:
                     self._compare_moves(decision)
+            if isinstance(frame, RoundFrame):
+                self._compare_turns(frame)
             for shadow in self._replayer.shadows.values():
                 self._faults |= dict.fromkeys(map(str, shadow.pop_faults()))
         if not self._strategy:
@@ -131,6 +138,8 @@ class _ReplayRun:
             ),
             differences=tuple(self._differences),
             faults=tuple(self._faults),
+            job_decisions=self._job_decisions,
+            same_job_decisions=self._same_job_decisions,
         )
 
     def _create_hosts(self, began: SnapshotStart) -> dict[str, Host]:
@@ -183,6 +192,33 @@ class _ReplayRun:
                     what="move",
                 )
             )
+
+    def _compare_turns(self, frame: RoundFrame) -> None:
+        recorded, replayed = map(self._describe_turn, (frame.turn, self._replayer.last_round(SAME).turn))
+        self._job_decisions += len(recorded)
+        for key in {**recorded, **replayed}:
+            if recorded.get(key) == replayed.get(key):
+                self._same_job_decisions += 1
+                continue
+            self._differences.append(
+                DecisionDifference(
+                    at=frame.at,
+                    version=self._replayer.current_snapshot().version,
+                    task=api.TaskId(""),
+                    service=key[1],
+                    slot=0,
+                    recorded=recorded.get(key, ""),
+                    replayed=replayed.get(key, ""),
+                    what=key[0],
+                )
+            )
+
+    def _describe_turn(self, turn: TurnRecord | None) -> dict[tuple[str, str], str]:
+        """Return {(kind of decision, job): its nodes, or for whom it is preempted}."""
+        if turn is None:
+            return {}
+        starts = {("start", job): ", ".join(map(self._name, nodes)) for job, nodes in turn.starts.items()}
+        return starts | {("preemption", job): f"for {by or 'the queue'}" for job, by in turn.victims.items()}
 
     def _name(self, node_id: api.NodeId | None) -> str:
         """Return the node's hostname, or its id if it has none or was removed."""

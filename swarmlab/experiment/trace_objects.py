@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
 from swarmlab.manager.constraint import Constraints
-from swarmlab.manager.scheduler.demand import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL
+from swarmlab.manager.job_labels import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL
 from swarmlab.plugin import JobNode, PlacedJob
 from swarmlab.plugin.run_times import RUN_TIME_LABEL
 from swarmlab.store import Snapshot

@@ -15,7 +15,7 @@ from swarmlab.experiment.replica_player import ReplicaPlayer
 from swarmlab.experiment.run_metrics import FAILED
 from swarmlab.experiment.trace_objects import pending_task, placed_job
 from swarmlab.experiment.work_progress import WorkProgress
-from swarmlab.manager.scheduler.round import PREEMPTED
+from swarmlab.manager.job_labels import PREEMPTED
 from swarmlab.manager.virtual_cluster import LOST_AFTER, VirtualCluster
 from swarmlab.plugin import Host
 from swarmlab.store import Committed

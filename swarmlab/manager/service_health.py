@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Collection, Sequence
 
 from swarmlab import api
+from swarmlab.manager.job_labels import has_slot_number
 
 #: Time for a new task to start. A missing task is reported after it, or as soon as a task of its slot has failed.
 START = 60 * api.SECOND
@@ -43,12 +44,12 @@ class ServiceProblem(api.Value, frozen=True):
 
 def slot_name(task: api.Task) -> str:
     """Return `SERVICE.SLOT`; for a global service `SERVICE.NODE_ID`."""
-    return f"{task.service_annotations.name}.{task.slot or task.node_id or 'unassigned'}"
+    return f"{task.service_annotations.name}.{task.slot if has_slot_number(task) else task.node_id or 'unassigned'}"
 
 
 def place_of(task: api.Task) -> tuple[int, str]:
     """Return the slot of the task; for a global service 0 and its node."""
-    return task.slot, "" if task.slot else task.node_id
+    return task.slot, "" if has_slot_number(task) else task.node_id
 
 
 def newest_first(tasks: Sequence[api.Task]) -> list[api.Task]:

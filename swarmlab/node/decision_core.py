@@ -33,6 +33,7 @@ from swarmlab.manager.moves import ORCHESTRATOR
 from swarmlab.manager.rebalancer import ManualPlans, PlanRequested, Rebalancer, to_api_plan
 from swarmlab.manager.recording import DecisionRecorder
 from swarmlab.manager.scheduler import Scheduler
+from swarmlab.manager.scheduler.scheduler import QUEUE_TICK
 from swarmlab.metrics.catalogue import CATALOGUE
 from swarmlab.metrics.registry import Distribution, Labels, MetricsSnapshot
 from swarmlab.node.plugin_admin import PluginAdmin
@@ -142,7 +143,9 @@ class DecisionCore(ABC):
             places=config.places,
         )
         #: Handles requests about strategies and plugins.
-        self.plugin_admin = PluginAdmin(host, self._scheduler, ports.record, ports.clock)
+        self.plugin_admin = PluginAdmin(
+            host, self._scheduler, ports.record, ports.clock, lambda: self._post(Scheduler.name, TimerFired(QUEUE_TICK))
+        )
         self._rebalancer = Rebalancer(
             host, settle=config.settle, witness=self.recorder.on_moves_planned, mover=config.mover
         )

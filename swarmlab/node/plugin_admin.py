@@ -13,9 +13,20 @@ Recorder = Callable[[str, str, Mapping[str, Any]], None]
 
 
 class PluginAdmin:
-    """Handles requests about the strategies and plugins of one manager. Called between two decisions."""
+    """Handles requests about the strategies and plugins of one manager. Called between two decisions.
 
-    def __init__(self, host: Host, scheduler: Scheduler, record: Recorder, clock: Callable[[], api.Instant]) -> None:
+    `give_turn` lets the queue decide.
+    """
+
+    def __init__(
+        self,
+        host: Host,
+        scheduler: Scheduler,
+        record: Recorder,
+        clock: Callable[[], api.Instant],
+        give_turn: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._give_turn = give_turn
         self._host = host
         self._scheduler = scheduler
         self._record = record
@@ -91,6 +102,8 @@ class PluginAdmin:
         self._host.replace_plugins(reloaded.host, reloaded.names)
         for reloaded_name in reloaded.names:
             self._record("plugins", "plugin-reloaded", {"plugin": reloaded_name, "by": by})
+        if self._host.hooks.queues:
+            self._give_turn()
         return reloaded.names
 
     def _to_chosen_strategy(self, source: str, strategy: Strategy, text: str, by: str) -> api.ChosenStrategy:

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.api.quantities import count_of
+from swarmlab.manager.job_labels import has_slot_number
 from swarmlab.manager.moves import MOVE_FROM, MOVE_REASON
 from swarmlab.manager.rebalancer.state import find_move_of
 from swarmlab.store import Committed, Snapshot
@@ -67,7 +68,7 @@ def node_state(node: api.Node) -> str:
 def slot_label(task: api.Task, view: Snapshot) -> str:
     """Return the name of the slot that a task serves, or served: "web.3", or "web.w2" for a global service."""
     service = task.service_annotations.name or task.service_id
-    if task.slot:
+    if has_slot_number(task):
         return f"{service}.{task.slot}"
     if not task.service_id:
         return f"{service}.{task.id}"

@@ -169,6 +169,11 @@ class PluginCaller:
         )
 
     @property
+    def has_faults(self) -> bool:
+        """Whether any hook is blocked because of a fault."""
+        return bool(self._blocked or (self._breakers and self.blocked_hooks))
+
+    @property
     def blocked_hooks(self) -> tuple[tuple[str, str], ...]:
         """(plugin, hook) of all open circuit breakers."""
         return tuple(sorted(key for key, breaker in self._breakers.items() if breaker.state == "open"))

@@ -76,7 +76,8 @@ _T = TypeVar("_T")
 _U = TypeVar("_U")
 #: Default limits of a live host.
 LIMITS = FaultPolicy()
-_ONLY_AS_QUEUE = "is a queue, and only simulated workloads have jobs; wanted: with --queue of `sim run` or `ab`"
+#: Default number of jobs that the queue of a cluster may preempt in ten minutes.
+PREEMPTION_BUDGET = 100
 
 
 class StrategyPlan(NamedTuple):
@@ -101,6 +102,8 @@ class Host:
     reads_run_times: bool = False
     #: Run times that replace those of the store, for the shadow of a cluster that counts none.
     preset_run_times: RunTimeHistory | None = None
+    #: Number of jobs of services that its queue may preempt in ten minutes.
+    preemption_budget: int = PREEMPTION_BUDGET
 
     def __init__(
         self,
@@ -120,8 +123,6 @@ class Host:
     ) -> None:
         catalog = catalog or Catalog()
         hooks = collect_hook_implementations(plugins or {}, parameters or {})
-        if hooks.queues and watch is not None:
-            raise api.PluginError(hooks.queues[0].plugin, "", _ONLY_AS_QUEUE)
         self.caller = PluginCaller(strict=strict, watch=watch, limits=limits)
         self.registry = PluginRegistry(strategy, hooks, catalog, origin, mover, sources, self.caller.add_fault)
         _check_simulation_plugins(hooks, is_live=watch is not None)
@@ -149,6 +150,7 @@ class Host:
         watch: DeadlineRunner | None = None,
         limits: FaultPolicy = LIMITS,
         queue: str = "",
+        preemption_budget: int = PREEMPTION_BUDGET,
     ) -> Self:
         """Return a host with the named strategy and plugins.
 
@@ -167,6 +169,7 @@ class Host:
             watch: Runs calls with a deadline in a live cluster; without it there are no timeouts and circuit breakers.
             limits: Timeouts and circuit breaker settings for the watch.
             queue: Name or file of the plugin that decides when jobs start; empty: each one as soon as it fits.
+            preemption_budget: Number of jobs of services that it may preempt in ten minutes.
 
         Raises:
             UnknownPlugin: There is no strategy or plugin of that name.
@@ -187,10 +190,12 @@ class Host:
             if is_file(spec):
                 files[name] = spec
         if queue:
-            plugin, queue = load_queue(queue, catalog)
+            spec, (plugin, queue) = queue, load_queue(queue, catalog)
             if queue in loaded:
                 raise api.PluginError(queue, "", "is the name of the queue and of a plugin, wanted: different names")
             loaded[queue] = plugin
+            if is_file(spec):
+                files[queue] = spec
 
         def create(name: str, parameters: Mapping[str, Any]) -> Strategy:
             return create_strategy(load_strategy_class(name, catalog)[0], parameters, name)
@@ -221,9 +226,10 @@ class Host:
         )
         queues = [hook.plugin for hook in host.hooks.queues]
         if others := [name for name in queues if name != queue]:
-            raise api.PluginError(others[0], "", _ONLY_AS_QUEUE)
+            raise api.PluginError(others[0], "", "is a queue, wanted: with --queue")
         if queue and not queues:
             raise api.PluginError(queue, "", "is no queue, wanted: a function swarmlab_schedule(turn) with @hookimpl")
+        host.preemption_budget = preemption_budget
         return host
 
     def clone(self, strategy: str | type[Strategy] = "", parameters: Mapping[str, Any] | None = None) -> Self:
@@ -278,6 +284,7 @@ class Host:
             sources=sources,
         )
         clone.registry.hooks = clone.hooks._replace(observers=())
+        clone.preemption_budget = self.preemption_budget
         clone.registry.keeps_initial = bool(strategy)
         clone.registry.apply_choices(own.choices)
         return clone
@@ -333,8 +340,11 @@ class Host:
 
     def schedule(self, update: TurnUpdate, placer: JobPlacer) -> int | None:
         """Give the queue a turn. Return the time of its timer, if it has set one."""
-        found = self._call_hooks(self.hooks.queues, "swarmlab_schedule", _check_timer, update=update, placer=placer)
-        return next((timer for _, timer in found), None)
+        [queue] = self.hooks.queues
+        arguments = {"update": update, "placer": placer, "options": self.hooks.options, "nodes": None}
+        call = partial(_call_hook, queue, arguments, _check_timer)
+        timeout = self.caller.limits.decision
+        return self.caller.call(call, queue.plugin, "swarmlab_schedule", None, timeout=timeout, arguments=arguments)
 
     def score(self, group: Group, view: ClusterView) -> tuple[Scores, ...]:
         """Return the scores of the group's strategy, then those of each plugin."""

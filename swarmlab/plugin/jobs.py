@@ -1,9 +1,11 @@
 """Jobs as a queue sees them, and the messages between a queue and the scheduler."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Any, NamedTuple
+
+from msgspec import field
 
 from swarmlab import api
 from swarmlab.plugin.availability_profile import mask_of, pack_units
@@ -59,6 +61,10 @@ class TurnUpdate(api.Value, frozen=True, kw_only=True):
     free: Units
     #: In the order of their changes.
     jobs: tuple[JobState, ...] = ()
+    #: `jobs` has the ended ones, then all others in their order. So a live queue is right again after any fault.
+    is_whole: bool = False
+    #: The placer is a `ClusterPlacer`, and sums of resources are not enough for a reservation.
+    has_nodes: bool = False
 
 
 class JobPlacer(ABC):
@@ -75,6 +81,37 @@ class JobPlacer(ABC):
     @abstractmethod
     def preempt(self, job: str) -> None:
         """Stop a running job."""
+
+
+class TurnReport(api.Value, frozen=True, kw_only=True):
+    """Why the jobs still wait after a turn."""
+
+    #: The jobs that wait: first in the order in which the queue has tried them, then the others.
+    order: tuple[str, ...] = ()
+    #: {job: start of its reservation}
+    reservations: Mapping[str, int] = field(default_factory=dict)
+    #: {job that has room: the job whose reservation it would delay}
+    delays: Mapping[str, str] = field(default_factory=dict)
+
+
+class ClusterPlacer(JobPlacer):
+    """Placer of a cluster in which it matters on which nodes the room is."""
+
+    @abstractmethod
+    def count_ends(self, job: str, running: list[str], least: int) -> int | None:
+        """Return how many of `running`, in this order, must end until the job has room; None if all are not enough."""
+
+    @abstractmethod
+    def start_beside(self, job: str, victims: list[str], reserved: str, ending: list[str]) -> bool | None:
+        """As `start`, if the job `reserved` still has room once the jobs `ending` have ended; otherwise None."""
+
+    @abstractmethod
+    def may_preempt(self, job: str) -> bool:
+        """Return whether the budgets allow the preemption of this job."""
+
+    @abstractmethod
+    def report(self, report: TurnReport) -> None:
+        """Receive the end of a turn whose update was whole."""
 
 
 class QueueTimes:
@@ -148,10 +185,12 @@ class QueuedJob:
 
     @property
     def remaining(self) -> api.Duration:
-        """Expected rest of the run. Beyond its estimate, its request counts; beyond that, `UNKNOWN_RUN_TIME`."""
+        """Expected rest of the run. Beyond its estimate, its request counts; beyond that, as long as it is overdue."""
         ran = self._ran if self.started is None else self.ran
         whole = self._estimate if self._estimate > ran else self.requested or 0
-        return api.Duration(whole - ran) if whole > ran else UNKNOWN_RUN_TIME
+        if whole > ran:
+            return api.Duration(whole - ran)
+        return api.Duration(max(ran - whole, api.SECOND)) if whole else UNKNOWN_RUN_TIME
 
     def __repr__(self) -> str:
         return f"<job {self.name}>"

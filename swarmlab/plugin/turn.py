@@ -9,11 +9,13 @@ from swarmlab import api
 from swarmlab.plugin.availability_profile import AvailabilityProfile, pack_units
 from swarmlab.plugin.jobs import (
     UNKNOWN_RUN_TIME,
+    ClusterPlacer,
     JobPlacer,
     JobState,
     QueuedJob,
     QueueTimes,
     ResourceAmounts,
+    TurnReport,
     TurnUpdate,
     Units,
     to_amounts,
@@ -52,12 +54,16 @@ class QueueState:
         if self._quick_turns > MOST_QUICK_TURNS:
             raise ValueError(f"{MOST_QUICK_TURNS:,} timers in a row were less than 1 ms apart; times are nanoseconds")
         self.times.now = update.now
+        if update.is_whole:
+            self.times.releases = None
         ended = []
         for state in update.jobs:
             job = self._apply(state)
             if state.has_ended:
                 ended.append(job)
-        turn = Turn(self, update, placer, ended)
+        if update.is_whole:
+            self._keep_only([state.name for state in update.jobs if not state.has_ended])
+        turn = (ClusterTurn if update.has_nodes else Turn)(self, update, placer, ended)
         if self._takes_only_turn:
             result = self._function(turn)
         else:
@@ -65,6 +71,8 @@ class QueueState:
             result = self._function(*[given[name] for name in self._arguments])
         if result is not None:
             raise TypeError(f"swarmlab_schedule returned {type(result).__name__}, wanted: None; call turn.start(job)")
+        if update.is_whole and isinstance(turn, ClusterTurn):
+            turn._report()
         return turn._next_turn() if turn._timers or turn._period_end else None
 
     def _apply(self, state: JobState) -> QueuedJob:
@@ -91,6 +99,13 @@ class QueueState:
             self.running[name] = job
             self.hold(job)
         return job
+
+    def _keep_only(self, names: Sequence[str]) -> None:
+        """Drop all other jobs, and give these this order."""
+        running = {name: self.running.pop(name) for name in names if name in self.running}
+        for job in self.running.values():
+            self.release(job)
+        self.running, self.waiting = running, {name: self.waiting[name] for name in names if name in self.waiting}
 
     def hold(self, job: QueuedJob) -> None:
         """Add a job that runs to what its user holds, and to the expected ends."""
@@ -200,7 +215,7 @@ class Turn:
             return False
         if victims is None or (self._profile is not None and not self._keeps_reservations(job, victims)):
             return False
-        if not self._placer.start(job.name, [victim.name for victim in victims] if victims else []):
+        if not self._place(job, [victim.name for victim in victims] if victims else []):
             return False
         for victim in victims:
             self._stop(victim)
@@ -227,7 +242,7 @@ class Turn:
         else:
             self._cancel_reservation(job)
         duration = job.remaining
-        start = self._profile.earliest(duration, job._amount, job._mask) if at is None else max(int(at), self.now)
+        start = self._find_start(job, self._profile) if at is None else max(int(at), self.now)
         if start is None:
             job.reserved = None
             return False
@@ -253,6 +268,12 @@ class Turn:
 
     def _runs(self, job: QueuedJob) -> bool:
         return self._state.running.get(_name_of(job)) is job
+
+    def _place(self, job: QueuedJob, victims: list[str]) -> bool:
+        return self._placer.start(job.name, victims)
+
+    def _find_start(self, job: QueuedJob, profile: AvailabilityProfile) -> int | None:
+        return profile.earliest(job.remaining, job._amount, job._mask)
 
     def _find_victims(self, job: QueuedJob, instead_of: Iterable[QueuedJob]) -> list[QueuedJob] | None:
         """Return the jobs that must stop for this one; None if all of them are not enough."""
@@ -292,6 +313,70 @@ class Turn:
         for booking in released:
             profile.add(*booking)
         return fits
+
+
+class ClusterTurn(Turn):
+    """Turn in a cluster of several nodes, or in a live one.
+
+    Free resources may be scattered over the nodes, or on nodes that a job cannot use. So the first reservation of a
+    turn is checked on the nodes: it begins when the strategy could place the job, and no later start takes that room.
+    """
+
+    _placer: ClusterPlacer
+
+    def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
+        super().__init__(state, update, placer, ended)
+        #: The job whose reservation is checked on the nodes.
+        self._first = ""
+        #: For the report: the jobs that were tried, as an ordered set; {job: the job that it would delay}.
+        self._tried: dict[str, None] = {}
+        self._delays: dict[str, str] = {}
+
+    def start(self, job: QueuedJob, instead_of: Iterable[QueuedJob] = ()) -> bool:
+        self._tried[_name_of(job)] = None
+        return super().start(job, instead_of)
+
+    def reserve(self, job: QueuedJob, at: int | None = None, *, timer: bool = True) -> bool:
+        self._tried[_name_of(job)] = None
+        return super().reserve(job, at, timer=timer)
+
+    def preempt(self, job: QueuedJob) -> None:
+        if self._runs(job) and self._placer.may_preempt(job.name):
+            super().preempt(job)
+
+    def _find_start(self, job: QueuedJob, profile: AvailabilityProfile) -> int | None:
+        start = super()._find_start(job, profile)
+        if start is None or self._bookings:
+            return start
+        running = sorted(self._state.running.values(), key=lambda other: other._end)
+        least = sum(other._end <= start for other in running)
+        count = self._placer.count_ends(job.name, [other.name for other in running], least)
+        if count is None:
+            return None
+        self._first = job.name
+        return running[count - 1]._end if count > least else start
+
+    def _place(self, job: QueuedJob, victims: list[str]) -> bool:
+        booking = self._bookings.get(self._first)
+        if booking is None or job.name == self._first or self.now + job.remaining <= booking[0]:
+            return super()._place(job, victims)
+        ending = [name for name, other in self._state.running.items() if other._end <= booking[0]]
+        is_placed = self._placer.start_beside(job.name, victims, self._first, ending)
+        if is_placed is None:
+            self._delays[job.name] = self._first
+        return bool(is_placed)
+
+    def _keeps_reservations(self, job: QueuedJob, victims: Sequence[QueuedJob]) -> bool:
+        keeps = super()._keeps_reservations(job, victims)
+        if not keeps:
+            self._delays[job.name] = next((name for name in self._bookings if name != job.name), "")
+        return keeps
+
+    def _report(self) -> None:
+        waiting = self._state.waiting
+        order = tuple(name for name in {**self._tried, **dict.fromkeys(waiting)} if name in waiting)
+        reservations = {name: start for name, (start, _) in self._bookings.items()}
+        self._placer.report(TurnReport(order=order, reservations=reservations, delays=self._delays))
 
 
 def _name_of(job: object) -> str:

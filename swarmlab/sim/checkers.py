@@ -303,6 +303,8 @@ _WRITERS: Mapping[type[api.StoreObject], Mapping[str, frozenset[str]]] = {
         # The scheduler stops a task that should move to a node where it does not fit.
         "desired_state": _ORCHESTRATORS | {"enforcer", "reaper", "scheduler"},
         "node_id": frozenset({"scheduler"}),
+        # A queue stores the progress of jobs in labels.
+        "annotations": frozenset({"scheduler"}),
         "assigned_generic_resources": frozenset({"scheduler"}),
         "volumes": frozenset({"scheduler"}),
         "endpoint": frozenset({"allocator"}),
@@ -333,7 +335,8 @@ _WRITERS: Mapping[type[api.StoreObject], Mapping[str, frozenset[str]]] = {
     },
 }
 _CREATORS: Mapping[type[api.StoreObject], frozenset[str]] = {
-    api.Task: _ORCHESTRATORS,
+    # A queue fills the slot of a task that it stops.
+    api.Task: _ORCHESTRATORS | {"scheduler"},
     # They hold the rebalancer's persistent state, and the run times.
     api.Extension: frozenset({"rebalancer", "runtimes"}),
     api.Resource: frozenset({"rebalancer", "runtimes"}),

@@ -60,6 +60,7 @@ class SimulatedSwarm:
             rebalance=options.rebalance or "",
             parameters=labels("--set", options.set),
             plugins=tuple(options.plugin),
+            queue=options.queue or "",
         ).host()
         #: {task: the last operation that a worker began with it}
         self._received: dict[api.TaskId, Execute] = {}

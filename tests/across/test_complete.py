@@ -31,7 +31,6 @@ ELSEWHERE = dict.fromkeys(("--socket", "--wait", "--timeout", "--detach", "--qui
     "stable=": "tests/manager/rebalancer",
     "swarmlab.move.source": "a swarm of others: tests/attached_swarm",
     "swarmlab.move.restore": "a swarm of others: tests/attached_swarm",
-    "def swarmlab_schedule(": "only workloads have jobs: tests/experiment/test_job_queues.py",
     **dict.fromkeys(("def swarmlab_speed(", "def swarmlab_metrics("), "tests/experiment/test_job_models.py"),
     **dict.fromkeys(("power", "speed"), "only for simulated jobs: tests/experiment/test_job_models.py"),
     "swarmlab.cluster": "Engine: tests/executors/docker",

@@ -17,7 +17,7 @@ from swarmlab.experiment.python_run import run_workload
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate
 from swarmlab.manager.scheduler.demand import job_of, occupies_node
-from swarmlab.plugin import Host, Scores
+from swarmlab.plugin import Scores
 from swarmlab.traces.sources import open_trace
 
 ROOT = Path(__file__).parents[2]
@@ -267,7 +267,7 @@ def test_mistakes_of_a_queue_are_named(statement, message, table):
         ("sim run --workload poisson --queue easy", "has no jobs for the queue easy, wanted: a log of jobs"),
         ("sim run --workload poisson|jobs --queue eazy", "there is no queue of that name; did you mean easy"),
         ("sim run --workload poisson|jobs --queue plugins/gang.py", "gang: is no queue, wanted: a function"),
-        ("sim run --workload poisson|jobs --plugin queue-easy", "is a queue, and only simulated workloads have jobs"),
+        ("sim run --workload poisson|jobs --plugin queue-easy", "is a queue, wanted: with --queue"),
         ("sim run --workload poisson|jobs --preemption-cost 1s", "--preemption-cost needs --queue"),
         ("sim run --workload poisson|jobs --queue srtf --preemption-cost 1s,2s,3s", "wanted: one or two durations"),
         ("sim run --workload examples/scenarios/rejoin.yml --queue easy", "a scenario has no jobs for the queue easy"),
@@ -280,11 +280,6 @@ def test_a_queue_without_effect_is_refused(words, message, monkeypatch):
     result = run_command([*words.split(), "--cluster", "1x2cpu/8GiB"])
     assert result.code != Exit.OK
     assert message in result.err
-
-
-def test_a_live_host_refuses_a_queue():
-    with pytest.raises(PluginError, match="is a queue, and only simulated workloads have jobs"):
-        Host.load(queue="easy", watch=object())
 
 
 def test_ab_gives_each_side_its_queue(tmp_path):

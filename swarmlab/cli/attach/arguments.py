@@ -1,6 +1,8 @@
 """Flags of `swarmlab attach`."""
 
-from swarmlab.cli.exit_codes import Exit
+import argparse
+
+from swarmlab.cli.exit_codes import Exit, UsageError
 from swarmlab.cli.parser import Parser, span
 from swarmlab.cli.rebalance.arguments import add_allowances
 from swarmlab.cli.run.arguments import add_log, add_metrics, add_strategies
@@ -42,5 +44,13 @@ def attach_arguments(parser: Parser) -> None:
     )
     parser.value("--socket", "PATH", "control socket to create (default $SWARMLAB_SOCKET, else one for this user)")
     add_strategies(parser, " in shadow and in forecasts", "rebalance")
+    parser.value("--queue", "NAME|FILE", "refused: Docker's managers start the jobs of their swarm")
+    parser.checks.append(_has_no_queue)
     add_metrics(parser, "127.0.0.1:9377, or the next free port")
     add_log(parser)
+
+
+def _has_no_queue(options: argparse.Namespace) -> None:
+    if options.queue:
+        why = "Docker's managers start each task at once; wanted: `swarmlab --queue` or `swarmlab daemon --queue`"
+        raise UsageError(f"--queue {options.queue}: {why}", "swarmlab attach")

@@ -9,6 +9,7 @@ from swarmlab import api
 from swarmlab.cli.connection.attachment import attached_socket
 from swarmlab.cli.connection.paths import socket_path
 from swarmlab.cli.exit_codes import CommandError, Exit, Unreachable, quote, suggest_names
+from swarmlab.manager.job_labels import has_slot_number
 from swarmlab.manager.service_health import newest_first, place_of, slot_name
 
 if TYPE_CHECKING:
@@ -140,7 +141,7 @@ async def find_tasks(client: Client, word: str) -> tuple[api.Task, ...]:
 
 def place_words(task: api.Task, hostname: str) -> tuple[str, ...]:
     """Return what may follow `SERVICE.` to name this task: its slot, or its node for a global service."""
-    return (str(task.slot),) if task.slot else (task.node_id, hostname)
+    return (str(task.slot),) if has_slot_number(task) else (task.node_id, hostname)
 
 
 def image_of(spec: api.TaskSpec) -> str:

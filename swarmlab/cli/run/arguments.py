@@ -1,8 +1,9 @@
 """Flags of `swarmlab` without a command, and those that it shares with the node process."""
 
+import argparse
 from collections.abc import Iterable
 
-from swarmlab.cli.exit_codes import Exit
+from swarmlab.cli.exit_codes import Exit, UsageError
 from swarmlab.cli.parser import Parser, count, ratio, whole_number
 
 #: Default port of Docker's API over TLS.
@@ -21,6 +22,7 @@ EXECUTOR_TEXT = (
 def run_arguments(parser: Parser) -> None:
     parser.own_exits = {Exit.OK: "stopped by Ctrl-C or a signal", Exit.INTERRUPTED: ""}
     add_strategies(parser)
+    add_queue(parser)
     parser.value("--workers", "N", "number of workers (default 4)", whole_number(0, MOST_WORKERS))
     parser.value("--executor", EXECUTORS, f"what runs tasks: {EXECUTOR_TEXT}")
     parser.value("--sim-gpus", "N", "give each node of --executor sim N GPUs that tasks can share", whole_number(1, 64))
@@ -77,6 +79,20 @@ def add_strategies(parser: Parser, when: str = "", default: str = "spread") -> N
         "try 0.01)",
         ratio,
     )
+
+
+def add_queue(parser: Parser, when: str = "") -> None:
+    """Add the flags that choose the queue of a cluster; `when` restricts --queue."""
+    parser.value(
+        "--queue", "NAME|FILE", f"queue that starts replicated jobs{when} (default: each task as soon as it fits)"
+    )
+    parser.value("--preemption-budget", "N", "most jobs that the queue preempts in ten minutes (default 100)", count)
+    parser.checks.append(_budget_needs_queue)
+
+
+def _budget_needs_queue(options: argparse.Namespace) -> None:
+    if options.preemption_budget is not None and not options.queue:
+        raise UsageError("--preemption-budget needs --queue")
 
 
 def add_docker_api(parser: Parser) -> None:

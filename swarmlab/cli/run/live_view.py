@@ -16,6 +16,7 @@ from swarmlab.cli.connection.client import ObjectNames, is_heard_from, is_servin
 from swarmlab.cli.diagnosis.events import format_fields, replace_ids
 from swarmlab.cli.output.formats import count_text, state_style
 from swarmlab.edges.terminal import printable
+from swarmlab.manager.job_labels import place_of_reason
 from swarmlab.store import Snapshot
 
 #: Colours of services, in the order in which they were created.
@@ -66,7 +67,7 @@ def task_blocks(tasks: Sequence[api.Task], colour: Mapping[str, str], *, ready: 
 
 
 def _block(task: api.Task, base: str, *, ready: bool) -> tuple[str, str]:
-    if not ready or task.desired_state > api.TaskState.RUNNING:
+    if not ready or task.desired_state > api.TaskState.COMPLETE:
         return _STOPS, "dim"
     return (_RUNS, base) if task.status.state is api.TaskState.RUNNING else (_SOON, base)
 
@@ -189,7 +190,7 @@ def services_table(view: Snapshot, rows: int) -> tuple[RenderableType, int]:
         table.add_row(
             Text.assemble((f"{_RUNS} ", colour[service.id]), printable(api.name_of(service))),
             api.mode_of(service.spec).value,
-            Text(f"{running}/{wanted}", style=style),
+            Text(f"{running}/{wanted}{' completed' if api.mode_of(service.spec).is_job else ''}", style=style),
             _update(service),
         )
     if len(services) > len(shown):
@@ -222,17 +223,17 @@ def _update(service: api.Service) -> Text:
 
 
 def pending_lines(view: Snapshot) -> list[RenderableType]:
-    """Return a line for each reason of pending tasks, most tasks first."""
+    """Return a line for each reason of pending tasks, most tasks first; then the jobs of a queue in their order."""
     reasons: dict[tuple[str, str], int] = {}
     for task in view.tasks():
         if (
             task.status.state is api.TaskState.PENDING
-            and task.desired_state <= api.TaskState.RUNNING
+            and task.desired_state <= api.TaskState.COMPLETE
             and task.status.err
         ):
             key = task.service_annotations.name, task.status.err
             reasons[key] = reasons.get(key, 0) + 1
-    ordered = sorted(reasons.items(), key=lambda item: (-item[1], item[0]))
+    ordered = sorted(reasons.items(), key=lambda item: (place_of_reason(item[0][1]), -item[1], item[0]))
     lines: list[RenderableType] = [
         Text(printable(f"pending: {name} x{number}: {reason}"), style="yellow", no_wrap=True, overflow="ellipsis")
         for (name, reason), number in ordered[:_PENDING_ROWS]
@@ -251,6 +252,7 @@ _SENTENCES = {
     "created": "{service}: {tasks} created",
     "placed": "{service}: {tasks} placed on {nodes}",
     "restarted": "{task} is replaced",
+    "preempted": "job {job} is preempted by {by}",
     "moved": "{task} moves from {from} to {to}: {reason}",
     "rebalance-done": "rebalance plan {plan} ended: {moved} moved, {failed} failed, {left} not moved",
     "rebalance-trial": "trial: {task} would move from {from} to {to}: {reason}",

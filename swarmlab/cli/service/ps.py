@@ -11,7 +11,7 @@ from swarmlab.cli.output.filters import enum_filter, filtered, has_prefix
 from swarmlab.cli.output.formats import format_age, plain, show_list, state_style
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.service.ports import format_ports
-from swarmlab.manager.service_health import newest_first, slot_name
+from swarmlab.manager.service_health import newest_first, place_of, slot_name
 
 
 class TaskRow(NamedTuple):
@@ -106,4 +106,5 @@ def task_rows(tasks: Sequence[api.Task], nodes: Mapping[str, str], now: int) -> 
 
 
 def _place(task: api.Task, nodes: Mapping[str, str]) -> tuple[str, int, str]:
-    return task.service_annotations.name, task.slot, "" if task.slot else nodes.get(task.node_id, task.node_id)
+    slot, node = place_of(task)
+    return task.service_annotations.name, slot, nodes.get(node, node)

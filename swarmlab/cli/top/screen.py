@@ -27,6 +27,7 @@ from swarmlab.cli.run.live_view import (
 from swarmlab.cli.shadow.commands import moved_share
 from swarmlab.cli.top.state import TopState
 from swarmlab.edges.terminal import printable
+from swarmlab.manager.job_labels import has_slot_number
 from swarmlab.store import Snapshot
 
 #: Eighths of a column, for the map.
@@ -145,7 +146,7 @@ def _tasks_table(state: TopState, tasks: Sequence[api.Task], node: str, room: in
 
 def _task_name(task: api.Task, node: str) -> str:
     """Return `SERVICE.SLOT`; for a global service `SERVICE.NODE`, with the name of the node."""
-    return f"{printable(task.service_annotations.name)}.{task.slot or node}"
+    return f"{printable(task.service_annotations.name)}.{task.slot if has_slot_number(task) else node}"
 
 
 def _flapping(now: TopData) -> frozenset[api.NodeId]:
@@ -158,7 +159,7 @@ def _title(now: TopData, width: int) -> Text:
     ready = {node.id for node in nodes if is_heard_from(node)}
     running = sum(task.status.state is api.TaskState.RUNNING and task.node_id in ready for task in tasks)
     pending = sum(
-        task.status.state is api.TaskState.PENDING and task.desired_state <= api.TaskState.RUNNING for task in tasks
+        task.status.state is api.TaskState.PENDING and task.desired_state <= api.TaskState.COMPLETE for task in tasks
     )
     rebalance = now.rebalance
     moves = "-" if rebalance is None else "halted" if rebalance.halted else "paused" if rebalance.paused else ""

@@ -21,6 +21,7 @@ from swarmlab.manager.controlapi.lookup import (
     matches_value,
     require_free_name,
 )
+from swarmlab.manager.job_labels import parse_priority
 from swarmlab.plugin import AFFINITY_LABEL, affinity_terms
 from swarmlab.plugin.run_times import parse_run_time
 from swarmlab.store import Snapshot
@@ -123,6 +124,7 @@ def list_service_statuses(view: Snapshot, service_ids: Sequence[api.ServiceId]) 
 def _check(spec: api.ServiceSpec) -> None:
     check_service_spec(spec)
     parse_run_time(spec.annotations.labels)
+    parse_priority(spec.annotations.labels)
     if spec.task.placement is not None:
         Constraints.parse(spec.task.placement.constraints)
     for name, term in affinity_terms(spec.annotations.labels).items():

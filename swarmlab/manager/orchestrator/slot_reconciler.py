@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.component import Record
+from swarmlab.manager.job_labels import successor_labels
 from swarmlab.manager.moves import (
     MOVE_CANCELLED,
     MOVE_FAILED,
@@ -194,7 +195,7 @@ class _SlotAnalysis:
         stopped = sorted(self._gone + self._surplus, key=age_key)
         actions: list[api.Action] = [api.Update(with_desired_state(task, api.TaskState.SHUTDOWN)) for task in stopped]
         if replaced is not None:
-            task = context.new_task(ids, self._key, api.TaskState.READY)
+            task = context.new_task(ids, self._key, api.TaskState.READY, successor_labels(replaced, context.now))
             actions.append(api.Create(task))
             records.append(_restart_record(self._key, replaced, task, context.view))
         if not self._surplus:

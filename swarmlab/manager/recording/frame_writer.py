@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.manager.forecast import DecisionState
 from swarmlab.manager.recording.frames import (
+    FORMAT,
     CommitFrame,
     Frame,
     PluginHostConfig,
@@ -87,6 +88,7 @@ class FrameWriter:
         yield encode_frame(
             SnapshotStart(
                 at=state.now,
+                format=FORMAT if self._host.hooks.queues else 1,
                 release=self._release,
                 cluster=cluster.id if cluster is not None else api.ClusterId(""),
                 version=view.version,

@@ -7,14 +7,16 @@ import msgspec
 from msgspec import field
 
 from swarmlab import api
+from swarmlab.manager.scheduler.job_queue import TurnRecord
 from swarmlab.manager.scheduler.node_columns import FailureHistory
 from swarmlab.plugin import Host, Samples
+from swarmlab.plugin.host import PREEMPTION_BUDGET
 from swarmlab.plugin.loading import load_installed, replace_defaults
 from swarmlab.process.message_socket import encode_message, pop_message
 from swarmlab.store import Snapshot, decode_chunks
 
-#: Version of the frame format. A reader refuses later ones.
-FORMAT = 1
+#: Version of the frame format. A reader refuses later ones. Recordings without a queue have the format 1.
+FORMAT = 2
 
 
 #: {strategy: parameters whose defaults were others before recordings had `PluginHostConfig.defaults`}
@@ -37,15 +39,21 @@ class PluginHostConfig(api.Value, frozen=True, kw_only=True):
     origins: Mapping[str, str] = field(default_factory=dict)
     #: Which defaults the shipped strategies had: 0: the former ones; 1: those of today.
     defaults: int = 0
+    #: Name or file of the queue; empty if there is none.
+    queue: str = ""
+    preemption_budget: int = PREEMPTION_BUDGET
 
     @classmethod
     def of(cls, host: Host) -> "PluginHostConfig":
         sources = host.registry.sources
         used = {host.registry.initial.name, *host.hooks.plugins}
+        queue = next((hook.plugin for hook in host.hooks.queues), "")
         return cls(
             strategy=sources.strategy or host.registry.initial.name,
             parameters=dict(sources.parameters),
-            plugins=tuple(sources.plugins.get(name, name) for name in host.hooks.plugins),
+            plugins=tuple(sources.plugins.get(name, name) for name in host.hooks.plugins if name != queue),
+            queue=sources.plugins.get(queue, queue),
+            preemption_budget=host.preemption_budget,
             options=dict(host.hooks.options),
             mover=sources.mover,
             defaults=1,
@@ -63,7 +71,15 @@ class PluginHostConfig(api.Value, frozen=True, kw_only=True):
         catalog = load_installed()
         if not self.defaults:
             catalog = replace_defaults(catalog, _FORMER_DEFAULTS)
-        return Host.load(self.strategy, self.plugins, given, mover=self.mover, catalog=catalog).clone()
+        return Host.load(
+            self.strategy,
+            self.plugins,
+            given,
+            mover=self.mover,
+            catalog=catalog,
+            queue=self.queue,
+            preemption_budget=self.preemption_budget,
+        ).clone()
 
 
 class Frame(api.Value, frozen=True, kw_only=True, tag=str.lower):
@@ -75,7 +91,7 @@ class Frame(api.Value, frozen=True, kw_only=True, tag=str.lower):
 class SnapshotStart(Frame, tag="began", frozen=True, kw_only=True):
     """Start of a snapshot. Its objects follow in chunks, then the events after it."""
 
-    format: int = FORMAT
+    format: int = 1
     #: Version of swarmlab.
     release: str = ""
     cluster: api.ClusterId = api.ClusterId("")
@@ -115,6 +131,8 @@ class RoundFrame(Frame, tag="round", frozen=True, kw_only=True):
     #: Usage samples. With `same_usage`, they are those of the round before.
     usage: Samples | None = None
     same_usage: bool = False
+    #: Decisions of the queue, if it had a turn.
+    turn: TurnRecord | None = None
 
 
 class MovesPlanned(Frame, tag="drew", frozen=True, kw_only=True):

@@ -6,6 +6,7 @@ from statistics import median
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.manager.job_labels import PREEMPTED_AT, RAN, STOPPED, read_number
 from swarmlab.manager.recording.frames import AnyFrame, CommitFrame, SnapshotChunk, SnapshotStart, snapshot_of
 from swarmlab.manager.virtual_cluster import TaskEnd
 from swarmlab.store import EMPTY, Snapshot, apply_entry, diff_snapshots
@@ -22,12 +23,20 @@ class TaskLifetime(NamedTuple):
     end: TaskEnd | None
 
 
+class _RerunLifetime(NamedTuple):
+    """A lifetime in a rerun: its number, and the labels of its job's progress at its beginning and its last start."""
+
+    number: int
+    ran_before: int
+    preemptions: str
+
+
 class RecordedLifetimes:
     """Lifetimes of the recorded tasks, by position and in their order.
 
     In a rerun, the n-th task at a position lives as long as the n-th recorded one. If that one was stopped, or lost
     with its node, its natural lifetime is unknown. If most tasks of the service end by themselves, it then counts as
-    their median lifetime.
+    their median lifetime. A preempted job keeps its progress: its tasks until its end are one lifetime.
     """
 
     def __init__(self) -> None:
@@ -38,7 +47,10 @@ class RecordedLifetimes:
         self._start_times: list[int] = []
         #: {task that does not run yet: time when it had a node and was requested to run}
         self._start_requested: dict[api.TaskId, int] = {}
-        self._next_numbers: defaultdict[SlotPosition, int] = defaultdict(int)
+        #: {position of a preempted job: the time that it has run}
+        self._progress: dict[SlotPosition, int] = {}
+        #: {position: its latest lifetime in the rerun}
+        self._latest: dict[SlotPosition, _RerunLifetime] = {}
         self._usual_ends: dict[api.ServiceId, TaskEnd | None] = {}
 
     def begin(self, tasks: Iterable[api.Task]) -> None:
@@ -74,13 +86,19 @@ class RecordedLifetimes:
         if task.id not in self._running:
             return
         position, number = self._running.pop(task.id)
-        span = api.Duration(max(0, at - (old.status.timestamp or at)))
+        span = api.Duration(max(0, at - (old.status.timestamp or at)) + self._progress.pop(position, 0))
         by_itself = (
             task.status.state in (api.TaskState.COMPLETE, api.TaskState.FAILED)
             and old.desired_state <= api.TaskState.COMPLETE
         )
         end = TaskEnd(span, task.status.state, task.status.err) if by_itself else None
         self._lifetimes[position][number] = TaskLifetime(span, end)
+        if (
+            task.status.state is api.TaskState.SHUTDOWN
+            and STOPPED in task.annotations.labels
+            and number == len(self._lifetimes[position]) - 1
+        ):
+            self._progress[position] = self._lifetimes[position].pop().span
 
     @property
     def median_start_time(self) -> api.Duration:
@@ -88,17 +106,20 @@ class RecordedLifetimes:
 
     def restart(self) -> None:
         """Begin another rerun, in which no task has run yet."""
-        self._next_numbers.clear()
+        self._latest.clear()
 
     def next_end(self, task: api.Task) -> TaskEnd | None:
         """Return how a task of the rerun ends that begins to run there."""
         position = slot_position(task)
-        number = self._next_numbers[position]
-        self._next_numbers[position] += 1
+        ran, preemptions = read_number(task, RAN) or 0, task.annotations.labels.get(PREEMPTED_AT, "")
+        latest = self._latest.get(position, _RerunLifetime(-1, 0, preemptions))
+        if preemptions == latest.preemptions:
+            latest = _RerunLifetime(latest.number + 1, ran, preemptions)
+        self._latest[position] = latest._replace(preemptions=preemptions)
         lifetimes = self._lifetimes.get(position, ())
-        if number < len(lifetimes) and lifetimes[number].end is not None:
-            return lifetimes[number].end
-        return self._usual_end(task.service_id)
+        end = lifetimes[latest.number].end if latest.number < len(lifetimes) else None
+        end = end or self._usual_end(task.service_id)
+        return end and end._replace(span=api.Duration(max(0, end.span - (ran - latest.ran_before))))
 
     def _usual_end(self, service: api.ServiceId) -> TaskEnd | None:
         if service not in self._usual_ends:

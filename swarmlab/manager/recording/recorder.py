@@ -7,6 +7,7 @@ from swarmlab import api
 from swarmlab.component import Effect, Event
 from swarmlab.manager.rebalancer import PlanWithContext
 from swarmlab.manager.recording.frames import MovesPlanned, RoundFrame
+from swarmlab.manager.scheduler.job_queue import TurnRecord
 from swarmlab.plugin import Host
 from swarmlab.store import BecameLeader, Committed
 
@@ -69,12 +70,14 @@ class DecisionRecorder:
         if self._subscribers:
             self._notify(TermEnded(now))
 
-    def on_round(self, now: api.Instant, put_off: tuple[str, ...]) -> None:
+    def on_round(self, now: api.Instant, put_off: tuple[str, ...], turn: TurnRecord | None) -> None:
         """Publish a scheduling round. `put_off`: the groups that it did not decide yet."""
         if self._subscribers:
             host = self._host
             usage = host.usage(now) if host.hooks.usages else None
-            self._notify(RoundFrame(at=now, put_off=put_off, left_out=host.caller.blocked_hooks, usage=usage))
+            self._notify(
+                RoundFrame(at=now, put_off=put_off, left_out=host.caller.blocked_hooks, usage=usage, turn=turn)
+            )
 
     def on_moves_planned(self, planned: PlanWithContext) -> None:
         """Publish a plan of moves that the rebalancer made by itself."""

@@ -121,6 +121,10 @@ class FrameReplayer:
             case Gap():
                 self.view, self._snapshot_start = None, None
 
+    def last_round(self, shadow: str) -> RoundResult:
+        """Return what a shadow scheduler has decided in the last round."""
+        return self._rounds[shadow]
+
     def current_snapshot(self) -> Snapshot:
         """Return the present version of the store. After the start of a snapshot, the first call decodes it.
 

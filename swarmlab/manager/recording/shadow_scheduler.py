@@ -11,6 +11,7 @@ from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.recording.frames import MovesPlanned, RoundFrame
 from swarmlab.manager.scheduler.decision_history import DecisionHistory
 from swarmlab.manager.scheduler.demand import PendingTasks
+from swarmlab.manager.scheduler.job_queue import JobQueue, TurnRecord
 from swarmlab.manager.scheduler.node_columns import FailureHistory
 from swarmlab.manager.scheduler.round import SchedulingRound
 from swarmlab.manager.scheduler.run_times import find_runs, is_counting, with_runs
@@ -38,6 +39,8 @@ class RoundResult(NamedTuple):
     #: Calls of the strategies that placed tasks.
     calls: Sequence[StrategyCall]
     seconds: float = 0.0
+    #: Decisions of the queue, if it had a turn.
+    turn: TurnRecord | None = None
 
 
 class ShadowScheduler:
@@ -66,6 +69,9 @@ class ShadowScheduler:
         for task in view.tasks():
             self._update_pending(task)
         self._select_strategies(view.cluster())
+        self._queue = JobQueue(host) if host.hooks.queues else None
+        if self._queue is not None:
+            self._queue.index.load(view, api.Instant(0))
 
     def apply_commit(self, view: Snapshot, changes: Sequence[api.Change], now: api.Instant) -> None:
         """Follow a commit. If the recorded cluster counts no run times, count those that the shadow reads."""
@@ -78,6 +84,8 @@ class ShadowScheduler:
             elif isinstance(change.object, api.Cluster):
                 self._select_strategies(change.object)
         self._columns.apply_commit(view, changes)
+        if self._queue is not None:
+            self._queue.index.apply_commit(view, changes, now)
         if is_counting(view):
             self.host.preset_run_times = None
         elif self.host.reads_run_times:
@@ -95,7 +103,12 @@ class ShadowScheduler:
         self._calls = []
         view = self._columns.cluster_view(self._view, now, self._rng, self.host)
         scheduling_round = SchedulingRound(self._columns, view, self.host, DecisionHistory())
-        scheduling_round.decide(self._pending_tasks, frame.put_off)
+        if self._queue is None:
+            scheduling_round.decide(self._pending_tasks, frame.put_off)
+        else:
+            self._queue.decide(
+                scheduling_round, self._pending_tasks, frame.put_off, frame.turn.at if frame.turn else None
+            )
         placed = {
             action.object.id: action.object.node_id
             for group in scheduling_round.changes.expand()
@@ -104,7 +117,7 @@ class ShadowScheduler:
             and isinstance(action.object, api.Task)
             and action.object.status.state == api.TaskState.ASSIGNED
         }
-        return RoundResult(view, placed, self._calls)
+        return RoundResult(view, placed, self._calls, turn=self._queue.last_turn if self._queue else None)
 
     def plan_moves(self, frame: MovesPlanned) -> VettedPlan:
         """Repeat a plan of moves. Raises PluginError if there is no rebalance strategy."""

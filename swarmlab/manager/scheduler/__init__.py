@@ -4,8 +4,8 @@ Duty: finds a node for each pending task, with filters, columns and plans, and e
 Takes: the store's snapshots and changes, a plugin host, the time.
 Gives: tasks that change from PENDING to ASSIGNED, or the reason in `status.err`; views for other components that
 evaluate placements.
-Never: changes a task that has a node, contacts a node, or keeps state that the store does not hold, except recent
-failures.
+Never: changes a task that has a node unless a queue stops it, contacts a node, or keeps state that the store does not
+hold, except recent failures.
 """
 
 from swarmlab.manager.scheduler.scheduler import Scheduler, SchedulerColumns

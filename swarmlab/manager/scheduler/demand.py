@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.manager.job_labels import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL, priority_of
 from swarmlab.manager.moves import MOVE_TO
 from swarmlab.manager.orchestrator.slots import age_key
 from swarmlab.plugin import (
@@ -25,10 +26,6 @@ from swarmlab.plugin import (
     family_asked,
 )
 from swarmlab.store import Snapshot
-
-#: Labels of a task without a service that belongs to a job: the job's unique name, user, queue and priority.
-JOB_LABEL, USER_LABEL, QUEUE_LABEL = "swarmlab.job", "swarmlab.user", "swarmlab.queue"
-PRIORITY_LABEL = "swarmlab.priority"
 
 _NO_RESOURCES = api.Resources()
 _ANYWHERE = api.Placement()
@@ -216,15 +213,22 @@ def to_group(group_id: str, first: api.Task, service: api.Service | None, count:
         host_ports=host_ports(first.endpoint),
         drivers=required_drivers(first.spec, first.networks),
     )
-    labels = first.annotations.labels
-    if not labels or not job_of(first):
-        return group
-    user, queue, priority = labels.get(USER_LABEL, ""), labels.get(QUEUE_LABEL, ""), labels.get(PRIORITY_LABEL, 0)
-    return replace(group, job=labels[JOB_LABEL], user=user, queue=queue, priority=int(priority))
+    if first.service_id:
+        labels = annotations.labels
+        if not labels or not (PRIORITY_LABEL in labels or USER_LABEL in labels or QUEUE_LABEL in labels):
+            return group
+        priority = priority_of(labels)
+    else:
+        labels = first.annotations.labels
+        if not labels or not job_of(first):
+            return group
+        priority = int(labels.get(PRIORITY_LABEL, 0))
+    user, queue = labels.get(USER_LABEL, ""), labels.get(QUEUE_LABEL, "")
+    return replace(group, job=job_of(first), user=user, queue=queue, priority=priority)
 
 
 def job_of(task: api.Task) -> str:
-    """Return the name of the task's job; empty if it has none."""
+    """Return the name of the job of a task without a service; empty if it has none."""
     return "" if task.service_id else task.annotations.labels.get(JOB_LABEL, "")
 
 

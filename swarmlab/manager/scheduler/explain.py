@@ -8,6 +8,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.manager.job_labels import HELD_NODE, QUEUED, STOPPED
 from swarmlab.manager.moves import MOVE_REASON, MOVE_TO
 from swarmlab.manager.orchestrator.slots import SlotKey, created_at, newest_task, restart_delay, restart_time, tasks_at
 from swarmlab.manager.scheduler.decision_history import (
@@ -183,6 +184,8 @@ def _to_explanation(task: api.Task, verdict: str, summary: str) -> api.Explanati
 def _explain_ended(task: api.Task, view: SchedulerView) -> api.Explanation:
     where = f" on {_hostname(view, task.node_id)}" if task.node_id else " before it had a node"
     why = task.status.err or task.status.message
+    if task.status.state is api.TaskState.SHUTDOWN:
+        why = task.annotations.labels.get(STOPPED, why)
     return _to_explanation(task, "ended", f"ended as {task.status.state.name}{where}{f': {why}' if why else ''}")
 
 
@@ -211,7 +214,11 @@ def _explain_pending(
     gang = [shortage for shortage in (record.shortages if record is not None else ()) if shortage.filter == GANG]
     candidates = f"{int(open_.sum())} of {len(places)} nodes would take it"
     verdict, summary = "forbidden", str(pending_reason(found))
-    if open_.any() and gang:
+    if task.status.message == QUEUED:
+        verdict, summary = "throttled", task.status.err
+    elif task.job_iteration is not None and task.desired_state is api.TaskState.READY and open_.any():
+        verdict, summary = "throttled", f"waits for the restart delay of its service; {candidates} now"
+    elif open_.any() and gang:
         verdict, summary = "forbidden", f"waits for all of {gang[0].text}; {candidates} alone"
         found = (*gang, *found)
     elif open_.any():
@@ -227,7 +234,9 @@ def _explain_pending(
         weights={part.plugin: part.weight for part in view.score_parts(group)},
         nodes=tuple(_to_verdict(group, view, refused, place) for place in order[:NODES].tolist()),
         nodes_left_out=max(0, len(order) - NODES),
-        suggestions=() if open_.any() else suggest_changes(group, view, refused),
+        suggestions=()
+        if open_.any() or HELD_NODE in task.annotations.labels
+        else suggest_changes(group, view, refused),
     )
 
 
@@ -250,6 +259,8 @@ def _start_delay(task: api.Task, view: SchedulerView) -> str:
 
 def _explain_assigned(task: api.Task, view: SchedulerView, record: DecisionRecord | None) -> api.Explanation:
     explanation = _explain_decision(task, view, record)
+    if why := task.annotations.labels.get(STOPPED):
+        return replace(explanation, summary=f"{why}, and has its grace period to stop; {explanation.summary}")
     delayed = _start_delay(task, view)
     return (
         replace(explanation, verdict="throttled", summary=f"{delayed}; {explanation.summary}")

@@ -1,79 +1,97 @@
-"""Job index: the tasks and times of each job, updated with each commit."""
+"""Job index: the tasks and times of each job, updated with each commit.
 
-from collections.abc import Iterable
+In a workload, a job is a set of tasks without a service, and a client creates them again after a preemption. In a
+cluster, each task of a replicated job is a job, or all tasks of a gang together. The state of these follows from the
+store alone.
+"""
+
+from collections import Counter, deque
+from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.scheduler.demand import (
+from swarmlab.manager.job_labels import (
+    GANG_LABEL,
+    HELD_NODE,
     PRIORITY_LABEL,
     QUEUE_LABEL,
+    RAN,
+    STARTED,
+    STOPPED,
     USER_LABEL,
-    TaskBatch,
-    group_key,
-    job_of,
-    reservation_of,
-    to_batches,
+    preemption_times,
+    priority_of,
+    read_number,
 )
+from swarmlab.manager.orchestrator.slots import created_at, has_stopped, is_live
+from swarmlab.manager.scheduler.demand import TaskBatch, group_key, job_of, occupies_node, reservation_of, to_batches
 from swarmlab.plugin import declared_run_time
 from swarmlab.plugin.jobs import JobState
+from swarmlab.store import Snapshot
 
 #: Name of the generic resource, or of the family of devices, that queues count as GPUs.
 GPU = "gpu"
+#: Most ends of jobs of services that are kept until the next turn.
+MOST_ENDS = 10_000
+#: Most waiting jobs of one service in a turn. They are equal, and a turn holds up the manager.
+MOST_WAITING = 100
 
 
 class JobIndex:
     """The jobs that have tasks, and the changes that the queue has not received yet."""
 
     def __init__(self) -> None:
-        #: {job: {id: task}}
+        #: {job: {id: task}}; of services only the tasks that wait or run.
         self.tasks: dict[str, dict[api.TaskId, api.Task]] = {}
         self.states: dict[str, JobState] = {}
         #: Number of tasks in all jobs that wait.
         self.pending = 0
+        #: {job: the nodes whose room is held for its tasks, in the order of its batches}
+        self.held: dict[str, list[api.NodeId]] = {}
+        #: {task that the queue has stopped and that may still run: its job}
+        self.stopping: dict[api.TaskId, str] = {}
+        #: Gangs of which only some tasks have a node or held room, as an ordered set.
+        self.partial: dict[str, None] = {}
+        #: (instant, job) of the recent preemptions of jobs of services.
+        self.preemptions: set[tuple[int, str]] = set()
+        #: Whether a service has had a job.
+        self.has_services = False
         self._changes: dict[str, JobState] = {}
+        #: Of services: {task: its job}, {job: key of its place among the waiting or running ones}, the latest ends.
+        self._jobs: dict[api.TaskId, str] = {}
+        self._places: dict[str, tuple[int, str, int]] = {}
+        self._ends: deque[JobState] = deque(maxlen=MOST_ENDS)
 
-    def apply_commit(self, changes: Iterable[api.Change], now: api.Instant) -> None:
+    def apply_commit(self, view: Snapshot, changes: Iterable[api.Change], now: api.Instant) -> None:
         """Update the jobs whose tasks have changed."""
-        #: {job: whether it has other tasks than before}
+        #: {job: whether it has other tasks than before}, and the changed jobs of services, as an ordered set.
         changed: dict[str, bool] = {}
+        of_services: dict[str, None] = {}
         for change in changes:
-            task = change.object
-            if type(task) is not api.Task or not (job := job_of(task)):
+            task, is_removed = change.object, change.kind is api.ChangeKind.REMOVED
+            if type(task) is api.Service and task.job_status is not None:
+                for each in view.tasks_of(task.id):
+                    self._sort_in(each, view, of_services, is_removed=False)
+            elif type(task) is not api.Task:
                 continue
-            changed[job] = changed.get(job, False) or change.kind is not api.ChangeKind.UPDATED
-            if change.kind is api.ChangeKind.REMOVED:
-                del self.tasks[job][task.id]
-            else:
-                self.tasks.setdefault(job, {})[task.id] = task
+            elif task.job_iteration is not None:
+                self._sort_in(task, view, of_services, is_removed=is_removed)
+            elif job := job_of(task):
+                changed[job] = changed.get(job, False) or change.kind is not api.ChangeKind.UPDATED
+                if is_removed:
+                    del self.tasks[job][task.id]
+                    self.stopping.pop(task.id, None)
+                else:
+                    self.tasks.setdefault(job, {})[task.id] = task
         for job, has_other_tasks in changed.items():
             self._update(job, now, has_other_tasks=has_other_tasks)
+        for job in of_services:
+            self._read(job, view, now)
 
-    def _update(self, job: str, now: api.Instant, *, has_other_tasks: bool) -> None:
-        first = next(iter(self.tasks[job].values()), None)
-        old = self.states.get(job)
-        if old is None:
-            assert first is not None, "a job begins with its tasks"
-            state = _to_state(job, first, now)
-        else:
-            state = old
-            self.pending -= old.tasks if old.started is None else 0
-        runs = first is not None and bool(first.node_id)
-        if runs and state.started is None:
-            state = replace(state, started=now)
-        elif not runs and state.started is not None:
-            state = replace(state, started=None, ran=api.Duration(state.ran + now - state.started))
-        if first is None:
-            del self.tasks[job], self.states[job]
-            self._changes.pop(job, None)  # Ends are listed in their order.
-            self._changes[job] = replace(state, has_ended=True)
-            return
-        if has_other_tasks:
-            requested = declared_run_time(first.service_annotations.labels)
-            state = _with_size(replace(state, requested=requested), self.batches(job))
-        self.pending += 0 if runs else state.tasks
-        if state is not old:
-            self._changes[job] = self.states[job] = state
+    def load(self, view: Snapshot, now: api.Instant) -> None:
+        """Add the jobs of the services in the store."""
+        self.apply_commit(view, [api.Change(api.ChangeKind.CREATED, service) for service in view.services()], now)
 
     def batches(self, job: str) -> list[TaskBatch]:
         """Return the equal tasks of a job. Their order is the same after they were created again."""
@@ -91,28 +109,151 @@ class JobIndex:
             self._changes[job] = self.states[job]
 
     def pop_changes(self) -> tuple[JobState, ...]:
-        """Return the states of the jobs that have changed since the last call."""
+        """Return the states of the jobs that have changed since the last call; with services, of all that count."""
         changes, self._changes = self._changes, {}
-        return tuple(changes.values())
+        if not self.has_services:
+            return tuple(changes.values())
+        ends = tuple(self._ends)
+        self._ends.clear()
+        found, waiting = [*ends], Counter[str]()
+        for job in self.in_order():
+            state, service = self.states[job], self._places[job][1]
+            waiting[service] += state.started is None
+            if state.started is not None or waiting[service] <= MOST_WAITING:
+                found.append(state)
+        return tuple(found)
+
+    def in_order(self) -> list[str]:
+        """Return the jobs in the order in which they began to wait or run."""
+        return sorted(self.states, key=self._places.__getitem__) if self.has_services else list(self.states)
+
+    # --- jobs of workloads
+
+    def _update(self, job: str, now: api.Instant, *, has_other_tasks: bool) -> None:
+        first = next(iter(self.tasks[job].values()), None)
+        old = self.states.get(job)
+        if old is None:
+            assert first is not None, "a job begins with its tasks"
+            labels = first.annotations.labels
+            state = _to_state(job, labels, int(labels.get(PRIORITY_LABEL, 0)), first.meta.created_at or now)
+        else:
+            state = old
+            self.pending -= old.tasks if old.started is None else 0
+        runs = first is not None and bool(first.node_id)
+        if runs and state.started is None:
+            state = replace(state, started=now)
+        elif not runs and state.started is not None:
+            state = replace(state, started=None, ran=api.Duration(state.ran + now - state.started))
+        if first is None:
+            del self.tasks[job], self.states[job]
+            self._changes.pop(job, None)  # Ends are listed in their order.
+            self._changes[job] = replace(state, has_ended=True)
+            return
+        if has_other_tasks:
+            state = self._with_size(state, first)
+        self.pending += 0 if runs else state.tasks
+        if state is not old:
+            self._changes[job] = self.states[job] = state
+
+    def _with_size(self, state: JobState, first: api.Task) -> JobState:
+        tasks = cpus = memory = gpus = 0
+        for batch in self.batches(state.name):
+            one, count = reservation_of(batch.tasks[0].spec), len(batch.tasks)
+            tasks += count
+            cpus += count * one.nano_cpus
+            memory += count * one.memory_bytes
+            gpus += count * (1000 * one.generic.get(GPU, 0) + one.devices.get(GPU, 0))
+        requested = declared_run_time(first.service_annotations.labels)
+        return replace(state, tasks=tasks, units=(cpus, memory, gpus), requested=requested)
+
+    # --- jobs of services
+
+    def _sort_in(self, task: api.Task, view: Snapshot, changed: dict[str, None], *, is_removed: bool) -> None:
+        """Add a task to its job, or take it out."""
+        self.stopping.pop(task.id, None)
+        if (before := self._jobs.pop(task.id, None)) is not None:
+            del self.tasks[before][task.id]
+            changed[before] = None
+        service = view.service(task.service_id)
+        if is_removed or (service is not None and service.spec.replicated_job is None):
+            return
+        job = task.service_annotations.name + ("" if service is not None and _is_gang(service) else f".{task.slot}")
+        self.preemptions.update((at, job) for at in preemption_times(task))
+        if not is_live(task):
+            if STOPPED in task.annotations.labels and occupies_node(task):
+                self.stopping[task.id] = job
+        elif service is not None and not has_stopped(task) and task.job_iteration == _status(service).job_iteration:
+            self.has_services = True
+            self._jobs[task.id], changed[job] = job, None
+            self.tasks.setdefault(job, {})[task.id] = task
+
+    def _read(self, job: str, view: Snapshot, now: api.Instant) -> None:
+        """Set the state of a job from its tasks."""
+        tasks, old = list(self.tasks[job].values()), self.states.get(job)
+        self.pending -= old.tasks if old is not None and old.started is None else 0
+        self.held.pop(job, None)
+        self.partial.pop(job, None)
+        if not tasks:
+            del self.tasks[job]
+            if old is not None:
+                del self.states[job], self._places[job]
+            if old is not None and old.started is not None:
+                ran = api.Duration(old.ran + max(0, now - old.started))
+                self._ends.append(replace(old, started=None, ran=ran, has_ended=True))
+            return
+        first = tasks[0]
+        service = view.service(first.service_id)
+        assert service is not None, "tasks of a removed service belong to no job"
+        assigned = [task for task in tasks if task.node_id]
+        if old is None and not assigned and not _has_arrived(tasks, service, view):
+            return
+        labelled = (task.annotations.labels.get(HELD_NODE) for task in tasks if not task.node_id)
+        held = [api.NodeId(node) for node in labelled if node]
+        if len(held) == len(tasks):
+            self.held[job] = sorted(held)
+        elif held or 0 < len(assigned) < len(tasks):
+            self.partial[job] = None
+        labels = service.spec.annotations.labels
+        started = max(map(_start_of, assigned or tasks)) if assigned or held else None
+        state = _to_state(job, labels, priority_of(labels), _status(service).last_execution or created_at(first))
+        ran = api.Duration(max(read_number(task, RAN) or 0 for task in tasks))
+        self.states[job] = self._with_size(replace(state, started=started, ran=ran), first)
+        self._places[job] = started or max(map(created_at, tasks)), first.service_annotations.name, first.slot
+        self.pending += len(tasks) if started is None else 0
 
 
-def _to_state(job: str, task: api.Task, now: api.Instant) -> JobState:
-    labels = task.annotations.labels
-    return JobState(
-        name=job,
-        user=labels.get(USER_LABEL, ""),
-        queue=labels.get(QUEUE_LABEL, ""),
-        priority=int(labels.get(PRIORITY_LABEL, 0)),
-        arrived=task.meta.created_at or now,
+def _to_state(job: str, labels: Mapping[str, str], priority: int, arrived: api.Instant) -> JobState:
+    user, queue = labels.get(USER_LABEL, ""), labels.get(QUEUE_LABEL, "")
+    return JobState(name=job, user=user, queue=queue, priority=priority, arrived=arrived)
+
+
+def _status(service: api.Service) -> api.JobStatus:
+    return service.job_status or api.JobStatus()
+
+
+def _is_gang(service: api.Service) -> bool:
+    """Return whether all tasks of a replicated job are one job. They cannot be if only some may run at a time."""
+    spec, value = service.spec.replicated_job, service.spec.annotations.labels.get(GANG_LABEL, "")
+    is_labelled = value.strip().lower() not in ("", "false", "no", "0")
+    return is_labelled and spec is not None and not 0 < spec.max_concurrent < spec.total_completions
+
+
+def _has_arrived(tasks: Iterable[api.Task], service: api.Service, view: Snapshot) -> bool:
+    """Return whether all tasks of a job exist, have their addresses, and wait for no restart delay."""
+    if _is_gang(service):
+        assert service.spec.replicated_job is not None, "a gang is a replicated job"
+        last = view.tasks_in(service.id, service.spec.replicated_job.total_completions - 1)
+        if not any(task.job_iteration == _status(service).job_iteration for task in last):
+            return False
+    return all(
+        task.desired_state is api.TaskState.COMPLETE
+        and (task.status.state is api.TaskState.PENDING or HELD_NODE in task.annotations.labels)
+        for task in tasks
     )
 
 
-def _with_size(state: JobState, batches: Iterable[TaskBatch]) -> JobState:
-    tasks = cpus = memory = gpus = 0
-    for batch in batches:
-        one, count = reservation_of(batch.tasks[0].spec), len(batch.tasks)
-        tasks += count
-        cpus += count * one.nano_cpus
-        memory += count * one.memory_bytes
-        gpus += count * (1000 * one.generic.get(GPU, 0) + one.devices.get(GPU, 0))
-    return replace(state, tasks=tasks, units=(cpus, memory, gpus))
+def _start_of(task: api.Task) -> api.Instant:
+    """Return when the queue started a task. One that was placed without a queue counts from its last report."""
+    return api.Instant(
+        read_number(task, STARTED) or task.status.applied_at or task.status.timestamp or created_at(task)
+    )

@@ -1,178 +1,315 @@
-"""Job queue: gives a queue plugin its turns, has the strategies place the jobs that it starts, and carries it out."""
+"""Job queue: gives a queue plugin its turns, and carries out its decisions.
 
-from collections.abc import Collection, Sequence
-from typing import NamedTuple
+A preemption is one commit: it stops the victims' tasks, creates pending ones in their slots, and holds the room for the
+job that asked. From then on, the queue sees the cluster as it will be: the victims wait, and that job runs. Each later
+round checks whether the held room is free, and then assigns the tasks. Meanwhile services get no room on these nodes.
+"""
+
+import random
+from collections.abc import Collection, Iterable, Mapping
+from operator import le
 
 import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.scheduler.demand import occupies_node, to_group
-from swarmlab.manager.scheduler.gangs import plan_with_gangs
+from swarmlab.component import Record
+from swarmlab.manager.job_labels import (
+    HELD_NODE,
+    PREEMPTED,
+    PREEMPTED_AT,
+    STARTED,
+    STOPPED,
+    preemption_times,
+    successor_labels,
+)
+from swarmlab.manager.orchestrator.slots import node_is_lost
+from swarmlab.manager.scheduler.demand import PendingTasks, TaskBatch
 from swarmlab.manager.scheduler.job_index import GPU, JobIndex
+from swarmlab.manager.scheduler.queue_places import describe_places
 from swarmlab.manager.scheduler.round import SchedulingRound
+from swarmlab.manager.scheduler.turn_draft import (
+    BUDGET_WINDOW,
+    JOB_BUDGET,
+    JobPlan,
+    TurnDraft,
+    can_start,
+    plan_on_nodes,
+    reserved_nodes,
+    tasks_on_nodes,
+)
 from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.plugin import Group, Host, NodeTable, Plan, StrategyPlan
-from swarmlab.plugin.jobs import JobPlacer, TurnUpdate, Units
-from swarmlab.plugin.validation import InvalidResult
+from swarmlab.plugin import Host, NodeTable
+from swarmlab.plugin.jobs import JobState, TurnUpdate, Units
 
 #: Timers after this instant, in the year 2116, are dropped: times have 64 bits.
 _LATEST = 2**62
+#: A turn has the time of its timer, so that `every` holds, unless the timer is later than this.
+_MOST_DELAY = api.Duration(5 * api.SECOND)
+#: Time until a queue that has failed gets its next turn.
+_RETRY = api.Duration(10 * api.SECOND)
 
 
-class JobPlan(NamedTuple):
-    """Placements of all tasks of a job."""
+class TurnRecord(api.Value, frozen=True, kw_only=True):
+    """Decisions of a turn, for a recording."""
 
-    #: One for each of `JobIndex.batches`.
-    groups: Sequence[Group]
-    parts: Sequence[StrategyPlan]
-
-    @property
-    def plan(self) -> Plan:
-        """The placements of all parts."""
-        return Plan(tuple(placement for part in self.parts for placement in part.plan.placements))
-
-
-class TurnDraft(JobPlacer):
-    """Decisions of one turn, on a what-if branch. No request can overbook a node or start a part of a job."""
-
-    def __init__(self, view: SchedulerView, host: Host, index: JobIndex) -> None:
-        self._before = self._view = view
-        self._host, self._index = host, index
-        #: {job: its plan}, and the jobs that ran before the turn and must stop, as an ordered set.
-        self.starts: dict[str, JobPlan] = {}
-        self.victims: dict[str, None] = {}
-
-    def find_victims(self, job: str, candidates: list[str]) -> list[str] | None:
-        self._check(job, candidates)
-        sizes = range(len(candidates) + 1)
-        needed = next((size for size in sizes if self._plan(job, self._without(candidates[:size]))), None)
-        if needed is None:
-            return None
-        victims = candidates[:needed]
-        for spared in reversed(victims[:-1]):
-            others = [victim for victim in victims if victim != spared]
-            if self._plan(job, self._without(others)):
-                victims = others
-        return victims
-
-    def start(self, job: str, victims: list[str]) -> bool:
-        self._check(job, victims)
-        view = self._without(victims)
-        found = self._plan(job, view)
-        if found is not None:
-            self._stop(victims)
-            self.starts[job], self._view = found, view.after(found.plan)
-        return found is not None
-
-    def preempt(self, job: str) -> None:
-        self._check(None, [job])
-        self._view = self._without([job])
-        self._stop([job])
-
-    def _check(self, waiting: str | None, running: Sequence[str]) -> None:
-        if waiting is not None and (waiting not in self._index.states or self._runs(waiting)):
-            raise InvalidResult(f"starts the job {waiting!r}, wanted: one that waits")
-        if len(set(running)) < len(running) or not all(map(self._runs, running)):
-            raise InvalidResult(f"preempts the jobs {running!r}, wanted: different ones that run")
-
-    def _runs(self, job: str) -> bool:
-        state = self._index.states.get(job)
-        return job in self.starts or (state is not None and state.started is not None and job not in self.victims)
-
-    def _stop(self, jobs: Sequence[str]) -> None:
-        for job in jobs:
-            if self.starts.pop(job, None) is None:
-                self.victims[job] = None
-
-    def _without(self, jobs: Collection[str]) -> SchedulerView:
-        """Return the branch on which these running jobs have stopped."""
-        if not jobs:
-            return self._view
-        if not any(job in self.starts for job in jobs):
-            return self._view.without_tasks(self._tasks_on_nodes(jobs))
-        # The tasks of a start in this turn are not stored, so the branch is built again without that start.
-        stopped = [*self.victims, *(job for job in jobs if job not in self.starts)]
-        view = self._before.without_tasks(self._tasks_on_nodes(stopped))
-        for job, found in self.starts.items():
-            view = view if job in jobs else view.after(found.plan)
-        return view
-
-    def _tasks_on_nodes(self, jobs: Collection[str]) -> list[api.TaskId]:
-        return [task.id for job in jobs for task in self._index.tasks[job].values() if occupies_node(task)]
-
-    def _plan(self, job: str, view: SchedulerView) -> JobPlan | None:
-        """Return the strategies' plan for a job; None unless it has all tasks."""
-        groups = _register_groups(job, self._index, view)
-        found = JobPlan(groups, plan_with_gangs(groups, view, self._host).parts)
-        return found if found.plan.placements else None
+    at: api.Instant
+    #: {job: the nodes of its tasks}
+    starts: Mapping[str, tuple[api.NodeId, ...]]
+    #: {job: the job that takes its room, or ""}
+    victims: Mapping[str, str]
 
 
 class JobQueue:
-    """Decides about the jobs in each scheduling round, if the host has a queue.
-
-    Victims release their room only when they have stopped. So after a turn with preemptions, its starts are held, and
-    nothing else is placed, until the victims wait again.
-    """
+    """Decides in each scheduling round, if the host has a queue: first about held room, then services, then jobs."""
 
     def __init__(self, host: Host) -> None:
         self._host = host
         self.index = JobIndex()
         #: Time of the timer that the last turn has set.
         self.next_turn: api.Instant | None = None
-        self._held: dict[str, JobPlan] = {}
-        #: (job, task) of the victims that have not stopped.
-        self._stopping: list[tuple[str, api.TaskId]] = []
+        #: Whether another round must follow the commit of this one.
+        self.is_due = False
+        #: Decisions of this round, if it had a turn about jobs of services.
+        self.last_turn: TurnRecord | None = None
+        #: The client of a workload has yet to create the tasks of the victims again.
+        self._awaits_client = False
 
-    def finish_turn(self, scheduling_round: SchedulingRound) -> bool:
-        """Start the held jobs if their victims have stopped. Return whether the round belongs to the last turn."""
-        if not self._stopping:
+    def decide(
+        self,
+        scheduling_round: SchedulingRound,
+        pending_tasks: PendingTasks,
+        deferred: Collection[str] = (),
+        at: api.Instant | None = None,
+    ) -> None:
+        """Add the decisions about all pending tasks to the round. `at`: the time of the turn, to repeat one."""
+        index, self.last_turn = self.index, None
+        if self._awaits_client:
+            self._awaits_client = bool(index.stopping)
+            if not self._awaits_client:
+                self._settle(scheduling_round)
+            return
+        held = self._settle(scheduling_round)
+        # The turn must see these changes in the store.
+        self.is_due = bool(scheduling_round.actions)
+        if held:
+            with scheduling_round.refusing(reserved_nodes(held, scheduling_round.view)):
+                scheduling_round.decide(pending_tasks, deferred)
+        elif len(pending_tasks) > index.pending or index.has_services:
+            scheduling_round.decide(pending_tasks, deferred)
+        if index.has_services:
+            pending_tasks.set_codes((task, "turn") for tasks in index.tasks.values() for task in tasks)
+        if self.is_due:
+            return
+        now, timer, self.next_turn = scheduling_round.view.now, self.next_turn, None
+        if index.pending or held:
+            is_timer = timer is not None and 0 <= now - timer <= _MOST_DELAY
+            self._run_turn(scheduling_round, held, at or (timer if timer is not None and is_timer else now))
+
+    def held_plans(self, view: SchedulerView) -> dict[str, JobPlan]:
+        """Return the plans of the jobs for which room is held."""
+        plans = {job: plan_on_nodes(job, nodes, self.index, view, self._host) for job, nodes in self.index.held.items()}
+        return {job: found for job, found in plans.items() if found is not None}
+
+    # --- held room
+
+    def _settle(self, scheduling_round: SchedulingRound) -> dict[str, JobPlan]:
+        """Start the jobs whose held room is free, and release the room that is lost. Return the plans that wait on."""
+        index, now = self.index, scheduling_round.view.now
+        for job in index.partial:
+            changes = _TaskChanges(index, now)
+            changes.stop(job, "stopped, since another task of its gang has ended")
+            scheduling_round.add_together(changes.steps())
+        if not index.held:
+            return {}
+        plans, waiting = self.held_plans(scheduling_round.view), dict[str, JobPlan]()
+        later = self._after_victims(scheduling_round.view)
+        for job in [job for job in index.in_order() if job in index.held] if index.has_services else list(index.held):
+            found = plans.get(job)
+            if found is None or later.why_infeasible(found.plan) or not can_start(index.tasks[job].values()):
+                self._release(job, scheduling_round)
+                continue
+            later = later.after(found.plan)
+            if not self._assign_if_free(job, found, scheduling_round):
+                waiting[job] = found
+        if not index.has_services:
+            index.held.clear()
+        return waiting
+
+    def _release(self, job: str, scheduling_round: SchedulingRound) -> None:
+        if self.index.has_services:
+            changes = _TaskChanges(self.index, scheduling_round.view.now)
+            changes.stop(job, "")
+            scheduling_round.add_together(changes.steps())
+        else:
+            self.index.repeat(job)
+
+    def _stopping(self, view: SchedulerView) -> list[api.Task]:
+        """Return the victims' tasks whose end a node will report."""
+        tasks = filter(None, map(view.snapshot.task, self.index.stopping))
+        return [task for task in tasks if not node_is_lost(view.snapshot.node(task.node_id))]
+
+    def _after_victims(self, view: SchedulerView) -> SchedulerView:
+        return view.without_tasks(tasks_on_nodes(self._stopping(view), view)) if self.index.stopping else view
+
+    def _assign_if_free(self, job: str, found: JobPlan, scheduling_round: SchedulingRound) -> bool:
+        """Assign the tasks of a job, unless a victim is in the way, or one of its own earlier tasks may still run."""
+        index, view = self.index, scheduling_round.view
+        if any(task.status.state is not api.TaskState.PENDING for task in index.tasks[job].values()):
             return False
-        self._stopping = [(job, task) for job, task in self._stopping if task in self.index.tasks.get(job, ())]
-        if not self._stopping:
-            for job, found in self._held.items():
-                self._start_held(job, found, scheduling_round)
-            self._held = {}
+        if any(index.stopping[task.id] == job for task in self._stopping(view)) or view.why_infeasible(found.plan):
+            return False
+        batches = index.batches(job)
+        if index.has_services:
+            labels = {STARTED: str(view.now), HELD_NODE: "", STOPPED: ""}
+            batches = [
+                TaskBatch(one.id, tuple(_with_labels(task, labels) for task in one.tasks), one.names) for one in batches
+            ]
+        scheduling_round.assign_job(found.parts, found.groups, batches)
         return True
 
-    def run_turn(self, scheduling_round: SchedulingRound) -> None:
-        """Give the queue a turn if a job waits, and add its decisions to the round."""
-        self.next_turn = None
-        if not self.index.pending:
-            return
-        view = scheduling_round.view
-        draft = TurnDraft(view, self._host, self.index)
-        total, free = _sum_resources(view.nodes)
-        update = TurnUpdate(now=view.now, total=total, free=free, jobs=self.index.pop_changes())
-        timer = self._host.schedule(update, draft)
-        self.next_turn = api.Instant(timer) if timer is not None and view.now < timer < _LATEST else None
-        for job in draft.victims:
-            scheduling_round.preempt_job(job, self.index.tasks[job].values())
-            self._stopping += [(job, task) for task in self.index.tasks[job]]
-        if draft.victims:
-            self._held = draft.starts
-            return
-        for job, found in draft.starts.items():
-            scheduling_round.assign_job(found.parts, found.groups, self.index.batches(job))
+    # --- turns
 
-    def _start_held(self, job: str, found: JobPlan, scheduling_round: SchedulingRound) -> None:
-        """Carry out a plan for the present tasks of the job. If it no longer fits, the job waits on."""
-        view = scheduling_round.view
-        groups = _register_groups(job, self.index, view) if job in self.index.states else []
-        if [group.count for group in groups] == [group.count for group in found.groups]:
-            ids = {old.id: new.id for old, new in zip(found.groups, groups, strict=True)}
-            renamed = [
-                part._replace(plan=Plan(tuple(replace(one, group=ids[one.group]) for one in part.plan.placements)))
-                for part in found.parts
-            ]
-            if view.why_infeasible(JobPlan(groups, renamed).plan) is None:
-                scheduling_round.assign_job(renamed, groups, self.index.batches(job))
-                return
-        self.index.repeat(job)
+    def _run_turn(self, scheduling_round: SchedulingRound, held: Mapping[str, JobPlan], now: api.Instant) -> None:
+        index, host, caller = self.index, self._host, self._host.caller
+        view, is_live = self._after_victims(scheduling_round.view), index.has_services
+        index.preemptions = {entry for entry in index.preemptions if entry[0] > view.now - BUDGET_WINDOW}
+        budget = (0 if caller.has_faults else host.preemption_budget) if is_live else None
+        draft = TurnDraft(view, host, index, held, budget)
+        total, free = _sum_resources(draft.view.nodes)
+        jobs = index.pop_changes()
+        # Such a job would hold up all behind it. A workload does not create them.
+        too_large = {job.name for job in jobs if is_live and _waits(job) and not all(map(le, job.units, total))}
+        update = TurnUpdate(
+            now=now,
+            total=total,
+            free=free,
+            jobs=tuple(job for job in jobs if job.has_ended or job.name not in too_large) if too_large else jobs,
+            is_whole=is_live,
+            has_nodes=is_live or len(view.nodes) > 1,
+        )
+        timers = [host.schedule(update, draft)]
+        has_failed = caller.has_blocked_plugin("swarmlab_schedule") or (caller.has_faults and bool(draft.victims))
+        if has_failed:
+            draft = self._place_without_queue(view, held)
+        if caller.has_faults and (has_failed or draft.over_budget):
+            timers = [view.now + _RETRY, *(() if has_failed else timers)]
+        elif draft.over_budget and index.preemptions:
+            timers.append(min(index.preemptions)[0] + BUDGET_WINDOW)
+        self.next_turn = min((api.Instant(at) for at in timers if at is not None and now < at < _LATEST), default=None)
+        starts = {job: found for job, found in draft.starts.items() if found is not held.get(job)}
+        self._carry_out(scheduling_round, starts, draft.victims)
+        if is_live:
+            nodes = {job: tuple(found.nodes(view)) for job, found in starts.items()}
+            self.last_turn = TurnRecord(at=now, starts=nodes, victims=draft.victims)
+            self.is_due = bool(starts or draft.victims)
+            if not self.is_due:
+                scheduling_round.actions += describe_places(index, draft, held, too_large, host, has_failed=has_failed)
+
+    def _place_without_queue(self, view: SchedulerView, held: Mapping[str, JobPlan]) -> TurnDraft:
+        """Start each job that fits, higher priorities first, as a cluster without a queue does."""
+        draft, states = TurnDraft(view, self._host, self.index, held, 0), self.index.states
+        for job in sorted(self.index.in_order(), key=lambda job: -states[job].priority):
+            if states[job].started is None:
+                draft.start(job, [])
+        return draft
+
+    def _carry_out(
+        self, scheduling_round: SchedulingRound, starts: Mapping[str, JobPlan], victims: Mapping[str, str]
+    ) -> None:
+        index, view = self.index, scheduling_round.view
+        changes = _TaskChanges(index, view.now)
+        for job, by in victims.items():
+            fields = {"job": job, "tasks": len(index.tasks[job])}
+            if index.has_services:
+                fields["by"] = by or "the queue"
+                changes.stop(job, f"preempted by {fields['by']}", is_preemption=True)
+            else:
+                scheduling_round.actions.append(tuple(map(_stop_for_client, index.tasks[job].values())))
+                index.stopping |= dict.fromkeys(index.tasks[job], job)
+                self._awaits_client = True
+            scheduling_round.records.append(Record("preempted", fields))
+        for job, found in starts.items():
+            if self._awaits_client:
+                index.held[job] = found.nodes(view)
+            elif job in victims or not self._assign_if_free(job, found, scheduling_round):
+                changes.hold(job, found.nodes(view))
+        scheduling_round.add_together(changes.steps())
 
 
-def _register_groups(job: str, index: JobIndex, view: SchedulerView) -> list[Group]:
-    return [view.register_group(to_group(one.id, one.tasks[0], None, len(one.tasks))) for one in index.batches(job)]
+class _TaskChanges:
+    """Changes of the tasks of jobs that are committed together."""
+
+    def __init__(self, index: JobIndex, now: api.Instant) -> None:
+        self._index, self._now = index, now
+        #: {new task: the stopped one before it in its slot}
+        self._stopped: dict[api.TaskId, api.Task] = {}
+        #: {job: its pending tasks after the changes}
+        self._pending: dict[str, list[api.Task]] = {}
+
+    def stop(self, job: str, why: str, *, is_preemption: bool = False) -> None:
+        """Stop the tasks of a job that have a node, put pending ones in their slots, and release its held room."""
+        tasks = self._index.tasks[job].values()
+        labels = {HELD_NODE: "", STARTED: "", **({STOPPED: why} if why else {})}
+        if is_preemption:
+            times = sorted({self._now, *(at for task in tasks for at in preemption_times(task))})
+            labels[PREEMPTED_AT] = ",".join(map(str, times[-JOB_BUDGET:]))
+        self._pending[job] = []
+        for task in tasks:
+            pending = self._successor(task) if task.node_id else task
+            self._pending[job].append(_with_labels(pending, labels))
+            if task.node_id:
+                stopped = _with_labels(task, {STOPPED: why})
+                self._stopped[pending.id] = replace(stopped, desired_state=api.TaskState.SHUTDOWN)
+
+    def hold(self, job: str, nodes: Iterable[api.NodeId]) -> None:
+        """Hold room on these nodes for the tasks of a job."""
+        tasks = self._pending.get(job) or self._index.tasks[job].values()
+        self._pending[job] = [
+            _with_labels(task, {HELD_NODE: node, STARTED: str(self._now)})
+            for task, node in zip(tasks, nodes, strict=True)
+        ]
+
+    def steps(self) -> list[tuple[api.Action, ...]]:
+        """Return the actions of each slot."""
+        return [
+            (api.Update(self._stopped[task.id]), api.Create(task)) if task.id in self._stopped else (api.Update(task),)
+            for tasks in self._pending.values()
+            for task in tasks
+        ]
+
+    def _successor(self, task: api.Task) -> api.Task:
+        """Return the next task of a slot. Its id follows from the old one, so it takes no random choice of others."""
+        return api.Task(
+            id=api.TaskId(api.new_id(random.Random(task.id))),
+            spec=task.spec,
+            spec_version=task.spec_version,
+            service_id=task.service_id,
+            slot=task.slot,
+            annotations=api.Annotations(labels=successor_labels(task, self._now)),
+            service_annotations=task.service_annotations,
+            status=api.TaskStatus(timestamp=self._now, state=api.TaskState.NEW, message="created"),
+            desired_state=api.TaskState.COMPLETE,
+            endpoint=task.endpoint and api.Endpoint(spec=task.endpoint.spec),
+            log_driver=task.log_driver,
+            job_iteration=task.job_iteration,
+        )
+
+
+def _waits(job: JobState) -> bool:
+    return job.started is None and not job.has_ended
+
+
+def _stop_for_client(task: api.Task) -> api.Action:
+    """Return the action that stops the task of a workload, whose client creates it again."""
+    status = replace(task.status, message=PREEMPTED)
+    return api.Update(replace(task, desired_state=api.TaskState.SHUTDOWN, status=status))
+
+
+def _with_labels(task: api.Task, labels: Mapping[str, str]) -> api.Task:
+    """Return the task with these labels. An empty value removes one."""
+    merged = {key: value for key, value in {**task.annotations.labels, **labels}.items() if value}
+    return replace(task, annotations=replace(task.annotations, labels=merged))
 
 
 def _sum_resources(nodes: NodeTable) -> tuple[Units, Units]:

@@ -1,7 +1,8 @@
 """Scheduling round: turns pending tasks into updates of tasks."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import repeat
+from contextlib import contextmanager
+from itertools import chain, repeat
 from typing import Any
 
 import numpy as np
@@ -51,12 +52,13 @@ from swarmlab.plugin import (
 
 ASSIGNED = "scheduler assigned task to node"
 CONFIRMED = "scheduler confirmed task can run on preassigned node"
-PREEMPTED = "task was preempted"
 ENDED = "task was stopped before it had a node"
 #: A move whose old task stopped first waits so long for the next move to begin, which makes room for it.
 RELEASE_TIMEOUT = api.Duration(30 * api.SECOND)
 #: How often such a move is checked.
 RELEASE_INTERVAL = api.SECOND
+#: Most tasks of jobs that change in one commit. If only a part of a gang has changed, the queue stops that part.
+MOST_TOGETHER = 100
 
 
 class SchedulingRound:
@@ -98,7 +100,9 @@ class SchedulingRound:
         for batch in preassigned:
             self._confirm(batch, pending_tasks)
         if self._host.hooks.queues:
-            unassigned = [batch for batch in unassigned if not job_of(batch.tasks[0])]
+            unassigned = [
+                batch for batch in unassigned if not job_of(batch.tasks[0]) and batch.tasks[0].job_iteration is None
+            ]
         self._place([batch for batch in unassigned if batch.id not in deferred], pending_tasks)
         for task in moving:
             self._move(task)
@@ -113,19 +117,30 @@ class SchedulingRound:
         """The branch after the decisions so far."""
         return self._view
 
-    def assign_job(self, parts: Sequence[StrategyPlan], groups: Sequence[Group], batches: Sequence[TaskBatch]) -> None:
-        """Assign the tasks of a job as planned. `batches` has the tasks of each group."""
-        by_id = {group.id: group for group in groups}
-        self._execute(parts, by_id, dict(zip(by_id, batches, strict=True)), by_id)
+    @contextmanager
+    def refusing(self, refusals: list[Refusals]) -> Iterator[None]:
+        """Make the decisions of the context without these nodes."""
+        with self._view.refusing(refusals) as view:
+            self._view = view
+            yield
+        self._view = self._view.without_tasks(())
 
-    def preempt_job(self, job: str, tasks: Collection[api.Task]) -> None:
-        """Request that all tasks of a job stop."""
-        stopped = [
-            replace(task, desired_state=api.TaskState.SHUTDOWN, status=replace(task.status, message=PREEMPTED))
-            for task in tasks
-        ]
-        self.actions.append(tuple(map(api.Update, stopped)))
-        self.records.append(Record("preempted", {"job": job, "tasks": len(tasks)}))
+    def assign_job(self, parts: Sequence[StrategyPlan], groups: Sequence[Group], batches: Sequence[TaskBatch]) -> None:
+        """Assign the tasks of a job as planned. `batches` has the tasks of each group.
+
+        Tasks of a service get their new labels, and are assigned all or none.
+        """
+        by_id = {group.id: group for group in groups}
+        before = len(self.actions)
+        self._execute(parts, by_id, dict(zip(by_id, batches, strict=True)), by_id)
+        if groups[0].service:
+            steps, self.actions[before:] = self.actions[before:], []
+            self.add_together(steps)
+
+    def add_together(self, steps: Sequence[tuple[api.Action, ...]]) -> None:
+        """Add actions that are committed all or none, as far as one entry of the log can hold them."""
+        for start in range(0, len(steps), MOST_TOGETHER):
+            self.actions.append(tuple(chain.from_iterable(steps[start : start + MOST_TOGETHER])))
 
     def _end_task(self, task: api.Task) -> None:
         """End a task that never had a node: no agent does it, and a stop-first update waits for it."""
@@ -340,7 +355,7 @@ class SchedulingRound:
         devices: DeviceChoice = self._view.table.choose_devices(group, placement) if group.reservation.devices else {}
         self._view = self._view.after(placement)
         nodes = self._node_ids[places].tolist()
-        if group.reservation.generic or devices:
+        if group.reservation.generic or devices or (group.job and group.service):
             # Devices are listed node by node, so the tasks take the same order.
             order = sorted(range(len(tasks)), key=places.__getitem__) if devices else range(len(tasks))
             for number, at in enumerate(order):

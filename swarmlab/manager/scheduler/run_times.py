@@ -26,6 +26,7 @@ from swarmlab.component import (
     Record,
     TimerFired,
 )
+from swarmlab.manager.job_labels import STOPPED
 from swarmlab.manager.moves import MOVE_FROM, is_move, running_since
 from swarmlab.manager.orchestrator.slots import has_stopped, is_live
 from swarmlab.manager.scheduler.demand import occupies_node, reservation_of
@@ -54,7 +55,7 @@ class EndedRun(NamedTuple):
     service: str
     reservation: Reservation
     duration: api.Duration
-    #: It was lost with its node, or drained from it. So it might have run for longer.
+    #: It was lost with its node, drained from it, or preempted. So it might have run for longer.
     is_lost: bool = False
 
 
@@ -95,7 +96,9 @@ def find_runs(view: Snapshot, changes: Iterable[api.Change], now: api.Instant) -
         # A short task may complete before it is reported as running.
         has_run = before.status.state is api.TaskState.RUNNING or task.status.state is api.TaskState.COMPLETE
         if has_run and not _is_continued(task, view):
-            is_lost = task.status.state is not api.TaskState.COMPLETE and not api.hosts_tasks(view.node(task.node_id))
+            is_stopped = not is_live(task) and STOPPED in task.annotations.labels
+            is_cut_off = is_stopped or not api.hosts_tasks(view.node(task.node_id))
+            is_lost = task.status.state is not api.TaskState.COMPLETE and is_cut_off
             runs.append(to_ended_run(before, run_time(before, now), now, is_lost=is_lost))
     return runs, moves
 

@@ -11,10 +11,11 @@ from swarmlab.component import CancelTimer, Effect, Event, ProposalQueue, Propos
 from swarmlab.manager.scheduler.decision_history import DecisionHistory, DecisionRecord
 from swarmlab.manager.scheduler.demand import AffinityIndex, PendingTasks, is_active, occupies_node, to_group
 from swarmlab.manager.scheduler.explain import explain_observed_task, explain_service, explain_task
-from swarmlab.manager.scheduler.job_queue import JobQueue
+from swarmlab.manager.scheduler.job_queue import JobQueue, TurnRecord
 from swarmlab.manager.scheduler.node_columns import FailureHistory, NodeColumns, RepeatedFailure
 from swarmlab.manager.scheduler.node_table import BaseColumns
 from swarmlab.manager.scheduler.round import SchedulingRound
+from swarmlab.manager.scheduler.turn_draft import reserved_nodes
 from swarmlab.manager.scheduler.view import SchedulerView, SharedViewState
 from swarmlab.plugin import (
     NOT_SEARCHED,
@@ -70,7 +71,7 @@ class Scheduler:
         debounce: Time without such commits before a round begins.
         latency: Longest time from the first such commit to the round.
         memory: Failure history of an earlier scheduler, for the first leader term.
-        witness: Called after each round, with its time and the ids of the deferred groups.
+        witness: Called after each round, with its time, the ids of the deferred groups, and the queue's turn.
         explains: Record the reasons of decisions, and update the text of a pending task whenever its reasons change,
             not only once.
         places: Assign tasks to nodes. If not, a round only finds why pending tasks have no node.
@@ -86,7 +87,7 @@ class Scheduler:
         debounce: api.Duration = api.Duration(50 * api.MILLISECOND),  # noqa: B008 - an integer
         latency: api.Duration = api.SECOND,
         memory: FailureHistory | None = None,
-        witness: Callable[[api.Instant, tuple[str, ...]], None] | None = None,
+        witness: Callable[[api.Instant, tuple[str, ...], TurnRecord | None], None] | None = None,
         explains: bool = True,
         places: bool = True,
     ) -> None:
@@ -141,7 +142,7 @@ class Scheduler:
     def explain(self, task_id: api.TaskId, view: Snapshot, now: api.Instant) -> api.Explanation:
         """Return why the task is on its node, or why it has none. Raises NotFound."""
         explain = explain_task if self._places else explain_observed_task
-        cluster_view = self.current_view(view, now)
+        cluster_view = self._explained_view(view, now)
         found = explain(task_id, cluster_view, self.decision_record(task_id))
         task = view.task(task_id)
         if self._places and found.verdict == "placed" and task is not None:
@@ -152,7 +153,7 @@ class Scheduler:
 
     def explain_service(self, service_id: api.ServiceId, view: Snapshot, now: api.Instant) -> api.ServiceExplanation:
         """Return where the tasks of the service are, and why some are pending. Raises NotFound."""
-        cluster_view = self.current_view(view, now)
+        cluster_view = self._explained_view(view, now)
         service = view.service(service_id)
         strategy = self._host.strategy
         if service is not None:
@@ -160,6 +161,14 @@ class Scheduler:
         found = explain_service(service_id, cluster_view, self.decision_record, strategy.name, strategy.formula())
         words = self._describe(cluster_view.group_of(service_id), cluster_view, strategy.name)
         return replace(found, summary=found.summary + words)
+
+    def _explained_view(self, view: Snapshot, now: api.Instant) -> SchedulerView:
+        """Return the current view, in which the nodes with held room take no task."""
+        found = self.current_view(view, now)
+        if self._queue is not None and self._queue.index.held:
+            refusals = reserved_nodes(self._queue.held_plans(found), found)
+            found.close_nodes(lambda _: refusals)
+        return found
 
     def _describe(self, group: Group, view: SchedulerView, strategy: str) -> str:
         """Return the end of a summary: how the strategy of that name places the group, if it is the group's."""
@@ -221,6 +230,8 @@ class Scheduler:
             self._columns.restore_failure_history(self._initial_failure_history)
             self._initial_failure_history = None
         self._pending_tasks = PendingTasks(view.tasks())
+        if self._queue is not None:
+            self._queue.index.load(view, now)
         self._view = view
         self._dirty = True
         chosen = self._select_strategies(view.cluster(), None)
@@ -230,7 +241,7 @@ class Scheduler:
         if self._view is None:
             return ()
         if self._queue is not None:
-            self._queue.index.apply_commit(changes, now)
+            self._queue.index.apply_commit(view, changes, now)
         effects: list[Effect] = []
         #: Tasks that were pending and are not any more. A commit may have 100,000, so their old states are not read.
         assigned: list[api.Task] = []
@@ -308,6 +319,8 @@ class Scheduler:
             return ()
         self._dirty = False
         if not len(self._pending_tasks):
+            if self._queue is not None:
+                self._queue.next_turn = None  # It has no turn while no job waits.
             return ()
         view = self._columns.cluster_view(self._view, now, self._rng, self._host)
         scheduling_round = SchedulingRound(self._columns, view, self._host, self._decision_history)
@@ -315,7 +328,7 @@ class Scheduler:
         timers = self._decide(scheduling_round)
         self._host.caller.record_duration("", "round", started)
         if self._on_round is not None:
-            self._on_round(now, scheduling_round.deferred)
+            self._on_round(now, scheduling_round.deferred, self._queue.last_turn if self._queue else None)
         effects: list[Effect] = [*self._usage_records(view), *fault_records(self._host), *timers]
         if self._places:
             effects += scheduling_round.records
@@ -337,12 +350,11 @@ class Scheduler:
         if queue is None:
             scheduling_round.decide(self._pending_tasks)
             return ()
-        if queue.finish_turn(scheduling_round):
-            return ()
-        if len(self._pending_tasks) > queue.index.pending:
-            scheduling_round.decide(self._pending_tasks)
-        queue.run_turn(scheduling_round)
-        return [CancelTimer(QUEUE_TICK) if queue.next_turn is None else SetTimer(QUEUE_TICK, queue.next_turn)]
+        queue.decide(scheduling_round, self._pending_tasks)
+        self._dirty |= queue.is_due
+        if queue.next_turn is None:
+            return [CancelTimer(QUEUE_TICK)]
+        return [SetTimer(QUEUE_TICK, max(queue.next_turn, api.after(scheduling_round.view.now, self._debounce)))]
 
     def _usage_records(self, view: SchedulerView) -> Sequence[Effect]:
         """Return records of the nodes whose usage is no longer known, or known again."""

@@ -426,6 +426,17 @@ class SchedulerView(ClusterView):
         """Add refusals to this view and to its branches. Call this before anything is read."""
         self._root.closed_nodes, self._root.has_filters = find, True
 
+    @contextmanager
+    def refusing(self, refusals: list[Refusals]) -> Iterator["SchedulerView"]:
+        """Yield a new branch on which these nodes take no task. Its branches are not valid after the context."""
+        root = self._root
+        before = root.closed_nodes, root.has_filters
+        self.close_nodes(lambda _: refusals)
+        try:
+            yield self.without_tasks(())
+        finally:
+            root.closed_nodes, root.has_filters = before
+
     def capacity(self, group: Group) -> Ints:
         cached = self._cache_of(group)
         if cached.capacity is None:

@@ -34,13 +34,14 @@ def _names_its_strategy(options: argparse.Namespace) -> None:
 
 def replay_arguments(parser: Parser) -> None:
     """The recorded strategy gets the same input again, and each decision is compared with the recorded one.
-    --strategy simulates the recorded time with another strategy instead: the same requests, node failures and
+    --strategy or --queue simulates the recorded time with another one instead: the same requests, node failures and
     lifetimes of tasks.
     """
     parser.own_exits = {Exit.OK: "all decisions are the same", Exit.ERROR: "failure, or a decision differs"}
     add_output(parser)
     parser.value("--strategy", "NAME|FILE:CLASS", "simulate the recorded time with this strategy")
-    parser.many("--set", "KEY=VALUE", "parameter of --strategy; may be repeated")
+    parser.value("--queue", "NAME|FILE", "simulate the recorded time with this queue of jobs")
+    parser.many("--set", "KEY=VALUE", "parameter of --strategy, or QUEUE.KEY=VALUE of --queue; may be repeated")
     parser.many("--shadow", "NAME,NAME", "compare each decision with those of these strategies")
     add_page(parser)
     parser.checks.append(_sets_another)
@@ -48,7 +49,8 @@ def replay_arguments(parser: Parser) -> None:
 
 
 def _sets_another(options: argparse.Namespace) -> None:
-    if options.shadow and options.strategy:
-        raise UsageError("--shadow and --strategy cannot be combined", "swarmlab replay")
-    if options.set and not options.strategy:
-        raise UsageError("--set needs --strategy", "swarmlab replay")
+    other = "--strategy" if options.strategy else "--queue" if options.queue else ""
+    if options.shadow and other:
+        raise UsageError(f"--shadow and {other} cannot be combined", "swarmlab replay")
+    if options.set and not other:
+        raise UsageError("--set needs --strategy or --queue", "swarmlab replay")

@@ -32,7 +32,7 @@ def replay(options: argparse.Namespace) -> int:
         from swarmlab.page import recorded_scene
 
         return show_page(recorded_scene(frames_of(path)), options)
-    if options.strategy:
+    if options.strategy or options.queue:
         return _otherwise(path, options)
     if options.shadow:
         return _beside(path, options)
@@ -66,12 +66,15 @@ def _otherwise(path: Path, options: argparse.Namespace) -> int:
     from swarmlab.edges.disk.recording import frames_of
     from swarmlab.experiment.counterfactual import compute_counterfactual
 
-    found = compute_counterfactual(lambda: frames_of(path), options.strategy, labels("--set", options.set))
+    found = compute_counterfactual(
+        lambda: frames_of(path), options.strategy or "", labels("--set", options.set), options.queue or ""
+    )
     runs = (found.recorded, found.model, found.other)
-    names = ("RECORDED", f"MODEL OF {found.model.strategy}", found.other.strategy)
+    names = ("RECORDED", f"MODEL OF {found.model.name}", found.other.name)
     rows = [
         ("placements", *(str(one.placements) for one in runs)),
         ("of them moves", *(str(one.moves) for one in runs)),
+        *([("preempted tasks", *(str(one.preempted) for one in runs))] if any(one.queue for one in runs) else []),
         ("wait p50", *(f"{one.wait_p50:.2f}s" for one in runs)),
         ("wait p99", *(f"{one.wait_p99:.2f}s" for one in runs)),
         ("pending at the end", *(str(one.waiting) for one in runs)),
@@ -112,7 +115,7 @@ def _show(found: "ReplayResult", output: str) -> None:
         columns: list[Column[DecisionDifference]] = [
             Column("AT", lambda one: format_instant(one.at)),
             Column("VERSION", lambda one: str(one.version), wide=True),
-            Column("TASK", lambda one: f"{one.service}.{one.slot or one.task}"),
+            Column("TASK", lambda one: f"{one.service}.{one.slot or one.task}" if one.task else one.service),
             Column("WHAT", lambda one: one.what),
             Column("RECORDED", lambda one: one.recorded or "-"),
             Column("REPLAYED", lambda one: one.replayed or "-"),
@@ -123,6 +126,8 @@ def _show(found: "ReplayResult", output: str) -> None:
     print()
     span = api.format_duration(round(found.seconds) * api.SECOND)
     moves = f", {found.same_moves} of {found.moves} planned moves" if found.moves else ""
+    if found.job_decisions:
+        moves += f", {found.same_job_decisions} of {found.job_decisions} starts and preemptions"
     print(f"{found.strategy}, {span}: {found.same} of {found.placements} placements{moves} are the same")
     notes = []
     if found.unasked:

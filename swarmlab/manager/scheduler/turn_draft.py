@@ -1,0 +1,260 @@
+"""Draft of a turn: has the strategies place the jobs that a queue starts, on a what-if branch."""
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.manager.scheduler.demand import occupies_node, to_group
+from swarmlab.manager.scheduler.gangs import plan_with_gangs
+from swarmlab.manager.scheduler.job_index import JobIndex
+from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.plugin import Group, Host, Placement, Plan, Refusals, StrategyPlan
+from swarmlab.plugin.jobs import ClusterPlacer, TurnReport
+from swarmlab.plugin.validation import InvalidResult
+
+#: Sliding window of the budgets of preemptions, and how often one job may be preempted in it.
+BUDGET_WINDOW = api.Duration(10 * api.MINUTE)
+JOB_BUDGET = 5
+
+
+class JobPlan(NamedTuple):
+    """Placements of all tasks of a job."""
+
+    #: One for each of `JobIndex.batches`.
+    groups: Sequence[Group]
+    parts: Sequence[StrategyPlan]
+
+    @property
+    def plan(self) -> Plan:
+        """The placements of all parts."""
+        return Plan(tuple(placement for part in self.parts for placement in part.plan.placements))
+
+    def nodes(self, view: SchedulerView) -> list[api.NodeId]:
+        """Return the node of each task, in the order of the groups."""
+        return [
+            view.nodes.ids[place]
+            for group in self.groups
+            for placement in self.plan.placements
+            if placement.group == group.id
+            for place in placement.nodes.repeat(placement.counts).tolist()
+        ]
+
+
+def plan_on_nodes(
+    job: str, nodes: Sequence[api.NodeId], index: JobIndex, view: SchedulerView, host: Host
+) -> JobPlan | None:
+    """Return the plan that puts the tasks of a job on these nodes; None if it has other tasks, or a node is gone."""
+    groups = register_groups(job, index, view) if job in index.states else []
+    places = [place for node in nodes if (place := view.nodes.index(node)) is not None]
+    if not len(places) == len(nodes) == sum(group.count for group in groups):
+        return None
+    parts = []
+    for group in groups:
+        own, places = places[: group.count], places[group.count :]
+        plan = Plan((Placement.of(group.id, np.bincount(own, minlength=len(view.nodes))),))
+        parts.append(StrategyPlan((group,), plan, host.registry.select(group).strategy))
+    return JobPlan(groups, parts)
+
+
+def register_groups(job: str, index: JobIndex, view: SchedulerView) -> list[Group]:
+    """Return the groups of a job. Their ids differ from those of other jobs of the same service."""
+    groups = []
+    for batch in index.batches(job):
+        first = batch.tasks[0]
+        if first.service_id:
+            group = to_group(f"{batch.id}:{job}", first, view.snapshot.service(first.service_id), len(batch.tasks))
+            groups.append(replace(group, job=job))
+        else:
+            groups.append(to_group(batch.id, first, None, len(batch.tasks)))
+    return list(map(view.register_group, groups))
+
+
+def reserved_nodes(plans: Mapping[str, JobPlan], view: SchedulerView) -> list[Refusals]:
+    """Return the nodes of these plans as refusals, for all others."""
+    found = []
+    for job, plan in plans.items():
+        mask = np.zeros(len(view.nodes), np.bool_)
+        for placement in plan.plan.placements:
+            mask[placement.nodes] = True
+        found.append(Refusals(mask, f"room is reserved for job {job}", plugin="queue"))
+    return found
+
+
+def tasks_on_nodes(tasks: Iterable[api.Task], view: SchedulerView) -> list[api.TaskId]:
+    """Return the ids of the tasks that hold resources in the view."""
+    return [task.id for task in tasks if occupies_node(task) and view.nodes.index(task.node_id) is not None]
+
+
+class TurnDraft(ClusterPlacer):
+    """Decisions of one turn. No request can overbook a node, start a part of a job or exceed a budget.
+
+    Args:
+        view: The cluster after the victims of earlier turns have stopped.
+        host: Strategies and plugins.
+        index: The jobs.
+        held: Plans of the jobs that wait for these victims. For the queue, they run.
+        budget: Number of jobs that may be preempted in `BUDGET_WINDOW`; None: any.
+    """
+
+    def __init__(
+        self, view: SchedulerView, host: Host, index: JobIndex, held: Mapping[str, JobPlan], budget: int | None
+    ) -> None:
+        self._before = self.view = view
+        self._host, self._index, self._held, self._budget = host, index, held, budget
+        self._preempted = Counter(job for _, job in index.preemptions)
+        #: {job: its plan}, also of the held ones.
+        self.starts = dict(held)
+        for found in held.values():
+            self.view = self.view.after(found.plan)
+        #: {job that ran before the turn and must stop: the job that takes its room, or ""}
+        self.victims: dict[str, str] = {}
+        #: Jobs that did not get victims because of the budgets; "" for a preemption without a job.
+        self.over_budget: set[str] = set()
+        self.last_report: TurnReport | None = None
+        #: {(service, reserved job): result} of the starts without victims that have failed since the last change. The
+        #: other jobs of a service are equal, and there may be thousands.
+        self._refused: dict[tuple[api.ServiceId, str], bool | None] = {}
+
+    def find_victims(self, job: str, candidates: list[str]) -> list[str] | None:
+        self._check(job, candidates)
+        allowed = [other for other in candidates if self._is_in_budget([other])]
+        needed = self._count_needed(job, allowed, 0)
+        victims = allowed[:needed]
+        for spared in reversed(victims[:-1]) if needed else ():
+            others = [victim for victim in victims if victim != spared]
+            if self._plan(job, self._without(others)):
+                victims = others
+        if needed is not None and self._is_in_budget(victims):
+            return victims
+        if needed is not None or len(allowed) < len(candidates):
+            self.over_budget.add(job)
+        return None
+
+    def start(self, job: str, victims: list[str]) -> bool:
+        return bool(self.start_beside(job, victims, "", []))
+
+    def start_beside(self, job: str, victims: list[str], reserved: str, ending: list[str]) -> bool | None:
+        self._check_start(job, victims)
+        self._check(reserved or None, ending)
+        service = next(iter(self._index.tasks[job].values())).service_id
+        if not service or victims or not can_start(self._index.tasks[job].values()):
+            return self._try_start(job, victims, reserved, ending)
+        if (service, reserved) not in self._refused:
+            if (result := self._try_start(job, victims, reserved, ending)) is True:
+                return True
+            self._refused[service, reserved] = result
+        return self._refused[service, reserved]
+
+    def _try_start(self, job: str, victims: list[str], reserved: str, ending: list[str]) -> bool | None:
+        view = self._without(victims)
+        found = self._plan(job, view)
+        if found is None:
+            return False
+        later = self._without(dict.fromkeys((*victims, *ending))) if reserved else view
+        if reserved and not self._plan(reserved, later.after(found.plan)) and (room := self._plan(reserved, later)):
+            # The strategy may have chosen these nodes although others have room.
+            with view.refusing(reserved_nodes({reserved: room}, view)) as elsewhere:
+                found = self._plan(job, elsewhere)
+            if found is None or self._plan(reserved, later.after(found.plan)) is None:
+                return None
+        self._stop(victims, job)
+        self.starts[job], self.view = found, view.after(found.plan)
+        return True
+
+    def count_ends(self, job: str, running: list[str], least: int) -> int | None:
+        self._check(job, running)
+        return self._count_needed(job, running, min(max(least, 0), len(running)))
+
+    def may_preempt(self, job: str) -> bool:
+        is_allowed = self._is_in_budget([job])
+        if not is_allowed:
+            self.over_budget.add("")
+        return is_allowed
+
+    def preempt(self, job: str) -> None:
+        self._check_start(None, [job])
+        self.view = self._without([job])
+        self._stop([job], "")
+
+    def report(self, report: TurnReport) -> None:
+        self.last_report = report
+
+    def _check(self, waiting: str | None, running: Sequence[str]) -> None:
+        if waiting is not None and (waiting not in self._index.states or self._runs(waiting)):
+            raise InvalidResult(f"starts the job {waiting!r}, wanted: one that waits")
+        if len(set(running)) < len(running) or not all(map(self._runs, running)):
+            raise InvalidResult(f"preempts the jobs {running!r}, wanted: different ones that run")
+
+    def _check_start(self, job: str | None, victims: Sequence[str]) -> None:
+        self._check(job, victims)
+        if not self._is_in_budget(victims):
+            raise InvalidResult(f"preempts the jobs {victims!r}, wanted: no more than the budgets allow")
+
+    def _runs(self, job: str) -> bool:
+        state = self._index.states.get(job)
+        return job in self.starts or (state is not None and state.started is not None and job not in self.victims)
+
+    def _is_stored(self, job: str) -> bool:
+        """Return whether a job that runs began before this turn."""
+        return self.starts.get(job) is self._held.get(job)
+
+    def _is_in_budget(self, jobs: Sequence[str]) -> bool:
+        stored = [job for job in jobs if self._is_stored(job)]
+        if self._budget is None or not stored:
+            return True
+        used = len(self._index.preemptions) + len(self.victims)
+        return used + len(stored) <= self._budget and all(self._preempted[job] < JOB_BUDGET for job in stored)
+
+    def _count_needed(self, job: str, running: Sequence[str], least: int) -> int | None:
+        """Return the number of jobs at the beginning of `running` without which the job has room, at least `least`."""
+
+        def fits(count: int) -> bool:
+            return self._plan(job, self._without(running[:count])) is not None
+
+        if fits(least):
+            return least
+        count = bisect_left(range(len(running) + 1), True, least + 1, key=fits)
+        return count if count <= len(running) else None
+
+    def _stop(self, jobs: Sequence[str], by: str) -> None:
+        self._refused.clear()
+        for job in jobs:
+            if self._is_stored(job):
+                self.victims[job] = by
+            self.starts.pop(job, None)
+
+    def _without(self, jobs: Collection[str]) -> SchedulerView:
+        """Return the branch on which these running jobs have stopped."""
+        if not jobs:
+            return self.view
+        if not any(job in self.starts for job in jobs):
+            return self.view.without_tasks(self._tasks_of(jobs))
+        # The tasks of a start are not on their nodes in the store, so the branch is built again without that start.
+        view = self._before.without_tasks(self._tasks_of(dict.fromkeys((*self.victims, *jobs))))
+        for job, found in self.starts.items():
+            view = view if job in jobs else view.after(found.plan)
+        return view
+
+    def _tasks_of(self, jobs: Iterable[str]) -> list[api.TaskId]:
+        return tasks_on_nodes((task for job in jobs for task in self._index.tasks[job].values()), self._before)
+
+    def _plan(self, job: str, view: SchedulerView) -> JobPlan | None:
+        """Return the strategies' plan for a job; None unless it has all tasks."""
+        if not can_start(self._index.tasks[job].values()):
+            return None
+        groups = register_groups(job, self._index, view)
+        found = JobPlan(groups, plan_with_gangs(groups, view, self._host).parts)
+        return found if found.plan.placements else None
+
+
+def can_start(tasks: Iterable[api.Task]) -> bool:
+    """Return whether no task of a job waits for its restart delay, or for an address that is not free."""
+    return not any(
+        task.desired_state is api.TaskState.READY or (task.status.state is api.TaskState.NEW and task.status.err)
+        for task in tasks
+    )
