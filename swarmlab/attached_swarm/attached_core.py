@@ -8,7 +8,8 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm.mover import StopMoves, SwarmMover
+from swarmlab.attached_swarm.mover import SwarmMover
+from swarmlab.attached_swarm.mover_messages import StopMoves
 from swarmlab.component import Component, Effect, EffectHandler, Event
 from swarmlab.manager.rebalancer.state import find_move_of
 from swarmlab.node import DecisionCore, ManagerConfig, Ports

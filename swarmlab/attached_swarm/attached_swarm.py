@@ -14,7 +14,7 @@ from swarmlab.attached_swarm.attached_core import AttachedCore
 from swarmlab.attached_swarm.attached_metrics import attached_source, attached_targets
 from swarmlab.attached_swarm.control_plane import AttachedControlPlane
 from swarmlab.attached_swarm.mirror import PATHS, SwarmMirror
-from swarmlab.attached_swarm.mover import ReadService, RemoveTask, WriteService
+from swarmlab.attached_swarm.mover_messages import ReadService, RemoveTask, WriteService
 from swarmlab.attached_swarm.node_marks import MarkNode, UnmarkNode
 from swarmlab.attached_swarm.swarm_connection import SwarmConnection, connect_swarm
 from swarmlab.attached_swarm.swarm_logs import read_logs

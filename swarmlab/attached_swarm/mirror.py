@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm.mover import RemainsRead
+from swarmlab.attached_swarm.mover_messages import RemainsRead
 from swarmlab.attached_swarm.node_marks import find_mark, to_owner_node
 from swarmlab.attached_swarm.promises import make_promise
 from swarmlab.attached_swarm.spec_edits import has_remains, to_owner_service

@@ -29,7 +29,7 @@ Two limits remain. If a move is given up because its new task finds no node, and
 SwarmKit may keep it and stop the old one. So it may if the owner changes the service while the new task starts.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from enum import Enum, auto
 
 from msgspec import Struct, field
@@ -46,6 +46,15 @@ from swarmlab.attached_swarm.move_attempt import (
     TaskRemoval,
     has_stopped,
     to_attempt,
+)
+from swarmlab.attached_swarm.mover_messages import (
+    ReadService,
+    RemainsRead,
+    RemoveTask,
+    ServiceRead,
+    ServiceWritten,
+    StopMoves,
+    WriteService,
 )
 from swarmlab.attached_swarm.node_marks import MARK_TIME, NodeMarked, NodeMarks, NodeUnmarked
 from swarmlab.attached_swarm.promises import find_objection, is_removable
@@ -98,59 +107,6 @@ RETRY_INTERVAL = api.Duration(5 * api.SECOND)
 UPDATE_TIMEOUT = api.Duration(api.MINUTE)
 #: A busy manager may miss the moment in which the source is marked. Then the move is tried again.
 TRIES = 3
-
-
-class ReadService(Effect, frozen=True):
-    """Read a service and its tasks. `ServiceRead` follows."""
-
-    service: api.ServiceId
-
-
-class WriteService(Effect, frozen=True):
-    """Write the spec of a service if it still has this version. `ServiceWritten` follows."""
-
-    service: api.ServiceId
-    version: int
-    spec: Json
-
-
-class RemoveTask(Effect, frozen=True):
-    """Remove a task of a service, at SwarmKit's control socket. `ServiceWritten` follows."""
-
-    service: api.ServiceId
-    task: api.TaskId
-
-
-class ServiceRead(Event, frozen=True):
-    """Docker's JSON of a service and all its tasks. The store has them, too.
-
-    `data` is None if the service is gone, or after an error.
-    """
-
-    service: api.ServiceId
-    data: Json | None
-    tasks: tuple[Json, ...]
-    error: str = ""
-
-
-class ServiceWritten(Event, frozen=True):
-    """The result of `WriteService` or `RemoveTask`. After an error, it may have happened, unless it was overtaken."""
-
-    service: api.ServiceId
-    error: str = ""
-    #: The service has a newer version than the one that was read.
-    overtaken: bool = False
-
-
-class RemainsRead(Event, frozen=True):
-    """The services and nodes with temporary parts, of any instance. The store has them without these."""
-
-    services: tuple[api.ServiceId, ...] = ()
-    marks: Mapping[api.NodeId, str] = {}
-
-
-class StopMoves(Event, frozen=True):
-    """Begin no further move. Those under way end."""
 
 
 class MoveState(Enum):

@@ -8,7 +8,7 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.attached_swarm.mirror import PATHS
-from swarmlab.attached_swarm.mover import ServiceRead, ServiceWritten
+from swarmlab.attached_swarm.mover_messages import ServiceRead, ServiceWritten
 from swarmlab.attached_swarm.node_marks import (
     MarkNode,
     NodeMarked,

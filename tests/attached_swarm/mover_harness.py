@@ -13,7 +13,8 @@ from attached_swarm.swarmkit_model import Json, OutdatedVersionError, SwarmKitMo
 from swarmlab import api
 from swarmlab.attached_swarm.attached_core import AttachedCore
 from swarmlab.attached_swarm.mirror import SwarmMirror
-from swarmlab.attached_swarm.mover import ReadService, RemoveTask, ServiceRead, ServiceWritten, SwarmMover, WriteService
+from swarmlab.attached_swarm.mover import SwarmMover
+from swarmlab.attached_swarm.mover_messages import ReadService, RemoveTask, ServiceRead, ServiceWritten, WriteService
 from swarmlab.attached_swarm.node_marks import (
     MarkNode,
     NodeMarked,

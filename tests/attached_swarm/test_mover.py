@@ -9,7 +9,8 @@ from attached_swarm.mover_harness import MoverHarness
 from attached_swarm.swarmkit_model import Json, SwarmKitModel
 
 from swarmlab import api
-from swarmlab.attached_swarm.mover import NOT_ALONE, ServiceRead, ServiceWritten, WriteService
+from swarmlab.attached_swarm.mover import NOT_ALONE
+from swarmlab.attached_swarm.mover_messages import ServiceRead, ServiceWritten, WriteService
 from swarmlab.attached_swarm.spec_edits import DEFAULT_UPDATE, find_label, has_remains
 from swarmlab.component import TimerFired
 from swarmlab.manager.moves import ORDER, TASKS_CHANGED

@@ -1,0 +1,60 @@
+"""Effects and events between the mover and the connection to a stock Docker Swarm."""
+
+from collections.abc import Mapping
+
+from swarmlab import api
+from swarmlab.attached_swarm.spec_edits import Json
+from swarmlab.component import Effect, Event
+
+
+class ReadService(Effect, frozen=True):
+    """Read a service and its tasks. `ServiceRead` follows."""
+
+    service: api.ServiceId
+
+
+class WriteService(Effect, frozen=True):
+    """Write the spec of a service if it still has this version. `ServiceWritten` follows."""
+
+    service: api.ServiceId
+    version: int
+    spec: Json
+
+
+class RemoveTask(Effect, frozen=True):
+    """Remove a task of a service, at SwarmKit's control socket. `ServiceWritten` follows."""
+
+    service: api.ServiceId
+    task: api.TaskId
+
+
+class ServiceRead(Event, frozen=True):
+    """Docker's JSON of a service and all its tasks. The store has them, too.
+
+    `data` is None if the service is gone, or after an error.
+    """
+
+    service: api.ServiceId
+    data: Json | None
+    tasks: tuple[Json, ...]
+    error: str = ""
+
+
+class ServiceWritten(Event, frozen=True):
+    """The result of `WriteService` or `RemoveTask`. After an error, it may have happened, unless it was overtaken."""
+
+    service: api.ServiceId
+    error: str = ""
+    #: The service has a newer version than the one that was read.
+    overtaken: bool = False
+
+
+class RemainsRead(Event, frozen=True):
+    """The services and nodes with temporary parts, of any instance. The store has them without these."""
+
+    services: tuple[api.ServiceId, ...] = ()
+    marks: Mapping[api.NodeId, str] = {}
+
+
+class StopMoves(Event, frozen=True):
+    """Begin no further move. Those under way end."""
