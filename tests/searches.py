@@ -17,6 +17,7 @@ from pathlib import Path
 import hypothesis
 import pytest
 from hypothesis import HealthCheck, is_hypothesis_test, settings
+from hypothesis.internal.conjecture import providers
 
 ROOT = Path(__file__).resolve().parent.parent
 #: Lines with a test and a seed that once failed.
@@ -33,6 +34,9 @@ settings.register_profile(
     "swarmlab", deadline=None, database=None, max_examples=10, suppress_health_check=[HealthCheck.too_slow]
 )
 settings.load_profile("swarmlab")
+# Hypothesis mixes the constants of all imported source files into its examples. A seed would then give other ones if
+# other tests have run before. There is no setting for this.
+providers._get_local_constants = lambda: providers._local_constants
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

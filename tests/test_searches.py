@@ -1,10 +1,14 @@
 """Seeds of random searches: equal for a commit, and kept once they failed."""
 
+import importlib
 import re
 import shutil
 import subprocess
 import sys
 from pathlib import Path
+
+import hypothesis
+from hypothesis import strategies as st
 
 TESTS = """
 import pytest
@@ -46,3 +50,20 @@ def test_a_seed_that_failed_runs_always(tmp_path: Path) -> None:
     assert run(tmp_path)[0] == cases
     others, _ = run(tmp_path, "--draw", "another commit")
     assert set(others) & set(cases) == {"{}[seed={}]".format(*line.split()) for line in lines}
+
+
+def test_examples_do_not_depend_on_the_imported_modules(tmp_path, monkeypatch):
+    def draw():
+        found = []
+
+        def note(number):
+            found.append(number)
+
+        hypothesis.seed(1)(hypothesis.settings(max_examples=200)(hypothesis.given(st.integers())(note)))()
+        return found
+
+    before = draw()
+    (tmp_path / "many_constants.py").write_text(f"NUMBERS = {list(range(10**6, 10**6 + 999))}\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    importlib.import_module("many_constants")
+    assert draw() == before
