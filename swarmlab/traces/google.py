@@ -116,6 +116,8 @@ _ROWS = {
     "task_events": r"[0-9]+,[0-6]?,[0-9]+,[0-9]+,[0-9]*,[0-8],[^,]*,[0-3]?,[0-9]*,([0-9.e-]*,){3}[01]?",
     "job_events": r"[0-9]+,[0-6]?,[0-9]+,[0-8],[^,]*,[0-3]?,[^,]*,[^,]*",
 }
+#: {column that no run uses: its content}. Tasks of these traces start one by one, so they are no jobs of a queue.
+_UNUSED = {"user": "users", "priority": "priorities", "scheduling_class": "scheduling classes", "disk": "disk requests"}
 #: Nested fields that an export has written into one cell.
 _CELL = re.compile(r"""['"]?(cpus|memory)['"]?: *['"]?([0-9.e-]+)""")
 
@@ -237,6 +239,9 @@ def _files(path: Path, form: GoogleFormat) -> dict[str, list[Path]]:
 def _read(path: Path, table: str, form: GoogleFormat, left_out: SkippedRows) -> TextTable:
     columns = form.tables[table]
     found = read_table(path, columns, left_out=left_out, headless=columns if form.headless else (), rename=_rename)
+    for column, words in _UNUSED.items():
+        if column in found and any(found.texts(column)):
+            left_out.note(f"the {words} in Google's tables are not used")
     nested = next((name for name in ("resource_request", "capacity") if name in found), None)
     if "cpus" not in found and nested:
         cells = [dict(_CELL.findall(cell)) for cell in found.texts(nested)]

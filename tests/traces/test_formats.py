@@ -226,6 +226,7 @@ def test_google_2011_without_header(tmp_path: Path) -> None:
     (folder / "part-00001-of-00500.csv.gz").write_bytes(gzip.compress(b"9000000000,,7,0,,5,u,2,9,0.25,0.5,0.1,1\n"))
     trace = open_trace(f"google2011:{tmp_path}")
     assert tasks(trace) == [(0, 8_395, "cpu0.25-memory0.5-job7")]
+    assert [note.split()[1] for note in trace.about["notes"]] == ["users", "priorities", "scheduling", "disk"]
     assert trace.kinds[0].max_replicas == 1
 
 
