@@ -10,6 +10,7 @@ from swarmlab.api.quantities import parse_duration
 from swarmlab.experiment.runs import CandidateLimits, Run, RunResult, parse_preemption_cost
 from swarmlab.experiment.simulate import simulate
 from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Strategy, Turn, hookimpl
+from swarmlab.plugin.hook_implementations import hooks_of
 from swarmlab.plugin.validation import validate_strategy_class
 
 #: The method `score` of a strategy, as a function.
@@ -26,7 +27,7 @@ def run_workload(
     *,
     parameters: Mapping[str, Any] | None = None,
     plugins: Sequence[str] = (),
-    queue: str | QueueFunction = "",
+    queue: str | type | QueueFunction = "",
     preemption_cost: str = "0",
     checkpoint: str = "0",
     seed: int = 0,
@@ -35,8 +36,8 @@ def run_workload(
 ) -> RunResult:
     """Return the result of `swarmlab sim run` with these flags: its `metrics`, `notes`, `jobs`, `periods`, `users`.
 
-    `strategy` is a name, a class, or a function `score(group, nodes, view)`. `queue` is a name, a file, or a
-    function of a turn. `parameters` are the values of `--set`.
+    `strategy` is a name, a class, or a function `score(group, nodes, view)`. `queue` is a name, a file, a
+    function of a turn, or a class with the method `swarmlab_schedule`. `parameters` are the values of `--set`.
 
     Raises:
         NotFound: A file does not exist.
@@ -50,7 +51,7 @@ def run_workload(
         strategy=chosen if isinstance(chosen, str) else chosen.name,
         parameters={name: str(value) for name, value in (parameters or {}).items()},
         plugins=tuple(plugins),
-        queue=queue if isinstance(queue, str) else _QUEUE_NAME,
+        queue=queue if isinstance(queue, str) else queue.__name__ if isinstance(queue, type) else _QUEUE_NAME,
         preemption_cost=parse_preemption_cost(preemption_cost),
         checkpoint=parse_duration(checkpoint),
         seed=seed,
@@ -62,10 +63,15 @@ def run_workload(
     return simulate(run, strategy=None if isinstance(chosen, str) else chosen, queue=plugin)
 
 
-def _to_plugin(function: QueueFunction) -> object:
-    """Return a plugin with the function as its hook."""
-    if isinstance(function, type) or not callable(function):
-        raise api.InvalidSpec(f"queue is {function!r}, wanted: a name, a file, or a function (turn)")
+def _to_plugin(given: type | QueueFunction) -> object:
+    """Return a plugin with the function as its hook, or a new instance of the class. Its method needs no mark."""
+    is_class = isinstance(given, type)
+    if not callable(getattr(given, "swarmlab_schedule", None) if is_class else given):
+        wanted = "a name, a file, a function (turn), or a class with the method swarmlab_schedule"
+        raise api.InvalidSpec(f"queue is {given!r}, wanted: {wanted}")
+    if isinstance(given, type) and "swarmlab_schedule" in hooks_of(given):
+        return given
+    function = given().swarmlab_schedule if isinstance(given, type) else given
     return SimpleNamespace(swarmlab_schedule=hookimpl(lambda turn: function(turn)))
 
 

@@ -394,6 +394,8 @@ def _load_strategy_file(spec: str) -> tuple[type[Strategy], str]:
     if len(classes) != 1:
         seen = ", ".join(value.__name__ for value in classes)
         remedy = f"{seen}; name it: {path}:CLASS" if seen else "none; write it as 'class NAME(Strategy):'"
+        if not seen and hasattr(module, "swarmlab_schedule"):
+            remedy = "a queue, which belongs to --queue"
         raise PluginError(path, "", f"wanted one strategy in the file, found {remedy}")
     return validate_strategy_class(classes[0], spec), path
 

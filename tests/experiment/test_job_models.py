@@ -11,6 +11,7 @@ from swarmlab.api import InvalidSpec, PluginError
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.experiment.python_run import run_workload
 from swarmlab.experiment.results import load, save
+from swarmlab.plugin import hookimpl
 
 HEAD = "job,user,priority,arrival,lifetime,requested,count,cpus"
 URGENT = (HEAD, "low,ada,0,0,1000,1000,2,1", "high,bob,1,250,100,100,2,1")
@@ -102,6 +103,22 @@ def test_drf_gives_both_users_two_thirds(table):
     result = run_workload(jobs, "1x9cpu/18GiB", queue="drf", horizon="10s")
     assert [user.share for user in result.users] == pytest.approx([2 / 3, 2 / 3])
     assert [period.end_seconds for period in result.periods] == [10] * 5
+
+
+@pytest.mark.parametrize("mark", [hookimpl, lambda method: method])
+def test_a_queue_may_be_a_class(table, mark):
+    class Latest:
+        def __init__(self):
+            self.seen = 0
+
+        @mark
+        def swarmlab_schedule(self, turn):
+            self.seen += 1
+            if self.seen > 1:
+                turn.start(turn.waiting[-1])
+
+    result = run_workload(table(*URGENT), "1x2cpu/1GiB", queue=Latest)
+    assert (result.run.queue, periods(result)) == ("Latest", [("high", 250, 350), ("low", 350, 1350)])
 
 
 def test_time_without_jobs_does_not_lower_a_share(table):

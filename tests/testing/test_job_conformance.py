@@ -64,6 +64,7 @@ def test_the_command_takes_a_queue_as_argument_or_flag(queue):
         assert (done.code, report["queue"]) == (Exit.ERROR, file)
         assert "ZeroDivisionError" in report["results"][0]["broken"]
     assert report["strategy"] == "binpack"
+    assert "is a queue, and this command has no jobs" in run_command(["plugin", "trace", file]).err
     assert "nothing to check" in run_command(["plugin", "check"]).err
 
 

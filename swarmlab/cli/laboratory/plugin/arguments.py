@@ -51,6 +51,7 @@ def trace_arguments(parser: Parser) -> None:
     """One scheduling round and one rebalance plan run on the cluster."""
     _subject(parser)
     parser.argument("subject", "NAME|FILE[:CLASS]", "strategy or plugin")
+    parser.set_defaults(queue=None)
     parser.value("--seed", "N", "use a random cluster with this seed (default: three equal nodes)", count)
     add_output(parser)
 

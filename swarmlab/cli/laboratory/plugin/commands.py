@@ -140,7 +140,11 @@ def trace(options: argparse.Namespace) -> None:
     from swarmlab.testing.hook_calls import trace_hook_calls
 
     with _open_catalog(options, OWN_FILES) as catalog:
-        strategy, plugins = _subject(options, catalog)
+        strategy, plugins, queue = _subject_with_queue(options, catalog)
+        if queue:
+            raise api.InvalidSpec(
+                f"{queue} is a queue, and this command has no jobs; 'sim run --log' has its decisions"
+            )
         calls = trace_hook_calls(strategy, plugins, labels("--set", options.set), seed=options.seed, catalog=catalog)
     if not show_data((call.hook for call in calls), calls, options.output):
         for call in calls:
@@ -153,7 +157,7 @@ def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> "Abst
     from swarmlab.experiment.candidate_process import open_catalog
     from swarmlab.plugin.loading import queue_specs
 
-    names = [options.subject, options.strategy, *queue_specs(getattr(options, "queue", None) or "")]
+    names = [options.subject, options.strategy, *queue_specs(options.queue or "")]
     return open_catalog([name for name in names if name], limits)
 
 
@@ -162,10 +166,10 @@ def _subject_with_queue(options: argparse.Namespace, catalog: "Catalog") -> tupl
     from swarmlab.plugin.hook_implementations import hooks_of
     from swarmlab.plugin.loading import QUEUE_PREFIX, is_file, is_strategy, load_plugin
 
-    subject, strategy = options.subject, options.strategy or "spread"
+    subject, strategy, queue = options.subject, options.strategy or "spread", options.queue or ""
     if not subject:
-        return strategy, (), options.queue
-    if not options.queue:
+        return strategy, (), queue
+    if not queue:
         is_queue = f"{QUEUE_PREFIX}{subject}" in catalog.plugins and subject not in {
             *catalog.strategies,
             *catalog.plugins,
@@ -175,7 +179,7 @@ def _subject_with_queue(options: argparse.Namespace, catalog: "Catalog") -> tupl
                 is_queue = "swarmlab_schedule" in hooks_of(load_plugin(subject, catalog)[0])
         if is_queue:
             return strategy, (), subject
-    return *_subject(options, catalog), options.queue or ""
+    return *_subject(options, catalog), queue
 
 
 def _subject(options: argparse.Namespace, catalog: "Catalog") -> tuple[str, tuple[str, ...]]:
