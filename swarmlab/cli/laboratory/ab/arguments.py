@@ -33,6 +33,7 @@ def ab_arguments(parser: Parser) -> None:
         "TRACE",
         "trace, generator or scenario; if repeated, a comparison for each (default: mixed tasks; with a queue, jobs)",
     )
+    parser.set_defaults(workload=None)  # As in releases in which it had one value.
     parser.value("--warmup", "DURATION", "measure only after this virtual time (default 0)", span)
     parser.value("--horizon", "DURATION", "end the runs at this virtual time (default: the end of the workload)", span)
     parser.many(

@@ -24,7 +24,7 @@ def parameter_points(options: argparse.Namespace) -> list[Mapping[str, str]]:
 
 def swept_workloads(options: argparse.Namespace) -> list[SweptWorkload]:
     """Return each workload with each combination of the values that replace `{KEY}` in it or in the cluster."""
-    texts = list(dict.fromkeys(options.workload)) or [""]
+    texts = list(dict.fromkeys(options.workload or [""]))
     found: dict[tuple[str, str], str] = {}
     for text, point in itertools.product(texts, _points(options, of_workloads=True)):
         workload, cluster = text, options.cluster or ""
@@ -37,7 +37,7 @@ def swept_workloads(options: argparse.Namespace) -> list[SweptWorkload]:
 
 def _points(options: argparse.Namespace, *, of_workloads: bool) -> list[Mapping[str, str]]:
     """Return all combinations of the values of `KEY=V,V,...`, for the keys that workloads name or for the others."""
-    axes, texts = [], " ".join([*options.workload, options.cluster or ""])
+    axes, texts = [], " ".join([*(options.workload or ()), options.cluster or ""])
     for text in options.sweep:
         key, sign, values = text.partition("=")
         if not key or not sign or not all(values.split(",")):
