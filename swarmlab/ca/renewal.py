@@ -48,6 +48,10 @@ class NodeReceived(Event, frozen=True):
     node: api.Node
 
 
+class RenewalRequested(Event, frozen=True):
+    """The node itself needs a new certificate."""
+
+
 class RenewalScheduler:
     """Decides when the node renews its certificate. Its first event is a `Renewed` for the present certificate."""
 
@@ -72,6 +76,8 @@ class RenewalScheduler:
                 return self._failed(error, now)
             case NodeReceived(node):
                 return self._on_node_received(node, now)
+            case RenewalRequested():
+                return self._request(now)
             case TimerFired(timer) if timer == _RENEW:
                 return self._renew()
             case TimerFired(timer) if timer == _WARN:
@@ -113,9 +119,12 @@ class RenewalScheduler:
         changed = self._wanted != before and self._differs()
         if self._current is None or not (rotate or changed):
             return []
-        if self._is_pending:
+        return self._request(now) if rotate or not self._is_pending else []
+
+    def _request(self, now: api.Instant) -> list[Effect]:
+        if self._is_pending or self._current is None:
             # The pending certificate may have been signed before this request.
-            self._is_requested = self._is_requested or rotate
+            self._is_requested = True
             return []
         self._failures = 0
         return [SetTimer(_RENEW, api.after(now, SOON))]

@@ -5,10 +5,8 @@ import random
 from collections.abc import Awaitable, Callable
 from typing import Self
 
-from msgspec.structs import replace
-
 from swarmlab import api
-from swarmlab.ca.renewal import NodeReceived, Renew, RenewalFailed, RenewalScheduler, Renewed
+from swarmlab.ca.renewal import NodeReceived, Renew, RenewalFailed, RenewalRequested, RenewalScheduler, Renewed
 from swarmlab.component import CancelTimer, Event, Record, SetTimer, TimerFired
 from swarmlab.daemon.process_context import ProcessContext
 from swarmlab.edges.loop_driver import LoopTimers, cancel_and_wait
@@ -42,7 +40,6 @@ class CertificateRenewer:
             context.clock, context.failure_signal.guard(lambda _, name: self._post(TimerFired(name)))
         )
         self._scheduler = RenewalScheduler(random.SystemRandom())
-        self._node: api.Node | None = None
         self._calls: set[asyncio.Task[None]] = set()
 
     async def __aenter__(self) -> Self:
@@ -54,14 +51,10 @@ class CertificateRenewer:
         await cancel_and_wait(*self._calls)
 
     def on_node_received(self, node: api.Node) -> None:
-        self._node = node
         self._post(NodeReceived(node))
 
     def renew_now(self) -> None:
-        if self._node is not None:
-            status = api.IssuanceStatus(api.IssuanceState.ROTATE)
-            certificate: api.Certificate = replace(self._node.certificate, status=status)
-            self._post(NodeReceived(replace(self._node, certificate=certificate)))
+        self._post(RenewalRequested())
 
     def _post(self, event: Event) -> None:
         owner = self._scheduler.name

@@ -30,17 +30,19 @@ from swarmlab.daemon.page_source import page_source
 from swarmlab.daemon.process_context import EMBEDDED_GRACE, ProcessContext, StackedContext
 from swarmlab.daemon.recovery import change_settings
 from swarmlab.daemon.relay_runner import RelayRunner, node_relay
-from swarmlab.daemon.state_directory import SOCKET, NodeRecord, StateDirectory
-from swarmlab.daemon.stored_member import check_recovery, only_manager_start, stored_start
-from swarmlab.daemon.swarm_member import MemberStart, SwarmMember
+from swarmlab.daemon.state_directory import SOCKET, StateDirectory
+from swarmlab.daemon.stored_member import StoredMember
+from swarmlab.daemon.swarm_member import SwarmMember
 from swarmlab.docker_api.process import GatewayProcess
 from swarmlab.edges.grpc.socket_server import SocketServer
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, new_seed
 from swarmlab.edges.plugin_process import PluginProcess
 from swarmlab.edges.prometheus import MetricsServer, MetricsSource, process_metrics
 from swarmlab.edges.tls.ca_client import request_certificate
-from swarmlab.edges.tls.credentials import CertificateDirectory
+from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.metrics.registry import MetricsSnapshot
+from swarmlab.node import MemberStart, NodeLifecycle, NodeRecord
+from swarmlab.node.node_lifecycle import LOCKED
 from swarmlab.page import PageSource
 from swarmlab.store import EMPTY, Snapshot
 
@@ -74,7 +76,6 @@ class Daemon(StackedContext):
     directory: StateDirectory
     executor: ExecutorFactory
     context: ProcessContext
-    _parts: NodeParts
 
     def __init__(
         self,
@@ -100,10 +101,8 @@ class Daemon(StackedContext):
             NodeRequests(self.init, self.join, self.leave, self.unlock, self.status), self._manager_unavailable
         )
         self.socket = config.state_dir.absolute() / SOCKET
-        #: The state of its membership.
-        self.state = api.DaemonState.INACTIVE
-        self._error = ""
-        self.member: SwarmMember | None = None
+        #: Its membership; None before the start.
+        self._lifecycle: NodeLifecycle[Credentials, SwarmMember] | None = None
         #: The metrics server, after the start.
         self.metrics: MetricsServer | None = None
         #: The Docker API, after the start; None if embedded.
@@ -114,6 +113,24 @@ class Daemon(StackedContext):
         self._changed = asyncio.Event()
         #: Starts the stored member, and retries.
         self._resuming: asyncio.Task[None] | None = None
+
+    @property
+    def lifecycle(self) -> NodeLifecycle[Credentials, SwarmMember]:
+        assert self._lifecycle is not None, "the daemon has started"
+        return self._lifecycle
+
+    @property
+    def state(self) -> api.DaemonState:
+        """The state of its membership."""
+        return self._lifecycle.state if self._lifecycle is not None else api.DaemonState.INACTIVE
+
+    @property
+    def member(self) -> SwarmMember | None:
+        return self._lifecycle.member if self._lifecycle is not None else None
+
+    @property
+    def _error(self) -> str:
+        return self._lifecycle.error if self._lifecycle is not None else ""
 
     @property
     def manager(self) -> ManagerRunner | None:
@@ -151,16 +168,7 @@ class Daemon(StackedContext):
             stack.push_async_callback(self.relay.close)
         grace = EMBEDDED_GRACE if self.embedded else api.Duration(0)
         self.context = ProcessContext(seed, self.clock, self.event_log.record, group, failure_signal, grace)
-        if not self.embedded:
-            await stack.enter_async_context(SocketServer(self.socket, (self.local_services,)))
-            gateway = GatewayProcess(
-                self.socket,
-                self.config.docker_api,
-                linger_seconds=self.config.docker_linger_seconds,
-                record=self.event_log.record,
-            )
-            self.docker_api = await stack.enter_async_context(gateway)
-        self._parts = NodeParts(
+        parts = NodeParts(
             config=self.config,
             embedded=self.embedded,
             hostname=self.hostname,
@@ -176,7 +184,18 @@ class Daemon(StackedContext):
             on_removed=self._on_removed,
             on_manager_started=self._on_manager_started,
         )
-        stack.push_async_callback(self._stop_member)
+        stored = StoredMember(self.directory, self.config, self.context, parts.create_member)
+        self._lifecycle = NodeLifecycle(self.directory, stored, self._on_state_change)
+        if not self.embedded:
+            await stack.enter_async_context(SocketServer(self.socket, (self.local_services,)))
+            gateway = GatewayProcess(
+                self.socket,
+                self.config.docker_api,
+                linger_seconds=self.config.docker_linger_seconds,
+                record=self.event_log.record,
+            )
+            self.docker_api = await stack.enter_async_context(gateway)
+        stack.push_async_callback(self.lifecycle.stop_member)
         stack.callback(self._cancel_resume)
         if record is not None:
             self._begin_resume()
@@ -236,34 +255,14 @@ class Daemon(StackedContext):
         if self.config.standalone:
             raise api.Precondition("this cluster runs in one process; stop the process to end it")
         async with self._changing:
-            if self.directory.record() is None:
-                raise api.Precondition("this node is not part of a swarm")
-            if not force:
-                self._require_worker()
-            if self.member is not None:
-                await self.member.leave()
-            await self._stop_member()
+            await self.lifecycle.leave(force)
             if self.relay is not None:
                 self.relay.close_ports()
-            self.directory.delete_all()
-            self._set_state(api.DaemonState.INACTIVE)
 
     async def unlock(self, key: str) -> None:
         """Unlock and start the manager. Raises `Precondition` if it is not locked, `InvalidSpec` for a wrong key."""
         async with self._changing:
-            record = self.directory.record()
-            if self.state is not api.DaemonState.LOCKED or record is None:
-                raise api.Precondition("swarm is not locked")
-            unlock_key = api.parse_unlock_key(key)
-            try:
-                await self._resume_member(record, unlock_key)
-            except api.Locked as error:
-                self._set_state(api.DaemonState.LOCKED)
-                raise api.InvalidSpec(f"invalid key: {error}") from error
-            except api.SwarmlabError as error:
-                # The key is not stored, so it has to be entered again.
-                self._set_state(api.DaemonState.LOCKED, str(error))
-                raise
+            await self.lifecycle.unlock(key)
 
     def status(self) -> api.DaemonStatus:
         member = self.member
@@ -293,7 +292,7 @@ class Daemon(StackedContext):
         return replace(
             status,
             role=member.security.identity.role,
-            error=status.error or member.error or member.session_error,
+            error=status.error or self.lifecycle.describe_problem(member.session_error),
             leader_addr=leader.addr if leader is not None else "",
             managers=tuple(peer.addr for peer in member.managers),
             certificate_expiry=member.security.credentials.validity()[1],
@@ -317,12 +316,10 @@ class Daemon(StackedContext):
 
     # States
 
-    def _set_state(self, state: api.DaemonState, error: str = "") -> None:
-        if (state, error) != (self.state, self._error):
-            self.state, self._error = state, error
-            fields = {"state": state.name.lower(), **({"error": error} if error else {})}
-            self.event_log.record("node", "state", fields)
-            self._changed.set()
+    def _on_state_change(self) -> None:
+        fields = {"state": self.state.name.lower(), **({"error": self._error} if self._error else {})}
+        self.event_log.record("node", "state", fields)
+        self._changed.set()
 
     async def wait_for_state(self, *states: api.DaemonState) -> None:
         while self.state not in states:
@@ -333,7 +330,7 @@ class Daemon(StackedContext):
         """Return the error for requests to a manager's services."""
         match self.state:
             case api.DaemonState.LOCKED:
-                return local_services.LOCKED
+                return LOCKED
             case api.DaemonState.FAILED:
                 return api.Precondition(f"this node is not a swarm manager now: {self._error}")
             case api.DaemonState.INACTIVE:
@@ -346,57 +343,19 @@ class Daemon(StackedContext):
     def _manager_failure(self) -> str:
         """Error that stopped the node's manager; empty if it runs."""
         return (self.manager.failure if self.manager is not None else "") or (
-            self.member.manager_failure if self.member is not None else ""
+            self.member.lifecycle.manager_failure if self.member is not None else ""
         )
 
     def _require_inactive(self) -> None:
-        if self.directory.record() is not None:
-            if self.config.standalone:
-                raise api.Precondition("this cluster runs in one process; stop it, then repeat the command")
-            raise api.Precondition(
-                "this node is already part of a swarm. Use 'swarmlab swarm leave' to leave this swarm and join another "
-                "one"
-            )
-
-    def _require_worker(self) -> None:
-        """Raise Precondition if the node is a manager."""
-        if self.state is api.DaemonState.LOCKED:
-            raise api.Precondition(
-                f"{local_services.LOCKED}, or 'swarmlab swarm leave --force' to give up what is here"
-            )
-        if self.manager is None:
-            return
-        attempt = "you are attempting to leave the swarm on a node that is participating as a manager. "
-        if len(self.manager.replica.members()) == 1:
-            raise api.Precondition(
-                f"{attempt}Removing the last manager erases all current state of the swarm. Use '--force' to ignore "
-                "this message"
-            )
-        raise api.Precondition(
-            f"{attempt}The only way to restore a swarm that has lost consensus is to reinitialize it with "
-            "'--force-new-cluster'. Demote the node first with 'swarmlab node demote', or use '--force' to suppress "
-            "this message"
-        )
+        if self.config.standalone and self.directory.record() is not None:
+            raise api.Precondition("this cluster runs in one process; stop it, then repeat the command")
+        self.lifecycle.require_inactive()
 
     # Members
 
-    async def _begin_swarm(self, start_state: MemberStart) -> None:
-        """Start a membership. If it fails, delete it."""
-        self._set_state(api.DaemonState.PENDING)
-        directory = self.directory
-        start_state = start_state._replace(record=replace(start_state.record, hostname=self.config.hostname))
-        try:
-            directory.delete_all()
-            CertificateDirectory(directory.certificates).save(start_state.credentials, start_state.unlock_key or b"")
-            directory.save_remotes(start_state.remotes)
-            await self._start_member(start_state)
-            directory.save_record(start_state.record)
-        except BaseException:
-            await self._stop_member()
-            directory.delete_all()
-            self._set_state(api.DaemonState.INACTIVE)
-            raise
-        self._set_state(api.DaemonState.ACTIVE)
+    async def _begin_swarm(self, start_state: MemberStart[Credentials]) -> None:
+        record = replace(start_state.record, hostname=self.config.hostname)
+        await self.lifecycle.begin(start_state._replace(record=record))
         await self._wait_ready()
 
     async def _wait_ready(self) -> None:
@@ -434,102 +393,35 @@ class Daemon(StackedContext):
         delay = RETRY_FIRST_SECONDS
         while True:
             async with self._changing:
-                record = self.directory.record()
-                if record is None or self.member is not None:
-                    return
-                await self._try_resume(record, None)
+                await self.lifecycle.resume()
                 if self.state is not api.DaemonState.FAILED:
                     return
             await asyncio.sleep(delay)
             delay = min(2 * delay, RETRY_LONGEST_SECONDS)
 
-    async def _try_resume(self, record: NodeRecord, unlock_key: bytes | None) -> None:
-        """Start the stored member once. After a failure, the node's state has the error."""
-        try:
-            await self._resume_member(record, unlock_key)
-        except api.Locked as error:
-            self._set_state(api.DaemonState.LOCKED, str(error))
-        except api.SwarmlabError as error:
-            self._set_state(api.DaemonState.FAILED, str(error))
-
-    async def _resume_member(self, record: NodeRecord, unlock_key: bytes | None) -> None:
-        """Start the member that the state directory contains.
-
-        Raises:
-            Locked: The unlock key is missing or wrong.
-            StateError: The directory is damaged.
-        """
-        if self.state is not api.DaemonState.FAILED:
-            self._set_state(api.DaemonState.PENDING)
-        start_state = stored_start(record, self.directory, self.config, self.context, unlock_key)
-        await self._start_member(start_state)
-        if start_state.record != record:
-            self.directory.save_record(start_state.record)
-        self._set_state(api.DaemonState.ACTIVE)
-
-    async def _start_member(self, start_state: MemberStart) -> None:
-        self.member = await self._parts.create_member(start_state).__aenter__()
-
-    async def _stop_member(self) -> None:
-        member, self.member = self.member, None
-        if member is not None:
-            await member.__aexit__()
-
     async def _force_new_cluster(self, request: api.SwarmInitRequest) -> api.SwarmInitResponse:
-        """Recover the cluster with this manager as its only member, and change the given settings.
-
-        The checks come before the running member stops. If the recovery fails later, that member starts again.
-        """
+        """Recover the cluster with this manager as its only member, and change the given settings."""
         check_cluster_spec(request.spec)
-        record = self.directory.record()
-        assert record is not None, "the caller has checked that the node belongs to a swarm"
-        if self.state is api.DaemonState.LOCKED:
-            raise local_services.LOCKED
-        check_recovery(record, self.directory, self.config, self.member, request)
-        was_running, state_before = self.member is not None, (self.state, self._error)
-        unlock_key = self.member.unlock_key if self.member is not None else None
-        await self._stop_member()
-        self._set_state(api.DaemonState.PENDING)
+        was_running = self.member is not None
         try:
-            start_state = only_manager_start(
-                record,
-                self.directory,
-                self.config,
-                self.context,
-                unlock_key,
-                listen_addr=request.listen_addr,
-                advertise_addr=request.advertise_addr,
-            )
-            await self._start_member(start_state)
-            self.directory.save_record(start_state.record)
-            self.directory.save_remotes(start_state.remotes)
+            await self.lifecycle.recover(request.listen_addr, request.advertise_addr)
         except api.SwarmlabError:
-            await self._stop_member()
-            if not was_running:
-                self._set_state(*state_before)
-                raise
-            await self._try_resume(record, unlock_key)
-            if self.state is api.DaemonState.FAILED:
+            if was_running and self.state is api.DaemonState.FAILED:
                 self._begin_resume()
             raise
-        self._set_state(api.DaemonState.ACTIVE)
         await self._wait_ready()
         if request.spec != api.ClusterSpec() and self.manager is not None:
             await self.manager.control_plane.mutate(partial(change_settings, request.spec))
-        return api.SwarmInitResponse(record.node_id, record.cluster_id)
+        status = self.status()
+        return api.SwarmInitResponse(status.node_id, status.cluster_id)
 
     def _on_removed(self) -> None:
         """Remove the tasks from this node, since the swarm has removed the node and replaces them."""
-        if self.state is api.DaemonState.ACTIVE:
-            self._set_state(
-                api.DaemonState.FAILED, "this node was removed from the swarm: leave it ('swarmlab swarm leave')"
-            )
+        if self.lifecycle.on_removed():
             self.context.group.create_task(self._remove_tasks(), name="removed")
 
     async def _remove_tasks(self) -> None:
         async with self._changing:
-            if self.member is not None:
-                await self.member.remove_tasks()
-            await self._stop_member()
+            await self.lifecycle.remove_member()
             if self.relay is not None and not self.embedded:
                 self.relay.close_ports()

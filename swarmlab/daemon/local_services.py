@@ -80,6 +80,3 @@ INACTIVE = api.Precondition(
     "this node is not a swarm manager. Use 'swarmlab swarm init' or 'swarmlab swarm join' to connect this node to "
     "swarm and try again"
 )
-LOCKED = api.Precondition(
-    "swarm is encrypted and needs to be unlocked before it can be used. Please use 'swarmlab swarm unlock' to unlock it"
-)

@@ -35,6 +35,7 @@ from swarmlab.manager.dispatcher import ManagersChanged, ProcessStalled
 from swarmlab.metrics.registry import MetricRegistry, MetricsSnapshot, merge_snapshots
 from swarmlab.node import (
     ClusterPeers,
+    LogKeys,
     Manager,
     ManagerConfig,
     Ports,
@@ -63,12 +64,10 @@ class ManagerMembership(NamedTuple):
     unlock_key: bytes | None
     #: Initial state, which replaces everything on the disk; None: the state on the disk.
     initial_state: RecoveredState | None
-    #: Called when the disk has failed. The manager does nothing more.
-    on_failed: Callable[[], None]
-    #: Called when the Raft group has removed this manager.
-    on_removed: Callable[[], None]
-    #: Called with the cluster's unlock key, at the start and after each change of the cluster; not with a former one.
-    on_unlock_key: Callable[[bytes | None], None]
+    #: Called once, when the replica has stopped by itself. The manager does nothing more.
+    on_stopped: Callable[[ReplicaStatus], None]
+    #: Called with the cluster at the start and after each change: see `MemberLifecycle.seal_keys`.
+    seal_keys: Callable[[api.Cluster, LogKeys], bool]
     #: Called after a standalone manager has got another root.
     on_root_changed: Callable[[], None]
 
@@ -353,11 +352,11 @@ class ManagerRunner(StackedContext):
             self._process.record("raft", "state-lost", {"error": status.failure})
             # The manager's services cannot work any more. The node's own service has the reason.
             self._serve_locally(())
-            self._membership.on_failed()
+            self._membership.on_stopped(status)
         if status.is_leader:
             self.manager.runner.post("dispatcher", ManagersChanged())
         if status.removed and not (before is not None and before.removed):
-            self._membership.on_removed()
+            self._membership.on_stopped(status)
 
     def _on_commit(self, committed: Committed) -> None:
         for change in committed.changes:
@@ -379,13 +378,7 @@ class ManagerRunner(StackedContext):
             self._membership.on_root_changed()
 
     def _seal_log(self, cluster: api.Cluster) -> None:
-        if cluster.meta.version.index < self._keys.version:
-            # A start applies the log again. Its earlier versions of the cluster have a former unlock key, or none.
-            return
-        key = next((key.key for key in cluster.unlock_keys if key.subsystem == api.UNLOCK_SUBSYSTEM), None)
-        was_open = self._keys.set_unlock_key(key, cluster.meta.version.index)
-        self._membership.on_unlock_key(key)
-        if was_open:
+        if self._membership.seal_keys(cluster, self._keys):
             # The present keys were readable on the disk, so they are replaced.
             self._keys.rotate()
             self._complete_rotation()

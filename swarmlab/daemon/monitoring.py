@@ -80,7 +80,7 @@ def member_checks(state: api.DaemonState, error: str, member: SwarmMember | None
         has_leader = member.manager.replica.leader is not None
         checks["manager"] = member.manager.failure or ("" if has_leader else "no leader is known")
     elif member.security.identity.role is api.NodeRole.MANAGER:
-        checks["manager"] = member.error or "it is not a manager yet"
+        checks["manager"] = member.lifecycle.error or "it is not a manager yet"
     return checks
 
 

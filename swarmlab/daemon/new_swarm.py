@@ -8,19 +8,17 @@ from swarmlab import api
 from swarmlab.api import defaults
 from swarmlab.api.validation import check_cluster_spec
 from swarmlab.daemon.recovery import issue_credentials
-from swarmlab.daemon.state_directory import NodeRecord
-from swarmlab.daemon.swarm_member import MemberStart
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.new_cluster import create_credentials
 from swarmlab.edges.tls.x509 import make_root
-from swarmlab.node import ClusterBootstrap, RaftMember, bootstrap_cluster, first_manager_state
+from swarmlab.node import ClusterBootstrap, MemberStart, NodeRecord, RaftMember, bootstrap_cluster, first_manager_state
 from swarmlab.raft import RaftId
 from swarmlab.store import EMPTY, ImmediateProposer, ProposalResult, Snapshot, Store
 
 
 def first_member_start(
     request: api.SwarmInitRequest, now: api.Instant, hostname: str, listen: str, advertise: str
-) -> MemberStart:
+) -> MemberStart[Credentials]:
     """Return the start of a new swarm's first manager.
 
     The first objects are in the initial log, so that a crash never leaves a swarm without its root key.
@@ -49,7 +47,7 @@ def first_member_start(
 
 def standalone_start(
     request: api.SwarmInitRequest, earlier: Snapshot, now: api.Instant, listen: str, advertise: str
-) -> MemberStart:
+) -> MemberStart[Credentials]:
     """Return the start of a standalone manager that continues from the state `earlier`, which may be empty.
 
     The manager is no node of the cluster. The cluster has a root that signs certificates, but no join tokens, and it is
@@ -67,7 +65,7 @@ def standalone_start(
     return _member_start(issue_credentials(cluster, node_id, api.NodeRole.MANAGER, now), view, listen, advertise)
 
 
-def _member_start(credentials: Credentials, view: Snapshot, listen: str, advertise: str) -> MemberStart:
+def _member_start(credentials: Credentials, view: Snapshot, listen: str, advertise: str) -> MemberStart[Credentials]:
     """Return the start of a cluster's only manager, with the state `view`."""
     identity = credentials.identity()
     node_id = identity.node_id

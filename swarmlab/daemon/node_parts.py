@@ -14,11 +14,12 @@ from swarmlab.daemon.manager_runner import ManagerMembership, ManagerRunner
 from swarmlab.daemon.process_context import ManagerContext, ManagerPart, ProcessContext
 from swarmlab.daemon.relay_runner import RelayRunner
 from swarmlab.daemon.state_directory import StateDirectory
-from swarmlab.daemon.swarm_member import MemberStart, SwarmMember
+from swarmlab.daemon.swarm_member import SwarmMember
 from swarmlab.daemon.worker_runner import WorkerMembership, WorkerRunner
 from swarmlab.edges.prometheus import METRICS_LABEL
+from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.local_terminator import LocalTlsTerminator
-from swarmlab.node import Manager
+from swarmlab.node import Manager, MemberStart
 from swarmlab.plugin import Host
 
 #: Name of the socket for SwarmKit's `swarmctl`, beside that of the node.
@@ -51,7 +52,7 @@ class NodeParts(NamedTuple):
     #: Called after a manager of this node has started.
     on_manager_started: Callable[[], None]
 
-    def create_member(self, start_state: MemberStart) -> SwarmMember:
+    def create_member(self, start_state: MemberStart[Credentials]) -> SwarmMember:
         """Return the node's membership, which is not started yet."""
         return SwarmMember(
             start_state,

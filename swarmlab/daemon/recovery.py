@@ -11,14 +11,11 @@ from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.signer import sign_certificate
 from swarmlab.edges.tls.x509 import make_request
 from swarmlab.manager.controlapi import update_cluster
-from swarmlab.node import RaftMember, RecoveredState
+from swarmlab.node import RecoveredState
 from swarmlab.node.raft_snapshot import single_member_state
 from swarmlab.store import Snapshot
 
 V = TypeVar("V", bound=api.Value)
-
-#: Why a worker cannot recover a cluster.
-NO_MANAGER = "this node has no log of a manager; use --force-new-cluster on a node that was a manager"
 
 
 def issue_credentials(cluster: api.Cluster, node_id: api.NodeId, role: api.NodeRole, now: api.Instant) -> Credentials:
@@ -52,24 +49,6 @@ def reissue_credentials(
 def view_with_log(recovered: RecoveredState) -> Snapshot:
     """Return the state with all entries of the log, committed or not."""
     return single_member_state(recovered).image.view
-
-
-def single_member_cluster(recovered: RecoveredState | None, cluster_id: api.ClusterId, addr: str) -> RecoveredState:
-    """Return the state of a cluster with this manager at `addr` as its only member.
-
-    Raises:
-        StateError: There is no log, or it belongs to another cluster.
-    """
-    if recovered is None:
-        raise api.StateError(NO_MANAGER)
-    single = single_member_state(recovered)
-    cluster = single.image.view.cluster()
-    if cluster is None or cluster.id != cluster_id:
-        found = "none" if cluster is None else cluster.id
-        raise api.StateError(f"the log holds the cluster {found}, wanted: {cluster_id}")
-    member = RaftMember(single.member.raft_id, single.member.node_id, addr)
-    image = single.image._replace(roster=replace(single.image.roster, members=(member,)))
-    return single._replace(member=member, image=image)
 
 
 def change_settings(

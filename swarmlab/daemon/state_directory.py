@@ -8,7 +8,9 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.daemon.config import Address, parse_address
-from swarmlab.edges.disk import DirectoryLock, make_directory, replace_file, sync_directory
+from swarmlab.edges.disk import DirectoryLock, has_raft_log, make_directory, replace_file, sync_directory
+from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
+from swarmlab.node import NodeRecord
 
 V = TypeVar("V")
 
@@ -18,27 +20,13 @@ _RECORD, _REMOTES = "node.json", "remotes.json"
 _ENCODER = msgspec.json.Encoder(order="deterministic")
 
 
-class NodeRecord(api.Value, frozen=True, kw_only=True):
-    """Identity of a node in its swarm, and its addresses."""
-
-    node_id: api.NodeId
-    cluster_id: api.ClusterId
-    #: host:port.
-    listen_addr: str
-    advertise_addr: str
-    #: Whether `advertise_addr` has the host of the default route, since nobody has named one. It may change.
-    detected: bool = False
-    #: Configured hostname; empty: that of the machine.
-    hostname: str = ""
-
-    @property
-    def addresses(self) -> tuple[Address, Address]:
-        """The listen address and the advertised one."""
-        return parse_address("listen address", self.listen_addr), parse_address("address", self.advertise_addr)
+def addresses_of(record: NodeRecord) -> tuple[Address, Address]:
+    """Return the listen address and the advertised one."""
+    return parse_address("listen address", record.listen_addr), parse_address("address", record.advertise_addr)
 
 
 class StateDirectory(DirectoryLock):
-    """A directory for one process at a time, readable only by its owner.
+    """`MemberStorage` in a directory for one process at a time, readable only by its owner.
 
     `node.json` exists exactly while the node belongs to a swarm. Files are replaced atomically: a kill leaves the old
     one or the new one.
@@ -74,6 +62,18 @@ class StateDirectory(DirectoryLock):
 
     def save_remotes(self, remotes: tuple[api.Peer, ...]) -> None:
         self._write(_REMOTES, remotes)
+
+    def save_credentials(self, credentials: Credentials, unlock_key: bytes | None) -> None:
+        CertificateDirectory(self.certificates).save(credentials, unlock_key or b"")
+
+    def is_sealed(self) -> bool:
+        return CertificateDirectory(self.certificates).is_sealed()
+
+    def has_log(self) -> bool:
+        return has_raft_log(self.manager)
+
+    def delete_log(self) -> None:
+        self.delete(self.manager)
 
     def delete_all(self) -> None:
         """Delete all data of the swarm. The record goes first, so that an incomplete rest never counts as a member."""

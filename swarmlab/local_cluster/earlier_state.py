@@ -13,10 +13,11 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.daemon.state_directory import NodeRecord, StateDirectory
+from swarmlab.daemon.state_directory import StateDirectory
 from swarmlab.daemon.stored_logs import earlier_log
 from swarmlab.edges.disk import entry_log, make_directory, sync_directory
 from swarmlab.edges.process_table import kill_all_of
+from swarmlab.node import NodeRecord
 from swarmlab.store import Snapshot, apply_entry
 
 _NODE_ID = "node-id"

@@ -10,10 +10,11 @@ from swarmlab.daemon.config import resolve_addresses
 from swarmlab.daemon.event_log import EventLog
 from swarmlab.daemon.recovery import issue_credentials
 from swarmlab.daemon.relay_runner import RelayRunner
-from swarmlab.daemon.state_directory import NodeRecord, StateDirectory
+from swarmlab.daemon.state_directory import StateDirectory
 from swarmlab.edges.disk import has_raft_log
 from swarmlab.edges.tls.credentials import CertificateDirectory
 from swarmlab.manager.bootstrap import accepted_node
+from swarmlab.node import NodeRecord
 from swarmlab.store import Snapshot
 
 #: States of a daemon that has finished its start.

@@ -1,16 +1,19 @@
 """Managers and workers, assembled from components and ports.
 
 Duty: assemble the components of a manager or a worker, route requests and commits to them, and replicate a manager's
-state by Raft.
+state by Raft; decide how a node joins, changes its role, recovers and leaves.
 Takes: a configuration, a plugin host, and ports: clock, timers, transport, proposer, records, executor.
 Gives: `Manager`, `Replica` and `WorkerNode`, the same for a live cluster and for a simulated one; `DecisionCore`, which
-also decides for a swarm that others manage.
+also decides for a swarm that others manage; `NodeLifecycle` and `MemberLifecycle`.
 Never: imports an adapter.
 """
 
 from swarmlab.manager.bootstrap import ClusterBootstrap, admit_worker, bootstrap_cluster
 from swarmlab.node.decision_core import DecisionCore, ManagerConfig
 from swarmlab.node.manager import Manager
+from swarmlab.node.member_lifecycle import MemberLifecycle
+from swarmlab.node.member_ports import LogKeys, MemberStart, NodeRecord
+from swarmlab.node.node_lifecycle import NodeLifecycle
 from swarmlab.node.ports import (
     AuthorityPorts,
     ClusterPeers,
@@ -40,10 +43,15 @@ __all__ = [
     "ClusterPeers",
     "DecisionCore",
     "JoinResult",
+    "LogKeys",
     "Manager",
     "ManagerConfig",
+    "MemberLifecycle",
     "MemberList",
+    "MemberStart",
     "MessageTransport",
+    "NodeLifecycle",
+    "NodeRecord",
     "Ports",
     "RaftMember",
     "RaftSnapshot",

@@ -172,7 +172,6 @@ class Pipeline:
         self.image, self._log_bytes = image, 0
         self._group.restore(image)
         self.index, self.term = image.meta.index, image.meta.term
-        self._wire.set_members(self._group.roster)
         self._record("snapshot-installed", {"index": image.meta.index, "version": image.view.version})
         self.store.restore_snapshot(image.view)
 

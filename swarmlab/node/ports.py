@@ -6,8 +6,8 @@ from typing import Any, NamedTuple, Protocol
 
 from swarmlab import api
 from swarmlab.ca import MakeRoot, RootMade, Sign, Signed
-from swarmlab.node.raft_snapshot import MemberList, RaftSnapshot
-from swarmlab.raft import HardState, LogEntry, Message
+from swarmlab.node.raft_snapshot import RaftSnapshot
+from swarmlab.raft import HardState, LogEntry, Message, RaftId
 from swarmlab.store import Snapshot
 
 
@@ -97,7 +97,7 @@ class RaftStorage(Protocol):
 
 
 class MessageTransport(Protocol):
-    """Sends messages to the other members, in order. Some may be lost."""
+    """Sends messages to the other members, in order, at their addresses in `Replica.addresses`. Some may be lost."""
 
     def send(self, message: Message) -> None:
         """Send the message, or lose it and call `Replica.report_unreachable`."""
@@ -105,5 +105,5 @@ class MessageTransport(Protocol):
     def send_snapshot(self, message: Message, image: RaftSnapshot) -> None:
         """Send a SNAPSHOT message with its image, then call `Replica.report_snapshot`."""
 
-    def set_members(self, roster: MemberList) -> None:
-        """Set the members and their addresses. Connections to others close after their last messages."""
+    def disconnect(self, raft_id: RaftId) -> None:
+        """Close the connection to a removed member, after its last messages."""

@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from swarmlab import api
+from swarmlab.node.address_book import AddressBook
 from swarmlab.node.ports import Done
 from swarmlab.node.raft_snapshot import MemberList, RaftMember, RaftSnapshot, encode_member
 from swarmlab.raft import NO_MEMBER, ConfigChange, ConfigChangeKind, Raft, RaftId, Role
@@ -22,19 +23,24 @@ class RaftCluster:
             stuck until that one is back.
     """
 
-    def __init__(self, own: RaftMember, image: RaftSnapshot, silence_ticks: int, fresh_ticks: int) -> None:
+    def __init__(
+        self, own: RaftMember, image: RaftSnapshot, addresses: AddressBook, silence_ticks: int, fresh_ticks: int
+    ) -> None:
+        self._addresses = addresses
         self._own = own
         self._silence_ticks = silence_ticks
         self._fresh_ticks = fresh_ticks
-        self.roster: MemberList = image.roster
         self._last_contact: dict[RaftId, int] = {}
+        self.restore(image)
 
     def restore(self, image: RaftSnapshot) -> None:
         """Replace the members with those of a snapshot."""
-        self.roster = image.roster
+        self.roster: MemberList = image.roster
+        self._addresses.set_roster(self.roster)
 
     def apply(self, change: ConfigChange) -> None:
         self.roster = self.roster.changed(change)
+        self._addresses.set_roster(self.roster)
         if change.kind is ConfigChangeKind.REMOVE:
             self._last_contact.pop(change.raft_id, None)
 

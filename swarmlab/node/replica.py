@@ -8,6 +8,7 @@ from typing import Any
 
 from swarmlab import api
 from swarmlab.metrics.registry import Distribution, Labels
+from swarmlab.node.address_book import AddressBook
 from swarmlab.node.leader_term import Answer, LeaderTerm, LinearizableReads
 from swarmlab.node.pipeline import Pipeline
 from swarmlab.node.ports import MessageTransport, RaftStorage
@@ -92,8 +93,14 @@ class Replica:
         self._soon = soon
         #: Whether a call of `_process_proposals` is scheduled.
         self._is_scheduled = False
+        #: Where the transport reaches the other members.
+        self.addresses = AddressBook(self.member.raft_id, wire.disconnect)
         self._group = RaftCluster(
-            self.member, recovered.image, config.election_ticks, FRESH_HEARTBEATS * config.heartbeat_ticks
+            self.member,
+            recovered.image,
+            self.addresses,
+            config.election_ticks,
+            FRESH_HEARTBEATS * config.heartbeat_ticks,
         )
         self._raft = Raft(
             MemberConfig(
@@ -170,6 +177,17 @@ class Replica:
         """Return how many voters this member reaches, itself included, and the number of all voters."""
         return self._group.count_reached(self.voters, self._ticks), len(self.voters)
 
+    def explain_missing_leader(self) -> str:
+        """Return how many managers are reached and needed, and what to do."""
+        reached, voters = self.count_reached()
+        needed = voters // 2 + 1
+        remedy = (
+            "try again after the election"
+            if reached >= needed
+            else "start the others, or if they are lost for good, run 'swarmlab swarm init --force-new-cluster' here"
+        )
+        return f"no manager leads: {reached} of {voters} managers are reached, {needed} are needed; {remedy}"
+
     def status(self) -> ReplicaStatus:
         return ReplicaStatus(
             member=self.member,
@@ -204,7 +222,6 @@ class Replica:
         self.is_stopped = False
         self._pipeline.store = store
         self._leader_term.on_become_leader, self._leader_term.on_become_follower = lead, resign
-        self._wire.set_members(self._group.roster)
         if self._raft.members.voters == (self.member.raft_id,):
             # Nobody else could be elected, so there is nothing to wait for.
             self._raft.campaign()
@@ -227,6 +244,30 @@ class Replica:
             self._changes.promote_learners(self._ticks)
         self._check_membership()
         self._process_ready()
+
+    def deliver(self, message: Message, caller: api.NodeId | None, image: RaftSnapshot | None = None) -> None:
+        """Check and process a message that the transport has received. `caller` is the node in the certificate.
+
+        Raises:
+            Forbidden: The message belongs to another member than the caller's.
+            NotFound: The sending member was removed.
+            Precondition: The message is for another member, or this replica has stopped.
+        """
+        sender = self.roster.get(message.sender)
+        if sender is not None and caller is not None and sender.node_id != caller:
+            raise api.Forbidden(
+                f"node {caller} sent a message of member {message.sender:x}, which is node {sender.node_id}"
+            )
+        if message.to != self.member.raft_id:
+            raise api.Precondition(
+                f"received a message for member {message.to:x}, this is member {self.member.raft_id:x}"
+            )
+        if self.is_stopped:
+            raise api.Precondition(f"member {message.to:x} has stopped")
+        if image is None:
+            self.receive(message)
+        else:
+            self.receive_snapshot(message, image)
 
     def receive(self, message: Message) -> None:
         """Process a message of another member.
@@ -416,7 +457,6 @@ class Replica:
         if entry.data:
             change = decode_change(entry.data)
             self._group.apply(change)
-            self._wire.set_members(self._group.roster)
             fields = {"kind": change.kind.name.lower(), "raft_id": change.raft_id, "index": entry.index}
             self._record("membership", fields)
             if change.kind is ConfigChangeKind.REMOVE and change.raft_id == self.member.raft_id:

@@ -2,11 +2,10 @@
 
 import random
 from collections.abc import Callable
-from typing import TypeGuard
 
 from swarmlab import api
 from swarmlab.component.virtual_time import EventQueue, RandomDuration, bernoulli
-from swarmlab.node import MemberList, RaftSnapshot, Replica
+from swarmlab.node import RaftSnapshot, Replica
 from swarmlab.raft import Message, MessageKind, RaftId
 from swarmlab.raft.codec import decode_message, encode_message
 
@@ -20,78 +19,92 @@ class ManagerNetworkModel(api.Value, frozen=True, kw_only=True):
 
 
 class ManagerNetwork:
-    """Delivers messages between running replicas, by Raft id."""
+    """Delivers messages between running replicas, to the address that the sender has for the receiver."""
 
     def __init__(self, heap: EventQueue, rng: random.Random, model: Callable[[], ManagerNetworkModel]) -> None:
         self._heap = heap
         self._rng = rng
         self._model = model
         self._up: dict[RaftId, Replica] = {}
+        #: {address: the replica that listens there}
+        self._listeners: dict[str, Replica] = {}
+        self._addresses: dict[RaftId, str] = {}
         #: Names of (sender, receiver) whose messages are blocked. A manager that joins again has another Raft id.
         self.blocked: set[tuple[api.NodeId, api.NodeId]] = set()
-        self._names: dict[RaftId, api.NodeId] = {}
         self._last: dict[tuple[RaftId, RaftId], api.Instant] = {}
         #: {member whose process is frozen: end of that}. What it should handle waits until then.
         self.frozen: dict[RaftId, api.Instant] = {}
         #: {kind: number of delivered messages}
         self.arrived: dict[MessageKind, int] = dict.fromkeys(MessageKind, 0)
 
-    def attach(self, raft_id: RaftId, replica: Replica) -> None:
+    def attach(self, raft_id: RaftId, replica: Replica, address: str = "") -> None:
+        """Let the replica listen at `address`; by default at that with which it joined."""
         self._up[raft_id] = replica
-        self._names[raft_id] = replica.member.node_id
+        self._addresses[raft_id] = address or replica.member.addr
+        self._listeners[self._addresses[raft_id]] = replica
 
     def detach(self, raft_id: RaftId) -> None:
-        self._up.pop(raft_id, None)
+        if self._up.pop(raft_id, None) is not None:
+            del self._listeners[self._addresses.pop(raft_id)]
         self.frozen.pop(raft_id, None)
 
     # The transport of all members
 
-    def set_members(self, _: MemberList) -> None:
-        """Do nothing: the network finds members by Raft id, so their addresses are not used."""
+    def disconnect(self, _: RaftId) -> None:
+        """Do nothing: this network has no connections."""
 
     def send(self, message: Message, image: RaftSnapshot | None = None) -> None:
         """Send a message, with the snapshot that belongs to it."""
-        model, pair = self._model(), (message.sender, message.to)
         sender = self._up.get(message.sender)
-        if message.to not in self._up or self._is_blocked(message) or bernoulli(self._rng, model.loses):
+        if sender is None:
+            return
+        model, pair = self._model(), (message.sender, message.to)
+        member = sender.addresses.get(message.to)
+        address = member.addr if member is not None else ""
+        if self._receiver(sender, address) is None or bernoulli(self._rng, model.loses):
             # The sender notices the loss after a delay.
             self._heap.schedule_after(model.delay.draw(self._rng), lambda: self._on_lost(sender, message, image))
             return
         for _ in range(1 + bernoulli(self._rng, model.duplicates)):
             arrival = api.after(self._heap.now, model.delay.draw(self._rng))
             arrival = self._last[pair] = max(arrival, self._last.get(pair, arrival))
-            self._heap.schedule_at(arrival, lambda: self._arrive(sender, message, image))
+            self._heap.schedule_at(arrival, lambda: self._arrive(sender, address, message, image))
 
     send_snapshot = send
 
-    def _is_blocked(self, message: Message) -> bool:
-        return (self._names[message.sender], self._names[message.to]) in self.blocked
+    def _receiver(self, sender: Replica, address: str) -> Replica | None:
+        """Return the replica that the sender reaches at this address."""
+        receiver = self._listeners.get(address)
+        if receiver is None or (sender.member.node_id, receiver.member.node_id) in self.blocked:
+            return None
+        return receiver
 
-    def _arrive(self, sender: Replica | None, message: Message, image: RaftSnapshot | None) -> None:
-        if self._is_frozen(message.to, lambda: self._arrive(sender, message, image)):
+    def _arrive(self, sender: Replica, address: str, message: Message, image: RaftSnapshot | None) -> None:
+        if self._is_frozen(message.to, lambda: self._arrive(sender, address, message, image)):
             return
-        receiver = self._up.get(message.to)
-        if receiver is None or self._is_blocked(message):
+        receiver = self._receiver(sender, address)
+        if receiver is None:
             self._on_lost(sender, message, image)
             return
         self.arrived[message.kind] += 1
         # Encoded and decoded as on a real network, so that the managers share no objects.
         copy = decode_message(encode_message(message))
         try:
-            if image is None:
-                receiver.receive(copy)
-            else:
-                receiver.receive_snapshot(copy, image)
-                self._report_snapshot(sender, message)
+            receiver.deliver(copy, sender.member.node_id, image)
         except api.NotFound:
             if self._is_up(sender):
                 sender.on_removed()
+        except (api.Forbidden, api.Precondition):
+            self._on_lost(sender, message, image)
+        else:
+            if image is not None:
+                self._report_snapshot(sender, message)
 
-    def _report_snapshot(self, sender: Replica | None, message: Message) -> None:
+    def _report_snapshot(self, sender: Replica, message: Message) -> None:
         if self._is_up(sender) and not self._is_frozen(message.sender, lambda: self._report_snapshot(sender, message)):
             sender.report_snapshot(message.to, True)
 
-    def _on_lost(self, sender: Replica | None, message: Message, image: RaftSnapshot | None) -> None:
+    def _on_lost(self, sender: Replica, message: Message, image: RaftSnapshot | None) -> None:
         if not self._is_up(sender) or self._is_frozen(message.sender, lambda: self._on_lost(sender, message, image)):
             return
         if image is not None:
@@ -106,5 +119,5 @@ class ManagerNetwork:
         self._heap.schedule_at(end, action)
         return True
 
-    def _is_up(self, sender: Replica | None) -> TypeGuard[Replica]:
-        return sender is not None and self._up.get(sender.member.raft_id) is sender
+    def _is_up(self, sender: Replica) -> bool:
+        return self._up.get(sender.member.raft_id) is sender

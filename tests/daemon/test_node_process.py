@@ -40,6 +40,7 @@ from swarmlab.api import (
     unlock_key_text,
 )
 from swarmlab.daemon import swarm_member
+from swarmlab.daemon.state_directory import addresses_of
 from swarmlab.edges.disk import check_space
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 from swarmlab.executors.process import ProcessExecutor
@@ -331,7 +332,7 @@ async def test_a_private_key_that_a_crash_left_unsealed_is_sealed(tmp_path: Path
     """When autolock is turned on, the keys of the log are sealed first."""
     async with SwarmHarness(tmp_path) as swarm:
         process = await swarm.init(request=SwarmInitRequest(spec=LOCKING))
-        files, key = CertificateDirectory(process.directory.certificates), process.member.unlock_key
+        files, key = CertificateDirectory(process.directory.certificates), process.member.lifecycle.unlock_key
         await swarm.stop("m1")
         files.save(files.load(key))
         process = await swarm.start("m1")
@@ -365,7 +366,7 @@ async def test_a_manager_goes_on_after_a_recovery_that_failed_late(tmp_path: Pat
         await swarm.join("m2", NodeRole.MANAGER)
         await swarm.until(lambda: swarm.voters("m1") == 2, "two managers answer")
         record = process.directory.record()
-        port = record.addresses[0].port
+        port = addresses_of(record)[0].port
         with socket.create_server(("127.0.0.2", port)), pytest.raises(StateError, match="cannot listen on"):
             await process.init(SwarmInitRequest(force_new_cluster=True, listen_addr=f"127.0.0.2:{port}"))
         assert (process.state, process.directory.record()) == (DaemonState.ACTIVE, record)

@@ -18,14 +18,14 @@ from swarmlab.daemon.manager_runner import ManagerMembership, ManagerRunner
 from swarmlab.daemon.new_swarm import first_member_start
 from swarmlab.daemon.process_context import ManagerContext, ManagerPart, ProcessContext
 from swarmlab.daemon.recovery import issue_credentials
-from swarmlab.daemon.state_directory import StateDirectory
-from swarmlab.daemon.stored_member import stored_start
-from swarmlab.daemon.swarm_member import MemberStart
+from swarmlab.daemon.state_directory import StateDirectory, addresses_of
+from swarmlab.daemon.stored_member import StoredMember
 from swarmlab.edges.disk import KeyFile
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 from swarmlab.edges.tls.new_cluster import create_credentials
 from swarmlab.edges.tls.security_config import SecurityConfig
+from swarmlab.node import MemberStart
 
 NOW = LiveClock()
 #: A new swarm.
@@ -64,7 +64,7 @@ async def test_a_certificate_is_renewed_before_it_expires() -> None:
 @asynccontextmanager
 async def a_manager(
     folder: Path,
-    start: MemberStart,
+    start: MemberStart[Credentials],
     serve: Callable[[Sequence[object]], None] = lambda _: None,
     parts: Sequence[ManagerPart] = (),
 ) -> AsyncIterator[ManagerRunner]:
@@ -72,13 +72,12 @@ async def a_manager(
     config = DaemonConfig(state_dir=folder, tick_ms=10)
     host, security = config.host(), SecurityConfig(start.credentials)
     membership = ManagerMembership(
-        start.record.addresses,
+        addresses_of(start.record),
         security,
         None,
         start.manager,
-        on_failed=lambda: None,
-        on_removed=lambda: None,
-        on_unlock_key=lambda _: None,
+        on_stopped=lambda _: None,
+        seal_keys=lambda *_: False,
         on_root_changed=lambda: None,
     )
     async with a_process() as (process, events):
@@ -142,4 +141,4 @@ async def test_a_worker_with_an_expired_certificate_has_to_join_again(tmp_path: 
         CertificateDirectory(directory.certificates).save(expired)
         async with a_process() as (process, _):
             with pytest.raises(StateError, match=r"let this node leave \('swarmlab swarm leave --force'\) and join"):
-                stored_start(start.record, directory, DaemonConfig(state_dir=tmp_path), process, None)
+                StoredMember(directory, DaemonConfig(state_dir=tmp_path), process, pytest.fail).load_credentials(None)

@@ -6,6 +6,7 @@ from swarmlab import api
 from swarmlab.daemon import local_services
 from swarmlab.docker_api.answers import DockerAnswer, DockerError
 from swarmlab.docker_api.errors import to_answer
+from swarmlab.node.node_lifecycle import LOCKED
 
 
 @pytest.mark.parametrize(
@@ -37,7 +38,7 @@ def test_errors_of_requests_have_no_code() -> None:
     [
         (local_services.WORKER, "This node is not a swarm manager. Worker nodes can't be used"),
         (local_services.INACTIVE, 'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join"'),
-        (local_services.LOCKED, "Swarm is encrypted and needs to be unlocked before it can be used."),
+        (LOCKED, "Swarm is encrypted and needs to be unlocked before it can be used."),
     ],
 )
 def test_errors_of_a_node_without_a_manager_have_the_texts_of_an_engine(error: api.SwarmlabError, text: str) -> None:

@@ -11,13 +11,14 @@ from typing import Any
 import pytest
 
 from swarmlab.api import NodeId, StateError
-from swarmlab.daemon.state_directory import NodeRecord, StateDirectory
+from swarmlab.daemon.state_directory import StateDirectory
 from swarmlab.daemon.stored_logs import read_history
 from swarmlab.edges.disk import open_keys
 from swarmlab.edges.disk.database import open_database
 from swarmlab.edges.disk.encryption import ChecksummedPayloads
 from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
 from swarmlab.local_cluster.earlier_state import open_earlier_state
+from swarmlab.node import NodeRecord
 
 STORED = Path(__file__).parents[1] / "compat/v1/alone.tar.gz"
 MANAGER = NodeRecord(

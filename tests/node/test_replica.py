@@ -27,7 +27,7 @@ from swarmlab.api import (
     TaskId,
     TooLarge,
 )
-from swarmlab.node import MemberList, RaftMember, RaftWrite, Replica, ReplicaConfig, first_manager_state
+from swarmlab.node import RaftMember, RaftWrite, Replica, ReplicaConfig, first_manager_state
 from swarmlab.raft import RaftId, Role
 from swarmlab.store import Store
 
@@ -59,7 +59,7 @@ def test_proposals_of_one_loop_iteration_are_written_together() -> None:
             done(None)
 
     class Wire:
-        def set_members(self, roster: MemberList) -> None: ...
+        def disconnect(self, raft_id: RaftId) -> None: ...
 
     replica = Replica(
         ReplicaConfig(),

@@ -113,14 +113,7 @@ class ReplicatedControlPlane:
     @property
     def missing_leader(self) -> str:
         """How many managers are reached and needed, and what to do."""
-        reached, voters = self._replica.count_reached()
-        needed = voters // 2 + 1
-        remedy = (
-            "try again after the election"
-            if reached >= needed
-            else "start the others, or if they are lost for good, run 'swarmlab swarm init --force-new-cluster' here"
-        )
-        return f"no manager leads: {reached} of {voters} managers are reached, {needed} are needed; {remedy}"
+        return self._replica.explain_missing_leader()
 
     async def join(self, node_id: api.NodeId, addr: str) -> JoinResult:
         """Admit the manager at that address, if it is reachable there.

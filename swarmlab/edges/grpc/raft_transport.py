@@ -11,7 +11,7 @@ from swarmlab.api.proto.raft_pb2 import Installed, Parcel, ParcelsReceived, Piec
 from swarmlab.edges.grpc.handlers import abort, parser
 from swarmlab.edges.grpc.raft_peer import SERVICE, Channels, RaftPeer
 from swarmlab.edges.loop_driver import FailureSignal, cancel_and_wait
-from swarmlab.node import MemberList, RaftMember, RaftSnapshot, Replica, decode_snapshot
+from swarmlab.node import RaftSnapshot, Replica, decode_snapshot
 from swarmlab.raft import Message, RaftId, decode_message
 
 #: Time in which a removed member can still receive that it was removed.
@@ -66,45 +66,43 @@ class GrpcTransport:
 
     def send(self, message: Message) -> None:
         """Send a message. If that fails, drop it and report the member as unreachable."""
-        known = self._peers.get(message.to)
-        if known is not None:
-            known[0].send(message)
+        peer = self._peer(message.to)
+        if peer is not None:
+            peer.send(message)
 
     def send_snapshot(self, message: Message, snapshot: RaftSnapshot) -> None:
         """Send a SNAPSHOT message with its snapshot, then report the result."""
-        known = self._peers.get(message.to)
-        if known is None or self._closed:
+        peer = self._peer(message.to)
+        if peer is None:
             asyncio.get_running_loop().call_soon(
                 self._failure_signal.guard(self._replica.report_snapshot), message.to, False
             )
             return
-        self._start_task(known[0].send_snapshot(message, snapshot), f"snapshot to {known[0].addr}")
+        self._start_task(peer.send_snapshot(message, snapshot), f"snapshot to {peer.addr}")
 
-    def set_members(self, members: MemberList) -> None:
-        """Connect to these members at these addresses from now on."""
-        if self._closed:
-            return
-        own = self._replica.member.raft_id
-        for member in members.members:
-            known = self._peers.get(member.raft_id)
-            if member.raft_id != own and (known is None or known[0].addr != member.addr):
-                if known is not None:
-                    known[1].cancel()
-                self._peers[member.raft_id] = self._start_peer(member)
-        # One that is only missing stays: the list may be that of a snapshot from before the leader joined.
-        for raft_id in [gone for gone in self._peers if gone in members.removed]:
-            _, running = self._peers.pop(raft_id)
-            # Messages that were already sent may still arrive.
-            asyncio.get_running_loop().call_later(REMOVAL_NOTICE_SECONDS, running.cancel)
+    def disconnect(self, raft_id: RaftId) -> None:
+        """Close the connection to a removed member. Messages that were already sent may still arrive."""
+        known = self._peers.pop(raft_id, None)
+        if known is not None:
+            asyncio.get_running_loop().call_later(REMOVAL_NOTICE_SECONDS, known[1].cancel)
 
     def reconnect(self) -> None:
         """Reconnect to all members, with the node's new certificate."""
         for peer, _ in self._peers.values():
             peer.reconnect()
 
-    def _start_peer(self, member: RaftMember) -> tuple[RaftPeer, asyncio.Task[None]]:
-        peer = RaftPeer(member.raft_id, member.addr, self._channels, self._replica, self._failure_signal)
-        return peer, self._start_task(peer.run(), f"raft with {member.addr}")
+    def _peer(self, raft_id: RaftId) -> RaftPeer | None:
+        """Return the connection to the member's present address; None if it has none, or after `close`."""
+        member, known = self._replica.addresses.get(raft_id), self._peers.get(raft_id)
+        if member is None or self._closed:
+            return None
+        if known is not None:
+            if known[0].addr == member.addr:
+                return known[0]
+            known[1].cancel()
+        peer = RaftPeer(raft_id, member.addr, self._channels, self._replica, self._failure_signal)
+        self._peers[raft_id] = peer, self._start_task(peer.run(), f"raft with {member.addr}")
+        return peer
 
     def _start_task(self, running: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
         task = self._group.create_task(running, name=name)
@@ -162,39 +160,20 @@ class GrpcTransport:
         return answer
 
     def _deliver(self, message: Message, caller: api.NodeId | None, snapshot: RaftSnapshot | None = None) -> None:
-        """Pass a message to the replica.
-
-        Raises:
-            Forbidden: The message belongs to another member than the caller's.
-            NotFound: The sending member was removed.
-            Precondition: The message is for another member, or the replica has stopped.
-        """
-        replica = self._replica
-        sender = replica.roster.get(message.sender)
-        if sender is not None and caller is not None and sender.node_id != caller:
-            raise api.Forbidden(
-                f"node {caller} sent a message of member {message.sender:x}, which is node {sender.node_id}"
-            )
-        if message.to != replica.member.raft_id:
-            raise api.Precondition(
-                f"received a message for member {message.to:x}, this is member {replica.member.raft_id:x}"
-            )
-        if self._closed or replica.is_stopped:
+        """Pass a message to the replica. Raises the refusals of `Replica.deliver`."""
+        if self._closed:
             raise api.Precondition(f"member {message.to:x} has stopped")
-        removed: list[api.NotFound] = []
+        refusals: list[api.SwarmlabError] = []
 
         def deliver() -> None:
             try:
-                if snapshot is None:
-                    replica.receive(message)
-                else:
-                    replica.receive_snapshot(message, snapshot)
-            except api.NotFound as error:
-                removed.append(error)
+                self._replica.deliver(message, caller, snapshot)
+            except (api.Forbidden, api.NotFound, api.Precondition) as error:
+                refusals.append(error)
 
         self._failure_signal.guard(deliver)()
-        if removed:
-            raise removed[0]
+        if refusals:
+            raise refusals[0]
 
 
 async def _read_snapshot(received: AsyncIterator[bytes]) -> tuple[Message, list[bytes]]:

@@ -438,8 +438,8 @@ class Nowhere:
 
     send_snapshot = send
 
-    def set_members(self, members):
-        self.members = members
+    def disconnect(self, raft_id):
+        pass
 
 
 def test_a_replica_of_one_over_a_real_disk(tmp_path):

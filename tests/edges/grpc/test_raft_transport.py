@@ -66,10 +66,10 @@ async def test_a_snapshot_from_before_the_leader_joined_keeps_the_way_to_it(shor
         leader = await group.leader()
         other = next(live for live in group.all if live is not leader)
         await until(lambda: len(leader.voters()) == 2 and other.tasks() == ["a"])
-        other.transport.set_members(MemberList((other.replica.member,)))
+        other.replica.addresses.set_roster(MemberList((other.replica.member,)))
         assert list(other.transport._peers) == [leader.replica.member.raft_id]
         await group.commit("b")
-        other.transport.set_members(MemberList((other.replica.member,), (leader.replica.member.raft_id,)))
+        other.replica.addresses.set_roster(MemberList((other.replica.member,), (leader.replica.member.raft_id,)))
         assert not other.transport._peers
 
 

@@ -1,0 +1,263 @@
+"""Lifecycle of a node: it creates, joins, resumes, unlocks, recovers and leaves a swarm."""
+
+from collections.abc import Callable
+from typing import Any, Generic, Protocol, TypeVar
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.node.member_lifecycle import MemberLifecycle
+from swarmlab.node.member_ports import C, MemberStart, MemberStorage, NodeRecord
+from swarmlab.node.raft_snapshot import RaftMember, RecoveredState, single_member_state
+from swarmlab.node.replica import Replica
+
+#: Why a worker cannot recover a cluster.
+NO_MANAGER = "this node has no log of a manager; use --force-new-cluster on a node that was a manager"
+#: The error of a locked node for other commands.
+LOCKED = api.Precondition(
+    "swarm is encrypted and needs to be unlocked before it can be used. Please use 'swarmlab swarm unlock' to unlock it"
+)
+
+
+class RunningMember(Protocol):
+    """A started member: its worker, and its manager if it has one."""
+
+    @property
+    def lifecycle(self) -> MemberLifecycle[Any]: ...
+
+    @property
+    def replica(self) -> Replica | None: ...
+
+    async def remove_tasks(self) -> None: ...
+
+    async def stop(self) -> None: ...
+
+
+M = TypeVar("M", bound=RunningMember)
+
+
+class NodePorts(Protocol[C, M]):
+    """What the process does for a node."""
+
+    def load_credentials(self, unlock_key: bytes | None) -> C:
+        """Return the stored credentials. Raises `Locked`, and `StateError` if they are damaged or have expired."""
+
+    def read_log(self, unlock_key: bytes | None) -> RecoveredState | None:
+        """Return the log of the stopped manager; None if there is none. Raises `Locked`, `StateError`."""
+
+    def with_addresses(self, record: NodeRecord, listen_addr: str = "", advertise_addr: str = "") -> NodeRecord:
+        """Return the record with these addresses; for an empty one, with the present one. Raises `InvalidSpec`."""
+
+    def check_listen_address(self, record: NodeRecord, running: M | None, /) -> None:
+        """Raise `StateError` if a manager cannot listen at the record's address once `running` has stopped."""
+
+    async def start_member(self, start_state: MemberStart[C]) -> M:
+        """Start a member. Raises the errors of `MemberLifecycle.start`."""
+
+
+class NodeLifecycle(Generic[C, M]):
+    """The state of a node's membership, and the commands that change it. The driver runs one at a time.
+
+    Like `MemberLifecycle`, it does no I/O. `on_change` is called after each change of `state` or `error`.
+    """
+
+    def __init__(self, storage: MemberStorage[C], ports: NodePorts[C, M], on_change: Callable[[], None]) -> None:
+        self._storage = storage
+        self._ports = ports
+        self._on_change = on_change
+        self.state = api.DaemonState.INACTIVE
+        #: Why the node is locked or has failed.
+        self.error = ""
+        self.member: M | None = None
+
+    def describe_problem(self, session_error: str) -> str:
+        """Return why the node does not have its role, and what to do; empty if it has it."""
+        return self.error or (self.member.lifecycle.error if self.member is not None else "") or session_error
+
+    def require_inactive(self) -> None:
+        """Raise `Precondition` if the node belongs to a swarm."""
+        if self._storage.record() is not None:
+            raise api.Precondition(
+                "this node is already part of a swarm. Use 'swarmlab swarm leave' to leave this swarm and join another "
+                "one"
+            )
+
+    async def begin(self, start_state: MemberStart[C]) -> None:
+        """Start a new membership. If that fails, delete it."""
+        self._set_state(api.DaemonState.PENDING)
+        storage = self._storage
+        try:
+            storage.delete_all()
+            storage.save_credentials(start_state.credentials, start_state.unlock_key)
+            storage.save_remotes(start_state.remotes)
+            self.member = await self._ports.start_member(start_state)
+            storage.save_record(start_state.record)
+        except BaseException:
+            await self.stop_member()
+            storage.delete_all()
+            self._set_state(api.DaemonState.INACTIVE)
+            raise
+        self._set_state(api.DaemonState.ACTIVE)
+
+    async def resume(self, unlock_key: bytes | None = None) -> None:
+        """Start the stored member, if there is one that does not run. After a failure, the state has the error."""
+        record = self._storage.record()
+        if record is None or self.member is not None:
+            return
+        try:
+            await self._resume_member(record, unlock_key)
+        except api.Locked as error:
+            self._set_state(api.DaemonState.LOCKED, str(error))
+        except api.SwarmlabError as error:
+            self._set_state(api.DaemonState.FAILED, str(error))
+
+    async def unlock(self, key: str) -> None:
+        """Unlock and start the manager. Raises `Precondition` if it is not locked, `InvalidSpec` for a wrong key."""
+        record = self._storage.record()
+        if self.state is not api.DaemonState.LOCKED or record is None:
+            raise api.Precondition("swarm is not locked")
+        unlock_key = api.parse_unlock_key(key)
+        try:
+            await self._resume_member(record, unlock_key)
+        except api.Locked as error:
+            self._set_state(api.DaemonState.LOCKED)
+            raise api.InvalidSpec(f"invalid key: {error}") from error
+        except api.SwarmlabError as error:
+            # The key is not stored, so it has to be entered again.
+            self._set_state(api.DaemonState.LOCKED, str(error))
+            raise
+
+    async def leave(self, force: bool) -> None:
+        """Leave the swarm. Raises `Precondition` if the node has none, or if it is a manager and `force` is false."""
+        if self._storage.record() is None:
+            raise api.Precondition("this node is not part of a swarm")
+        if not force:
+            self._require_worker()
+        if self.member is not None:
+            await self.member.remove_tasks()
+            await self.member.lifecycle.leave()
+        await self.stop_member()
+        self._storage.delete_all()
+        self._set_state(api.DaemonState.INACTIVE)
+
+    async def recover(self, listen_addr: str = "", advertise_addr: str = "") -> None:
+        """Continue the cluster with this manager as its only member. An empty address keeps the present one.
+
+        The checks come before the running member stops. If the recovery fails later, that member starts again.
+
+        Raises:
+            Precondition: The node is locked.
+            StateError: The node has no log of a manager, its directory is damaged, or the address is not free.
+            InvalidSpec: An address has a wrong form.
+        """
+        stored, member = self._storage.record(), self.member
+        assert stored is not None, "the caller has checked that the node belongs to a swarm"
+        if self.state is api.DaemonState.LOCKED:
+            raise LOCKED
+        if (member is not None and member.lifecycle.role is not api.NodeRole.MANAGER) or not self._storage.has_log():
+            raise api.StateError(NO_MANAGER)
+        record = self._ports.with_addresses(stored, listen_addr, advertise_addr)
+        self._ports.check_listen_address(record, member)
+        state_before = self.state, self.error
+        unlock_key = member.lifecycle.unlock_key if member is not None else None
+        await self.stop_member()
+        self._set_state(api.DaemonState.PENDING)
+        try:
+            start_state = self._only_manager_start(record, unlock_key)
+            self.member = await self._ports.start_member(start_state)
+            self._storage.save_record(record)
+            self._storage.save_remotes(start_state.remotes)
+        except api.SwarmlabError:
+            await self.stop_member()
+            if member is None:
+                self._set_state(*state_before)
+            else:
+                await self.resume(unlock_key)
+            raise
+        self._set_state(api.DaemonState.ACTIVE)
+
+    def on_removed(self) -> bool:
+        """Fail, since the swarm has removed the node. Return whether that is new: then `remove_member` has to run."""
+        if self.state is not api.DaemonState.ACTIVE:
+            return False
+        self._set_state(
+            api.DaemonState.FAILED, "this node was removed from the swarm: leave it ('swarmlab swarm leave')"
+        )
+        return True
+
+    async def remove_member(self) -> None:
+        """Remove the tasks from the node, since the swarm replaces them, and stop the member."""
+        if self.member is not None:
+            await self.member.remove_tasks()
+        await self.stop_member()
+
+    async def stop_member(self) -> None:
+        member, self.member = self.member, None
+        if member is not None:
+            await member.stop()
+
+    def _set_state(self, state: api.DaemonState, error: str = "") -> None:
+        if (state, error) != (self.state, self.error):
+            self.state, self.error = state, error
+            self._on_change()
+
+    def _require_worker(self) -> None:
+        """Raise `Precondition` if the node is a manager."""
+        if self.state is api.DaemonState.LOCKED:
+            raise api.Precondition(f"{LOCKED}, or 'swarmlab swarm leave --force' to give up what is here")
+        replica = self.member.replica if self.member is not None else None
+        if replica is None:
+            return
+        attempt = "you are attempting to leave the swarm on a node that is participating as a manager. "
+        if len(replica.members()) == 1:
+            raise api.Precondition(
+                f"{attempt}Removing the last manager erases all current state of the swarm. Use '--force' to ignore "
+                "this message"
+            )
+        raise api.Precondition(
+            f"{attempt}The only way to restore a swarm that has lost consensus is to reinitialize it with "
+            "'--force-new-cluster'. Demote the node first with 'swarmlab node demote', or use '--force' to suppress "
+            "this message"
+        )
+
+    async def _resume_member(self, stored: NodeRecord, unlock_key: bytes | None) -> None:
+        """Start the member that the state directory contains, with its present addresses.
+
+        Raises:
+            Locked: The unlock key is missing or wrong.
+            StateError: The directory is damaged, or a worker's certificate has expired.
+        """
+        if self.state is not api.DaemonState.FAILED:
+            self._set_state(api.DaemonState.PENDING)
+        credentials = self._ports.load_credentials(unlock_key)
+        record = self._ports.with_addresses(stored)
+        remotes = tuple(
+            api.Peer(peer.node_id, record.advertise_addr) if peer.addr == stored.advertise_addr else peer
+            for peer in self._storage.remotes()
+        )
+        self.member = await self._ports.start_member(
+            MemberStart(record, credentials, remotes, unlock_key=unlock_key, resumes=True)
+        )
+        if record != stored:
+            self._storage.save_record(record)
+        self._set_state(api.DaemonState.ACTIVE)
+
+    def _only_manager_start(self, record: NodeRecord, unlock_key: bytes | None) -> MemberStart[C]:
+        """Return the start of the stored manager as the only member of its cluster. Raises as `recover`."""
+        # The manager drops the other members from its log before it opens its port.
+        self._ports.check_listen_address(record, None)
+        recovered = self._ports.read_log(unlock_key)
+        if recovered is None:
+            raise api.StateError(NO_MANAGER)
+        single = single_member_state(recovered)
+        cluster = single.image.view.cluster()
+        if cluster is None or cluster.id != record.cluster_id:
+            found = "none" if cluster is None else cluster.id
+            raise api.StateError(f"the log holds the cluster {found}, wanted: {record.cluster_id}")
+        member = RaftMember(single.member.raft_id, single.member.node_id, record.advertise_addr)
+        image = single.image._replace(roster=replace(single.image.roster, members=(member,)))
+        credentials = self._ports.load_credentials(unlock_key)
+        if credentials.identity().role is not api.NodeRole.MANAGER:
+            raise api.StateError(NO_MANAGER)
+        remotes = (api.Peer(record.node_id, record.advertise_addr),)
+        return MemberStart(record, credentials, remotes, single._replace(member=member, image=image), unlock_key)
