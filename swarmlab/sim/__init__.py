@@ -11,6 +11,7 @@ from swarmlab.sim.cluster import CommitModel, SimCluster, SimClusterConfig
 from swarmlab.sim.executor import ExecutorModel, SimExecutor, TaskModel
 from swarmlab.sim.expectations import unsettled_reasons
 from swarmlab.sim.random_manager_faults import SeedResult, draw_manager_scenario, run_seed
+from swarmlab.sim.random_operations import run_operations
 from swarmlab.sim.random_scenarios import draw_scenario, write_scenario
 from swarmlab.sim.scenario import Scenario
 from swarmlab.sim.scenario_loader import load_scenario
@@ -39,6 +40,7 @@ __all__ = [
     "load_scenario",
     "play_scenario",
     "reproduce_command",
+    "run_operations",
     "run_scenario",
     "run_seed",
     "running_by_node",

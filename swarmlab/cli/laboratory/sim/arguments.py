@@ -79,8 +79,11 @@ def soak_arguments(parser: Parser) -> None:
     and are promoted and demoted, while clients read and write. Then all faults end, and all managers must have
     the same state. Writes and confirmed reads must be linearizable. Lists of the API, such as 'service ls', and
     refusals of writes are not confirmed: a leader that was cut off may show old data until it gives up the lead.
+    With --operations, an operator changes addresses, roles and autolock, puts back old copies and recovers the
+    cluster. Each node must heal, or say what to type. A single seed also prints its events.
     """
     parser.own_exits = {Exit.ERROR: "failure, or a seed failed"}
+    parser.switch("--operations", "draw what operators do to managers, in place of faults")
     parser.value("--seeds", "N", "number of seeds (default 100)", positive)
     parser.value("--start", "SEED", "first seed (default 0)", count)
     parser.value(

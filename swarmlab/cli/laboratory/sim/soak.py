@@ -10,7 +10,7 @@ from swarmlab import api
 from swarmlab.cli.exit_codes import Exit, UsageError
 from swarmlab.cli.laboratory.parallel import run_parallel
 from swarmlab.cli.output.formats import show_data
-from swarmlab.sim import SeedResult, draw_manager_scenario, reproduce_command, run_seed, write_scenario
+from swarmlab.sim import SeedResult, draw_manager_scenario, reproduce_command, run_operations, run_seed, write_scenario
 
 #: Default of --seeds.
 SEEDS = 100
@@ -41,9 +41,14 @@ def soak(options: argparse.Namespace) -> int:
     folder = Path(options.stories) if options.stories else None
     if folder is not None and not folder.is_dir():
         raise api.StateError(f"{folder}: no such directory")
+    if options.operations and folder is not None:
+        raise UsageError(
+            "--stories: operations have no scenario files; one seed prints its events", "swarmlab sim soak"
+        )
+    run = partial(run_operations if options.operations else run_seed, managers=options.managers)
     begin = time.monotonic()
     seeds = range(start, start + count)
-    verdicts = run_parallel(partial(run_seed, managers=options.managers), seeds, options, "seeds").values()
+    verdicts = run_parallel(run, seeds, options, "seeds").values()
     failed = tuple(verdict for verdict in verdicts if verdict.failures)
     result = Soak(
         start=start,
@@ -57,6 +62,8 @@ def soak(options: argparse.Namespace) -> int:
     )
     if not show_data((str(verdict.seed) for verdict in failed), result, options.output):
         _show(result)
+    if options.operations and count == 1:
+        run_operations(start, options.managers, partial(print, file=sys.stderr))
     for verdict in failed:
         _print_failures(verdict, options.managers, folder)
     return Exit.ERROR if failed else Exit.OK

@@ -1,0 +1,83 @@
+"""Coroutines in virtual time: tasks, futures and flags on an `EventQueue`."""
+
+from collections.abc import Callable, Coroutine, Generator
+from typing import Any, Generic, TypeVar
+
+from swarmlab import api
+from swarmlab.component.virtual_time import EventQueue
+
+T = TypeVar("T")
+
+
+class SimFuture(Generic[T]):
+    """A result for which one task waits. The first result counts."""
+
+    def __init__(self) -> None:
+        self.on_done: Callable[[], object] = lambda: None
+        self._outcome: tuple[Any, Exception | None] | None = None
+
+    def finish(self, result: T | None = None, error: Exception | None = None) -> None:
+        if self._outcome is None:
+            self._outcome = result, error
+            self.on_done()
+
+    def __await__(self) -> Generator["SimFuture[T]", None, T]:
+        if self._outcome is None:
+            yield self
+        assert self._outcome is not None, "a task continues only after the result"
+        result: T = self._outcome[0]
+        if self._outcome[1] is not None:
+            raise self._outcome[1]
+        return result
+
+
+class SimTask:
+    """Runs a coroutine that awaits only `SimFuture`s. Each step is an event; an exception ends the simulation."""
+
+    def __init__(self, heap: EventQueue, coroutine: Coroutine[Any, Any, None]) -> None:
+        self._heap = heap
+        self._coroutine = coroutine
+        self.is_done = False
+        self._schedule()
+
+    def cancel(self) -> None:
+        """End the coroutine where it waits. It must not be the caller."""
+        self.is_done = True
+        self._coroutine.close()
+
+    def _schedule(self) -> None:
+        self._heap.schedule_at(self._heap.now, self._step)
+
+    def _step(self) -> None:
+        if self.is_done:
+            return
+        try:
+            self._coroutine.send(None).on_done = self._schedule
+        except StopIteration:
+            self.is_done = True
+
+
+class SimFlag:
+    """A flag for which one task waits, like `asyncio.Event`."""
+
+    def __init__(self) -> None:
+        self._future: SimFuture[None] = SimFuture()
+        self._is_set = False
+
+    def set(self) -> None:
+        self._is_set = True
+        self._future.finish()
+
+    def clear(self) -> None:
+        if self._is_set:
+            self._is_set, self._future = False, SimFuture()
+
+    async def wait(self) -> None:
+        await self._future
+
+
+def sleep(heap: EventQueue, seconds: float) -> SimFuture[None]:
+    """Return a future that ends after this time."""
+    future: SimFuture[None] = SimFuture()
+    heap.schedule_after(api.seconds(seconds), future.finish)
+    return future
