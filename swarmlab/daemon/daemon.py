@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import random
 import socket as sockets
 from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack
@@ -76,6 +77,7 @@ class Daemon(StackedContext):
     directory: StateDirectory
     executor: ExecutorFactory
     context: ProcessContext
+    _parts: NodeParts
 
     def __init__(
         self,
@@ -168,7 +170,7 @@ class Daemon(StackedContext):
             stack.push_async_callback(self.relay.close)
         grace = EMBEDDED_GRACE if self.embedded else api.Duration(0)
         self.context = ProcessContext(seed, self.clock, self.event_log.record, group, failure_signal, grace)
-        parts = NodeParts(
+        self._parts = NodeParts(
             config=self.config,
             embedded=self.embedded,
             hostname=self.hostname,
@@ -184,8 +186,8 @@ class Daemon(StackedContext):
             on_removed=self._on_removed,
             on_manager_started=self._on_manager_started,
         )
-        stored = StoredMember(self.directory, self.config, self.context, parts.create_member)
-        self._lifecycle = NodeLifecycle(self.directory, stored, self._on_state_change)
+        stored = StoredMember(self.directory, self.config, self.context, lambda start: self._parts.create_member(start))
+        self._lifecycle = NodeLifecycle(self.directory, stored, random.SystemRandom(), self._on_state_change)
         if not self.embedded:
             await stack.enter_async_context(SocketServer(self.socket, (self.local_services,)))
             gateway = GatewayProcess(
@@ -335,6 +337,9 @@ class Daemon(StackedContext):
                 return api.Precondition(f"this node is not a swarm manager now: {self._error}")
             case api.DaemonState.INACTIVE:
                 return local_services.INACTIVE
+        lifecycle = self.member.lifecycle if self.member is not None else None
+        if lifecycle is not None and lifecycle.role is api.NodeRole.MANAGER and not self._manager_failure:
+            return api.Precondition(f"this node is not a swarm manager now: {lifecycle.error or 'it joins the others'}")
         return (
             api.Precondition(f"{_STOPPED}: {self._manager_failure}") if self._manager_failure else local_services.WORKER
         )

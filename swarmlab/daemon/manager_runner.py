@@ -173,7 +173,7 @@ class ManagerRunner(StackedContext):
             guard(lambda peer: self.manager.disconnected(peer)),
         )
         transport = self._transport = GrpcTransport(
-            security.channel, process.group, process.failure_signal, current_node_id
+            security.channel, advertise.text, process.group, process.failure_signal, current_node_id
         )
         stack.push_async_callback(transport.close)
         replica = self.replica = self._create_replica(recovered, transport)

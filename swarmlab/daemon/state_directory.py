@@ -8,7 +8,17 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.daemon.config import Address, parse_address
-from swarmlab.edges.disk import DirectoryLock, has_raft_log, make_directory, replace_file, sync_directory
+from swarmlab.edges.disk import (
+    DirectoryLock,
+    KeyFile,
+    has_keys,
+    has_raft_log,
+    make_directory,
+    open_keys,
+    replace_file,
+    sync_directory,
+)
+from swarmlab.edges.disk.raft_storage import FILE as LOG_FILE
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 from swarmlab.node import NodeRecord
 
@@ -69,11 +79,26 @@ class StateDirectory(DirectoryLock):
     def is_sealed(self) -> bool:
         return CertificateDirectory(self.certificates).is_sealed()
 
+    def stage_key(self, credentials: Credentials, unlock_key: bytes | None) -> None:
+        CertificateDirectory(self.certificates).stage_key(credentials, unlock_key or b"")
+
+    def has_staged_key(self) -> bool:
+        return CertificateDirectory(self.certificates).has_staged_key()
+
     def has_log(self) -> bool:
         return has_raft_log(self.manager)
 
+    def has_log_keys(self) -> bool:
+        return has_keys(self.manager)
+
+    def open_log_keys(self, unlock_key: bytes | None) -> KeyFile:
+        return open_keys(self.manager, unlock_key)
+
     def delete_log(self) -> None:
-        self.delete(self.manager)
+        # The log goes first: without its keys it would count as damaged.
+        if self.manager.exists():
+            self.delete(self.manager / LOG_FILE)
+            self.delete(self.manager)
 
     def delete_all(self) -> None:
         """Delete all data of the swarm. The record goes first, so that an incomplete rest never counts as a member."""
@@ -103,6 +128,6 @@ class StateDirectory(DirectoryLock):
                 shutil.rmtree(path)
             else:
                 path.unlink(missing_ok=True)
-            sync_directory(self.path)
+            sync_directory(path.parent)
         except OSError as error:
             raise api.StateError(f"{path} cannot be deleted: {error.strerror}") from error

@@ -19,7 +19,7 @@ from swarmlab.daemon.process_context import ProcessContext
 from swarmlab.daemon.recovery import reissue_credentials, view_with_log
 from swarmlab.daemon.state_directory import StateDirectory, addresses_of
 from swarmlab.daemon.stored_logs import open_raft_log
-from swarmlab.daemon.swarm_member import SwarmMember
+from swarmlab.daemon.swarm_member import SwarmMember, fetch_unlock_key
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 from swarmlab.node import MemberStart, NodeRecord, RecoveredState
 
@@ -35,6 +35,9 @@ class StoredMember(NamedTuple):
 
     async def start_member(self, start_state: MemberStart[Credentials]) -> SwarmMember:
         return await self.create_member(start_state).__aenter__()
+
+    async def fetch_unlock_key(self, address: str, credentials: Credentials) -> api.GetUnlockKeyResponse:
+        return await fetch_unlock_key(address, credentials, self.context.clock())
 
     def read_log(self, unlock_key: bytes | None) -> RecoveredState | None:
         with open_raft_log(self.directory, unlock_key) as recovered:
@@ -59,12 +62,12 @@ class StoredMember(NamedTuple):
             detected = False
         return replace(record, listen_addr=listen.text, advertise_addr=advertise.text, detected=detected)
 
-    def load_credentials(self, unlock_key: bytes | None) -> Credentials:
-        """Return the node's credentials. A manager with an expired certificate issues a new one itself."""
+    def load_credentials(self, unlock_key: bytes | None) -> Credentials | None:
+        """Return the node's credentials, if any. A manager with an expired certificate issues a new one itself."""
         files = CertificateDirectory(self.directory.certificates)
         credentials = files.load(unlock_key or b"")
         if credentials is None:
-            raise api.StateError(f"{files.path} holds no certificate; restore it or leave the swarm")
+            return None
         now = self.context.clock()
         try:
             credentials.check(now)

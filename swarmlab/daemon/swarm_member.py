@@ -19,7 +19,7 @@ from swarmlab.edges.disk import check_space
 from swarmlab.edges.grpc.membership import join_group, leave_group
 from swarmlab.edges.grpc.reachability import serve_reachability_check
 from swarmlab.edges.loop_driver import cancel_and_wait
-from swarmlab.edges.tls.ca_client import renew_certificate
+from swarmlab.edges.tls.ca_client import call, renew_certificate
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.node import JoinResult, MemberLifecycle, MemberStart, RecoveredState, Replica
@@ -110,8 +110,10 @@ class SwarmMember(StackedContext):
         if self._create_worker is None:
             self.session_opened.set()
         else:
-            remotes = self.lifecycle.first_remotes
-            membership = WorkerMembership(self.security, remotes, self._save_remotes, self._on_configure)
+            remotes = self._first_remotes or self.managers
+            membership = WorkerMembership(
+                self.security, remotes, self._save_remotes, self._on_configure, self.lifecycle.more_remotes
+            )
             self.worker = await stack.enter_async_context(self._create_worker(membership))
         await stack.enter_async_context(self._renewer)
         roles = self._context.group.create_task(self.lifecycle.follow_role(), name=f"role of {self.record.node_id}")
@@ -148,6 +150,7 @@ class SwarmMember(StackedContext):
         if effect.root_ca and effect.root_ca != self.security.credentials.root:
             self._update_root(effect.root_ca)
         if effect.node is not None:
+            self.lifecycle.desired_role = effect.node.spec.desired_role
             self._renewer.on_node_received(effect.node)
 
     # Certificates
@@ -178,8 +181,10 @@ class SwarmMember(StackedContext):
         own = self._issue_own_credentials()
         if own is not None:
             return own
-        addresses = [self.security.connect_address(peer.addr) for peer in self.managers]
-        return await renew_certificate(addresses, self.security.credentials, now=self._context.clock)
+        addresses = [self.security.connect_address(address) for address in self.lifecycle.addresses()]
+        issued = await renew_certificate(addresses, self.security.credentials, now=self._context.clock)
+        await self.lifecycle.prepare_credentials(issued)
+        return issued
 
     def _issue_own_credentials(self) -> Credentials | None:
         """Return credentials that this manager signs with the root's key; None if a manager can renew the present ones.
@@ -241,19 +246,44 @@ class SwarmMember(StackedContext):
     def listen(self) -> AbstractAsyncContextManager[None]:
         return serve_reachability_check(self.security, *addresses_of(self.record)[0])
 
-    async def join_group(self, address: str) -> JoinResult:
-        own = self.record.advertise_addr
-        return await self._call_manager(address, lambda channel: join_group(channel, own, GROUP_SECONDS))
+    async def fetch_unlock_key(self, address: str, credentials: Credentials) -> api.GetUnlockKeyResponse:
+        return await fetch_unlock_key(address, credentials, self._context.clock())
+
+    async def join_group(self, address: str, raft_id: RaftId) -> JoinResult:
+        own, now = self.record.advertise_addr, self._context.clock()
+        return await _call_manager(
+            self.security, address, now, lambda channel: join_group(channel, own, GROUP_SECONDS, raft_id)
+        )
 
     async def leave_group(self, address: str, raft_id: RaftId) -> None:
-        await self._call_manager(address, lambda channel: leave_group(channel, raft_id, GROUP_SECONDS))
+        now = self._context.clock()
+        await _call_manager(self.security, address, now, lambda channel: leave_group(channel, raft_id, GROUP_SECONDS))
 
-    async def _call_manager(self, address: str, call: Callable[[grpc.aio.Channel], Awaitable[T]]) -> T:
-        try:
-            async with self.security.channel(address) as channel:
-                return await call(channel)
-        except api.StateError:
-            if not await self.security.probe(address, self._context.clock()):
-                raise
-        async with self.security.channel(address) as channel:
-            return await call(channel)
+
+async def fetch_unlock_key(address: str, credentials: Credentials, now: api.Instant) -> api.GetUnlockKeyResponse:
+    """Request the unlock key, with credentials of a manager that the node need not use yet. Raises `SwarmlabError`."""
+
+    def request(channel: grpc.aio.Channel) -> Awaitable[api.GetUnlockKeyResponse]:
+        return call(
+            channel, address, "CA/GetUnlockKey", api.GetUnlockKeyRequest(), api.GetUnlockKeyResponse, GROUP_SECONDS
+        )
+
+    security = SecurityConfig(credentials)
+    try:
+        return await _call_manager(security, address, now, request)
+    finally:
+        await security.close()
+
+
+async def _call_manager(
+    security: SecurityConfig, address: str, now: api.Instant, request: Callable[[grpc.aio.Channel], Awaitable[T]]
+) -> T:
+    """Call a manager; again through a tunnel if gRPC's own TLS rejects it."""
+    try:
+        async with security.channel(address) as channel:
+            return await request(channel)
+    except api.StateError:
+        if not await security.probe(address, now):
+            raise
+    async with security.channel(address) as channel:
+        return await request(channel)

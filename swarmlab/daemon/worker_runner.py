@@ -41,6 +41,8 @@ class WorkerMembership(NamedTuple):
     keep: Callable[[tuple[api.WeightedPeer, ...]], None]
     #: Called with the managers' settings for this node, before the runtime gets them.
     on_configure: Callable[[Configure], None]
+    #: Returns further managers, which the lists of the managers may lack.
+    more_remotes: Callable[[], Iterable[api.Peer]] = tuple
 
 
 class WorkerRunner(StackedContext):
@@ -86,7 +88,10 @@ class WorkerRunner(StackedContext):
             relay.has_containers = kind.name == "docker"
         self._labels = {**(labels or {}), **({api.RELAY_LABEL: relay.label} if relay is not None else {})}
         self._remotes = Remotes(
-            random.SystemRandom(), (api.WeightedPeer(peer, WEIGHT) for peer in membership.remotes), membership.keep
+            random.SystemRandom(),
+            (api.WeightedPeer(peer, WEIGHT) for peer in membership.remotes),
+            membership.keep,
+            membership.more_remotes,
         )
         guard = context.failure_signal.guard
         self._records = WorkerStorage(folder / "tasks.db")

@@ -5,6 +5,7 @@ import socket
 import ssl
 from pathlib import Path
 
+from swarmlab.edges.loop_driver import begin_serving
 from swarmlab.edges.tls.local_terminator import LOCAL_LIMITS
 from swarmlab.edges.tls.terminator import TlsTerminator
 
@@ -20,4 +21,7 @@ class DockerTlsTerminator(TlsTerminator):
         """Return None: a client of the Docker API is no node."""
 
     async def _listen(self) -> asyncio.Server:
-        return await asyncio.get_running_loop().create_server(self._connection, sock=self._listening)
+        loop = asyncio.get_running_loop()
+        return await begin_serving(
+            await loop.create_server(self._connection, sock=self._listening, start_serving=False)
+        )

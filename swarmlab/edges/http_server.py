@@ -12,6 +12,8 @@ from typing import Any
 from aiohttp import web
 from aiohttp.http_exceptions import HttpProcessingError, LineTooLong
 
+from swarmlab.edges.loop_driver import begin_serving
+
 #: Time for the answers that are under way at the end.
 SHUTDOWN_SECONDS = 1.0
 #: Default limit of the first line and of each header. Browsers send the cookies of all programs at `localhost`.
@@ -91,5 +93,7 @@ async def serve_http(
         assert runner.server is not None
         connection = partial(HttpConnection, runner.server, respond, line_bytes)
         for listener in listeners:
-            stack.callback((await asyncio.get_running_loop().create_server(connection, sock=listener, ssl=tls)).close)
+            loop = asyncio.get_running_loop()
+            server = await loop.create_server(connection, sock=listener, ssl=tls, start_serving=False)
+            stack.callback((await begin_serving(server)).close)
         yield

@@ -28,7 +28,7 @@ from swarmlab.edges.plugin_process import PluginProcess
 from swarmlab.edges.prometheus import MetricsServer
 from swarmlab.edges.scratch import scratch_directory, socket_directory
 from swarmlab.local_cluster.earlier_state import mark_state, open_earlier_state
-from swarmlab.local_cluster.local_node import LocalNode, daemons_of
+from swarmlab.local_cluster.local_node import LocalNode, admission_changes, daemons_of
 from swarmlab.local_cluster.monitoring import cluster_metrics_server
 from swarmlab.metrics.registry import MetricsSnapshot
 from swarmlab.node.decision_core import Request
@@ -397,9 +397,10 @@ class EmbeddedCluster(StackedContext):
             finally:
                 # Also after a failure or a stop, no thread may go on writing to the directory.
                 await asyncio.gather(*admitting, return_exceptions=True)
-            new = [api.Create(node) for node in admitted if node is not None]
+            new = [node for node in admitted if node is not None]
             if new:
-                await self.mutate(lambda *_: (api.Changes.atomic(*new), None))
+                members = self.leader.replica.managers()
+                await self.mutate(lambda view, *_: (admission_changes(view, new, members), None))
         await asyncio.gather(*(self._start_node(node) for node in nodes))
 
     async def _start_node(self, node: LocalNode) -> None:

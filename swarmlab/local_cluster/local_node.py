@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 from swarmlab import api
 from swarmlab.daemon import Daemon, DaemonConfig
@@ -135,6 +135,24 @@ class LocalNode:
             started.set_exception(error)
         finally:
             self.daemon = None
+
+
+def admission_changes(
+    view: Snapshot, new: Sequence[api.Node], members: Mapping[api.NodeId, api.ManagerStatus]
+) -> api.Changes:
+    """Return the changes that create these nodes, and delete the silent managers whose names they take.
+
+    Such a manager has lost its directory. Without its node, it is removed from the Raft group.
+    """
+    names = {api.name_of(node) for node in new}
+    lost = [
+        node_id
+        for node_id, member in members.items()
+        if member.reachability is api.Reachability.UNREACHABLE
+        and (node := view.node(node_id)) is not None
+        and api.name_of(node) in names
+    ]
+    return api.Changes.atomic(*(api.Delete(api.Node, node_id) for node_id in lost), *map(api.Create, new))
 
 
 def daemons_of(nodes: Mapping[str, LocalNode]) -> dict[str, Daemon]:

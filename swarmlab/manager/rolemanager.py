@@ -51,7 +51,7 @@ class RoleManager:
 
     A node to be promoted gets the role at once, since it needs the new certificate to join the Raft group. A manager to
     be demoted leaves the group first, because it could not do so with a worker's certificate. Members without a node
-    are removed too; a change of leader during a removal can leave them behind.
+    are removed too; a change of leader during a removal can leave them behind. The last member stays a manager.
 
     Args:
         managers: Returns the current members of the Raft group, by node.
@@ -106,15 +106,18 @@ class RoleManager:
         for node_id in sorted(self._nodes):
             node, member = self._view.node(node_id), managers.get(node_id)
             desired = api.NodeRole.WORKER if node is None else node.spec.desired_role
+            if node is not None and desired == api.NodeRole.WORKER and member is not None and len(managers) == 1:
+                # Demotions that were requested at the same time, or a recovery, have left no other manager.
+                desired = api.NodeRole.MANAGER
             if desired == api.NodeRole.WORKER and member is not None:
                 if node_id not in self._leaving:
                     self._leaving.add(node_id)
                     effects.append(LeaveRaft(node_id, member.raft_id))
-            elif node is not None and node.role != desired:
+            elif node is not None and not node.role == node.spec.desired_role == desired:
                 if self._proposals.is_busy:
                     busy.add(node_id)
                 else:
-                    items.append(_role_change(node))
+                    items.append(_role_change(node, desired))
         self._nodes = busy
         return [*effects, *(self._proposals.propose(items) if items else ())]
 
@@ -130,7 +133,8 @@ class RoleManager:
         ]
 
 
-def _role_change(node: api.Node) -> ProposalItem[api.NodeId]:
-    role = node.spec.desired_role
+def _role_change(node: api.Node, role: api.NodeRole) -> ProposalItem[api.NodeId]:
     record = Record("role-changed", {"node": node.id, "role": role.name.lower()})
-    return ProposalItem(node.id, (api.Update(replace(node, role=role)),), (record,))
+    return ProposalItem(
+        node.id, (api.Update(replace(node, role=role, spec=replace(node.spec, desired_role=role))),), (record,)
+    )

@@ -23,7 +23,8 @@ from swarmlab.node.ports import (
     RaftWrite,
     TimerPort,
 )
-from swarmlab.node.raft_cluster import JoinResult, ReplicaConfig, ReplicaStatus
+from swarmlab.node.raft_cluster import JoinResult, MessageOrigin, ReplicaConfig, ReplicaStatus
+from swarmlab.node.raft_metrics import raft_metrics
 from swarmlab.node.raft_snapshot import (
     MemberList,
     RaftMember,
@@ -34,7 +35,7 @@ from swarmlab.node.raft_snapshot import (
     joining_manager_state,
     single_member_state,
 )
-from swarmlab.node.replica import Replica, raft_metrics
+from swarmlab.node.replica import Replica
 from swarmlab.node.worker import WorkerConfig, WorkerNode, WorkerPorts
 
 __all__ = [
@@ -49,6 +50,7 @@ __all__ = [
     "MemberLifecycle",
     "MemberList",
     "MemberStart",
+    "MessageOrigin",
     "MessageTransport",
     "NodeLifecycle",
     "NodeRecord",

@@ -24,6 +24,8 @@ class NodeRecord(api.Value, frozen=True, kw_only=True):
     detected: bool = False
     #: Configured hostname; empty: that of the machine.
     hostname: str = ""
+    #: Why its manager must not start: its log belongs to another history of the cluster.
+    refusal: str = ""
 
 
 class NodeCredentials(Protocol):
@@ -51,6 +53,17 @@ class MemberStart(NamedTuple, Generic[C]):
     resumes: bool = False
 
 
+class LogKeys(Protocol):
+    """The file with the keys that encrypt a manager's log."""
+
+    @property
+    def version(self) -> int:
+        """Version of the cluster object that its unlock key came with; 0 before the first."""
+
+    def set_unlock_key(self, unlock_key: bytes | None, version: int) -> bool:
+        """Seal the file with that key, or unseal it. Return whether it was unsealed until now."""
+
+
 class MemberStorage(Protocol[C_contra]):
     """The state directory of a node. Each write is atomic and durable, and raises `StateError` if it fails."""
 
@@ -67,28 +80,27 @@ class MemberStorage(Protocol[C_contra]):
     def save_credentials(self, credentials: C_contra, unlock_key: bytes | None) -> None:
         """Replace certificate and private key. `unlock_key` seals the key."""
 
+    def stage_key(self, credentials: C_contra, unlock_key: bytes | None) -> None:
+        """Let this unlock key open the private key too, until the next `save_credentials`."""
+
+    def has_staged_key(self) -> bool: ...
+
     def is_sealed(self) -> bool:
         """Return whether the private key is sealed."""
 
     def has_log(self) -> bool:
         """Return whether the node has the log of a manager."""
 
+    def has_log_keys(self) -> bool: ...
+
+    def open_log_keys(self, unlock_key: bytes | None) -> LogKeys:
+        """Return the keys of the log, which are created if they are missing. Raises `Locked`."""
+
     def delete_log(self) -> None:
-        """Delete the manager's log and its keys."""
+        """Delete the manager's log, then its keys."""
 
     def delete_all(self) -> None:
         """Delete all data of the swarm, the record first."""
-
-
-class LogKeys(Protocol):
-    """The file with the keys that encrypt a manager's log."""
-
-    @property
-    def version(self) -> int:
-        """Version of the cluster object that its unlock key came with; 0 before the first."""
-
-    def set_unlock_key(self, unlock_key: bytes | None, version: int) -> bool:
-        """Seal the file with that key, or unseal it. Return whether it was unsealed until now."""
 
 
 class WakeUp(Protocol):
@@ -129,8 +141,11 @@ class MemberPorts(Protocol[C_contra]):
     def listen(self) -> AbstractAsyncContextManager[object]:
         """Answer the reachability check of the leader while there is no manager."""
 
-    async def join_group(self, address: str) -> JoinResult:
-        """Request, at the manager with that address, that this node is a member with its advertised address."""
+    async def fetch_unlock_key(self, address: str, credentials: C_contra) -> api.GetUnlockKeyResponse:
+        """Request the unlock key at the manager with that address, with the credentials of a manager."""
+
+    async def join_group(self, address: str, raft_id: RaftId) -> JoinResult:
+        """Call `Replica.join` with the node's advertised address, through the manager at `address`."""
 
     async def leave_group(self, address: str, raft_id: RaftId) -> None:
         """Request, at the manager with that address, the removal of a member."""

@@ -1,18 +1,24 @@
 """Lifecycle of a node: it creates, joins, resumes, unlocks, recovers and leaves a swarm."""
 
+import random
 from collections.abc import Callable
 from typing import Any, Generic, Protocol, TypeVar
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.node.member_lifecycle import MemberLifecycle
+from swarmlab.node.member_lifecycle import REJOIN, MemberLifecycle, call_in_turn
 from swarmlab.node.member_ports import C, MemberStart, MemberStorage, NodeRecord
 from swarmlab.node.raft_snapshot import RaftMember, RecoveredState, single_member_state
 from swarmlab.node.replica import Replica
 
 #: Why a worker cannot recover a cluster.
 NO_MANAGER = "this node has no log of a manager; use --force-new-cluster on a node that was a manager"
+#: Why a demoted node is still a manager.
+DEMOTION_WAITS = (
+    "this node was demoted, and stays a manager until the others have a quorum without it: start the managers that are "
+    "unreachable, or demote them ('swarmlab node demote')"
+)
 #: The error of a locked node for other commands.
 LOCKED = api.Precondition(
     "swarm is encrypted and needs to be unlocked before it can be used. Please use 'swarmlab swarm unlock' to unlock it"
@@ -39,8 +45,8 @@ M = TypeVar("M", bound=RunningMember)
 class NodePorts(Protocol[C, M]):
     """What the process does for a node."""
 
-    def load_credentials(self, unlock_key: bytes | None) -> C:
-        """Return the stored credentials. Raises `Locked`, and `StateError` if they are damaged or have expired."""
+    def load_credentials(self, unlock_key: bytes | None) -> C | None:
+        """Return the stored credentials, if any. Raises `Locked`, and `StateError` for damaged or expired ones."""
 
     def read_log(self, unlock_key: bytes | None) -> RecoveredState | None:
         """Return the log of the stopped manager; None if there is none. Raises `Locked`, `StateError`."""
@@ -50,6 +56,9 @@ class NodePorts(Protocol[C, M]):
 
     def check_listen_address(self, record: NodeRecord, running: M | None, /) -> None:
         """Raise `StateError` if a manager cannot listen at the record's address once `running` has stopped."""
+
+    async def fetch_unlock_key(self, address: str, credentials: C) -> api.GetUnlockKeyResponse:
+        """As in `MemberPorts`."""
 
     async def start_member(self, start_state: MemberStart[C]) -> M:
         """Start a member. Raises the errors of `MemberLifecycle.start`."""
@@ -61,7 +70,10 @@ class NodeLifecycle(Generic[C, M]):
     Like `MemberLifecycle`, it does no I/O. `on_change` is called after each change of `state` or `error`.
     """
 
-    def __init__(self, storage: MemberStorage[C], ports: NodePorts[C, M], on_change: Callable[[], None]) -> None:
+    def __init__(
+        self, storage: MemberStorage[C], ports: NodePorts[C, M], rng: random.Random, on_change: Callable[[], None]
+    ) -> None:
+        self._rng = rng
         self._storage = storage
         self._ports = ports
         self._on_change = on_change
@@ -72,7 +84,17 @@ class NodeLifecycle(Generic[C, M]):
 
     def describe_problem(self, session_error: str) -> str:
         """Return why the node does not have its role, and what to do; empty if it has it."""
-        return self.error or (self.member.lifecycle.error if self.member is not None else "") or session_error
+        if self.error or self.member is None:
+            return self.error
+        lifecycle = self.member.lifecycle
+        replica = self.member.replica
+        if lifecycle.desired_role is api.NodeRole.WORKER and replica is not None and replica.leader is not None:
+            return DEMOTION_WAITS
+        if lifecycle.record.refusal or not session_error:
+            return lifecycle.error
+        known = ", ".join(dict.fromkeys((*lifecycle.addresses(), *(peer.addr for peer in lifecycle.more_remotes()))))
+        advice = f"if the swarm goes on without the managers at {known}, {REJOIN}" if known else REJOIN
+        return "; ".join(filter(None, (lifecycle.error, session_error, advice)))
 
     def require_inactive(self) -> None:
         """Raise `Precondition` if the node belongs to a swarm."""
@@ -88,10 +110,19 @@ class NodeLifecycle(Generic[C, M]):
         storage = self._storage
         try:
             storage.delete_all()
-            storage.save_credentials(start_state.credentials, start_state.unlock_key)
+            credentials, joins = start_state.credentials, start_state.manager is None
+            if joins and credentials.identity().role is api.NodeRole.MANAGER:
+                addresses = [peer.addr for peer in start_state.remotes]
+                answer = await call_in_turn(addresses, lambda one: self._ports.fetch_unlock_key(one, credentials))
+                start_state = start_state._replace(unlock_key=answer.unlock_key or None)
+            storage.save_credentials(credentials, start_state.unlock_key)
             storage.save_remotes(start_state.remotes)
+            # The record comes before the Raft group counts on a joining manager, and after the log of a first one.
+            if joins:
+                storage.save_record(start_state.record)
             self.member = await self._ports.start_member(start_state)
-            storage.save_record(start_state.record)
+            if not joins:
+                storage.save_record(start_state.record)
         except BaseException:
             await self.stop_member()
             storage.delete_all()
@@ -120,8 +151,9 @@ class NodeLifecycle(Generic[C, M]):
         try:
             await self._resume_member(record, unlock_key)
         except api.Locked as error:
-            self._set_state(api.DaemonState.LOCKED)
-            raise api.InvalidSpec(f"invalid key: {error}") from error
+            advice = "If the key was replaced while this manager was off, it needs the key before; without that key"
+            self._set_state(api.DaemonState.LOCKED, f"{error}. {advice}, {REJOIN}")
+            raise api.InvalidSpec(f"invalid key: {self.error}") from error
         except api.SwarmlabError as error:
             # The key is not stored, so it has to be entered again.
             self._set_state(api.DaemonState.LOCKED, str(error))
@@ -156,7 +188,7 @@ class NodeLifecycle(Generic[C, M]):
             raise LOCKED
         if (member is not None and member.lifecycle.role is not api.NodeRole.MANAGER) or not self._storage.has_log():
             raise api.StateError(NO_MANAGER)
-        record = self._ports.with_addresses(stored, listen_addr, advertise_addr)
+        record = replace(self._ports.with_addresses(stored, listen_addr, advertise_addr), refusal="")
         self._ports.check_listen_address(record, member)
         state_before = self.state, self.error
         unlock_key = member.lifecycle.unlock_key if member is not None else None
@@ -164,11 +196,14 @@ class NodeLifecycle(Generic[C, M]):
         self._set_state(api.DaemonState.PENDING)
         try:
             start_state = self._only_manager_start(record, unlock_key)
-            self.member = await self._ports.start_member(start_state)
+            # After a crash from here on, the node starts at the new address, with the old log or the recovered one.
             self._storage.save_record(record)
+            self.member = await self._ports.start_member(start_state)
             self._storage.save_remotes(start_state.remotes)
         except api.SwarmlabError:
             await self.stop_member()
+            if self._storage.record() != stored:
+                self._storage.save_record(stored)
             if member is None:
                 self._set_state(*state_before)
             else:
@@ -206,18 +241,17 @@ class NodeLifecycle(Generic[C, M]):
         if self.state is api.DaemonState.LOCKED:
             raise api.Precondition(f"{LOCKED}, or 'swarmlab swarm leave --force' to give up what is here")
         replica = self.member.replica if self.member is not None else None
-        if replica is None:
+        if replica is None and not self._storage.has_log():
             return
         attempt = "you are attempting to leave the swarm on a node that is participating as a manager. "
-        if len(replica.members()) == 1:
+        if replica is not None and len(replica.members()) == 1:
             raise api.Precondition(
                 f"{attempt}Removing the last manager erases all current state of the swarm. Use '--force' to ignore "
                 "this message"
             )
         raise api.Precondition(
-            f"{attempt}The only way to restore a swarm that has lost consensus is to reinitialize it with "
-            "'--force-new-cluster'. Demote the node first with 'swarmlab node demote', or use '--force' to suppress "
-            "this message"
+            f"{attempt}Demote the node first with 'swarmlab node demote', or use '--force' to suppress this message: "
+            "the other managers may then lose their quorum"
         )
 
     async def _resume_member(self, stored: NodeRecord, unlock_key: bytes | None) -> None:
@@ -229,7 +263,7 @@ class NodeLifecycle(Generic[C, M]):
         """
         if self.state is not api.DaemonState.FAILED:
             self._set_state(api.DaemonState.PENDING)
-        credentials = self._ports.load_credentials(unlock_key)
+        credentials = self._load_credentials(unlock_key)
         record = self._ports.with_addresses(stored)
         remotes = tuple(
             api.Peer(peer.node_id, record.advertise_addr) if peer.addr == stored.advertise_addr else peer
@@ -239,8 +273,14 @@ class NodeLifecycle(Generic[C, M]):
             MemberStart(record, credentials, remotes, unlock_key=unlock_key, resumes=True)
         )
         if record != stored:
-            self._storage.save_record(record)
+            self._storage.save_record(self.member.lifecycle.record)
         self._set_state(api.DaemonState.ACTIVE)
+
+    def _load_credentials(self, unlock_key: bytes | None) -> C:
+        credentials = self._ports.load_credentials(unlock_key)
+        if credentials is None:
+            raise api.StateError(f"the state directory holds no certificate: restore it, or {REJOIN}")
+        return credentials
 
     def _only_manager_start(self, record: NodeRecord, unlock_key: bytes | None) -> MemberStart[C]:
         """Return the start of the stored manager as the only member of its cluster. Raises as `recover`."""
@@ -249,15 +289,14 @@ class NodeLifecycle(Generic[C, M]):
         recovered = self._ports.read_log(unlock_key)
         if recovered is None:
             raise api.StateError(NO_MANAGER)
-        single = single_member_state(recovered)
+        raft_id = recovered.image.roster.new_raft_id(self._rng)
+        single = single_member_state(recovered, RaftMember(raft_id, record.node_id, record.advertise_addr))
         cluster = single.image.view.cluster()
         if cluster is None or cluster.id != record.cluster_id:
             found = "none" if cluster is None else cluster.id
             raise api.StateError(f"the log holds the cluster {found}, wanted: {record.cluster_id}")
-        member = RaftMember(single.member.raft_id, single.member.node_id, record.advertise_addr)
-        image = single.image._replace(roster=replace(single.image.roster, members=(member,)))
-        credentials = self._ports.load_credentials(unlock_key)
+        credentials = self._load_credentials(unlock_key)
         if credentials.identity().role is not api.NodeRole.MANAGER:
             raise api.StateError(NO_MANAGER)
         remotes = (api.Peer(record.node_id, record.advertise_addr),)
-        return MemberStart(record, credentials, remotes, single._replace(member=member, image=image), unlock_key)
+        return MemberStart(record, credentials, remotes, single, unlock_key)

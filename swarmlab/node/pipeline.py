@@ -4,6 +4,8 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.node.ports import MessageTransport, RaftStorage, RaftWrite
 from swarmlab.node.raft_cluster import RaftCluster
@@ -112,6 +114,8 @@ class Pipeline:
         self._received[image.meta] = image
 
     def _begin(self, ready: Ready, tick: int) -> None:
+        if ready.entries:
+            self._group.addresses.on_appended(ready.entries)
         for message in ready.eager:
             self._send(message)
         image = None
@@ -139,6 +143,7 @@ class Pipeline:
         ready = writing.ready
         if writing.image is not None:
             self._install(writing.image)
+            self._group.addresses.on_appended(ready.entries)
         for message in ready.messages:
             self._send(message)
         self._apply(writing.deferred)
@@ -148,7 +153,9 @@ class Pipeline:
         self._save_if_due()
 
     def _send(self, message: Message) -> None:
-        if message.kind is not MessageKind.SNAPSHOT:
+        if message.kind is MessageKind.PRE_VOTE_ANSWER:
+            self._wire.send(replace(message, addresses=self._group.addresses.recent_addresses()))
+        elif message.kind is not MessageKind.SNAPSHOT:
             self._wire.send(message)
         elif message.snapshot == self.image.meta:
             self._wire.send_snapshot(message, self.image)

@@ -12,6 +12,20 @@ from swarmlab.node.ports import Done
 from swarmlab.node.raft_snapshot import MemberList, RaftMember, RaftSnapshot, encode_member
 from swarmlab.raft import NO_MEMBER, ConfigChange, ConfigChangeKind, Raft, RaftId, Role
 
+#: Error for a member that was removed. Earlier versions compare this text.
+REMOVED = "this member was removed from the raft group"
+#: Error for a member from before a recovery.
+OTHER_HISTORY = "this manager belongs to a history of the cluster that a recovery on another manager has ended"
+
+
+class MessageOrigin(NamedTuple):
+    """The other end of the connection on which a message came."""
+
+    #: The node in its certificate; None: unknown.
+    node_id: api.NodeId | None = None
+    #: host:port at which it listens; empty: it is of an earlier version, which does not send it.
+    addr: str = ""
+
 
 class RaftCluster:
     """Members by the applied log, and the last contact with each. Times are ticks.
@@ -26,7 +40,7 @@ class RaftCluster:
     def __init__(
         self, own: RaftMember, image: RaftSnapshot, addresses: AddressBook, silence_ticks: int, fresh_ticks: int
     ) -> None:
-        self._addresses = addresses
+        self.addresses = addresses
         self._own = own
         self._silence_ticks = silence_ticks
         self._fresh_ticks = fresh_ticks
@@ -36,13 +50,20 @@ class RaftCluster:
     def restore(self, image: RaftSnapshot) -> None:
         """Replace the members with those of a snapshot."""
         self.roster: MemberList = image.roster
-        self._addresses.set_roster(self.roster)
+        self.addresses.set_roster(self.roster)
 
     def apply(self, change: ConfigChange) -> None:
         self.roster = self.roster.changed(change)
-        self._addresses.set_roster(self.roster)
         if change.kind is ConfigChangeKind.REMOVE:
+            self.addresses.remove(change.raft_id)
             self._last_contact.pop(change.raft_id, None)
+
+    def check_not_removed(self, sender: RaftId, to: RaftId = NO_MEMBER) -> None:
+        """Raise `NotFound` with `OTHER_HISTORY` or `REMOVED` if a message with these ids is not of a member."""
+        if sender in self.roster.former or to in self.roster.former:
+            raise api.NotFound(OTHER_HISTORY)
+        if sender in self.roster.removed:
+            raise api.NotFound(REMOVED)
 
     def record_contact(self, raft_id: RaftId, tick: int) -> None:
         """Record a response of that member: both reach each other."""
@@ -59,6 +80,18 @@ class RaftCluster:
     def count_reached(self, voters: Sequence[RaftId], tick: int) -> int:
         """Return how many voters responded during the last election, which may take two election timeouts."""
         return sum(self._had_contact(raft_id, tick, 2 * self._silence_ticks + self._fresh_ticks) for raft_id in voters)
+
+    def explain_missing_leader(self, voters: Sequence[RaftId], tick: int) -> str:
+        """Return how many managers are reached and needed, and what to do."""
+        if not voters:
+            return "no manager leads, or this one has joined and is not reached yet: try again, or use another manager"
+        reached, needed = self.count_reached(voters, tick), len(voters) // 2 + 1
+        remedy = (
+            "try again after the election"
+            if reached >= needed
+            else "start the others, or if they are lost for good, run 'swarmlab swarm init --force-new-cluster' here"
+        )
+        return f"no manager leads: {reached} of {len(voters)} managers are reached, {needed} are needed; {remedy}"
 
     def statuses(self, leader: RaftId, tick: int) -> Mapping[api.NodeId, api.ManagerStatus]:
         """Return {node: its status in the group}.
@@ -109,13 +142,6 @@ class RaftCluster:
         ]
         return max(others)[-1] if others else None
 
-    def new_raft_id(self, rng: random.Random) -> RaftId:
-        """Return a raft id that no member has or had."""
-        taken = {member.raft_id for member in self.roster.members} | set(self.roster.removed)
-        while (raft_id := RaftId(rng.getrandbits(63))) in taken or raft_id == NO_MEMBER:
-            pass
-        return raft_id
-
     def _had_contact(self, raft_id: RaftId, tick: int, max_ticks: int) -> bool:
         if raft_id == self._own.raft_id:
             return True
@@ -151,8 +177,12 @@ class ReplicaStatus(api.Value, frozen=True, kw_only=True):
     log_size: int
     #: Error that stopped the replica; empty while it runs.
     failure: str = ""
-    #: This replica was removed from the group.
+    #: This replica is no member any more: it was removed from the group, or one of the next two holds.
     removed: bool = False
+    #: Its log lacks entries that it has acknowledged, so its node needs a new raft id.
+    has_lost_log: bool = False
+    #: Why its log belongs to another history than that of the cluster.
+    refusal: str = ""
 
 
 class JoinResult(api.Value, frozen=True):
@@ -191,25 +221,50 @@ class MembershipChangeQueue:
         self._waiting: deque[_PendingChange] = deque()
         self._pending: _PendingChange | None = None
 
-    def join(self, node_id: api.NodeId, addr: str, done: JoinCallback) -> None:
-        """Admit the node as a learner, or change its address. A member with that address gets its result at once."""
+    def join(self, node_id: api.NodeId, addr: str, raft_id: RaftId | None, done: JoinCallback, tick: int) -> None:
+        """Admit the node as a learner, or change its address. See `Replica.join`, whose errors it raises."""
         if any(queued.node_id == node_id for queued in self._all_changes()):
-            done(None, api.ProposalDropped(f"node {node_id} is being admitted already"))
-            return
+            raise api.ProposalDropped(f"node {node_id} is being admitted already")
         known = self._group.roster.of_node(node_id)
+        if raft_id:
+            self._group.check_not_removed(raft_id)
+            if known is None or known.raft_id != raft_id:
+                raise api.Precondition(f"node {node_id} is not the member {raft_id:x} of this raft group")
+        elif raft_id == NO_MEMBER and known is not None:
+            self._replace(known, addr, done, tick)
+            return
         if known is not None and known.addr == addr:
             done(JoinResult(known, self._group.roster), None)
             return
         if known is not None:
             member, kind = RaftMember(known.raft_id, node_id, addr), ConfigChangeKind.UPDATE
         else:
-            member, kind = RaftMember(self._group.new_raft_id(self._rng), node_id, addr), ConfigChangeKind.ADD_LEARNER
+            member, kind = (
+                RaftMember(self._group.roster.new_raft_id(self._rng), node_id, addr),
+                ConfigChangeKind.ADD_LEARNER,
+            )
 
         def on_committed(error: Exception | None) -> None:
             done(None if error else JoinResult(member, self._group.roster), error)
 
         self._waiting.append(
             _PendingChange(ConfigChange(kind, member.raft_id, encode_member(member)), on_committed, node_id)
+        )
+
+    def _replace(self, known: RaftMember, addr: str, done: JoinCallback, tick: int) -> None:
+        """Remove a member that has lost its log, then admit its node with a new raft id."""
+        if known.raft_id == self._raft.raft_id:
+            raise api.Precondition(f"node {known.node_id} leads the cluster; another machine uses its certificate")
+        self._group.check_removable(known.raft_id, self._raft.members.voters, tick)
+
+        def on_removed(error: Exception | None) -> None:
+            if error is None:
+                self.join(known.node_id, addr, None, done, tick)
+            else:
+                done(None, error)
+
+        self._waiting.append(
+            _PendingChange(ConfigChange(ConfigChangeKind.REMOVE, known.raft_id), on_removed, known.node_id)
         )
 
     def remove(self, raft_id: RaftId, done: Done) -> None:

@@ -1,5 +1,6 @@
 """Members of the Raft group, and Raft snapshots: the complete state of a manager at a log index."""
 
+import random
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
@@ -9,6 +10,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.raft import (
+    NO_MEMBER,
     ConfigChange,
     ConfigChangeKind,
     ConfState,
@@ -18,6 +20,7 @@ from swarmlab.raft import (
     RaftId,
     SnapshotMeta,
 )
+from swarmlab.raft.codec import decode_change
 from swarmlab.store import EMPTY, Snapshot, apply_entry, decode_chunks, encode_chunks
 
 _ENCODER = msgspec.msgpack.Encoder()
@@ -42,12 +45,21 @@ class MemberList(api.Value, frozen=True):
     members: tuple[RaftMember, ...] = ()
     #: Sorted.
     removed: tuple[RaftId, ...] = ()
+    #: Those of `removed` that were members before a recovery. Their logs may continue another history.
+    former: tuple[RaftId, ...] = ()
 
     def get(self, raft_id: RaftId) -> RaftMember | None:
         return next((member for member in self.members if member.raft_id == raft_id), None)
 
     def of_node(self, node_id: api.NodeId) -> RaftMember | None:
         return next((member for member in self.members if member.node_id == node_id), None)
+
+    def new_raft_id(self, rng: random.Random) -> RaftId:
+        """Return a raft id that no member has or had."""
+        taken = {NO_MEMBER, *self.removed, *(member.raft_id for member in self.members)}
+        while (raft_id := RaftId(rng.getrandbits(63))) in taken:
+            pass
+        return raft_id
 
     def changed(self, change: ConfigChange) -> "MemberList":
         """Return the list after a committed change. Raises `StateError` if the change has no valid member."""
@@ -57,13 +69,23 @@ class MemberList(api.Value, frozen=True):
         if not change.context:
             # A learner becomes a voter, or a voter a learner. Node and address stay.
             return self
-        try:
-            member = _MEMBER.decode(change.context)
-        except msgspec.DecodeError as error:
-            raise api.StateError(
-                f"the log changes member {change.raft_id}, and the change cannot be read: {error}"
-            ) from error
-        return replace(self, members=tuple(sorted((*others, member), key=lambda member: member.raft_id)))
+        members = sorted((*others, _member_of(change)), key=lambda member: member.raft_id)
+        return replace(self, members=tuple(members))
+
+
+def _member_of(change: ConfigChange) -> RaftMember:
+    try:
+        return _MEMBER.decode(change.context)
+    except msgspec.DecodeError as error:
+        raise api.StateError(
+            f"the log changes member {change.raft_id}, and the change cannot be read: {error}"
+        ) from error
+
+
+def changed_members(entries: Iterable[LogEntry]) -> list[RaftMember]:
+    """Return the members that these entries add, or give another address."""
+    changes = [decode_change(entry.data) for entry in entries if entry.kind is EntryKind.CONFIG and entry.data]
+    return [_member_of(change) for change in changes if change.context]
 
 
 def encode_member(member: RaftMember) -> bytes:
@@ -130,22 +152,28 @@ def joining_manager_state(member: RaftMember, roster: MemberList) -> RecoveredSt
     return RecoveredState(member, RaftSnapshot(roster=roster))
 
 
-def single_member_state(recovered: RecoveredState) -> RecoveredState:
+def single_member_state(recovered: RecoveredState, member: RaftMember | None = None) -> RecoveredState:
     """Return the state with its owner as the only member, to continue a cluster that lost its quorum for good.
 
     All log entries count as committed: some were acknowledged, and the log does not show which ones. Messages of
     the former members are rejected; they have to join again.
 
+    `member` replaces the owner. With a new raft id, it also recognizes former members that this log does not have:
+    they send to the old id.
+
     Raises `StateError` if the entries do not fit the snapshot.
     """
-    member, image = recovered.member, recovered.image
+    member, image = member or recovered.member, recovered.image
     view, roster, last = image.view, image.roster, (image.meta.index, image.meta.term)
     for entry in recovered.entries:
         if entry.kind is EntryKind.NORMAL and entry.data:
             view, _ = apply_entry(view, entry.data)
+        elif entry.data:
+            roster = roster.changed(decode_change(entry.data))
         last = entry.index, entry.term
-    others = {other.raft_id for other in roster.members if other.raft_id != member.raft_id}
-    roster = MemberList((member,), tuple(sorted({*roster.removed, *others})))
+    former = {*roster.former, *(other.raft_id for other in (recovered.member, *roster.members))} - {member.raft_id}
+    removed = {*roster.removed, *former} - {member.raft_id}
+    roster = MemberList((member,), tuple(sorted(removed)), tuple(sorted(former)))
     term = max(recovered.hard_state.term, last[1]) + 1
     meta = SnapshotMeta(index=max(1, last[0]), term=max(1, last[1]), members=ConfState(voters=(member.raft_id,)))
     return RecoveredState(member, RaftSnapshot(meta, roster, view), HardState(term=term, commit=meta.index))

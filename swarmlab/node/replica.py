@@ -1,18 +1,25 @@
 """Replica: one manager's member of the Raft group. Its log keeps the stores of all managers equal."""
 
 import random
-from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any
 
 from swarmlab import api
-from swarmlab.metrics.registry import Distribution, Labels
 from swarmlab.node.address_book import AddressBook
 from swarmlab.node.leader_term import Answer, LeaderTerm, LinearizableReads
 from swarmlab.node.pipeline import Pipeline
 from swarmlab.node.ports import MessageTransport, RaftStorage
-from swarmlab.node.raft_cluster import JoinCallback, MembershipChangeQueue, RaftCluster, ReplicaConfig, ReplicaStatus
+from swarmlab.node.raft_cluster import (
+    OTHER_HISTORY,
+    REMOVED,
+    JoinCallback,
+    MembershipChangeQueue,
+    MessageOrigin,
+    RaftCluster,
+    ReplicaConfig,
+    ReplicaStatus,
+)
 from swarmlab.node.raft_snapshot import MemberList, RaftMember, RaftSnapshot, RecoveredState
 from swarmlab.raft import (
     NO_MEMBER,
@@ -32,13 +39,14 @@ from swarmlab.store import Entry, Snapshot, Store
 
 #: Largest entry: SwarmKit's limit of a transaction.
 MAX_ENTRY_BYTES = 3 << 19
-#: Error for a member that was removed.
-REMOVED = "this member was removed from the raft group"
 #: Maximum age, in heartbeats, of the last contact with the others when a member is removed.
 FRESH_HEARTBEATS = 3
 #: Election timeouts without a leader after which a learner checks whether it is still a member.
 LEARNER_CHECK_ELECTIONS = 3
+#: Election timeouts in which each member without a leader sends a message.
+RECENT_ELECTIONS = 3
 
+_FROM_LEADER = frozenset({MessageKind.APPEND, MessageKind.HEARTBEAT, MessageKind.SNAPSHOT})
 #: Messages that a member sends only in response. Others may come from a member that this one cannot reach.
 _RESPONSES = frozenset(
     {
@@ -94,7 +102,7 @@ class Replica:
         #: Whether a call of `_process_proposals` is scheduled.
         self._is_scheduled = False
         #: Where the transport reaches the other members.
-        self.addresses = AddressBook(self.member.raft_id, wire.disconnect)
+        self.addresses = AddressBook(self.member.raft_id, RECENT_ELECTIONS * config.election_ticks, wire.disconnect)
         self._group = RaftCluster(
             self.member,
             recovered.image,
@@ -102,6 +110,7 @@ class Replica:
             config.election_ticks,
             FRESH_HEARTBEATS * config.heartbeat_ticks,
         )
+        self.addresses.on_appended(recovered.entries)
         self._raft = Raft(
             MemberConfig(
                 raft_id=self.member.raft_id,
@@ -135,6 +144,9 @@ class Replica:
         self._leader_term = LeaderTerm(self._raft, self._pipeline, config.wedge_ticks, record)
         self._failure: Exception | None = None
         self._removed = False
+        self._refusal = ""
+        #: Members of another history whose refusal was recorded.
+        self._refused: set[RaftId] = set()
         #: Whether it is not started yet, or stopped.
         self.is_stopped = True
 
@@ -158,7 +170,8 @@ class Replica:
     @property
     def leader(self) -> RaftMember | None:
         """The member that leads; None if it is unknown, or if this replica has stopped."""
-        return self._group.roster.get(self._leader_id) if self._leader_id != NO_MEMBER else None
+        leader_id = self._leader_id
+        return self._group.roster.get(leader_id) if leader_id == self.member.raft_id else self.addresses.get(leader_id)
 
     def members(self) -> tuple[RaftMember, ...]:
         """Return all members, sorted by raft id."""
@@ -179,14 +192,9 @@ class Replica:
 
     def explain_missing_leader(self) -> str:
         """Return how many managers are reached and needed, and what to do."""
-        reached, voters = self.count_reached()
-        needed = voters // 2 + 1
-        remedy = (
-            "try again after the election"
-            if reached >= needed
-            else "start the others, or if they are lost for good, run 'swarmlab swarm init --force-new-cluster' here"
-        )
-        return f"no manager leads: {reached} of {voters} managers are reached, {needed} are needed; {remedy}"
+        if self._removed:
+            return "this manager is no member of the raft group any more: use another one"
+        return self._group.explain_missing_leader(self.voters, self._ticks)
 
     def status(self) -> ReplicaStatus:
         return ReplicaStatus(
@@ -200,6 +208,8 @@ class Replica:
             log_size=self._raft.log_size,
             failure=str(self._failure or ""),
             removed=self._removed,
+            has_lost_log=self._raft.has_lost_log,
+            refusal=self._refusal,
         )
 
     @property
@@ -235,6 +245,7 @@ class Replica:
         if self.is_stopped:
             return
         self._ticks += 1
+        self.addresses.tick()
         self._resign_if_wedged()
         self._raft.tick()
         self._reads.expire(self._ticks)
@@ -245,54 +256,65 @@ class Replica:
         self._check_membership()
         self._process_ready()
 
-    def deliver(self, message: Message, caller: api.NodeId | None, image: RaftSnapshot | None = None) -> None:
-        """Check and process a message that the transport has received. `caller` is the node in the certificate.
+    def receive(self, message: Message, origin: MessageOrigin, image: RaftSnapshot | None = None) -> None:
+        """Process a message of another member. A SNAPSHOT message comes with its image.
 
         Raises:
-            Forbidden: The message belongs to another member than the caller's.
-            NotFound: The sending member was removed.
+            Forbidden: The message belongs to another member than that of the origin's node.
+            NotFound: The sender is no member any more, and has to pass this error to `on_removed`.
             Precondition: The message is for another member, or this replica has stopped.
         """
-        sender = self.roster.get(message.sender)
-        if sender is not None and caller is not None and sender.node_id != caller:
-            raise api.Forbidden(
-                f"node {caller} sent a message of member {message.sender:x}, which is node {sender.node_id}"
-            )
+        self._check_sender(message, origin)
+        if origin.addr:
+            # Also if the message is for an earlier or later member of this node: the sender may be the only way back.
+            self.addresses.confirm(message.sender, origin.node_id or api.NodeId(""), origin.addr)
         if message.to != self.member.raft_id:
             raise api.Precondition(
                 f"received a message for member {message.to:x}, this is member {self.member.raft_id:x}"
             )
+        if message.kind in _FROM_LEADER and message.sender != self._raft.leader:
+            self._check_new_leader(message, origin)
         if self.is_stopped:
-            raise api.Precondition(f"member {message.to:x} has stopped")
-        if image is None:
-            self.receive(message)
-        else:
-            self.receive_snapshot(message, image)
-
-    def receive(self, message: Message) -> None:
-        """Process a message of another member.
-
-        Raises:
-            NotFound: The sender was removed, and has to receive this error.
-        """
-        if message.sender in self._group.roster.removed:
-            raise api.NotFound(REMOVED)
-        if self.is_stopped or message.to != self.member.raft_id:
-            return
+            raise api.Precondition(self._refusal or f"member {message.to:x} has stopped")
+        if image is not None:
+            if message.snapshot != image.meta:
+                return
+            self._pipeline.receive_snapshot(image)
+        if message.addresses:
+            self.addresses.on_reported(message.addresses)
         self._raft.step(message)
+        if self._raft.has_lost_log:
+            self._end_membership("log-lost", "")
+            return
         if message.sender == self._raft.leader or _is_response(message):
             self._group.record_contact(message.sender, self._ticks)
         self._process_ready()
 
-    def receive_snapshot(self, message: Message, image: RaftSnapshot) -> None:
-        """Process a SNAPSHOT message with its image.
+    def _check_sender(self, message: Message, origin: MessageOrigin) -> None:
+        sender = self._group.roster.get(message.sender)
+        if sender is None:
+            try:
+                self._group.check_not_removed(message.sender, message.to)
+            except api.NotFound as error:
+                if str(error) == OTHER_HISTORY and message.sender not in self._refused:
+                    self._refused.add(message.sender)
+                    self._record("former-manager-refused", {"node": origin.node_id or "", "error": OTHER_HISTORY})
+                # Earlier versions stop only at one text.
+                raise (error if origin.addr else api.NotFound(REMOVED)) from None
+        elif origin.node_id is not None and sender.node_id != origin.node_id:
+            raise api.Forbidden(
+                f"node {origin.node_id} sent a message of member {message.sender:x}, which is node {sender.node_id}"
+            )
 
-        Raises:
-            NotFound: As for `receive`.
-        """
-        if message.snapshot == image.meta:
-            self._pipeline.receive_snapshot(image)
-            self.receive(message)
+    def _check_new_leader(self, message: Message, origin: MessageOrigin) -> None:
+        """Stop if another member leads although this one is the only voter: then the two logs have parted."""
+        is_late = message.term < self._raft.term and self._group.roster.get(message.sender) is not None
+        if self.voters == (self.member.raft_id,) and not is_late:
+            self._end_membership(
+                "other-history",
+                f"node {origin.node_id} leads another history of the cluster: by the log here, which may be an old "
+                "copy, this node is the only manager",
+            )
 
     def report_unreachable(self, raft_id: RaftId) -> None:
         if not self.is_stopped:
@@ -304,12 +326,18 @@ class Replica:
             self._raft.report_snapshot(raft_id, ok)
             self._process_ready()
 
-    def on_removed(self) -> None:
-        """Stop, since another member reports that this one was removed."""
+    def on_removed(self, error: str = REMOVED) -> None:
+        """Stop if the `NotFound` of another member says that this one is no member any more."""
+        if error == REMOVED:
+            self._end_membership("expelled", "")
+        elif error == OTHER_HISTORY:
+            self._end_membership("other-history", error)
+
+    def _end_membership(self, event: str, refusal: str) -> None:
         if not self.is_stopped:
-            self._removed = True
-            self._record("expelled", {"raft_id": self.member.raft_id})
-            self._stop(api.ProposalUnknown(REMOVED))
+            self._removed, self._refusal = True, refusal
+            self._record(event, {"raft_id": self.member.raft_id, **({"error": refusal} if refusal else {})})
+            self._stop(api.ProposalUnknown(refusal or REMOVED))
 
     # Requests
 
@@ -349,16 +377,26 @@ class Replica:
         self._request_read_index(self._reads.add(done, self._ticks))
         self._process_ready()
 
-    def join(self, node_id: api.NodeId, addr: str, done: JoinCallback) -> None:
+    def join(self, node_id: api.NodeId, addr: str, done: JoinCallback, raft_id: RaftId | None = None) -> None:
         """Admit that node as a learner. It becomes a voter once it has caught up.
 
-        A node that is a member already gets its result again; with another address, the address changes. Fails with
-        NotLeader on a follower.
+        `raft_id` is the one in the node's log. With it, only the address changes. NO_MEMBER: the node has no log, so a
+        member that it was is replaced. None: an earlier version does not say; a member gets its result again.
+
+        Fails with
+            NotLeader: On a follower.
+            NotFound: The raft id was removed, as in `receive`.
+            Precondition: The node is to be a worker, or the others would have no quorum without its former member.
         """
-        if not self._leader_term.term:
-            done(None, self._not_leader())
-            return
-        self._changes.join(node_id, addr, done)
+        node = self._pipeline.store.view.node(node_id)
+        try:
+            if not self._leader_term.term:
+                raise self._not_leader()
+            if not raft_id and node is not None and node.spec.desired_role is api.NodeRole.WORKER:
+                raise api.Precondition(f"node {node_id} was demoted, so it cannot join the raft group")
+            self._changes.join(node_id, addr, raft_id, done, self._ticks)
+        except api.SwarmlabError as error:
+            done(None, error)
         self._process_ready()
 
     def leave(self, raft_id: RaftId, done: Callable[[Exception | None], None]) -> None:
@@ -518,22 +556,3 @@ class Replica:
             status = self.status()
             for on_change in tuple(self._subscribers):
                 on_change(status)
-
-
-def raft_metrics(replica: Replica) -> dict[str, dict[Labels, float | Distribution]]:
-    """Return the Raft metrics of a member. A leader adds how many voters are reachable."""
-    status = replica.status()
-    metrics: dict[str, dict[Labels, float | Distribution]] = {
-        "swarmlab_raft_leader": {(): int(status.is_leader)},
-        "swarmlab_raft_term": {(): status.term},
-        "swarmlab_raft_applied_index": {(): status.applied},
-    }
-    if status.is_leader:
-        voters = set(replica.voters)
-        reachable = Counter(
-            manager.reachability is api.Reachability.REACHABLE
-            for manager in replica.managers().values()
-            if manager.raft_id in voters
-        )
-        metrics["swarmlab_raft_managers"] = {("reachable",): reachable[True], ("unreachable",): reachable[False]}
-    return metrics

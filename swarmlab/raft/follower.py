@@ -15,16 +15,28 @@ class Follower:
         self._outbox = outbox
         #: A snapshot from the leader that is not durable here yet.
         self.pending_snapshot: SnapshotMeta | None = None
+        #: Whether the log lacks entries that this member has acknowledged.
+        self.has_lost_log = False
 
     def handle(self, message: Message) -> None:
         """Handle an APPEND, HEARTBEAT or SNAPSHOT from the leader of this member's term."""
         if message.kind == MessageKind.APPEND:
             self._take_entries(message)
         elif message.kind == MessageKind.HEARTBEAT:
-            self._commit_to(min(message.commit, self._log.last))
-            self._outbox.add(MessageKind.HEARTBEAT_ANSWER, message.sender, message.term, context=message.context)
+            self._take_heartbeat(message)
         elif message.snapshot is not None:
             self._take_snapshot(message, message.snapshot)
+
+    def _take_heartbeat(self, message: Message) -> None:
+        log = self._log
+        # Leaders of earlier versions send only the commit index.
+        if max(message.index, message.commit) > log.last or (
+            message.log_term and log.term(message.index) not in (None, message.log_term)
+        ):
+            self.has_lost_log = True
+            return
+        self._commit_to(message.commit)
+        self._outbox.add(MessageKind.HEARTBEAT_ANSWER, message.sender, message.term, context=message.context)
 
     def _take_entries(self, message: Message) -> None:
         log = self._log

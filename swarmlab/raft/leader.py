@@ -147,7 +147,9 @@ class Leader:
         self._heartbeat_elapsed = 0
         context = self._reads.round.to_bytes(8, "big")
         for member, other in self.others.items():
-            self._send(MessageKind.HEARTBEAT, member, commit=min(other.match, self._log.commit), context=context)
+            match, commit = other.match, min(other.match, self._log.commit)
+            log_term = self._log.term(match) or 0
+            self._send(MessageKind.HEARTBEAT, member, index=match, log_term=log_term, commit=commit, context=context)
 
     # What to send
 

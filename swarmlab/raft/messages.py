@@ -98,7 +98,8 @@ class Message(Value, frozen=True, kw_only=True):
     to: RaftId
     sender: RaftId
     term: int
-    #: APPEND: index of the entry before `entries`. Votes: index of the candidate's last entry.
+    #: APPEND: index of the entry before `entries`. Votes: index of the candidate's last entry. HEARTBEAT: index of
+    #: the last entry that the receiver has acknowledged.
     index: int = 0
     log_term: int = 0
     entries: tuple[LogEntry, ...] = ()
@@ -110,6 +111,8 @@ class Message(Value, frozen=True, kw_only=True):
     #: HEARTBEAT and READ_INDEX: identifies the read. VOTE: b"transfer" if the leader requested the election.
     context: bytes = b""
     snapshot: SnapshotMeta | None = None
+    #: PRE_VOTE_ANSWER: present addresses of other members. The driver writes and reads them.
+    addresses: tuple[tuple[RaftId, str], ...] = ()
 
 
 class Role(IntEnum):

@@ -118,7 +118,8 @@ class FollowerProgress:
                 self.next = max(min(index, following), self.match + 1)
         elif self.state == ReplicationState.PROBE and index == self.next - 1:
             self.next = max(min(index, following), self.match + 1)
-            self.is_paused = False
+            # A follower that has lost acknowledged entries would reject the same message again, at once.
+            self.is_paused = index <= self.match
 
     def on_heartbeat_response(self, last: int) -> None:
         """Handle the response to a heartbeat: resume sending.

@@ -101,6 +101,14 @@ class Raft:
         """Number of entries after the newest snapshot."""
         return self.log.last - self.log.snapshot.index
 
+    @property
+    def has_lost_log(self) -> bool:
+        """Whether a leader has shown that this member lacks entries that it has acknowledged.
+
+        Its vote could lose committed entries, so it ignores all further input (thesis, section 3.8).
+        """
+        return self._follower_role.has_lost_log
+
     def progress(self) -> Mapping[RaftId, FollowerProgress]:
         """Return the replication progress of each other member. Empty if this member does not lead."""
         return self._leader_role.others if self._leader_role else {}
@@ -310,7 +318,7 @@ class Raft:
 
     def step(self, message: Message) -> None:
         """Handle a message. Messages for other members are ignored, and so are outdated ones."""
-        if message.to != self.raft_id:
+        if message.to != self.raft_id or self._follower_role.has_lost_log:
             return
         if message.term < self.term:
             self._answer_stale(message)
@@ -404,7 +412,8 @@ class Raft:
         longer a member, until the entry is committed (thesis, section 4.2.2).
         """
         here = self.raft_id
-        return here in self.members.voters or here in self._memberships.at(self.log.commit).voters
+        is_voter = here in self.members.voters or here in self._memberships.at(self.log.commit).voters
+        return is_voter and not self.has_lost_log
 
     def _start_election(self, role: Role, context: bytes = b"") -> None:
         self.role = role

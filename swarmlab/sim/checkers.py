@@ -325,6 +325,8 @@ _WRITERS: Mapping[type[api.StoreObject], Mapping[str, frozenset[str]]] = {
         "status": frozenset({"dispatcher"}),
         "description": frozenset({"dispatcher"}),
         "role": frozenset({"roles"}),
+        # It takes back the demotion of the last manager.
+        "spec": frozenset({"roles"}),
         "attachments": frozenset({"allocator"}),
     },
     api.Resource: {"payload": frozenset({"rebalancer", "runtimes"})},

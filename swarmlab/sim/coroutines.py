@@ -31,7 +31,7 @@ class SimFuture(Generic[T]):
         return result
 
 
-class SimTask:
+class CoroutineTask:
     """Runs a coroutine that awaits only `SimFuture`s. Each step is an event; an exception ends the simulation."""
 
     def __init__(self, heap: EventQueue, coroutine: Coroutine[Any, Any, None]) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from swarmlab import api
 from swarmlab.component.virtual_time import EventQueue, RandomDuration, bernoulli
-from swarmlab.node import RaftSnapshot, Replica
+from swarmlab.node import MessageOrigin, RaftSnapshot, Replica
 from swarmlab.raft import Message, MessageKind, RaftId
 from swarmlab.raft.codec import decode_message, encode_message
 
@@ -65,10 +65,11 @@ class ManagerNetwork:
             # The sender notices the loss after a delay.
             self._heap.schedule_after(model.delay.draw(self._rng), lambda: self._on_lost(sender, message, image))
             return
+        origin = MessageOrigin(sender.member.node_id, self._addresses[message.sender])
         for _ in range(1 + bernoulli(self._rng, model.duplicates)):
             arrival = api.after(self._heap.now, model.delay.draw(self._rng))
             arrival = self._last[pair] = max(arrival, self._last.get(pair, arrival))
-            self._heap.schedule_at(arrival, lambda: self._arrive(sender, address, message, image))
+            self._heap.schedule_at(arrival, lambda: self._arrive(sender, origin, address, message, image))
 
     send_snapshot = send
 
@@ -79,8 +80,10 @@ class ManagerNetwork:
             return None
         return receiver
 
-    def _arrive(self, sender: Replica, address: str, message: Message, image: RaftSnapshot | None) -> None:
-        if self._is_frozen(message.to, lambda: self._arrive(sender, address, message, image)):
+    def _arrive(
+        self, sender: Replica, origin: MessageOrigin, address: str, message: Message, image: RaftSnapshot | None
+    ) -> None:
+        if self._is_frozen(message.to, lambda: self._arrive(sender, origin, address, message, image)):
             return
         receiver = self._receiver(sender, address)
         if receiver is None:
@@ -90,10 +93,10 @@ class ManagerNetwork:
         # Encoded and decoded as on a real network, so that the managers share no objects.
         copy = decode_message(encode_message(message))
         try:
-            receiver.deliver(copy, sender.member.node_id, image)
-        except api.NotFound:
+            receiver.receive(copy, origin, image)
+        except api.NotFound as error:
             if self._is_up(sender):
-                sender.on_removed()
+                sender.on_removed(str(error))
         except (api.Forbidden, api.Precondition):
             self._on_lost(sender, message, image)
         else:

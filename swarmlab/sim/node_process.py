@@ -29,7 +29,7 @@ from swarmlab.node import (
     ReplicaStatus,
 )
 from swarmlab.raft import RaftId
-from swarmlab.sim.coroutines import SimFlag, SimFuture, SimTask, sleep
+from swarmlab.sim.coroutines import CoroutineTask, SimFlag, SimFuture, sleep
 from swarmlab.sim.manager_network import ManagerNetwork
 from swarmlab.sim.state_directory import DirectoryContent, SimCredentials, SimLogFile, SimStateDirectory
 from swarmlab.store import BecameLeader, Committed, Store
@@ -76,11 +76,11 @@ class SimNodeProcess:
         #: False from the loss of the power on: the rest of the present event has no effect.
         self.is_alive = True
         self.directory = SimStateDirectory(content, lambda written: swarm.on_write(self, written))
-        self.lifecycle = NodeLifecycle(self.directory, self, self._on_state_change)
+        self.lifecycle = NodeLifecycle(self.directory, self, swarm.rng, self._on_state_change)
         self.load_credentials, self.read_log = self.directory.load_credentials, self.directory.read_log
         #: History of the leader that has admitted it last.
         self.joined_history = 0
-        self._command = SimTask(swarm.heap, self.lifecycle.resume())
+        self._command = CoroutineTask(swarm.heap, self.lifecycle.resume())
         swarm.heap.schedule_after(api.Duration(swarm.rng.randrange(TICK)), self._tick)
 
     @property
@@ -98,7 +98,7 @@ class SimNodeProcess:
 
     def run(self, command: Coroutine[Any, Any, None]) -> None:
         assert not self.is_busy, "one command at a time"
-        self._command = SimTask(self.swarm.heap, command)
+        self._command = CoroutineTask(self.swarm.heap, command)
 
     def kill(self) -> None:
         """Cut the power. It may be called in the middle of a write."""
@@ -126,6 +126,14 @@ class SimNodeProcess:
         member = SimMember(self, start_state)
         await member.start()
         return member
+
+    async def fetch_unlock_key(self, address: str, credentials: SimCredentials) -> api.GetUnlockKeyResponse:
+        def fetch(leader: SimRaftManager, done: Callable[[api.GetUnlockKeyResponse, None], None]) -> None:
+            leader.check_manager(credentials.subject)
+            key = next((key.key for key in leader.cluster.unlock_keys), b"")
+            done(api.GetUnlockKeyResponse(key, leader.cluster.meta.version), None)
+
+        return await self.call(address, credentials.subject, fetch)
 
     async def call(self, address: str, caller: Identity | None, handle: "LeaderCall[T]") -> T:
         """Call the leader through the manager at that address."""
@@ -171,7 +179,7 @@ class SimMember:
         self._received: tuple[object, object] = None, None
         self._renewals = RenewalScheduler(self._swarm.rng)
         self._timers = Timers(self._swarm.heap, lambda _, name: self._post(TimerFired(name)))
-        self._tasks: list[SimTask] = []
+        self._tasks: list[CoroutineTask] = []
 
     @property
     def replica(self) -> Replica | None:
@@ -183,9 +191,9 @@ class SimMember:
 
     async def start(self) -> None:
         await self.lifecycle.start()
-        self.remotes = self.lifecycle.first_remotes
+        self.remotes = self.remotes or self.lifecycle.managers
         self._post(self._renewed())
-        self._tasks.append(SimTask(self._swarm.heap, self.lifecycle.follow_role()))
+        self._tasks.append(CoroutineTask(self._swarm.heap, self.lifecycle.follow_role()))
 
     async def stop(self) -> None:
         self.close()
@@ -215,7 +223,8 @@ class SimMember:
     # The worker's session
 
     def _open_session(self) -> None:
-        for peer in self._swarm.rng.sample(self.remotes, len(self.remotes)):
+        remotes = (*self.remotes, *self.lifecycle.more_remotes())
+        for peer in self._swarm.rng.sample(remotes, len(remotes)):
             try:
                 leader = self.process.leader_at(peer.addr, self.identity)
             except api.Forbidden:
@@ -240,6 +249,7 @@ class SimMember:
                 self.remotes = remotes
                 self.process.directory.save_remotes(remotes)
         if node is not before[0]:
+            self.lifecycle.desired_role = node.spec.desired_role
             self._post(NodeReceived(node))
 
     # Certificates
@@ -262,15 +272,16 @@ class SimMember:
                 case CancelTimer(name):
                     self._timers.cancel("", name)
                 case Renew():
-                    self._tasks.append(SimTask(self._swarm.heap, self._renew()))
+                    self._tasks.append(CoroutineTask(self._swarm.heap, self._renew()))
 
     async def _renew(self) -> None:
         node_id = self.identity.node_id
-        for peer in self.lifecycle.managers:
+        for address in self.lifecycle.addresses():
             try:
                 issued: SimCredentials = await self.process.call(
-                    peer.addr, self.identity, lambda leader, done: leader.renew_certificate(node_id, done)
+                    address, self.identity, lambda leader, done: leader.renew_certificate(node_id, done)
                 )
+                await self.lifecycle.prepare_credentials(issued)
                 self.lifecycle.update_credentials(issued)
             except api.SwarmlabError:
                 continue
@@ -300,11 +311,14 @@ class SimMember:
     def listen(self) -> AbstractAsyncContextManager[None]:
         return nullcontext()
 
-    async def join_group(self, address: str) -> JoinResult:
+    async def fetch_unlock_key(self, address: str, credentials: SimCredentials) -> api.GetUnlockKeyResponse:
+        return await self.process.fetch_unlock_key(address, credentials)
+
+    async def join_group(self, address: str, raft_id: RaftId) -> JoinResult:
         def join(leader: SimRaftManager, done: Callable[[JoinResult | None, Exception | None], None]) -> None:
             leader.check_manager(self.identity)
             self.process.joined_history = leader.history
-            leader.replica.join(self.identity.node_id, self.process.address, done)
+            leader.replica.join(self.identity.node_id, self.process.address, done, raft_id)
 
         return await self.process.call(address, self.identity, join)
 
@@ -340,7 +354,7 @@ class SimRaftManager:
         self.store = Store(self.replica, swarm.heap.clock, self.replica.snapshot)
         self.store.watch(None, self._on_commit)
         self.replica.subscribe(self._on_status)
-        self._announcing = SimTask(swarm.heap, lifecycle.announce_address(self.replica))
+        self._announcing = CoroutineTask(swarm.heap, lifecycle.announce_address(self.replica))
         if process.is_alive:
             swarm.listeners[process.address] = self
             swarm.network.attach(log.member.raft_id, self.replica, process.address)

@@ -31,7 +31,7 @@ MAX_EVENT_RATE = 950
 _NETWORK = ManagerNetworkModel(delay=RandomDuration(median=api.seconds(0.001)))
 
 
-class SimMachine:
+class NodeMachine:
     """The machine of a node: its address, its directory, and its process while that runs."""
 
     def __init__(self, name: str, address: str) -> None:
@@ -89,7 +89,7 @@ class OperatedSwarm:
         self.raft = raft
         self.network = ManagerNetwork(self.heap, rng, lambda: _NETWORK)
         self.listeners: dict[str, SimRaftManager] = {}
-        self.machines: dict[str, SimMachine] = {}
+        self.machines: dict[str, NodeMachine] = {}
         self._trace = trace
         #: Number of the history that counts, and of all histories.
         self.history = self.histories = 0
@@ -146,24 +146,24 @@ class OperatedSwarm:
 
     # Machines
 
-    def add_machine(self) -> SimMachine:
+    def add_machine(self) -> NodeMachine:
         name = f"n{len(self.machines) + 1}"
-        machine = self.machines[name] = SimMachine(name, f"a{self.next_number()}")
+        machine = self.machines[name] = NodeMachine(name, f"a{len(self.machines) + 1}")
         self.start(machine)
         return machine
 
-    def start(self, machine: SimMachine) -> None:
+    def start(self, machine: NodeMachine) -> None:
         if machine.process is None:
             machine.process = SimNodeProcess(machine.name, machine.address, machine.content, self)
             self.run(0)
 
-    def power_off(self, machine: SimMachine) -> None:
+    def power_off(self, machine: NodeMachine) -> None:
         process, machine.process, machine.writes_left = machine.process, None, None
         if process is not None:
             self.record(machine.name, "off", "")
             process.kill()
 
-    def command(self, machine: SimMachine, run: Callable[[SimNodeProcess], Coroutine[Any, Any, None]]) -> str | None:
+    def command(self, machine: NodeMachine, run: Callable[[SimNodeProcess], Coroutine[Any, Any, None]]) -> str | None:
         """Run a command at a node. Return its error, "" after a success, None if the node is off.
 
         Raises `InvariantViolation` if a refused command has changed the node.
@@ -195,7 +195,7 @@ class OperatedSwarm:
             raise InvariantViolation(f"a command at {machine.name} does not end")
         return "".join(errors) if process.is_alive else None
 
-    def init(self, machine: SimMachine) -> None:
+    def init(self, machine: NodeMachine) -> None:
         """Create the swarm on this machine."""
         store, node_id = Store(ImmediateProposer(), self.heap.clock), api.NodeId(f"{machine.name}.0")
         changes, cluster_id = bootstrap_cluster(store.view, self.rng, heartbeat=api.seconds(5))
@@ -206,7 +206,7 @@ class OperatedSwarm:
         start = MemberStart(_record(credentials, machine), credentials, (api.Peer(node_id, machine.address),), log)
         self.command(machine, lambda process: process.lifecycle.begin(start))
 
-    def join(self, machine: SimMachine, role: api.NodeRole, address: str) -> str | None:
+    def join(self, machine: NodeMachine, role: api.NodeRole, address: str) -> str | None:
         """Run `swarm join` at the machine. Return as `command`."""
         node_id = api.NodeId(f"{machine.name}.{self.next_number()}")
 
@@ -232,7 +232,7 @@ class OperatedSwarm:
         if machine.writes_left is not None:
             machine.writes_left -= 1
         before, machine.content = machine.content, content
-        if content.key is not before.key or content.log_keys is not before.log_keys:
+        if (content.key, content.staged_key, content.log_keys) != (before.key, before.staged_key, before.log_keys):
             self._check_seals(machine, before)
 
     def on_new_log(self, process: SimNodeProcess, log: RecoveredState) -> None:
@@ -249,12 +249,7 @@ class OperatedSwarm:
             self._used_ids.add(raft_id)
 
     def on_lead(self, manager: SimRaftManager) -> None:
-        directory = manager.process.directory
-        if directory.content.lost_version and manager.replica.voters == (manager.replica.member.raft_id,):
-            # An old copy from the time when it was the only manager. It cannot know that it is one.
-            self.histories += 1
-            directory.write(history=self.histories, lost_version=0)
-        elif manager.history == self.history and manager.process.is_alive:
+        if manager.history == self.history and manager.process.is_alive:
             lost = [one for one in self.acknowledged if manager.store.view.get(api.Config, one) is None]
             if lost:
                 raise InvariantViolation(f"the leader {manager.process.name} lacks the acknowledged writes {lost}")
@@ -293,16 +288,17 @@ class OperatedSwarm:
         elif key not in self.unlock_keys:
             self.unlock_keys.append(key)
 
-    def _check_seals(self, machine: SimMachine, before: DirectoryContent) -> None:
+    def _check_seals(self, machine: NodeMachine, before: DirectoryContent) -> None:
         """Check that a write has left no key of a manager unsealed, if its node could know of the autolock."""
         content = machine.content
-        key, log_keys = content.key, content.log_keys
+        key, staged, log_keys = content.key, content.staged_key, content.log_keys
         if key is None or key.credentials.subject.role is not api.NodeRole.MANAGER or self.histories > 1:
             return
         # Without a log, it is a new manager: the setting at the time of its certificate counts.
         seen = content.seen_version if before.log is not None else key.credentials.version
         files: Mapping[str, bool] = {
             "its private key": key is not before.key and key.unlock_key is None,
+            "its next key file": staged is not before.staged_key and staged is not None and not staged.unlock_key,
             "the keys of its log": log_keys is not before.log_keys and log_keys is not None and not log_keys.unlock_key,
         }
         for name, is_unsealed in files.items():
@@ -316,7 +312,7 @@ def _has_changes(view: Snapshot, committed: Committed) -> bool:
     return all(view.get(kind, key) == committed.view.get(kind, key) for kind, key in objects)
 
 
-def _record(credentials: SimCredentials, machine: SimMachine) -> NodeRecord:
+def _record(credentials: SimCredentials, machine: NodeMachine) -> NodeRecord:
     subject, address = credentials.subject, machine.address
     return NodeRecord(
         node_id=subject.node_id, cluster_id=subject.cluster_id, listen_addr=address, advertise_addr=address

@@ -2,12 +2,13 @@
 
 from swarmlab import api
 from swarmlab.node import RecoveredState
+from swarmlab.node.node_lifecycle import DEMOTION_WAITS
 from swarmlab.raft import RaftId
 from swarmlab.sim.node_process import NO_SESSION
-from swarmlab.sim.operated_swarm import OperatedSwarm, SimMachine, log_end, members_of, unlock_key_of
+from swarmlab.sim.operated_swarm import NodeMachine, OperatedSwarm, log_end, members_of, unlock_key_of
 
 
-def intact_logs(swarm: OperatedSwarm) -> list[tuple[SimMachine, RecoveredState]]:
+def intact_logs(swarm: OperatedSwarm) -> list[tuple[NodeMachine, RecoveredState]]:
     """Return the machines with a whole log of the history that counts, unless their member was removed."""
     logs = [
         (machine, content.log)
@@ -52,7 +53,7 @@ def has_quorum(swarm: OperatedSwarm) -> bool:
     return best in voters and 2 * len(reached) > len(voters)
 
 
-def unhealed_reason(swarm: OperatedSwarm, machine: SimMachine) -> str:
+def unhealed_reason(swarm: OperatedSwarm, machine: NodeMachine) -> str:
     """Return how the node differs from what the cluster has for it; empty if it is healed, or in no swarm."""
     leader, content, process = swarm.leader, machine.content, machine.process
     if content.record is None:
@@ -80,7 +81,7 @@ def unhealed_reason(swarm: OperatedSwarm, machine: SimMachine) -> str:
     return "has keys that the cluster's unlock key does not seal" if seals != {unlock_key_of(swarm.view)} else ""
 
 
-def message_of(machine: SimMachine) -> str:
+def message_of(machine: NodeMachine) -> str:
     """Return what `swarm status` says at a running node, and what a command of a manager without a leader says."""
     process = machine.process
     assert process is not None, "it runs"
@@ -90,11 +91,13 @@ def message_of(machine: SimMachine) -> str:
     return f"{status} {replica.explain_missing_leader() if replica is not None and replica.leader is None else ''}"
 
 
-def needs_operator(swarm: OperatedSwarm, machine: SimMachine) -> bool:
+def needs_operator(swarm: OperatedSwarm, machine: NodeMachine) -> bool:
     """Return whether no node could heal in this one's place, in a cluster with a leader."""
     content, leader = machine.content, swarm.leader
     assert leader is not None and content.record is not None  # noqa: PT018 - the caller's duty
     if content.is_damaged or swarm.view.node(content.record.node_id) is None or is_of_other_history(swarm, machine):
+        return True
+    if lost_members(swarm) and DEMOTION_WAITS in message_of(machine):
         return True
     if machine.process is not None and machine.process.lifecycle.state is api.DaemonState.FAILED:
         # The managers of another history may have removed it.
@@ -108,25 +111,32 @@ def needs_operator(swarm: OperatedSwarm, machine: SimMachine) -> bool:
     return not is_called and known.isdisjoint(managers & swarm.listeners.keys())
 
 
-def is_of_other_history(swarm: OperatedSwarm, machine: SimMachine) -> bool:
+def is_of_other_history(swarm: OperatedSwarm, machine: NodeMachine) -> bool:
     """Return whether the node has a log of a history that does not count."""
     return machine.content.log is not None and machine.content.history != swarm.history
 
 
-def must_be_shut_out(swarm: OperatedSwarm, machine: SimMachine) -> bool:
+def must_be_shut_out(swarm: OperatedSwarm, machine: NodeMachine) -> bool:
     """Return whether this manager of another history exchanges messages with the cluster that can recognize it."""
     log, leader = machine.content.log, swarm.leader
     if log is None or leader is None or not is_of_other_history(swarm, machine):
         return False
-    roster, votes = members_of(log)
     own = leader.replica.roster.get(log.member.raft_id)
     if own is not None and own.addr == machine.address:
         return True
+    addresses = machine.manager.replica.addresses.members() if machine.manager is not None else ()
     return any(
         (listener := swarm.listeners.get(member.addr)) is not None
         and listener.history == swarm.history
         and listener.replica.leader is not None
         and member.raft_id in swarm.former_ids
-        and member.raft_id in votes.voters
-        for member in roster.members
+        and member.raft_id in members_of(log)[1].voters
+        for member in addresses
     )
+
+
+def lost_members(swarm: OperatedSwarm) -> list[api.NodeId]:
+    """Return the members of the Raft group whose node is on no machine any more."""
+    present = {machine.node_id for machine in swarm.machines.values()}
+    members = swarm.leader.replica.members() if swarm.leader is not None else ()
+    return [member.node_id for member in members if member.node_id not in present]

@@ -13,13 +13,15 @@ from swarmlab import api
 from swarmlab.component import derived_rng
 from swarmlab.manager.controlapi import remove_node, update_cluster, update_node
 from swarmlab.node import ReplicaConfig
+from swarmlab.node.node_lifecycle import DEMOTION_WAITS
 from swarmlab.sim.checkers import InvariantViolation
 from swarmlab.sim.node_process import SimRaftManager
-from swarmlab.sim.operated_swarm import OperatedSwarm, SimMachine, log_end, members_of
+from swarmlab.sim.operated_swarm import NodeMachine, OperatedSwarm, log_end, members_of
 from swarmlab.sim.operation_checks import (
     has_quorum,
     intact_logs,
     is_of_other_history,
+    lost_members,
     message_of,
     must_be_shut_out,
     needs_operator,
@@ -33,6 +35,7 @@ ELECTION_TICKS = 4
 WRITE_SECONDS, HEAL_SECONDS = 90, 240
 #: Seconds after which a node that cannot heal has its message.
 MESSAGE_SECONDS = 30
+RECOVER = "--force-new-cluster"
 MAX_MACHINES = 6
 #: Seconds between two operations.
 PAUSES = (0, 0.004, 0.3, 1, 2, 3, 8)
@@ -83,7 +86,7 @@ class SwarmOperator:
                 self._check_write()
         self._repair()
 
-    def _operations(self) -> Mapping[Callable[[SimMachine], None], float]:
+    def _operations(self) -> Mapping[Callable[[NodeMachine], None], float]:
         return {
             self._stop: 2,
             self._start: 3,
@@ -105,42 +108,46 @@ class SwarmOperator:
 
     # Operations on a machine
 
-    def _stop(self, machine: SimMachine) -> None:
+    def _stop(self, machine: NodeMachine) -> None:
         writes_left = machine.writes_left
         self.swarm.power_off(machine)
         self.swarm.run(0)
         machine.writes_left = writes_left
 
-    def _start(self, machine: SimMachine) -> None:
+    def _start(self, machine: NodeMachine) -> None:
         """Start a node, and unlock it with the newest key that fits."""
         self.swarm.start(machine)
         for key in reversed(self.swarm.unlock_keys):
             if machine.process is not None and machine.process.lifecycle.state is api.DaemonState.LOCKED:
                 self._unlock(machine, key)
 
-    def _unlock(self, machine: SimMachine, key: bytes) -> None:
+    def _unlock(self, machine: NodeMachine, key: bytes) -> None:
         self.swarm.command(machine, lambda process: process.lifecycle.unlock(api.unlock_key_text(key)))
 
-    def _move(self, machine: SimMachine) -> None:
+    def _move(self, machine: NodeMachine) -> None:
         """Restart a node at another address, sometimes at one that another node had."""
         self._stop(machine)
         taken = {other.address for other in self.swarm.machines.values()}
-        address = f"a{self._rng.randint(1, 8)}"
+        address = f"a{self._rng.randint(1, len(self.swarm.machines))}"
         machine.address = address if address not in taken else f"b{self.swarm.next_number()}"
         self._has_destroyed = True
         self._start(machine)
 
-    def _back_up(self, machine: SimMachine) -> None:
+    def _back_up(self, machine: NodeMachine) -> None:
         machine.backup = machine.content
 
-    def _restore(self, machine: SimMachine) -> None:
+    def _restore(self, machine: NodeMachine) -> None:
         """Put back the copy of a directory, or only its folder `manager`."""
         backup = machine.backup
         if backup is None or backup.record is None or not self._may_lose_log(machine):
             return
         self._stop(machine)
         present, backup_id = machine.content, backup.record.node_id
-        if backup.log is not None and backup.log != present.log:
+        if backup.log is not None and members_of(backup.log)[1].voters == (backup.log.member.raft_id,):
+            # From the time when it was the only manager. It cannot know that it is a copy, and begins a history.
+            self.swarm.histories += 1
+            backup = backup._replace(history=self.swarm.histories)
+        elif backup.log is not None and (backup.log != present.log or present.lost_version):
             backup = backup._replace(lost_version=self.swarm.view.version + 1)
         if self._rng.random() < 0.25 and machine.node_id == backup_id:
             seals = {file.unlock_key for file in (present.key, backup.log_keys) if file is not None} - {None}
@@ -148,12 +155,13 @@ class SwarmOperator:
                 record=present.record,
                 remotes=present.remotes,
                 key=present.key,
+                staged_key=present.staged_key,
                 is_damaged=len(seals) > 1 or present.is_damaged or backup.is_damaged,
             )
         machine.content, self._has_destroyed = backup, True
         self._start(machine)
 
-    def _lose_files(self, machine: SimMachine) -> None:
+    def _lose_files(self, machine: NodeMachine) -> None:
         if not self._may_lose_log(machine):
             return
         self._stop(machine)
@@ -170,7 +178,7 @@ class SwarmOperator:
         self._has_destroyed = True
         self._start(machine)
 
-    def _may_lose_log(self, machine: SimMachine) -> bool:
+    def _may_lose_log(self, machine: NodeMachine) -> bool:
         """Return whether all other managers have the whole log. Otherwise no protocol could keep every write."""
         swarm, leader = self.swarm, self.swarm.leader
         if leader is None or leader.process.directory.content.log is None:
@@ -179,14 +187,15 @@ class SwarmOperator:
         others = [one.content for one in swarm.machines.values() if one is not machine and one.content.log is not None]
         whole = [log for one, log in intact_logs(swarm) if one is not machine and log_end(log) == end]
         missing = {member.raft_id for member in leader.replica.members() if member.node_id != machine.node_id}
-        return bool(whole) and len(whole) == len(others) and missing == {log.member.raft_id for log in whole}
+        has_voter = any(log.member.raft_id in leader.replica.voters for log in whole)
+        return has_voter and len(whole) == len(others) and missing == {log.member.raft_id for log in whole}
 
-    def _leave(self, machine: SimMachine, force: bool | None = None) -> None:
+    def _leave(self, machine: NodeMachine, force: bool | None = None) -> None:
         forced = self._rng.random() < 0.7 if force is None else force
         self._has_destroyed |= forced
         self.swarm.command(machine, lambda process: process.lifecycle.leave(forced))
 
-    def _recover(self, machine: SimMachine) -> None:
+    def _recover(self, machine: NodeMachine) -> None:
         """Run `swarm init --force-new-cluster`, mostly while the other nodes are off."""
         if self._rng.random() < 0.7:
             for other in self.swarm.machines.values():
@@ -195,12 +204,12 @@ class SwarmOperator:
         self._start(machine)
         self._force_new_cluster(machine)
 
-    def _force_new_cluster(self, machine: SimMachine) -> str | None:
+    def _force_new_cluster(self, machine: NodeMachine) -> str | None:
         if machine.content.record is None:
             return None
         return self.swarm.command(machine, lambda process: process.lifecycle.recover())
 
-    def _mistype(self, machine: SimMachine) -> None:
+    def _mistype(self, machine: NodeMachine) -> None:
         """Type commands that have to be refused."""
         if machine.content.record is not None:
             self.swarm.command(machine, lambda process: process.lifecycle.recover("nowhere"))
@@ -209,7 +218,7 @@ class SwarmOperator:
 
     # Operations on the cluster
 
-    def _add_node(self, machine: SimMachine, role: api.NodeRole | None = None) -> None:
+    def _add_node(self, machine: NodeMachine, role: api.NodeRole | None = None) -> None:
         swarm = self.swarm
         managers = [address for address, one in swarm.listeners.items() if one.history == swarm.history]
         if machine.content.record is not None and len(swarm.machines) < MAX_MACHINES:
@@ -221,17 +230,17 @@ class SwarmOperator:
             role = self._rng.choice((MANAGER, MANAGER, WORKER)) if role is None else role
             swarm.join(machine, role, self._rng.choice(managers))
 
-    def _replace(self, machine: SimMachine) -> None:
+    def _replace(self, machine: NodeMachine) -> None:
         self._add_node(machine, MANAGER)
         self.swarm.run(2)
         self._set_role(machine.node_id, WORKER)
 
-    def _change_role(self, machine: SimMachine) -> None:
+    def _change_role(self, machine: NodeMachine) -> None:
         node = self.swarm.view.node(machine.node_id) if machine.node_id is not None else None
         if node is not None:
             self._set_role(node.id, WORKER if node.spec.desired_role is MANAGER else MANAGER)
 
-    def _demote_and_promote(self, machine: SimMachine) -> None:
+    def _demote_and_promote(self, machine: NodeMachine) -> None:
         self._set_role(machine.node_id, WORKER)
         self.swarm.run(self._rng.choice(PAUSES))
         self._set_role(machine.node_id, MANAGER)
@@ -246,7 +255,7 @@ class SwarmOperator:
 
         self._request(request)
 
-    def _remove(self, machine: SimMachine) -> None:
+    def _remove(self, machine: NodeMachine) -> None:
         if machine.node_id is not None:
             self._remove_node(machine.node_id)
 
@@ -255,7 +264,7 @@ class SwarmOperator:
         now = self.swarm.heap.now
         self._request(lambda leader: remove_node(leader.store.view, node_id, True, now, leader.replica.managers())[0])
 
-    def _change_autolock(self, _: SimMachine) -> None:
+    def _change_autolock(self, _: NodeMachine) -> None:
         """Turn autolock on. If it is on, rotate its key or turn it off."""
 
         def request(leader: SimRaftManager) -> api.Changes:
@@ -268,7 +277,7 @@ class SwarmOperator:
 
         self._request(request)
 
-    def _hand_over(self, _: SimMachine) -> None:
+    def _hand_over(self, _: NodeMachine) -> None:
         if self.swarm.leader is not None:
             self.swarm.leader.replica.transfer()
 
@@ -337,11 +346,12 @@ class SwarmOperator:
             return True
         if not self._has_destroyed and swarm.histories == 1:
             raise InvariantViolation(f"the quorum is lost, although no manager was destroyed: {self._says()}")
-        logs = [(one, log) for one, log in intact_logs(swarm) if one.manager is not None and members_of(log)[1].voters]
+        running = {one.process.name for one in swarm.listeners.values() if not one.replica.is_stopped}
+        logs = [(one, log) for one, log in intact_logs(swarm) if one.name in running and members_of(log)[1].voters]
         if not logs:
             return False
         machine = max(logs, key=lambda pair: log_end(pair[1]))[0]
-        if not swarm.run_until(lambda: swarm.leader or "--force-new-cluster" in message_of(machine), MESSAGE_SECONDS):
+        if not swarm.run_until(lambda: swarm.leader or RECOVER in message_of(machine), MESSAGE_SECONDS):
             raise InvariantViolation(f"the quorum is lost, and {machine.name} does not say what to do: {self._says()}")
         if swarm.leader is None:
             swarm.record("operator", "recover", machine.name)
@@ -350,19 +360,30 @@ class SwarmOperator:
                 raise InvariantViolation(f"{machine.name} refuses the recovery that it has advised: {error}")
         return True
 
-    def _heal(self, machines: Sequence[SimMachine]) -> bool:
+    def _heal(self, machines: Sequence[NodeMachine]) -> bool:
         """Wait for the nodes that can heal, and help one that cannot. Return whether all were healed."""
         swarm = self.swarm
 
-        def unhealed() -> list[SimMachine]:
+        def unhealed() -> list[NodeMachine]:
             return [machine for machine in machines if unhealed_reason(swarm, machine)]
 
-        def helpless() -> list[SimMachine]:
+        def helpless() -> list[NodeMachine]:
             return [machine for machine in unhealed() if needs_operator(swarm, machine)] if swarm.leader else []
 
-        if not swarm.run_until(
-            lambda: not unhealed() or helpless() or not (swarm.leader or has_quorum(swarm)), HEAL_SECONDS
-        ):
+        advised_since: dict[str, api.Instant] = {}
+
+        def is_decided() -> bool:
+            for machine in machines:
+                is_wrong = swarm.leader and RECOVER in message_of(machine) and not needs_operator(swarm, machine)
+                if not is_wrong:
+                    advised_since.pop(machine.name, None)
+                elif swarm.heap.now - advised_since.setdefault(machine.name, swarm.heap.now) > api.seconds(
+                    MESSAGE_SECONDS
+                ):
+                    raise InvariantViolation(f"{machine.name} advises a recovery without need: {self._says()}")
+            return bool(not unhealed() or helpless() or not (swarm.leader or has_quorum(swarm)))
+
+        if not swarm.run_until(is_decided, HEAL_SECONDS):
             machine = unhealed()[0]
             raise InvariantViolation(f"{machine.name} {unhealed_reason(swarm, machine)}, and says: {self._says()}")
         # Managers of another history come first: they may keep workers from the cluster.
@@ -374,7 +395,7 @@ class SwarmOperator:
             self._follow_advice(machine)
         return not waiting and not unhealed()
 
-    def _check_shut_out(self, machine: SimMachine) -> None:
+    def _check_shut_out(self, machine: NodeMachine) -> None:
         def is_right() -> bool:
             runs = machine.manager is not None and not machine.manager.replica.is_stopped
             return not runs or not must_be_shut_out(self.swarm, machine)
@@ -382,9 +403,16 @@ class SwarmOperator:
         if not self.swarm.run_until(is_right, MESSAGE_SECONDS):
             raise InvariantViolation(f"{machine.name} goes on as a manager of another history: {self._says()}")
 
-    def _follow_advice(self, machine: SimMachine) -> None:
+    def _follow_advice(self, machine: NodeMachine) -> None:
         """Let a node leave and join again, if it says so. The manual says the same for a second cluster."""
         swarm = self.swarm
+        if DEMOTION_WAITS in message_of(machine) and not is_of_other_history(swarm, machine):
+            # The last manager in the specs cannot be demoted, so the node is one in the meantime.
+            self._set_role(machine.node_id, MANAGER)
+            for lost in lost_members(swarm):
+                self._remove_node(lost)
+            self._set_role(machine.node_id, WORKER)
+            return
 
         def is_decided() -> bool:
             session = machine.process.member.session if machine.process and machine.process.member else None

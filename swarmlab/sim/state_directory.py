@@ -45,6 +45,7 @@ class DirectoryContent(NamedTuple):
     record: NodeRecord | None = None
     remotes: tuple[api.Peer, ...] = ()
     key: SealedKey | None = None
+    staged_key: SealedKey | None = None
     log_keys: SealedLogKeys | None = None
     #: The file of the log is created before its first content.
     has_log_file: bool = False
@@ -82,25 +83,35 @@ class SimStateDirectory:
     def save_remotes(self, remotes: tuple[api.Peer, ...]) -> None:
         self.write(remotes=remotes)
 
-    def load_credentials(self, unlock_key: bytes | None) -> SimCredentials:
-        key = self.content.key
-        if key is None:
-            raise api.StateError("the directory holds no certificate")
-        if key.unlock_key not in (None, unlock_key):
-            raise api.Locked("the private key is locked")
-        return key.credentials
+    def load_credentials(self, unlock_key: bytes | None) -> SimCredentials | None:
+        if self.content.key is None:
+            return None
+        for key in (self.content.key, self.content.staged_key):
+            if key is not None and key.unlock_key in (None, unlock_key):
+                return key.credentials
+        raise api.Locked("the private key is locked")
 
     def save_credentials(self, credentials: SimCredentials, unlock_key: bytes | None) -> None:
         self.write(key=SealedKey(credentials, unlock_key))
+        if self.has_staged_key():
+            self.write(staged_key=None)
+
+    def stage_key(self, credentials: SimCredentials, unlock_key: bytes | None) -> None:
+        self.write(staged_key=SealedKey(credentials, unlock_key))
+
+    def has_staged_key(self) -> bool:
+        return self.content.staged_key is not None
 
     def is_sealed(self) -> bool:
         return self.content.key is not None and self.content.key.unlock_key is not None
 
     def has_log(self) -> bool:
-        return self.content.has_log_file
+        return self.content.log is not None
 
-    def read_log(self, unlock_key: bytes | None) -> RecoveredState | None:
-        """Open the keys and the log. Both files are created if they are missing."""
+    def has_log_keys(self) -> bool:
+        return self.content.log_keys is not None
+
+    def open_log_keys(self, unlock_key: bytes | None) -> "SimStateDirectory":
         keys = self.content.log_keys
         if keys is None:
             if self.content.log is not None:
@@ -108,14 +119,20 @@ class SimStateDirectory:
             self.write(log_keys=SealedLogKeys(unlock_key))
         elif keys.unlock_key not in (None, unlock_key):
             raise api.Locked("the keys of the log are locked")
+        return self
+
+    def read_log(self, unlock_key: bytes | None) -> RecoveredState | None:
+        """Open the keys and the log. Both files are created if they are missing."""
+        self.open_log_keys(unlock_key)
         if not self.content.has_log_file:
             self.write(has_log_file=True)
         return self.content.log
 
     def delete_log(self) -> None:
-        # The files of a directory are deleted in any order.
-        self.write(log_keys=None)
-        self.write(log=None, has_log_file=False, lost_version=0)
+        if self.content.has_log_file:
+            self.write(log=None, has_log_file=False, lost_version=0)
+        if self.has_log_keys():
+            self.write(log_keys=None)
 
     def delete_all(self) -> None:
         self.write(record=None)

@@ -133,6 +133,8 @@ async def test_the_others_go_on_without_the_directory_of_the_first_manager(tmp_p
     async with EmbeddedCluster(config) as fleet:
         assert fleet.status().cluster_id == first
         assert all(is_ready(fleet, name) for name in ("m1", "m2", "m3"))
+        await until(fleet, lambda: fleet.leader.replica.roster.of_node(m1.node_id) is None, "the old m1 is no member")
+        assert sorted(map(name_of, fleet.view.nodes())) == ["m1", "m2", "m3"]
 
 
 async def command(socket: Path, *words: str, text: str = "") -> str:

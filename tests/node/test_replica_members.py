@@ -66,6 +66,9 @@ def test_a_member_moves_to_another_address() -> None:
     """A request to join with another address changes the address on all members."""
     group = ReplicaGroup(3)
     answers: list[object] = []
+    moved = group.seats[1]
+    group.mesh.detach(moved.raft_id)
+    group.mesh.attach(moved.raft_id, moved.replica, "10.0.0.9:2377")
     group.leader.replica.join(
         NodeId("m2"), "10.0.0.9:2377", lambda joined, error: answers.append((joined.member.addr, error))
     )

@@ -9,7 +9,7 @@ Never: acknowledges a write that a kill could lose.
 """
 
 from swarmlab.edges.disk.directory import DirectoryLock, check_space, make_directory, replace_file, sync_directory
-from swarmlab.edges.disk.keys import KeyFile, open_keys
+from swarmlab.edges.disk.keys import KeyFile, has_keys, open_keys
 from swarmlab.edges.disk.raft_storage import SqliteRaftStorage, has_raft_log
 from swarmlab.edges.disk.worker_storage import WorkerStorage
 
@@ -19,6 +19,7 @@ __all__ = [
     "SqliteRaftStorage",
     "WorkerStorage",
     "check_space",
+    "has_keys",
     "has_raft_log",
     "make_directory",
     "open_keys",

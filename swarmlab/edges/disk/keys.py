@@ -167,5 +167,10 @@ def open_keys(directory: Path, unlock_key: bytes | None = None) -> KeyFile:
     return KeyFile(directory / _NAME, unlock_key)
 
 
+def has_keys(directory: Path) -> bool:
+    """Return whether a manager's directory has the file of its keys."""
+    return (directory / _NAME).exists()
+
+
 def _associated_data(number: int) -> bytes:
     return b"swarmlab data key %d" % number

@@ -56,7 +56,17 @@ class _StorageJob(NamedTuple):
 
 def has_raft_log(directory: Path) -> bool:
     """Return whether the directory of a manager has a log. It gets one when it joins the Raft group."""
-    return (directory / FILE).exists()
+    path = directory / FILE
+    if not path.exists():
+        return False
+    # A crash may have come between the creation of the file and its first content.
+    try:
+        with closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=rw", uri=True, timeout=1)) as connection:
+            (tables,) = connection.execute("SELECT count(*) FROM sqlite_master").fetchone()
+            return bool(tables) and connection.execute("SELECT 1 FROM member").fetchone() is not None
+    except sqlite3.Error:
+        # `SqliteRaftStorage` names the damage.
+        return True
 
 
 class SqliteRaftStorage:

@@ -23,6 +23,8 @@ CERT, CERT_CN, CERT_ORG, CERT_OU = "forwarded_cert", "forwarded_cert_cn", "forwa
 REMOTE_ADDR, REDIRECT = "remote_addr", "redirect"
 #: Metadata key with the Raft protocol of a joining manager. It is forwarded unchanged.
 SPEAKS = "swarmlab-speaks"
+#: Metadata key with the raft id in the log of a joining manager, 0 without a log. It is forwarded unchanged.
+RAFT_ID = "swarmlab-raft-id"
 #: Keys that only managers may send. A client's own values are never forwarded.
 KEYS = frozenset({CERT, CERT_CN, CERT_ORG, CERT_OU, REMOTE_ADDR, REDIRECT})
 
@@ -56,6 +58,8 @@ class Caller(api.Value, frozen=True):
     redirected: bool = False
     #: The Raft protocol of a joining manager; empty for stock managers and all other calls.
     client_kind: str = ""
+    #: The value of `RAFT_ID`; empty if there is none.
+    raft_id: str = ""
 
 
 Metadata = Iterable[tuple[str, Any]]
@@ -175,7 +179,7 @@ def authorise(
             raise
         address = origin.address if forwarder else peer.address
         return Caller(ConnectionPeer(address=address), forwarder, redirected, client_kind)
-    return Caller(origin, forwarder, redirected, client_kind)
+    return Caller(origin, forwarder, redirected, client_kind, _only(sent, RAFT_ID))
 
 
 def _check_identity(
@@ -207,7 +211,7 @@ def _read_metadata(metadata: Metadata) -> Mapping[str, list[str]]:
     """Return what the metadata claim about the caller. It counts only if a manager has sent them."""
     values: dict[str, list[str]] = {}
     for key, value in metadata:
-        if key in KEYS or key == SPEAKS:
+        if key in KEYS or key in (SPEAKS, RAFT_ID):
             text = value if isinstance(value, str) else bytes(value).decode(errors="replace")
             values.setdefault(key, []).append(text)
     return values

@@ -115,8 +115,8 @@ class ReplicatedControlPlane:
         """How many managers are reached and needed, and what to do."""
         return self._replica.explain_missing_leader()
 
-    async def join(self, node_id: api.NodeId, addr: str) -> JoinResult:
-        """Admit the manager at that address, if it is reachable there.
+    async def join(self, node_id: api.NodeId, addr: str, raft_id: RaftId | None = None) -> JoinResult:
+        """Admit the manager at that address, if it is reachable there. `raft_id` as for `Replica.join`.
 
         Raises:
             NotLeader: This manager does not lead.
@@ -128,7 +128,7 @@ class ReplicatedControlPlane:
         if not self._replica.is_leader:
             raise api.NotLeader
         await check_reachable(self._security.channel, node_id, addr)
-        return await _result_of(partial(self._replica.join, node_id, addr))
+        return await _result_of(partial(self._replica.join, node_id, addr, raft_id=raft_id))
 
     async def leave(self, raft_id: int) -> None:
         """Remove a member. Raises `NotFound`, `Precondition` if the rest would have no quorum, `NotLeader`."""

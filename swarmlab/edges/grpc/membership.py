@@ -11,12 +11,12 @@ import grpc
 from swarmlab import api
 from swarmlab.api.proto import membership_pb2
 from swarmlab.edges.grpc import health
-from swarmlab.edges.grpc.authorisation import RAFT, SPEAKS
+from swarmlab.edges.grpc.authorisation import RAFT, RAFT_ID, SPEAKS
 from swarmlab.edges.grpc.handlers import Methods
 from swarmlab.edges.grpc.interceptor import current_caller, current_node_id
 from swarmlab.edges.grpc.rpc_client import call_server
 from swarmlab.node import JoinResult, MemberList, RaftMember
-from swarmlab.raft import RaftId
+from swarmlab.raft import NO_MEMBER, RaftId
 
 if TYPE_CHECKING:
     from swarmlab.edges.grpc.control_plane import ReplicatedControlPlane
@@ -40,7 +40,10 @@ def methods(group: "ReplicatedControlPlane") -> Methods:
                 "this manager speaks its own Raft and accepts only swarmlab managers: join with the worker "
                 "token, or run `swarmlab swarm join` on that machine"
             )
-        joined = await group.join(node_id, _resolve_unspecified(request.addr, caller.origin.address))
+        if caller.raft_id and not (caller.raft_id.isdecimal() and len(caller.raft_id) <= 20):
+            raise api.InvalidSpec(f"{RAFT_ID}: {caller.raft_id!r}, wanted: a raft id")
+        raft_id = RaftId(int(caller.raft_id)) if caller.raft_id else None
+        joined = await group.join(node_id, _resolve_unspecified(request.addr, caller.origin.address), raft_id)
         members = (
             membership_pb2.RaftMember(raft_id=member.raft_id, node_id=member.node_id, addr=member.addr)
             for member in joined.roster.members
@@ -65,8 +68,8 @@ def resolver_methods(group: "ReplicatedControlPlane") -> Methods:
     return {"ResolveAddress": resolve}
 
 
-async def join_group(channel: grpc.aio.Channel, addr: str, seconds: float) -> JoinResult:
-    """Ask the manager at the other end to add this one, which listens at `addr`.
+async def join_group(channel: grpc.aio.Channel, addr: str, seconds: float, raft_id: RaftId = NO_MEMBER) -> JoinResult:
+    """Ask the manager at the other end to add this one, which listens at `addr`. `raft_id` is the one in its log.
 
     Raises:
         Precondition: It is a stock manager. It might add this one, and then wait forever for its vote.
@@ -81,7 +84,7 @@ async def join_group(channel: grpc.aio.Channel, addr: str, seconds: float) -> Jo
             "with the worker token"
         ) from error
     request = membership_pb2.JoinRequest(addr=addr)
-    answer = await call_server(channel, SERVICE, "Join", request, seconds, _OWN_PROTOCOL)
+    answer = await call_server(channel, SERVICE, "Join", request, seconds, (*_OWN_PROTOCOL, (RAFT_ID, str(raft_id))))
     members = tuple(
         RaftMember(RaftId(member.raft_id), api.NodeId(member.node_id), member.addr) for member in answer.members
     )

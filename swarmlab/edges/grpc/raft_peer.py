@@ -11,11 +11,13 @@ import grpc
 from swarmlab.api.proto.raft_pb2 import DESCRIPTOR, Parcel, ParcelsReceived, Piece
 from swarmlab.edges.loop_driver import FailureSignal
 from swarmlab.node import RaftSnapshot
-from swarmlab.node.replica import REMOVED, Replica
+from swarmlab.node.replica import Replica
 from swarmlab.raft import Message, RaftId, encode_message
 
 SERVICE = DESCRIPTOR.services_by_name["Raft"]
 CARRY, INSTALL = (f"/{SERVICE.full_name}/{name}" for name in ("Carry", "Install"))
+#: Metadata key with host:port of the sender.
+ADDRESS = "swarmlab-address"
 
 #: Longest queue of messages to one member. SwarmKit `transport.peer`.
 QUEUE_MESSAGES = 4096
@@ -46,14 +48,22 @@ class RaftPeer:
         channels: Opens connections.
         replica: Receives reports about lost messages.
         failure_signal: Gets the failures of the replica.
+        own_addr: host:port of this member.
     """
 
     def __init__(
-        self, raft_id: RaftId, addr: str, channels: Channels, replica: Replica, failure_signal: FailureSignal
+        self,
+        raft_id: RaftId,
+        addr: str,
+        channels: Channels,
+        replica: Replica,
+        failure_signal: FailureSignal,
+        own_addr: str = "",
     ) -> None:
         self.raft_id = raft_id
         self.addr = addr
         self._channels = channels
+        self._metadata = ((ADDRESS, own_addr),)
         self._replica = replica
         self._guard = failure_signal.guard
         self._queue: deque[Message] = deque()
@@ -102,7 +112,7 @@ class RaftPeer:
         channel = self._channels(self.addr)
         arrived = False
         try:
-            call = channel.stream_unary(INSTALL)()
+            call = channel.stream_unary(INSTALL)(metadata=self._metadata)
             for chunk in snapshot_chunks(message, snapshot):
                 async with asyncio.timeout(ACK_TIMEOUT_SECONDS):
                     await call.write(chunk.SerializeToString())
@@ -119,7 +129,7 @@ class RaftPeer:
     async def _send_messages(self, channel: grpc.aio.Channel) -> None:
         """Send messages until the connection breaks."""
         self._written = self._acknowledged = 0
-        call = channel.stream_stream(CARRY)()
+        call = channel.stream_stream(CARRY)(metadata=self._metadata)
         try:
             async with asyncio.timeout(None) as self._ack_timeout, asyncio.TaskGroup() as group:
                 group.create_task(self._write_all(call), name=f"raft to {self.addr}")
@@ -170,8 +180,8 @@ class RaftPeer:
     def _on_broken(self, errors: BaseExceptionGroup[Exception]) -> None:
         for error in _leaves(errors):
             _log.info("raft_stream_broke member=%x addr=%s error=%s", self.raft_id, self.addr, _error_text(error))
-            if isinstance(error, grpc.aio.AioRpcError) and _is_removal(error):
-                self._guard(self._replica.on_removed)()
+            if isinstance(error, grpc.aio.AioRpcError) and error.code() is grpc.StatusCode.NOT_FOUND:
+                self._guard(self._replica.on_removed)(error.details() or "")
 
     def _schedule_report(self) -> None:
         """Report a loss after the current step, once for all messages that are lost together."""
@@ -196,10 +206,6 @@ def snapshot_chunks(message: Message, snapshot: RaftSnapshot) -> Iterator[Piece]
             chunk.ends_part = start + CHUNK_BYTES >= len(part)
     chunk.ends_image = True
     yield chunk
-
-
-def _is_removal(error: grpc.aio.AioRpcError) -> bool:
-    return error.code() is grpc.StatusCode.NOT_FOUND and error.details() == REMOVED
 
 
 def _leaves(errors: BaseExceptionGroup[Exception]) -> Iterator[BaseException]:

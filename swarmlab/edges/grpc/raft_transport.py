@@ -9,9 +9,9 @@ import grpc
 from swarmlab import api
 from swarmlab.api.proto.raft_pb2 import Installed, Parcel, ParcelsReceived, Piece
 from swarmlab.edges.grpc.handlers import abort, parser
-from swarmlab.edges.grpc.raft_peer import SERVICE, Channels, RaftPeer
+from swarmlab.edges.grpc.raft_peer import ADDRESS, SERVICE, Channels, RaftPeer
 from swarmlab.edges.loop_driver import FailureSignal, cancel_and_wait
-from swarmlab.node import RaftSnapshot, Replica, decode_snapshot
+from swarmlab.node import MessageOrigin, RaftSnapshot, Replica, decode_snapshot
 from swarmlab.raft import Message, RaftId, decode_message
 
 #: Time in which a removed member can still receive that it was removed.
@@ -30,6 +30,7 @@ class GrpcTransport:
 
     Args:
         channels: Opens a connection to host:port, with the certificate of this node.
+        own_addr: host:port of this manager. Each call names it, so that the receiver can answer.
         group: Runs the connections.
         failure_signal: Gets the failures of the replica.
         caller: Returns the node that makes the current call, as its certificate says, or None if unknown. Messages must
@@ -39,11 +40,13 @@ class GrpcTransport:
     def __init__(
         self,
         channels: Channels,
+        own_addr: str,
         group: asyncio.TaskGroup,
         failure_signal: FailureSignal,
         caller: Callable[[], api.NodeId | None] = lambda: None,
     ) -> None:
         self._channels = channels
+        self._own_addr = own_addr
         self._caller = caller
         self._replica: Replica
         self._group = group
@@ -100,7 +103,7 @@ class GrpcTransport:
             if known[0].addr == member.addr:
                 return known[0]
             known[1].cancel()
-        peer = RaftPeer(raft_id, member.addr, self._channels, self._replica, self._failure_signal)
+        peer = RaftPeer(raft_id, member.addr, self._channels, self._replica, self._failure_signal, self._own_addr)
         self._peers[raft_id] = peer, self._start_task(peer.run(), f"raft with {member.addr}")
         return peer
 
@@ -123,7 +126,7 @@ class GrpcTransport:
         )
 
     async def _receive_messages(self, parcels: AsyncIterator[bytes], context: Context) -> None:
-        caller, failure = self._caller(), None
+        origin, failure = self._origin(context), None
         received, changed = 0, asyncio.Event()
 
         async def acknowledge() -> None:
@@ -138,7 +141,7 @@ class GrpcTransport:
                 acknowledging = group.create_task(acknowledge(), name="raft acknowledgements")
                 async for data in parcels:
                     for body in _parse_parcel(data).messages:
-                        self._deliver(decode_message(body), caller)
+                        self._deliver(decode_message(body), origin)
                     received += 1
                     changed.set()
                 acknowledging.cancel()
@@ -148,26 +151,29 @@ class GrpcTransport:
             await abort(context, failure)
 
     async def _receive_snapshot(self, received: AsyncIterator[bytes], context: Context) -> bytes:
-        caller = self._caller()
+        origin = self._origin(context)
         try:
             message, parts = await _read_snapshot(received)
             # Decoding takes seconds if there are many objects. Heartbeats must be handled meanwhile.
             snapshot = await asyncio.to_thread(decode_snapshot, parts)
-            self._deliver(message, caller, snapshot)
+            self._deliver(message, origin, snapshot)
         except api.SwarmlabError as error:
             await abort(context, error)
         answer: bytes = Installed().SerializeToString()
         return answer
 
-    def _deliver(self, message: Message, caller: api.NodeId | None, snapshot: RaftSnapshot | None = None) -> None:
-        """Pass a message to the replica. Raises the refusals of `Replica.deliver`."""
+    def _origin(self, context: Context) -> MessageOrigin:
+        return MessageOrigin(self._caller(), dict(context.invocation_metadata() or ()).get(ADDRESS, ""))
+
+    def _deliver(self, message: Message, origin: MessageOrigin, snapshot: RaftSnapshot | None = None) -> None:
+        """Pass a message to the replica. Raises the refusals of `Replica.receive`."""
         if self._closed:
             raise api.Precondition(f"member {message.to:x} has stopped")
         refusals: list[api.SwarmlabError] = []
 
         def deliver() -> None:
             try:
-                self._replica.deliver(message, caller, snapshot)
+                self._replica.receive(message, origin, snapshot)
             except (api.Forbidden, api.NotFound, api.Precondition) as error:
                 refusals.append(error)
 

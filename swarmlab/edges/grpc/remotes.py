@@ -27,14 +27,23 @@ class Remotes:
         rng: Chooses among them.
         peers: The initially known managers.
         keep: Called with each list that contains other managers than the one before.
+        more: Returns further managers to choose from, which a list may lack.
     """
 
-    def __init__(self, rng: random.Random, peers: Iterable[api.WeightedPeer], keep: Keep) -> None:
+    def __init__(
+        self,
+        rng: random.Random,
+        peers: Iterable[api.WeightedPeer],
+        keep: Keep,
+        more: Callable[[], Iterable[api.Peer]] = tuple,
+    ) -> None:
+        self._more = more
         self._rng = rng
         self._keep = keep
         #: {address: (manager, weight)}
         self._known: dict[str, tuple[api.Peer, float]] = {}
         self._set(peers)
+        self._kept = {peer for peer, _ in self._known.values()}
 
     @property
     def peers(self) -> tuple[api.WeightedPeer, ...]:
@@ -47,9 +56,9 @@ class Remotes:
         The weights in the list count like a response, so that a manager that failed long ago is tried again soon after
         another fails. Source: SwarmKit `agent/agent.go`, `handleSessionMessage`.
         """
-        before = {peer for peer, _ in self._known.values()}
         self._set(peers)
-        if {peer for peer, _ in self._known.values()} != before:
+        before, self._kept = self._kept, {peer for peer, _ in self._known.values()}
+        if self._kept != before:
             self._keep(self.peers)
 
     def select(self, *excluded: str) -> api.Peer:
@@ -58,6 +67,8 @@ class Remotes:
         Raises:
             Precondition: No manager is known.
         """
+        for peer in self._more():
+            self._known.setdefault(peer.addr, (peer, WEIGHT))
         if not self._known:
             raise api.Precondition("no manager is known: join the cluster again, with the address of one")
         addresses = [address for address in sorted(self._known) if address not in excluded] or sorted(self._known)

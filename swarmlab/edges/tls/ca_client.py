@@ -108,8 +108,15 @@ async def fetch_root(addresses: Sequence[str], token: api.JoinToken, *, now: Clo
     return await _try_managers(addresses, request_from)
 
 
-async def call(manager: grpc.aio.Channel, address: str, method: str, request: api.Value, answer: type[V]) -> V:
-    """Call a method and return its response.
+async def call(
+    manager: grpc.aio.Channel,
+    address: str,
+    method: str,
+    request: api.Value,
+    answer: type[V],
+    seconds: float | None = None,
+) -> V:
+    """Call a method and return its response, within `seconds` or `CALL_SECONDS`.
 
     Raises:
         StateError: There was no response. The request may have been executed.
@@ -121,7 +128,7 @@ async def call(manager: grpc.aio.Channel, address: str, method: str, request: ap
         response_deserializer=codec(answer).message.FromString,
     )
     try:
-        return decode(answer, await rpc(encode(request), timeout=CALL_SECONDS))
+        return decode(answer, await rpc(encode(request), timeout=seconds or CALL_SECONDS))
     except grpc.aio.AioRpcError as error:
         known_error = from_status(error.code(), error.details() or "", error.trailing_metadata() or ())
         if known_error is not None:
@@ -212,13 +219,14 @@ async def _try_managers(addresses: Sequence[str], request_from: Callable[[str], 
     """Return the first successful response. The managers are tried in turn."""
     if not addresses:
         raise api.StateError("no address of a manager is known")
-    for number in range(TRIES):
+    tries = max(TRIES, len(addresses))
+    for number in range(tries):
         try:
             return await request_from(addresses[number % len(addresses)])
         except REFUSALS:
             raise
         except api.SwarmlabError:
-            if number == TRIES - 1:
+            if number == tries - 1:
                 raise
             await pause(PAUSE_SECONDS)
     raise AssertionError("the last attempt returns or raises")

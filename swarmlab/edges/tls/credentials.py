@@ -22,6 +22,8 @@ CERTIFICATE_FILE = "swarm-node.crt"
 KEY_FILE = "swarm-node.key"
 #: A new certificate, until its key has replaced the old key.
 NEXT_CERTIFICATE_FILE = ".swarm-node.crt.next"
+#: The same key under the next unlock key, while the keys of the log change to that one.
+STAGED_KEY_FILE = ".swarm-node.key.next"
 
 
 class Credentials(api.RedactedValue, frozen=True):
@@ -94,7 +96,13 @@ class CertificateDirectory:
             raise api.StateError(
                 f"{self.path / ROOT_FILE}: missing beside the node's key; restore it or leave the swarm"
             )
-        key = self._decrypt_key(key_file, unlock_key)
+        try:
+            key = self._decrypt_key(key_file, unlock_key)
+        except api.Locked:
+            staged = self._read(STAGED_KEY_FILE)
+            if staged is None:
+                raise
+            key = self._decrypt_key(staged, unlock_key)
         try:
             return Credentials(root, self._certificate_of(key), key)
         except api.InvalidSpec as error:
@@ -113,10 +121,24 @@ class CertificateDirectory:
         replace_file(self.path / NEXT_CERTIFICATE_FILE, credentials.certificate, 0o644)
         replace_file(self.path / KEY_FILE, key)
         self._use_next_certificate()
+        if self.has_staged_key():
+            try:
+                (self.path / STAGED_KEY_FILE).unlink()
+                sync_directory(self.path)
+            except OSError as error:
+                raise api.StateError(f"{self.path / STAGED_KEY_FILE} cannot be deleted: {error.strerror}") from error
+
+    def stage_key(self, credentials: Credentials, unlock_key: bytes) -> None:
+        """Let `load` accept this unlock key too, until the next `save`. Raises as `save`."""
+        key = _encrypt_key(credentials.key, unlock_key) if unlock_key else credentials.key
+        replace_file(self.path / STAGED_KEY_FILE, key)
+
+    def has_staged_key(self) -> bool:
+        return (self.path / STAGED_KEY_FILE).exists()
 
     def remove(self) -> None:
         """Delete the files, after the node has left its cluster."""
-        for name in (KEY_FILE, NEXT_CERTIFICATE_FILE, CERTIFICATE_FILE, ROOT_FILE):
+        for name in (KEY_FILE, STAGED_KEY_FILE, NEXT_CERTIFICATE_FILE, CERTIFICATE_FILE, ROOT_FILE):
             (self.path / name).unlink(missing_ok=True)
 
     def _certificate_of(self, key: bytes) -> bytes:
@@ -138,11 +160,7 @@ class CertificateDirectory:
             key = load_pem_private_key(key_file, _passphrase(unlock_key) if encrypted else None)
         except (ValueError, TypeError) as error:
             if encrypted:
-                raise api.Locked(
-                    f"{self.path / KEY_FILE} is locked: this is not its unlock key. If the key was replaced while "
-                    "this manager was off, it needs the key before; without that key, "
-                    "run 'swarmlab swarm leave --force' and join again"
-                ) from error
+                raise api.Locked(f"{self.path / KEY_FILE} is locked: this is not its unlock key") from error
             raise api.StateError(f"{self.path / KEY_FILE}: it is damaged: {error}") from error
         return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 

@@ -157,7 +157,9 @@ def _require_spare_manager(view: Snapshot, node: api.Node, managers: Managers | 
         return
     if node.id not in managers:
         raise api.NotFound("can't find manager in raft memberlist")
-    if len(managers) == 1:
+    # Those that were demoted before may still be members.
+    staying = [other for member in managers if member != node.id and (other := view.node(member)) is not None]
+    if len(managers) == 1 or (staying and all(other.spec.desired_role == api.NodeRole.WORKER for other in staying)):
         raise api.Precondition("attempting to demote the last manager of the swarm")
     reachable = sum(
         1

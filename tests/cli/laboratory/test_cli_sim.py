@@ -83,6 +83,13 @@ def test_how_it_fails(words: list[str], code: Exit, message: str, capsys: pytest
     assert message in capsys.readouterr().err
 
 
+def test_one_seed_of_operations_prints_its_events(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["sim", "soak", "--operations", "--seeds", "1", "--start", "3", "--jobs", "1"]) == Exit.OK
+    out, err = capsys.readouterr()
+    assert "failed:        0" in out
+    assert " operator repair" in err
+
+
 def test_a_soak_of_seeds_that_go_well(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["sim", "soak", "--seeds", "2", "--start", "22", "--jobs", "1"]) == Exit.OK
     lines = capsys.readouterr().out.splitlines()

@@ -464,7 +464,7 @@ def test_a_replica_of_one_over_a_real_disk(tmp_path):
     lost = found._replace(image=found.image._replace(roster=members))
     survivor = single_member_state(lost)
     assert len(survivor.image.view.tasks()) == 30
-    assert survivor.image.roster == MemberList((ME,), (RaftId(9),))
+    assert survivor.image.roster == MemberList((ME,), (RaftId(9),), (RaftId(9),))
     assert survivor.image.meta.members == ConfState((ME.raft_id,))
     assert survivor.hard_state.term > found.hard_state.term
     log = SqliteRaftStorage(tmp_path, lambda _: None)

@@ -66,7 +66,7 @@ class RaftNode:
             group = await stack.enter_async_context(asyncio.TaskGroup())
             failing = group.create_task(failure_signal.wait())
             stack.callback(failing.cancel)
-            self.transport = GrpcTransport(self.channel, group, failure_signal, lambda: self.caller())
+            self.transport = GrpcTransport(self.channel, self.addr, group, failure_signal, lambda: self.caller())
             assert self.log.recovered is not None
             self.replica = Replica(
                 self.config,
