@@ -20,6 +20,8 @@ def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
     """Predict the mean of the user's last two run times at the arrival of a job, at most its request."""
     steps = STEPS if options["easy++.steps"] else STEPS[:1]
     for job in turn.waiting + turn.running:
+        if job.data and job.ran < job.estimate:
+            continue
         limit = job.requested or UNKNOWN_RUN_TIME
         if "first" not in job.data:
             last = [ended.ran for ended in turn.ended(job.user)[-2:]]

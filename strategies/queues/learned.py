@@ -1,21 +1,29 @@
 """Queue `learned`: backfilling in an order that follows from the last run times of each user."""
 
 from bisect import bisect_left
+from collections.abc import Mapping, Sequence
 from itertools import accumulate
+from typing import Any
 
-from swarmlab.plugin import SECOND, UNKNOWN_RUN_TIME, QueuedJob, Turn, hookimpl
+from swarmlab.plugin import SECOND, UNKNOWN_RUN_TIME, Option, QueuedJob, Turn, hookimpl
 
 #: Jobs that have waited longer come first, and only requested times may backfill before them.
 OVERDUE = 200_000 * SECOND
 
 
 @hookimpl
-def swarmlab_schedule(turn: Turn) -> None:
+def swarmlab_add_options() -> Sequence[Option]:
+    """Return the option: the number of run times in a prediction."""
+    return (Option("history", 16, "number of the user's last jobs that predict a run time; 0: only the request"),)
+
+
+@hookimpl
+def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
     """Sort by CPUs x E[run] / E[1 / run], reserve for the first job without room, and backfill by the median."""
     users = {job.user for job in turn.just_ended}
     for job in turn.waiting:
         if not job.data or job.user in users:
-            _predict(job, turn.ended(job.user))
+            _predict(job, turn.ended(job.user)[::-1][: max(options["learned.history"], 0)])
     for job in sorted(turn.waiting, key=lambda job: 0 if turn.now - job.arrived > OVERDUE else job.data["index"]):
         if not turn.start(job) and turn.reserve(job):
             trusts_guesses = turn.now - job.arrived <= OVERDUE
@@ -30,10 +38,10 @@ def swarmlab_schedule(turn: Turn) -> None:
 
 
 def _predict(job: QueuedJob, ended: list[QueuedJob]) -> None:
-    """Weight the request, and the last 16 run times by recency, equal request and equal size."""
+    """Weight the request, and the run times, the latest first, by recency, equal request and equal size."""
     limit = job.requested or UNKNOWN_RUN_TIME
     runs = [(limit, 1.0)] if job.requested or not ended else []
-    for age, other in enumerate(ended[:-17:-1]):
+    for age, other in enumerate(ended):
         likeness = (8 if other.requested == job.requested else 1) * (4 if other.need.cpus == job.need.cpus else 1)
         runs.append((min(other.ran, limit), 0.8**age * likeness))
     runs.sort()

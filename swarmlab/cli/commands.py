@@ -208,6 +208,7 @@ COMMANDS: tuple[Command, ...] = (
     Command(
         "reproduce frontier", "Compare the best published rules with ours and with proven limits", module="frontier"
     ),
+    Command("reproduce queues", "Compare queues of jobs with published figures and other simulators", module="queues"),
     Command("reproduce roadef", "Reproduce results of Google's machine reassignment challenge"),
     Command(
         "reproduce swarmkit-bench", "Run SwarmKit's scheduler benchmark and compare the times", module="swarmkit_bench"

@@ -111,9 +111,8 @@ class QueueState:
         """Add a job that runs to what its user holds, and to the expected ends."""
         held, units, times = self.held.get(job.user, (0, 0, 0)), job._units, self.times
         self.held[job.user] = held[0] + units[0], held[1] + units[1], held[2] + units[2]
-        remaining = job.remaining
-        job._end = times.now + remaining
-        if remaining == UNKNOWN_RUN_TIME:  # Such an end moves with the time.
+        job._end = times.now + job.remaining
+        if job.ran >= job._estimate:  # Such an end may move with the time.
             times.releases = None
         elif times.releases is not None:
             insort(times.releases, (job._end, -job._amount))
@@ -133,7 +132,8 @@ class QueueState:
         for job in self.running.values():
             job._end = times.now + job.remaining
         releases = sorted([(job._end, -job._amount) for job in self.running.values()])
-        times.releases = None if releases and releases[-1][0] - times.now >= UNKNOWN_RUN_TIME else releases.copy()
+        is_moving = any(job.ran >= max(job._estimate, job.requested or 0) for job in self.running.values())
+        times.releases = None if is_moving else releases.copy()
         return releases
 
 
@@ -204,15 +204,15 @@ class Turn:
         It does not start if it has no room, or if by its estimate it would delay the reservation of another job. If it
         needs their room, jobs of `instead_of` are preempted in this order, and those that it does not need are spared.
         """
-        # Most calls end here, so this part makes no further calls.
-        if type(job) is not QueuedJob or self._state.waiting.get(job.name) is not job:
+        # With a long queue, nearly all calls are refused. So the first checks are the cheapest ones.
+        if type(job) is not QueuedJob or job.started is not None:
             return self._runs(job)
         units, free = job._units, self._free
-        victims: Sequence[QueuedJob] | None = ()
-        if instead_of:
-            victims = self._find_victims(job, instead_of)
-        elif units[0] > free[0] or units[1] > free[1] or units[2] > free[2]:
+        if not instead_of and (units[0] > free[0] or units[1] > free[1] or units[2] > free[2]):
             return False
+        if self._state.waiting.get(job.name) is not job:
+            return False
+        victims = self._find_victims(job, instead_of) if instead_of else ()
         if victims is None or (self._profile is not None and not self._keeps_reservations(job, victims)):
             return False
         if not self._place(job, [victim.name for victim in victims] if victims else []):

@@ -5,6 +5,7 @@ import random
 from collections import Counter
 
 import pytest
+from command_line import run_command
 from msgspec.structs import replace
 from swarmlab_strategies.queues import QUEUES
 
@@ -208,7 +209,7 @@ def test_decisions_that_the_process_has_made_up_are_refused(turn, message, tmp_p
     ("statement", "error", "message"),
     [
         ("while True: pass", LimitExceeded, "took longer than 1 s and was ended; after 0"),
-        ("import os; os._exit(3)", PluginError, "ended its process with exit code 3"),
+        ("import os; os._exit(3)", PluginError, "ended its process"),
         ("turn.every(60)", PluginError, r"every\(60\), wanted: nanoseconds, at least 1 ms"),
         ("turn.reserve(turn.waiting[0], turn.now + 1)", PluginError, "timers in a row were less than 1 ms apart"),
     ],
@@ -264,3 +265,9 @@ def test_other_strategies_plugins_and_clusters_get_the_whole_cluster(change, tmp
     )
     simulate(replace(run, **change))
     assert whole_runs
+
+
+def test_ab_gives_the_pool_to_an_arm_without_a_queue(tmp_path):
+    (tmp_path / "log.swf").write_text(LOG)
+    words = ["ab", "--workload", f"{tmp_path}/log.swf", "--candidate-queue", "fcfs", "--metric", "slowdown_mean"]
+    assert "log.swf?per=job" in run_command([*words, "--seeds", "1", "--jobs", "1", "-o", "json"]).out

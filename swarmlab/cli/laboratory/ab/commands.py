@@ -42,7 +42,7 @@ from swarmlab.experiment.report_text import (
 from swarmlab.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, NO_COST, Arm, CandidateLimits, Run, name_arms
 from swarmlab.experiment.sweep import SweepReport, SweepRow, runs_csv
 from swarmlab.experiment.trial import Trial, TrialPlan, TrialReport, worst_verdict
-from swarmlab.traces.sources import is_recorded, is_scenario, open_machines, open_trace, window_length
+from swarmlab.traces.sources import as_pool, is_recorded, is_scenario, open_machines, open_trace, window_length
 
 if TYPE_CHECKING:
     from swarmlab.experiment.run_series import RunSeries
@@ -178,6 +178,8 @@ def _plan(options: argparse.Namespace, swept: SweptWorkload, arms: tuple[Arm, ..
         if cluster:
             raise UsageError("--cluster needs --workload", "swarmlab ab")
         cluster, workload = (JOB_CLUSTER, JOB_WORKLOAD) if any(arm.queue for arm in arms) else (CLUSTER, WORKLOAD)
+    elif not cluster and any(arm.queue for arm in arms):
+        workload = as_pool(workload)  # Also for an arm without a queue, so that all have the same machines.
     if options.windows and not is_recorded(workload):
         raise UsageError("--windows needs a --workload with recorded tasks; for others, use --seeds", "swarmlab ab")
     rules = ComparisonRules(

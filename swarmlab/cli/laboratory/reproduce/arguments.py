@@ -2,7 +2,7 @@
 
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.bench.arguments import add_challenge
-from swarmlab.cli.parser import Parser, add_results, count, percentage, positive
+from swarmlab.cli.parser import Parser, add_output, add_results, count, percentage, positive
 
 
 def openb_arguments(parser: Parser) -> None:
@@ -82,6 +82,30 @@ def frontier_arguments(parser: Parser) -> None:
     parser.value("--picture", "FILE", "write the picture of the unused GPUs of openb to this file, as SVG")
     parser.value("--jobs", "N", "number of processes (default: one for each processor)", positive)
     add_results(parser)
+
+
+def queues_arguments(parser: Parser) -> None:
+    """Runs logs of jobs under the rules of the simulators pyss and Lucid. The table shows the published figure,
+    the one that the expected results of all jobs give, ours, and the number of jobs that differ.
+
+      log in the Standard Workload Format
+        fcfs, conservative, easy, easy++, easy++-request, learned, learned-ceiling
+      table with job, submit_time, duration and gpus
+        fifo, sjf, srtf, tiresias
+
+    Without --log, three logs are read from queues/ in the folder $SWARMLAB_DATA (default ../shared/data).
+    """
+    parser.own_exits = {Exit.ERROR: "failure, or a job differs, unless arrivals of a batch log share an instant"}
+    parser.value("--log", "FILE", "run this log")
+    parser.value("--nodes", "N", "number of nodes with 8 GPUs each, for a table of GPU jobs", positive)
+    parser.value("--rules", "NAME,NAME", "rules to run (default: all)")
+    parser.value("--expected", "FILE", "results of each job to compare with (default: NAME.expected.csv.gz, if any)")
+    parser.add_argument(
+        "--output", dest="results", metavar="DIR", help="write DIR/RULE/jobs.csv; without --log, DIR/LOG/RULE/jobs.csv"
+    )
+    parser.value("--jobs", "N", "number of processes (default: one for each processor)", positive)
+    parser.switch("-q, --quiet", "show no progress")
+    add_output(parser, flag="--format")
 
 
 def roadef_arguments(parser: Parser) -> None:

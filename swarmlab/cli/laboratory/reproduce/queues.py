@@ -1,0 +1,180 @@
+"""`reproduce queues`: compares queues with published figures, and each job with the results of other simulators."""
+
+import argparse
+import csv
+from pathlib import Path
+from typing import NamedTuple
+
+from swarmlab import api
+from swarmlab.cli.exit_codes import UsageError
+from swarmlab.cli.laboratory.parallel import choose_parts, run_parallel
+from swarmlab.cli.laboratory.reproduce.commands import find_data
+from swarmlab.cli.output.formats import print_line, report_failures, show
+from swarmlab.cli.output.table import Column
+from swarmlab.experiment.queue_experiment import (
+    BATCH_RULES,
+    GPU_RULES,
+    PUBLISHED,
+    compare_gpu_jobs,
+    compare_waits,
+    has_ties,
+    run_batch_log,
+    run_gpu_log,
+)
+from swarmlab.experiment.results import make_results_directory
+from swarmlab.experiment.runs import RunResult
+from swarmlab.traces.formats import locate_trace
+
+#: {file in the public data: its nodes, if it has GPU jobs}
+_LOGS = {"kth-sp2.swf.gz": 0, "kth-sp2-no-ties.swf.gz": 0, "itp06.csv.gz": 16}
+_DAY_SECONDS = 86_400
+_OWN_RULE = "learned is swarmlab's own rule. Its published figure is the best of over 5,000 settings of other rules"
+
+
+class RuleCase(NamedTuple):
+    """A log under one rule."""
+
+    log: Path
+    #: Of a log of GPU jobs; otherwise 0.
+    nodes: int
+    rule: str
+    expected: Path | None
+    #: Folder for jobs.csv.
+    directory: Path | None
+
+
+class RuleResult(api.Value, frozen=True, kw_only=True):
+    """Result of a log under one rule."""
+
+    log: str
+    rule: str
+    metric: str
+    published: float | None
+    #: By the results of each job in the other simulator.
+    expected: float | None
+    ours: float
+    jobs: int
+    #: None without such results.
+    differing_jobs: int | None
+    #: Whether jobs may differ, because the other simulator orders the events of an instant in another way.
+    has_ties: bool
+    longest_stay_seconds: float
+    preemptions: int
+
+
+def _figure(value: float | None) -> str:
+    return "" if value is None else f"{value:,.2f}"
+
+
+def _differing(row: RuleResult) -> str:
+    if row.differing_jobs is None:
+        return ""
+    return f"{row.differing_jobs:,} of {row.jobs:,}" + " (ties)" * (row.has_ties and row.differing_jobs > 0)
+
+
+COLUMNS: tuple[Column[RuleResult], ...] = (
+    Column("LOG", lambda row: row.log),
+    Column("RULE", lambda row: row.rule),
+    Column("MEAN OF", lambda row: row.metric.partition("_")[0]),
+    Column("PUBLISHED", lambda row: _figure(row.published)),
+    Column("EXPECTED", lambda row: _figure(row.expected)),
+    Column("OURS", lambda row: _figure(row.ours)),
+    Column("JOBS THAT DIFFER", _differing),
+    Column("LONGEST STAY", lambda row: f"{row.longest_stay_seconds / _DAY_SECONDS:.1f} days"),
+    Column("PREEMPTIONS", lambda row: f"{row.preemptions:,}", wide=True),
+)
+
+
+def queues(options: argparse.Namespace) -> int:
+    """Run the logs under the rules; exit code 1 if a job differs for another reason than ties."""
+    cases = _own_cases(options) if options.log else _public_cases(options)
+    for case in cases:
+        if case.directory is not None:
+            make_results_directory(case.directory)
+    found = run_parallel(_run, cases, options, "queues").values()
+    show([row for row, _, _ in found], COLUMNS, output=options.output)
+    for note in dict.fromkeys(note for _, notes, _ in found for note in notes):
+        print_line(f"Note: {note}", error=True)
+    return report_failures([failure for _, _, failure in found if failure])
+
+
+def _own_cases(options: argparse.Namespace) -> list[RuleCase]:
+    log = Path(options.log)
+    if not log.is_file():
+        raise api.NotFound(f"{log}: no such file")
+    is_batch = locate_trace(log)[0] == "swf"
+    if is_batch and options.nodes:
+        raise UsageError(f"--nodes: {log} has its processors in its header, wanted: only with a table of GPU jobs")
+    if not is_batch and not options.nodes:
+        raise UsageError(f"--nodes is missing: {log} is no log in the Standard Workload Format, so it has no machines")
+    rules = dict.fromkeys(choose_parts("--rules", options.rules, BATCH_RULES if is_batch else GPU_RULES))
+    # Results of GPU jobs hold for one number of nodes.
+    beside = _find_expected(log) if is_batch or _LOGS.get(log.name) == options.nodes else None
+    expected = Path(options.expected) if options.expected else beside
+    if expected is not None and not expected.is_file():
+        raise api.NotFound(f"{expected}: no such file")
+    directory = Path(options.results) if options.results else None
+    return [RuleCase(log, options.nodes or 0, rule, expected, directory and directory / rule) for rule in rules]
+
+
+def _public_cases(options: argparse.Namespace) -> list[RuleCase]:
+    if options.nodes or options.expected:
+        raise UsageError(f"{'--nodes' if options.nodes else '--expected'} needs --log")
+    rules = dict.fromkeys(choose_parts("--rules", options.rules, {**BATCH_RULES, **GPU_RULES}))
+    folder, cases = find_data() / "queues", []
+    for name, nodes in _LOGS.items():
+        log, own = folder / name, [rule for rule in rules if rule in (GPU_RULES if nodes else BATCH_RULES)]
+        if own and not log.is_file():
+            raise api.NotFound(f"{log}: no such file; set SWARMLAB_DATA to the folder with queues/, or add --log")
+        directory = Path(options.results, _name(log)) if options.results else None
+        cases += [RuleCase(log, nodes, rule, _find_expected(log), directory and directory / rule) for rule in own]
+    return cases
+
+
+def _name(log: Path) -> str:
+    return Path(log.name.removesuffix(".gz")).stem
+
+
+def _find_expected(log: Path) -> Path | None:
+    paths = [log.with_name(f"{_name(log)}.expected.csv{end}") for end in ("", ".gz")]
+    return next((path for path in paths if path.is_file()), None)
+
+
+def _run(case: RuleCase) -> tuple[RuleResult, tuple[str, ...], str]:
+    """Return the row of a case, its notes, and its failure; empty if it has none."""
+    rule = (GPU_RULES if case.nodes else BATCH_RULES)[case.rule]
+    result = run_gpu_log(case.log, case.nodes, rule) if case.nodes else run_batch_log(case.log, rule)
+    metric = "completion_seconds_mean" if case.nodes else "slowdown_mean"
+    if metric not in result.metrics:
+        raise api.InvalidSpec(f"{case.log}: no job fits on the machines")
+    if case.directory is not None:
+        _write_jobs(result, case.directory / "jobs.csv")
+    compare = compare_gpu_jobs if case.nodes else compare_waits
+    other = compare(result, case.expected, rule) if case.expected else None
+    stays = [job.end_seconds - job.arrival_seconds for job in result.jobs if job.end_seconds is not None]
+    row = RuleResult(
+        log=_name(case.log),
+        rule=case.rule,
+        metric=metric,
+        published=PUBLISHED.get((_name(case.log), len(result.jobs)), {}).get(case.rule),
+        expected=other.mean if other else None,
+        ours=result.metrics[metric],
+        jobs=len(result.jobs),
+        differing_jobs=len(other.differing) if other else None,
+        has_ties=not case.nodes and has_ties(result),
+        longest_stay_seconds=max(stays, default=0.0),
+        preemptions=sum(job.preemptions for job in result.jobs),
+    )
+    failure = ""
+    if other and other.differing and not row.has_ties:
+        failure = f"{row.log}, {row.rule}: jobs that differ: {_differing(row)}; the first is {other.differing[0]}"
+    is_own = row.published is not None and rule.queue == "learned"
+    return row, (*result.notes, *[_OWN_RULE] * is_own), failure
+
+
+def _write_jobs(result: RunResult, path: Path) -> None:
+    try:
+        with path.open("w", newline="", encoding="utf-8") as file:
+            csv.writer(file, lineterminator="\n").writerows([result.jobs[0]._fields, *result.jobs])
+    except OSError as error:
+        raise api.StateError(f"{path}: cannot write the results: {error.strerror}") from error
