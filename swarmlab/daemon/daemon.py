@@ -294,7 +294,7 @@ class Daemon(StackedContext):
         return replace(
             status,
             role=member.security.identity.role,
-            error=status.error or self.lifecycle.describe_problem(member.session_error),
+            error=status.error or self.lifecycle.describe_problem(member.session_error, member.silence),
             leader_addr=leader.addr if leader is not None else "",
             managers=tuple(peer.addr for peer in member.managers),
             certificate_expiry=member.security.credentials.validity()[1],

@@ -103,6 +103,11 @@ class SwarmMember(StackedContext):
         """Error if the started worker has no session with a manager; empty if it has one."""
         return self.worker.session_error if self.worker is not None else ""
 
+    @property
+    def silence(self) -> api.Duration:
+        """Time for which no manager has answered the worker."""
+        return self.worker.silence if self.worker is not None else api.Duration(0)
+
     async def _start(self, stack: AsyncExitStack) -> None:
         stack.push_async_callback(self.security.close)
         await self.lifecycle.start()
@@ -150,7 +155,7 @@ class SwarmMember(StackedContext):
         if effect.root_ca and effect.root_ca != self.security.credentials.root:
             self._update_root(effect.root_ca)
         if effect.node is not None:
-            self.lifecycle.desired_role = effect.node.spec.desired_role
+            self.lifecycle.on_node_received(effect.node)
             self._renewer.on_node_received(effect.node)
 
     # Certificates

@@ -119,6 +119,7 @@ class WorkerRunner(StackedContext):
         self._probe_task: asyncio.Task[bool] | None = None
         #: Time of the last answer of a manager; None before the first.
         self._answered_at: api.Instant | None = None
+        self._started_at = context.clock()
         # What publishes the log lines of the tasks reads their records.
         self.task_records = self._records.task_records
         self.subscribe = self._records.subscribe
@@ -152,6 +153,11 @@ class WorkerRunner(StackedContext):
             return "no manager answers this node"
         answered = datetime.fromtimestamp(self._answered_at // api.SECOND, UTC)
         return f"no manager answers this node since {answered:%Y-%m-%dT%H:%M:%SZ}"
+
+    @property
+    def silence(self) -> api.Duration:
+        """Time since the last answer of a manager, or since the start."""
+        return api.between(self._answered_at or self._started_at, self._context.clock())
 
     async def leave(self) -> None:
         """Stop and remove all tasks without a report to the managers. Those that do not stop in time are killed."""

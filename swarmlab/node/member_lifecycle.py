@@ -69,8 +69,8 @@ class MemberLifecycle(Generic[C]):
         #: The replica was removed, and no certificate has shown since whether the node is still a manager.
         self._awaits_certificate = False
         self._is_leaving = False
-        #: The role in the node's spec, as the managers have sent it last.
-        self.desired_role = self.role
+        #: Whether the node is to be a worker, and the cluster still counts it as a manager.
+        self.is_being_demoted = False
 
     @property
     def role(self) -> api.NodeRole:
@@ -125,6 +125,8 @@ class MemberLifecycle(Generic[C]):
             return
         try:
             await self._start_manager(start_state.manager)
+            if not start_state.remotes:
+                storage.save_remotes(self.managers)
         except api.SwarmlabError:
             if not start_state.resumes or storage.has_log():
                 raise
@@ -188,6 +190,9 @@ class MemberLifecycle(Generic[C]):
             self._ports.renew_certificate()
 
     # The role
+
+    def on_node_received(self, node: api.Node) -> None:
+        self.is_being_demoted = node.spec.desired_role is api.NodeRole.WORKER and node.role is api.NodeRole.MANAGER
 
     def on_manager_stopped(self, status: ReplicaStatus) -> None:
         """Handle a replica that has stopped by itself."""

@@ -14,6 +14,8 @@ from swarmlab.node.replica import Replica
 
 #: Why a worker cannot recover a cluster.
 NO_MANAGER = "this node has no log of a manager; use --force-new-cluster on a node that was a manager"
+#: Longer than an election with default settings. After it, the managers that a node knows may be gone.
+LONG_SILENCE = api.seconds(30)
 #: Why a demoted node is still a manager.
 DEMOTION_WAITS = (
     "this node was demoted, and stays a manager until the others have a quorum without it: start the managers that are "
@@ -82,18 +84,23 @@ class NodeLifecycle(Generic[C, M]):
         self.error = ""
         self.member: M | None = None
 
-    def describe_problem(self, session_error: str) -> str:
-        """Return why the node does not have its role, and what to do; empty if it has it."""
+    def describe_problem(self, session_error: str, silence: api.Duration) -> str:
+        """Return why the node does not have its role, and what to do; empty if it has it.
+
+        `session_error` is empty while the worker has a session. `silence` is the time without an answer of a manager.
+        """
         if self.error or self.member is None:
             return self.error
         lifecycle = self.member.lifecycle
         replica = self.member.replica
-        if lifecycle.desired_role is api.NodeRole.WORKER and replica is not None and replica.leader is not None:
+        if lifecycle.is_being_demoted and replica is not None and replica.leader is not None:
             return DEMOTION_WAITS
         if lifecycle.record.refusal or not session_error:
             return lifecycle.error
         known = ", ".join(dict.fromkeys((*lifecycle.addresses(), *(peer.addr for peer in lifecycle.more_remotes()))))
         advice = f"if the swarm goes on without the managers at {known}, {REJOIN}" if known else REJOIN
+        if known and silence < LONG_SILENCE:
+            advice = ""
         return "; ".join(filter(None, (lifecycle.error, session_error, advice)))
 
     def require_inactive(self) -> None:
@@ -241,7 +248,8 @@ class NodeLifecycle(Generic[C, M]):
         if self.state is api.DaemonState.LOCKED:
             raise api.Precondition(f"{LOCKED}, or 'swarmlab swarm leave --force' to give up what is here")
         replica = self.member.replica if self.member is not None else None
-        if replica is None and not self._storage.has_log():
+        # The log of a refused manager may have changes that no other one has.
+        if replica is None and not (self.member is not None and self.member.lifecycle.record.refusal):
             return
         attempt = "you are attempting to leave the swarm on a node that is participating as a manager. "
         if replica is not None and len(replica.members()) == 1:

@@ -176,6 +176,7 @@ class SimMember:
         self.lifecycle = MemberLifecycle(start_state, process.directory, self, SimFlag())
         #: The leader with which the worker has its session, and the address of the connection.
         self.session: tuple[SimRaftManager, str] | None = None
+        self.answered_at = self._swarm.heap.now
         self._received: tuple[object, object] = None, None
         self._renewals = RenewalScheduler(self._swarm.rng)
         self._timers = Timers(self._swarm.heap, lambda _, name: self._post(TimerFired(name)))
@@ -239,6 +240,7 @@ class SimMember:
 
     def _receive(self, leader: "SimRaftManager") -> None:
         node, roster = leader.store.view.node(self.identity.node_id), leader.replica.roster
+        self.answered_at = self._swarm.heap.now
         before, self._received = self._received, (node, roster)
         if node is None:
             self.session = None
@@ -249,7 +251,7 @@ class SimMember:
                 self.remotes = remotes
                 self.process.directory.save_remotes(remotes)
         if node is not before[0]:
-            self.lifecycle.desired_role = node.spec.desired_role
+            self.lifecycle.on_node_received(node)
             self._post(NodeReceived(node))
 
     # Certificates

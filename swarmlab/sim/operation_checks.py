@@ -86,7 +86,9 @@ def message_of(machine: NodeMachine) -> str:
     process = machine.process
     assert process is not None, "it runs"
     member = process.member
-    status = process.lifecycle.describe_problem(NO_SESSION if member is not None and member.session is None else "")
+    has_session = member is None or member.session is not None
+    silence = api.between(member.answered_at, process.swarm.heap.now) if member is not None else api.Duration(0)
+    status = process.lifecycle.describe_problem("" if has_session else NO_SESSION, silence)
     replica = member.replica if member is not None else None
     return f"{status} {replica.explain_missing_leader() if replica is not None and replica.leader is None else ''}"
 
@@ -102,9 +104,9 @@ def needs_operator(swarm: OperatedSwarm, machine: NodeMachine) -> bool:
     if machine.process is not None and machine.process.lifecycle.state is api.DaemonState.FAILED:
         # The managers of another history may have removed it.
         return swarm.histories > 1 and "removed" in machine.process.lifecycle.error
-    known = {peer.addr for peer in content.remotes}
-    if content.log is not None:
-        known |= {member.addr for member in members_of(content.log)[0].members}
+    members = members_of(content.log)[0].members if content.log is not None else ()
+    peers = (*content.remotes, *(api.Peer(member.node_id, member.addr) for member in members))
+    known = {peer.addr for peer in peers if peer.node_id != content.record.node_id}
     managers = {one.addr for one in leader.replica.members()} - {machine.address}
     own = leader.replica.roster.of_node(content.record.node_id)
     is_called = own is not None and own.addr == machine.address and content.log is not None

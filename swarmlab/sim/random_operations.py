@@ -34,7 +34,7 @@ ELECTION_TICKS = 4
 #: Seconds in which a cluster with a quorum takes a write, and in which a node heals.
 WRITE_SECONDS, HEAL_SECONDS = 90, 240
 #: Seconds after which a node that cannot heal has its message.
-MESSAGE_SECONDS = 30
+MESSAGE_SECONDS = 40
 RECOVER = "--force-new-cluster"
 MAX_MACHINES = 6
 #: Seconds between two operations.
@@ -426,7 +426,7 @@ class SwarmOperator:
             return
         swarm.record("operator", "rejoin", machine.name)
         node_id, role = machine.node_id, MANAGER if machine.content.has_log_file else WORKER
-        self._leave(machine, force=True)
+        self._leave(machine, force="'swarmlab swarm leave'" not in message_of(machine))
         if machine.content.record is not None:
             raise InvariantViolation(f"{machine.name} refuses to leave, although it has advised that")
         if node_id is not None:

@@ -157,9 +157,7 @@ async def test_a_worker_reports_that_no_manager_answers(tmp_path: Path) -> None:
         await swarm.kill("m1")
         await swarm.until(lambda: worker.status().error, "w1 noticed")
         error = worker.status().error
-        assert re.fullmatch(
-            r"no manager answers this node since \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ; if .*, and join again", error
-        )
+        assert re.fullmatch(r"no manager answers this node since \d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ", error)
         assert worker.checks()["session"] == error
         words = (*SWARMLAB, "--socket", str(tmp_path / "w1" / "swarmlab.sock"), "swarm", "status")
         status = await asyncio.create_subprocess_exec(*words, stdout=asyncio.subprocess.PIPE)

@@ -64,6 +64,16 @@ async def test_a_manager_without_its_log_gets_a_new_raft_id(tmp_path: Path) -> N
         assert before in swarm.manager("m3").replica.roster.removed
 
 
+async def test_a_manager_stores_the_other_managers_again(tmp_path: Path) -> None:
+    async with SwarmHarness(tmp_path) as swarm:
+        await managers(swarm, 2)
+        await swarm.stop("m2")
+        (tmp_path / "m2/remotes.json").unlink()
+        again = await swarm.start("m2")
+        await again.wait_for_state(api.DaemonState.ACTIVE)
+        assert swarm.addr("m1") in [peer.addr for peer in again.directory.remotes()]
+
+
 async def test_a_former_manager_is_refused_on_both_sides_and_stays_stopped(tmp_path: Path) -> None:
     async with SwarmHarness(tmp_path) as swarm:
         await managers(swarm, 2)
