@@ -10,12 +10,28 @@ from swarmlab import api
 from swarmlab.node.address_book import AddressBook
 from swarmlab.node.ports import Done
 from swarmlab.node.raft_snapshot import MemberList, RaftMember, RaftSnapshot, encode_member
-from swarmlab.raft import NO_MEMBER, ConfigChange, ConfigChangeKind, Raft, RaftId, Role
+from swarmlab.raft import NO_MEMBER, ConfigChange, ConfigChangeKind, Message, MessageKind, Raft, RaftId, Role
 
 #: Error for a member that was removed. Earlier versions compare this text.
 REMOVED = "this member was removed from the raft group"
 #: Error for a member from before a recovery.
 OTHER_HISTORY = "this manager belongs to a history of the cluster that a recovery on another manager has ended"
+#: Messages that a member sends only in response. Others may come from a member that this one cannot reach.
+_RESPONSES = frozenset(
+    {
+        MessageKind.APPEND_ANSWER,
+        MessageKind.HEARTBEAT_ANSWER,
+        MessageKind.PRE_VOTE_ANSWER,
+        MessageKind.VOTE_ANSWER,
+        MessageKind.READ_INDEX_ANSWER,
+    }
+)
+
+
+def is_response(message: Message) -> bool:
+    """Return whether the message shows that its sender receives messages of this member."""
+    # An isolated learner sends heartbeat responses without a context, see `Replica._check_membership`.
+    return message.kind in _RESPONSES and (message.kind is not MessageKind.HEARTBEAT_ANSWER or bool(message.context))
 
 
 class MessageOrigin(NamedTuple):
@@ -45,6 +61,8 @@ class RaftCluster:
         self._silence_ticks = silence_ticks
         self._fresh_ticks = fresh_ticks
         self._last_contact: dict[RaftId, int] = {}
+        #: Members of another history whose refusal was recorded.
+        self._refused: set[RaftId] = set()
         self.restore(image)
 
     def restore(self, image: RaftSnapshot) -> None:
@@ -64,6 +82,26 @@ class RaftCluster:
             raise api.NotFound(OTHER_HISTORY)
         if sender in self.roster.removed:
             raise api.NotFound(REMOVED)
+
+    def check_sender(
+        self, message: Message, origin: MessageOrigin, record: Callable[[str, Mapping[str, Any]], None]
+    ) -> None:
+        """Raise `NotFound` if the sender is no member any more, `Forbidden` if it is one of another node."""
+        sender = self.roster.get(message.sender)
+        if sender is None:
+            try:
+                self.check_not_removed(message.sender, message.to)
+            except api.NotFound as error:
+                if str(error) == OTHER_HISTORY and message.sender not in self._refused:
+                    self._refused.add(message.sender)
+                    text = "that node is a manager from before the recovery; it has to leave the swarm and join again"
+                    record("former-manager-refused", {"node": origin.node_id or "", "error": text})
+                # Earlier versions stop only at one text.
+                raise (error if origin.addr else api.NotFound(REMOVED)) from None
+        elif origin.node_id is not None and sender.node_id != origin.node_id:
+            raise api.Forbidden(
+                f"node {origin.node_id} sent a message of member {message.sender:x}, which is node {sender.node_id}"
+            )
 
     def record_contact(self, raft_id: RaftId, tick: int) -> None:
         """Record a response of that member: both reach each other."""

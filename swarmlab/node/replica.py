@@ -19,6 +19,7 @@ from swarmlab.node.raft_cluster import (
     RaftCluster,
     ReplicaConfig,
     ReplicaStatus,
+    is_response,
 )
 from swarmlab.node.raft_snapshot import MemberList, RaftMember, RaftSnapshot, RecoveredState
 from swarmlab.raft import (
@@ -47,23 +48,8 @@ LEARNER_CHECK_ELECTIONS = 3
 RECENT_ELECTIONS = 3
 
 _FROM_LEADER = frozenset({MessageKind.APPEND, MessageKind.HEARTBEAT, MessageKind.SNAPSHOT})
-#: Messages that a member sends only in response. Others may come from a member that this one cannot reach.
-_RESPONSES = frozenset(
-    {
-        MessageKind.APPEND_ANSWER,
-        MessageKind.HEARTBEAT_ANSWER,
-        MessageKind.PRE_VOTE_ANSWER,
-        MessageKind.VOTE_ANSWER,
-        MessageKind.READ_INDEX_ANSWER,
-    }
-)
 
 Record = Callable[[str, Mapping[str, Any]], None]
-
-
-def _is_response(message: Message) -> bool:
-    # An isolated learner sends heartbeat responses without a context, see `Replica._check_membership`.
-    return message.kind in _RESPONSES and (message.kind is not MessageKind.HEARTBEAT_ANSWER or bool(message.context))
 
 
 class Replica:
@@ -145,8 +131,6 @@ class Replica:
         self._failure: Exception | None = None
         self._removed = False
         self._refusal = ""
-        #: Members of another history whose refusal was recorded.
-        self._refused: set[RaftId] = set()
         #: Whether it is not started yet, or stopped.
         self.is_stopped = True
 
@@ -264,7 +248,7 @@ class Replica:
             NotFound: The sender is no member any more, and has to pass this error to `on_removed`.
             Precondition: The message is for another member, or this replica has stopped.
         """
-        self._check_sender(message, origin)
+        self._group.check_sender(message, origin, self._record)
         if origin.addr:
             # Also if the message is for an earlier or later member of this node: the sender may be the only way back.
             self.addresses.confirm(message.sender, origin.node_id or api.NodeId(""), origin.addr)
@@ -286,25 +270,9 @@ class Replica:
         if self._raft.has_lost_log:
             self._end_membership("log-lost", "")
             return
-        if message.sender == self._raft.leader or _is_response(message):
+        if message.sender == self._raft.leader or is_response(message):
             self._group.record_contact(message.sender, self._ticks)
         self._process_ready()
-
-    def _check_sender(self, message: Message, origin: MessageOrigin) -> None:
-        sender = self._group.roster.get(message.sender)
-        if sender is None:
-            try:
-                self._group.check_not_removed(message.sender, message.to)
-            except api.NotFound as error:
-                if str(error) == OTHER_HISTORY and message.sender not in self._refused:
-                    self._refused.add(message.sender)
-                    self._record("former-manager-refused", {"node": origin.node_id or "", "error": OTHER_HISTORY})
-                # Earlier versions stop only at one text.
-                raise (error if origin.addr else api.NotFound(REMOVED)) from None
-        elif origin.node_id is not None and sender.node_id != origin.node_id:
-            raise api.Forbidden(
-                f"node {origin.node_id} sent a message of member {message.sender:x}, which is node {sender.node_id}"
-            )
 
     def _check_new_leader(self, message: Message, origin: MessageOrigin) -> None:
         """Stop if another member leads although this one is the only voter: then the two logs have parted."""

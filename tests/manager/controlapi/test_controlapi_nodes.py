@@ -114,6 +114,13 @@ def test_the_last_manager_cannot_be_demoted(harness: ApiHarness) -> None:
     assert update_node(harness.view, NodeId("m1"), 1, demoted)[1].spec == demoted
 
 
+def test_a_manager_that_is_being_demoted_does_not_count_as_another_one(harness: ApiHarness) -> None:
+    demoted = NodeSpec(desired_role=NodeRole.WORKER)
+    harness.put(manager("m1"), Node(id=NodeId("m2"), role=NodeRole.MANAGER, spec=demoted))
+    with pytest.raises(Precondition, match="last manager"):
+        update_node(harness.view, NodeId("m1"), 1, demoted, group("m1", "m2"))
+
+
 def test_a_demotion_must_leave_a_quorum(harness: ApiHarness) -> None:
     harness.put(manager("m1"), manager("m2"), manager("m3"))
     demoted = NodeSpec(desired_role=NodeRole.WORKER)

@@ -183,3 +183,11 @@ def test_a_new_term_starts_without_old_state() -> None:
         list(harness.component.step(Committed(harness.store.view, (Change(ChangeKind.CREATED, Cluster(id="x")),)), NOW))
         == []
     )
+
+
+def test_the_demotion_of_the_last_member_is_taken_back() -> None:
+    """It was requested while another one was not committed yet, or before a recovery on this manager."""
+    harness = RoleHarness(a_node("m1", MANAGER, WORKER), members=("m1",))
+    [proposal] = harness.become_leader()
+    harness.commit_proposal(proposal)
+    assert (harness.node("m1").role, harness.node("m1").spec.desired_role) == (MANAGER, MANAGER)

@@ -1,0 +1,42 @@
+"""Members with an old copy of their disk, and members from before a recovery."""
+
+import pytest
+from replica_harness import ReplicaGroup
+
+from swarmlab.api import NodeId, NotFound
+from swarmlab.node import MessageOrigin, RaftMember, single_member_state
+from swarmlab.node.raft_cluster import OTHER_HISTORY, REMOVED
+from swarmlab.raft import Message, MessageKind, RaftId
+
+
+def test_a_member_with_an_old_copy_stops_and_is_unreachable() -> None:
+    group = ReplicaGroup(3)
+    leader, restored = group.leader, group.followers[0]
+    copy = restored.disk.recovered
+    leader.propose("a", "b")
+    group.run(1)
+    restored.crash()
+    restored.disk.recovered = copy
+    restored.start()
+    group.run(3)
+    assert restored.replica.status().has_lost_log
+    assert restored.disk.recovered == copy
+    assert leader.replica.count_reached() == (2, 3)
+
+
+@pytest.mark.parametrize(("addr", "error"), [("m9:2377", OTHER_HISTORY), ("", REMOVED)])
+def test_a_recovered_member_refuses_one_that_its_log_never_had(addr: str, error: str) -> None:
+    """It sends to the former raft id. An earlier version names no address, and stops only at the text that it has."""
+    group = ReplicaGroup(1)
+    [seat] = group.seats
+    former_id = seat.raft_id
+    seat.crash()
+    seat.raft_id = RaftId(77)
+    seat.disk.recovered = single_member_state(seat.disk.recovered, RaftMember(seat.raft_id, seat.name, "m1:2377"))
+    seat.start()
+    message = Message(kind=MessageKind.HEARTBEAT, to=former_id, sender=RaftId(9), term=99)
+    for _ in range(2):
+        with pytest.raises(NotFound, match=error):
+            seat.replica.receive(message, MessageOrigin(NodeId("m9"), addr))
+    assert [event for event, _ in seat.records].count("former-manager-refused") == 1
+    assert group.leader.replica.status().term < 99
