@@ -121,6 +121,8 @@ class MemberLifecycle(Generic[C]):
             # The keys of the log decide which of the two unlock keys counts.
             storage.open_log_keys(self.unlock_key)
             self._seal_private_key(self.unlock_key)
+        if not storage.has_log():
+            self._set_refusal("")
         if self.record.refusal:
             return
         try:

@@ -174,7 +174,8 @@ class ManagerFixture:
 
     # The Raft group
 
-    async def join(self, node_id: NodeId, addr: str) -> JoinResult:
+    async def join(self, node_id: NodeId, addr: str, raft_id: int | None) -> JoinResult:
+        assert raft_id == 0, "also a forwarded request says that the manager has no log"
         member = RaftMember(7, node_id, addr)
         return JoinResult(member, MemberList((RaftMember(1, NodeId("m1"), "10.0.0.1:2377"), member), (3,)))
 

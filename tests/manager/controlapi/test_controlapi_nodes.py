@@ -116,7 +116,7 @@ def test_the_last_manager_cannot_be_demoted(harness: ApiHarness) -> None:
 
 def test_a_manager_that_is_being_demoted_does_not_count_as_another_one(harness: ApiHarness) -> None:
     demoted = NodeSpec(desired_role=NodeRole.WORKER)
-    harness.put(manager("m1"), Node(id=NodeId("m2"), role=NodeRole.MANAGER, spec=demoted))
+    harness.put(manager("m1"), replace(manager("m2"), spec=demoted))
     with pytest.raises(Precondition, match="last manager"):
         update_node(harness.view, NodeId("m1"), 1, demoted, group("m1", "m2"))
 
