@@ -10,7 +10,7 @@ STAMP := $(VENV)/.installed
 # modules, and without the cache each would compile them again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo page quick test soak fleet month interop ray check bench install clean
+.PHONY: demo page quick test soak fleet month operations interop ray check bench install clean
 
 install: $(STAMP)
 
@@ -52,6 +52,10 @@ fleet: $(STAMP)
 # A cluster that is a month old: cleaned /tmp, new certificates, full disks, a new leader, other versions. Needs root.
 month: $(STAMP)
 	.ci/test -s tests/fleet/month.py
+
+# An upgrade, the procedures of docs/operations.md, and random ones for OPERATIONS_MINUTES (30). Needs root.
+operations: $(STAMP)
+	$(BIN)/python -m pytest -s tests/fleet/mixed_managers.py tests/fleet/operations.py $(ONLY)
 
 # Docker Engines join swarmlab, and swarmlab joins Docker. Needs root; exit code 3 if this machine cannot run it.
 interop: $(STAMP)

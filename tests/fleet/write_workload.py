@@ -71,10 +71,11 @@ class WriteWorkload:
         return self.last_at
 
     async def lost(self, client: Client) -> list[str]:
-        """Return acknowledged writes that are missing."""
+        """Return acknowledged writes that are missing. The writers may still run."""
+        created, counted = set(self.created), dict(self.counted)
         there = {config.spec.annotations.name: config for config in await client.list_configs()}
-        lost = sorted(self.created - there.keys())
-        for name, number in sorted(self.counted.items()):
+        lost = sorted(created - there.keys())
+        for name, number in sorted(counted.items()):
             found = _count(there[name]) if name in there else -1
             if found < number:
                 lost.append(f"{name} counts {found}, acknowledged: {number}")

@@ -1,0 +1,77 @@
+"""Managers of 9a52a936 and of this version lead and follow each other during an upgrade. `make operations` runs it."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from fleet.earlier_release import unpack_release
+from fleet.fleet_harness import FleetHarness, FleetNode, programs, untouched
+from fleet.write_workload import WriteWorkload
+from swarmlab.edges.grpc.client import Client
+
+RELEASE = "9a52a936"
+#: With so short a log, a manager that joins gets a snapshot. Workers may be without a leader for three heartbeats.
+INIT = ("--snapshot-interval", "20", "--dispatcher-heartbeat", "20s")
+
+
+async def make_leader(fleet: FleetHarness, wanted: FleetNode, writes: WriteWorkload) -> None:
+    """Hold an election between `wanted` and a manager that lacks entries."""
+    while (leader := await fleet.leader()) is not wanted:
+        [behind] = [one for one in fleet.managers if one not in (leader, wanted)]
+        behind.stop()
+        await writes.until_acknowledged(10)
+        leader.kill()
+        behind.start()
+        await fleet.leader(wanted.name, behind.name)
+        leader.start()
+        await fleet.until(fleet.is_whole, f"all managers are back after the election of {wanted.name}")
+
+
+async def follow(fleet: FleetHarness, leader: FleetNode, follower: FleetNode, writes: WriteWorkload) -> None:
+    """Let the follower join the leader again, forward a change to it, and apply its entries."""
+    await make_leader(fleet, leader, writes)
+    leader.cli("node", "demote", "--wait", "--timeout=2m", follower.name)
+
+    async def is_worker() -> bool:
+        return not (follower.state_dir / "manager").exists()
+
+    await fleet.until(is_worker, f"{follower.name} has deleted its log")
+    leader.cli("node", "promote", "--wait", "--timeout=2m", follower.name)
+    await fleet.until(fleet.is_whole, f"{follower.name} follows {leader.name}")
+    follower.cli("node", "update", "--label-add", f"follows={leader.name}", follower.name)
+    async with Client(leader.socket, timeout=30) as client:
+        version = (await client.status()).version
+
+    async def has_applied() -> bool:
+        async with Client(follower.socket, timeout=30) as client:
+            return (await client.status()).version > version
+
+    await fleet.until(has_applied, f"{follower.name} applies the entries of {leader.name}")
+
+
+@pytest.mark.timeout(900)
+async def test_each_version_leads_the_other(tmp_path: Path) -> None:
+    """A worker of each version keeps its tasks."""
+    release, marker = unpack_release(RELEASE, tmp_path), f"9042{os.getpid()}"
+    with FleetHarness(workers=("w1", "w2"), init=INIT, logs=tmp_path) as fleet:
+        *upgraded, last = fleet.managers
+        for member in (*fleet.managers, fleet["w1"]):
+            member.version = release
+        await fleet.found()
+        tasks, pids = await fleet.deploy("web", marker, 4), programs(marker)
+        async with WriteWorkload([manager.socket for manager in fleet.managers], "mixed") as writes:
+            for manager in fleet.managers:
+                manager.stop()
+                manager.version = None
+                manager.start()
+                await fleet.until(fleet.is_whole, f"{manager.name} is upgraded")
+                if manager in upgraded:
+                    await follow(fleet, last, manager, writes)
+                    await follow(fleet, manager, last, writes)
+                await writes.until_acknowledged(10)
+                await untouched(fleet, marker, tasks, pids)
+        async with fleet.client() as client:
+            assert await writes.lost(client) == []
+        await fleet.states_agree()
+        print(f"{writes.acknowledged} acknowledged writes, none lost")
