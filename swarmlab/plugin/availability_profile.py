@@ -29,7 +29,7 @@ class AvailabilityProfile:
         releases: Sorted (later time, the negated amount that becomes free then). The profile changes this list.
     """
 
-    __slots__ = ("_changes", "_last_start", "_level", "_lows", "_now")
+    __slots__ = ("_changes", "_last_start", "_level", "_lows", "_now", "bottleneck")
 
     def __init__(self, now: int, free: int, releases: list[tuple[int, int]]) -> None:
         self._now, self._level = now, _SIGNS + free
@@ -39,6 +39,9 @@ class AvailabilityProfile:
         self._last_start = now
         #: Cache of (time, level) now and after the start of each booking.
         self._lows: list[tuple[int, int]] | None = None
+        #: (duration from now, level) of the step at which `fits_until` has failed last; None after a removal. No longer
+        #: booking fits whose amount is not free at that level, which callers can check without a call.
+        self.bottleneck: tuple[int, int] | None = None
 
     def add(self, start: int, end: int, amount: int) -> None:
         """Book the amount for this time."""
@@ -53,7 +56,7 @@ class AvailabilityProfile:
 
     def remove(self, start: int, end: int, amount: int) -> None:
         """Remove a booking, or one of the releases with `now` as its start."""
-        self._lows = None
+        self._lows = self.bottleneck = None
         if start > self._now:
             del self._changes[bisect_left(self._changes, (start, amount))]
         else:
@@ -66,6 +69,7 @@ class AvailabilityProfile:
             if at >= end:
                 break
             if (level - amount) & mask != mask:
+                self.bottleneck = at - self._now, level
                 return False
         return True
 

@@ -208,8 +208,17 @@ class Turn:
         if type(job) is not QueuedJob or job.started is not None:
             return self._runs(job)
         units, free = job._units, self._free
-        if not instead_of and (units[0] > free[0] or units[1] > free[1] or units[2] > free[2]):
-            return False
+        if not instead_of:
+            if units[0] > free[0] or units[1] > free[1] or units[2] > free[2]:
+                return False
+            bottleneck = self._profile.bottleneck if self._profile is not None else None
+            if (
+                bottleneck is not None
+                and job._estimate - job._ran > bottleneck[0]
+                and (bottleneck[1] - job._amount) & job._mask != job._mask
+                and job.reserved is None
+            ):
+                return False
         if self._state.waiting.get(job.name) is not job:
             return False
         victims = self._find_victims(job, instead_of) if instead_of else ()
@@ -368,7 +377,8 @@ class ClusterTurn(Turn):
 
     def _keeps_reservations(self, job: QueuedJob, victims: Sequence[QueuedJob]) -> bool:
         keeps = super()._keeps_reservations(job, victims)
-        if not keeps:
+        if not keeps and self._profile is not None:
+            self._profile.bottleneck = None  # The report needs each such refusal, so `start` must not skip this check.
             self._delays[job.name] = next((name for name in self._bookings if name != job.name), "")
         return keeps
 
