@@ -19,6 +19,10 @@ def swarmlab_add_options() -> Sequence[Option]:
 @hookimpl
 def swarmlab_speed(job: PlacedJob, options: Mapping[str, Any]) -> float:
     """Return the speed of the slowest node, reduced if the job has several racks. A node without the label has 1."""
-    racks = {node.labels.get(options["speed.domain"]) for node in job.nodes}
-    slowest = min(float(node.labels.get(options["speed.label"], 1)) for node in job.nodes)
+    domain, label = (str(options[f"speed.{name}"]).removeprefix("node.labels.") for name in ("domain", "label"))
+    racks = {node.labels.get(domain) for node in job.nodes}
+    if racks == {None} and domain != "rack":
+        known = ", ".join(sorted(job.nodes[0].labels)) or "none"
+        raise ValueError(f"speed.domain is {domain!r}, wanted: a label of the nodes; {job.nodes[0].name} has: {known}")
+    slowest = min(float(node.labels.get(label, 1)) for node in job.nodes)
     return slowest * (float(options["speed.across"]) if len(racks) > 1 else 1.0)

@@ -27,7 +27,7 @@ def run_workload(
     *,
     parameters: Mapping[str, Any] | None = None,
     plugins: Sequence[str] = (),
-    queue: str | type | QueueFunction = "",
+    queue: str | type | QueueFunction | None = "",
     preemption_cost: str = "0",
     checkpoint: str = "0",
     seed: int = 0,
@@ -44,6 +44,7 @@ def run_workload(
         InvalidSpec: The workload or the cluster is invalid, or they do not fit together.
         PluginError: The strategy is invalid, or has raised an exception, which is the cause of this one.
     """
+    queue = "" if queue is None else queue
     chosen = strategy if isinstance(strategy, str) else _to_class(strategy)
     run = Run(
         workload=os.fspath(workload),

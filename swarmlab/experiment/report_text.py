@@ -119,6 +119,7 @@ def _interval_notes(plan: TrialPlan) -> list[str]:
     if plan.window:
         length = format_duration(plan.window)
         found.append(f"Each seed ran another {length} of the workload: the intervals are about periods like these.")
+        found.append("A period inherits no backlog from the one before, so waits can be shorter than in one whole run.")
     elif is_scenario(plan.setting.workload):
         found.append("Each seed ran the same scenario: the intervals are about the chance within it alone.")
     return found

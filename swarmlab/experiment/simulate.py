@@ -290,7 +290,7 @@ def _with_work(
         why = "the run ended" if is_long or result.done < 1 or cluster.elapsed == run.horizon else "nothing could start"
         notes.append(
             f"{'Jobs' if trace.jobs else 'Batches'} that still waited when {why}: {waiting:,}. They count as started "
-            f"then, so completion, slowdown and makespan are too low{_USE_JOBS if is_long else ''}"
+            f"then, so completion, slowdown, makespan and any cost are too low{_USE_JOBS if is_long else ''}"
         )
     if player.progress.times.preemptions.any() and not any(run.preemption_cost) and not run.checkpoint:
         notes.append("Preempted jobs lose no time here; --preemption-cost adds some")

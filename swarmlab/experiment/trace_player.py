@@ -89,6 +89,8 @@ class TracePlayer:
         self._replicas = ReplicaPlayer(trace, control_plane, self._set_times)
         #: {job that has arrived and not ended: its tasks, as an ordered set}
         self._job_tasks: dict[int, dict[api.TaskId, None]] = {}
+        #: {job: when one of its machines lost its power}
+        self._cut_at: dict[int, api.Duration] = {}
         #: {job of which a part runs: the number of these tasks}
         self._starting: Counter[int] = Counter()
         #: {running task without a service: end of its lifetime}
@@ -328,7 +330,9 @@ class TracePlayer:
             self._on_restarts(sum(task is not None and task.status.state is _RUNNING for task in others))
             names |= self._job_tasks.get(job, {})
             if job != NO_JOB:
-                self.progress.stop(list(map(_number, self._job_tasks[job])), now, is_preemption=is_preemption)
+                self.progress.stop(
+                    list(map(_number, self._job_tasks[job])), self._cut_at.pop(job, now), is_preemption=is_preemption
+                )
         actions: list[api.Action] = []
         for old in names:
             if self._job_of(old) == NO_JOB:
@@ -348,8 +352,17 @@ class TracePlayer:
             self._control_plane.start(node)
         elif event.event == "stop":
             self._control_plane.stop(node)
+            self._cut_jobs_on(node)
         elif event.resources is not None:
             self._control_plane.resize(node, event.resources)
+
+    def _cut_jobs_on(self, node: api.NodeId) -> None:
+        """End the progress of the jobs of a machine without power. They wait again once the cluster has noticed it."""
+        for task in self._control_plane.view.tasks_on(node):
+            if task.id in self._end_of and (job := self._job_of(task.id)) != NO_JOB:
+                self._cut_at[job] = self._elapsed
+                for name in self._job_tasks[job]:
+                    self._end_of.pop(name, None)
 
 
 def check_preemptions(turns: int, host: Host) -> None:

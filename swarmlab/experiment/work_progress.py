@@ -37,6 +37,8 @@ class WorkProgress:
         self._remaining = trace.lifetime.copy()
         #: {running task: its speed}, unless that is 1.
         self._speeds: dict[int, float] = {}
+        #: {task: the part of its remaining lifetime that is the cost of preemptions}. No speed changes it.
+        self._pauses: dict[int, int] = {}
         #: {job: the time that its stops have added so far}
         self._costs: dict[int, int] = {}
 
@@ -53,7 +55,8 @@ class WorkProgress:
         """Record that a task runs from now on. Return the time until its end, or `ENDLESS`."""
         lifetime = self._remaining.item(task)
         if speed != 1.0 and lifetime != ENDLESS:
-            self._speeds[task], lifetime = speed, round(lifetime / speed)
+            pause = self._pauses.get(task, 0)
+            self._speeds[task], lifetime = speed, pause + round((lifetime - pause) / speed)
             check_time_limit(lifetime, f"job {self._trace.jobs[self._trace.job[task]].name} at the speed {speed:g}")
         self.times.since[task] = now
         self.record_run(task, now, lifetime)
@@ -83,7 +86,10 @@ class WorkProgress:
             (times.preemptions if is_preemption else times.restarts)[task] += 1
             rest, speed = self._remaining.item(task), self._speeds.pop(task, None)
             if rest != ENDLESS:
-                done = ran - unsaved if speed is None else round((ran - unsaved) * speed)
+                pause, kept = self._pauses.pop(task, 0), ran - unsaved
+                paused = min(pause, kept)
+                done = kept if speed is None else paused + round((kept - paused) * speed)
+                self._pauses[task] = pause - paused + cost
                 self._remaining[task] = max(0, rest - done) + cost
             times.since[task] = NOT_STARTED
             times.held[task] += ran

@@ -190,6 +190,7 @@ def _count_from_start(trace: Trace) -> Trace:
         at=trace.at - start,
         events=[replace(event, at=api.Duration(max(event.at - start, 0))) for event in trace.events],
     )
-    note = f"times count from the first one, which is {np.datetime64(start // api.SECOND, 's')} UTC as Unix time"
+    first = np.datetime64(start // api.SECOND, "s")
+    note = f"times count from the first one, which is {first} UTC as Unix time; a run has midnight then"
     found.about["notes"] = [*found.about.get("notes", ()), note]
     return found

@@ -71,7 +71,8 @@ def _divide(job: api.Resources, parts: Iterable[tuple[int, int]]) -> Mapping[api
     found: Counter[api.Resources] = Counter()
     before = 0
     for weight, number in parts:
-        size = api.Resources(round(job.nano_cpus * weight / whole), round(job.memory_bytes * weight / whole))
+        # Rounded down: three thirds must fit on a node.
+        size = api.Resources(job.nano_cpus * weight // whole, job.memory_bytes * weight // whole)
         if not job.generic:
             found[size] += number
             continue

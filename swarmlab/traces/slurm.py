@@ -19,7 +19,7 @@ from swarmlab.traces.trace import Trace
 
 #: {field: its name in the database}
 FIELDS: Mapping[str, Sequence[str]] = {
-    "jobid": ("idjob",),
+    "jobid": ("idjob", "jobidraw"),
     "arrival": ("submit", "timesubmit", "eligible", "timeeligible"),
     "start": ("timestart",),
     "end": ("timeend",),
@@ -29,6 +29,10 @@ FIELDS: Mapping[str, Sequence[str]] = {
     "reqmem": ("memreq",),
     "nnodes": ("nodesalloc",),
     "alloctres": ("tresalloc",),
+    "reqtres": ("tresreq",),
+    "allocgres": ("gresalloc",),
+    "reqgres": ("gresreq",),
+    "suspended": ("timesuspended",),
     "user": ("iduser", "uid"),
     "queue": ("partition",),
     "timelimit": ("timelimitraw",),
@@ -42,6 +46,8 @@ COMMAND = "sacct -P --format=JobID,User,Partition,Timelimit,State,Submit,Start,E
 _TRES = {"1": "cpu", "2": "mem", "4": "node"}
 _FIRST_GENERIC = 1001
 _GPU = re.compile(r"gres/gpu(:.*)?")
+#: A kind and a number may follow. Some versions write "gpu" as a number.
+_GRES_GPU = re.compile(r"(?:gpu|7696487)(?::[^:]*[^:0-9][^:]*)?(?::([0-9]+))?")
 _MEMORY = re.compile(r"([0-9.]+)([KMGTP]?)([cn]?)", re.IGNORECASE)
 #: Added to the memory in MB if it is for each CPU: in 64 bits, and for old jobs in 32.
 _PER_CPU_FLAGS = (1 << 63, 1 << 31)
@@ -132,7 +138,14 @@ def _add_columns(table: TextTable) -> None:
             table.add_column(column, [_known(cell) for cell in table.texts(column)])
     if "end" not in table and "elapsed" in table:
         table.add_column("lifetime", table.texts("elapsed"))
-    tres = table.read("alloctres", _parse_tres, "resources such as cpu=16,mem=64G,gres/gpu=2", {})
+    if any(cell.strip("0:.-") for cell in table.texts("suspended")) and "end" in table:
+        table.remark("jobs that were suspended run for that time, too")
+    tres = table.read(
+        "alloctres" if "alloctres" in table else "reqtres",
+        _parse_tres,
+        "resources such as cpu=16,mem=64G,gres/gpu=2",
+        {},
+    )
     cpus, nodes = (
         [next(filter(None, map(_known, row)), "") for row in zip(*columns, strict=True)]
         for columns in (
@@ -152,7 +165,19 @@ def _add_columns(table: TextTable) -> None:
     table.add_column("cpus", cpus)
     table.add_column("node_count", nodes)
     table.add_column("memory", memory)
-    table.add_column("gpu", [found.get("gpu", "") for found in tres])
+    gpus = [found.get("gpu", "") for found in tres]
+    for column, times in (("allocgres", ["1"] * len(table)), ("reqgres", nodes)):
+        counts = table.read(column, _parse_gres, "resources such as gpu:2 or gpu:v100:2", 0)
+        gpus = [
+            known
+            or (
+                str(count * round(float(factor)))
+                if count and factor.removesuffix(".0").isdecimal()
+                else str(count or "")
+            )
+            for known, count, factor in zip(gpus, counts, times, strict=True)
+        ]
+    table.add_column("gpu", gpus)
 
 
 def _to_time_limit(cell: str) -> str:
@@ -192,6 +217,14 @@ def _parse_tres(cell: str) -> Mapping[str, str]:
     if gpus := max(typed, *numbered, 0):
         found["gpu"] = str(gpus)
     return found
+
+
+def _parse_gres(cell: str) -> int:
+    """Return the GPUs of `gpu:2,mic:1`, as Slurm wrote them before version 20.11."""
+    if cell.endswith("+"):
+        raise CellError("the whole text, which is cut off here: use `sacct -P`")
+    matches = filter(None, (_GRES_GPU.fullmatch(part) for part in cell.split(",")))
+    return sum(int(match[1] or 1) for match in matches)
 
 
 def _parse_memory(cell: str, cpus: str, nodes: str) -> int:

@@ -188,3 +188,57 @@ def test_a_live_cluster_refuses_a_model(tmp_path: Path):
 def test_plugin_check_calls_the_hooks_of_jobs(plugin):
     done = run_command(["plugin", "check", plugin("speed(job)", "job.racks"), "--cases", "0", "-o", "name"])
     assert done.lines[0] == "jobs-contract"
+
+
+def test_a_speed_does_not_change_the_cost_of_a_preemption(table):
+    rows = "low,ada,0,0,100,1000,1,4", "high,bob,1,10,10,100,1,4", "again,bob,1,40,10,100,1,4"
+    settings = {"queue": "priority", "plugins": ["speed"], "preemption_cost": "40s"}
+    low = run_workload(table(HEAD, *rows), "1x4cpu/1GiB@speed=0.5", **settings).jobs[0]
+    assert (low.preemptions, low.lost_seconds, low.end_seconds) == (2, 80, 200 + 2 * 20 + 80)
+
+
+@pytest.mark.parametrize("domain", ["zone", "node.labels.zone"])
+def test_the_domain_of_speeds_is_a_label_in_either_form(domain, table):
+    settings = {
+        "workload": table(HEAD, "1,,0,0,100,900,2,8"),
+        "cluster": "2x8cpu/1GiB@zone=a1..a2",
+        "plugins": ["speed"],
+    }
+    assert run_workload(**settings, queue=None, parameters={"speed.domain": domain}).jobs[0].end_seconds == 200
+    with pytest.raises(PluginError, match=r"speed.domain is 'zones', wanted: a label of the nodes; \S+ has: .*zone"):
+        run_workload(**settings, parameters={"speed.domain": f"{domain}s"})
+
+
+@pytest.mark.parametrize("queue", ["easy", "conservative"])
+@pytest.mark.parametrize("stop", [250, 990])
+def test_a_job_makes_no_progress_on_a_machine_without_power(queue, stop, table, tmp_path):
+    """The other job gets the second machine as soon as the cluster has noticed the loss."""
+    table(HEAD, "wide,,0,0,1000,1000,2,4", "small,,0,10,100,100,1,4")
+    table("name,cpus,memory", "a,4,8GiB", "b,4,8GiB", name="machines.csv")
+    table("at,machine,event", f"{stop},a,stop", "5000,a,start", name="events.csv")
+    wide, small = run_workload(tmp_path, queue=queue).jobs
+    assert (wide.restarts, wide.end_seconds, small.start_seconds) == (1, 5000 + 1000 - stop, stop + 15)
+
+
+def test_thirds_of_a_node_fit_on_it(table):
+    rows = [f"{job},0,100,3,8,8GiB" for job in "abc"]
+    jobs = run_workload(table("job,arrival,lifetime,node_count,cpus,memory", *rows), "3x8cpu/8GiB", queue="fcfs").jobs
+    assert [job.start_seconds for job in jobs] == [0, 0, 0]
+
+
+@pytest.mark.parametrize(
+    ("column", "cell", "gpus"),
+    [
+        ("AllocGRES", "gpu:4", 4),
+        ("AllocGRES", "mic:1,gpu:k80:2,gpu:p100:2", 4),
+        ("AllocGRES", "7696487:2", 2),
+        ("AllocGRES", "", 0),
+        ("ReqGRES", "gpu", 2),
+        ("ReqGRES", "gpu:v100:3", 6),
+        ("ReqTRES", "cpu=4,gres/gpu=2", 2),
+    ],
+)
+def test_gpus_of_slurm_in_each_of_its_columns(column, cell, gpus, table):
+    head, row = f"JobIDRaw|Submit|Elapsed|NNodes|AllocCPUS|{column}", f"1|2026-03-02T00:00:00|01:00:00|2|4|{cell}"
+    [job] = run_workload(table(head, row, name="sacct.txt"), "2x8cpu/8GiB/gpu=8").jobs
+    assert job.gpus == gpus

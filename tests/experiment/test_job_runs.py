@@ -145,7 +145,7 @@ def test_a_job_that_loses_a_machine_stops_whole_and_waits_again(table, tmp_path)
     table("at,machine,event", "25,b,stop", "500,b,start", name="events.csv")
     table(HEAD, "1,0,100,2,1", "2,10,20,1,1")
     result = run_workload(tmp_path)
-    assert times(result) == {"1": (0, 560), "2": (40, 60)}
+    assert times(result) == {"1": (0, 575), "2": (40, 60)}
     assert ([job.restarts for job in result.jobs], result.metrics["restarts"]) == ([1, 0], 2)
     [note] = run_workload(tmp_path, "3x1cpu/1GiB").notes
     assert note == "Events of machines left out, since the cluster has other machines: 2"
