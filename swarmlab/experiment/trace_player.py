@@ -90,7 +90,7 @@ class TracePlayer:
         #: {job that has arrived and not ended: its tasks, as an ordered set}
         self._job_tasks: dict[int, dict[api.TaskId, None]] = {}
         #: {job: when one of its machines lost its power}
-        self._cut_at: dict[int, api.Duration] = {}
+        self._cut_at: dict[int, int] = {}
         #: {job of which a part runs: the number of these tasks}
         self._starting: Counter[int] = Counter()
         #: {running task without a service: end of its lifetime}
