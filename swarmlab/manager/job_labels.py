@@ -29,7 +29,8 @@ PLACES = (
     *("first", "second", "third", "fourth", "fifth", "sixth", "seventh", "eighth", "ninth", "tenth"),
     *(f"{number}th" for number in range(11, 21)),
 )
-TOO_LARGE = "not in the queue: it reserves more than all nodes together have"
+#: Begins the reason of a job that cannot start, however long it waits.
+NOT_QUEUED = "not in the queue"
 
 _MOST_PRIORITY = 10**9
 

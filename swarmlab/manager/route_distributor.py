@@ -164,7 +164,7 @@ class RouteTable:
 
 
 def _should_serve(task: api.Task) -> bool:
-    return task.status.state is api.TaskState.RUNNING and task.desired_state is api.TaskState.RUNNING
+    return task.status.state is api.TaskState.RUNNING <= task.desired_state <= api.TaskState.COMPLETE
 
 
 def _targets_of(endpoint: api.Endpoint | None) -> dict[PortKey, int]:

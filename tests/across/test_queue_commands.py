@@ -1,6 +1,7 @@
 """A queue in a cluster: from the command line to the tasks, and what the commands say about them."""
 
 import json
+from types import SimpleNamespace
 
 import pytest
 from command_line import run_command
@@ -14,6 +15,15 @@ def swarmlab_schedule(turn):
     for job in turn.waiting:
         if (job.user, job.queue) == ("{user}", "day"):
             turn.start(job)
+"""
+FRAGILE = """
+from swarmlab.plugin import hookimpl
+
+@hookimpl
+def swarmlab_schedule(turn):
+    assert "boom.0" not in [job.name for job in turn.waiting]
+    for job in turn.waiting:
+        turn.start(job, [other for other in turn.running if other.priority < job.priority])
 """
 
 
@@ -71,3 +81,32 @@ def test_flags_without_an_effect_are_refused(line, text, tmp_path):
     result = run_command(line.split(), tmp_path / "s")
     assert result.code
     assert text in result.err
+
+
+def test_a_queue_that_works_again_preempts_again(swarm, tmp_path):
+    """Three faults open its circuit breaker. The first turn after them may preempt nothing."""
+    file = tmp_path / "fragile.py"
+    file.write_text(FRAGILE)
+    cluster = swarm(f"--queue {file}", workers=1)
+    clock = cluster.cluster.heap.clock
+    cluster.cluster.host.caller.watch = SimpleNamespace(now=clock, run=lambda work, _: work())
+    cluster.type(f"{JOB} low --reserve-cpu 4 any", f"{JOB} boom --reserve-cpu 4 any")
+    cluster.pass_time("30s")
+    cluster.type(f"{JOB} high --reserve-cpu 4 --label swarmlab.priority=1 any")
+    assert "the queue fragile has failed" in cluster.run("explain high").out
+    cluster.type("service rm boom")
+    cluster.pass_time("3m")
+    assert states(cluster, "high") == ["running"]
+
+
+def test_a_plan_keeps_the_reservations(swarm):
+    cluster = swarm("--queue easy", workers=2)
+    cluster.type(
+        f"{JOB} train --reserve-cpu 1 --label swarmlab.runtime=10m any",
+        f"{JOB} wide --replicas 2 --reserve-cpu 4 --label swarmlab.gang=true --label swarmlab.runtime=1m any",
+        f"{JOB} long --reserve-cpu 1 --label swarmlab.runtime=1h any",
+        "service create --name other any",
+    )
+    for change, started in (("other=1", []), ("wide=1", ["long", "wide"])):
+        [forecast] = json.loads(cluster.run(f"plan scale {change} -o json").out)
+        assert sorted(shift["service_name"] for shift in forecast.get("shifts", ())) == started

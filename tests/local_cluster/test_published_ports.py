@@ -104,3 +104,10 @@ def test_a_program_that_does_not_listen_on_its_port_is_reported(cluster: LiveClu
     found = cluster.run("service", "scale", "--wait", "deaf=1").err
     assert f"Warning: port {port}/tcp does not answer on w1, w2, w3, w4: no task accepts connections" in found
     cluster.ok("service", "rm", "deaf")
+
+
+def test_the_port_of_a_job_answers(cluster: LiveCluster, port: int) -> None:
+    words = ("--name", "notebook", "--mode", "replicated-job", "--publish", f"{port}:80")
+    cluster.ok("service", "create", *words, "any", "sh", "-c", PROGRAM.format("job"))
+    answers(port, "job", 1)
+    cluster.ok("service", "rm", "--wait", "notebook")

@@ -11,7 +11,7 @@ from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
 from swarmlab.cli.node.certificate_validity import RENEWAL, WARN_LEFT, certificate_validity
 from swarmlab.cli.output.formats import count_text, format_age, format_flapping, format_instant, some_names
 from swarmlab.cli.service.port_troubles import find_port_troubles
-from swarmlab.manager.job_labels import QUEUED, TOO_LARGE
+from swarmlab.manager.job_labels import NOT_QUEUED, QUEUED
 from swarmlab.manager.service_health import find_problems, slot_name
 
 #: Origin of the strategies that nobody but their developers can correct.
@@ -271,7 +271,7 @@ def _waiting(facts: ClusterFacts) -> _Result:
     reasons: dict[str, list[api.Task]] = defaultdict(list)
     for task in facts.tasks:
         is_pending = task.status.state is api.TaskState.PENDING and task.desired_state <= api.TaskState.COMPLETE
-        is_queued = task.status.message == QUEUED and task.status.err != TOO_LARGE
+        is_queued = task.status.message == QUEUED and not task.status.err.startswith(NOT_QUEUED)
         if is_pending and not is_queued and facts.now - (task.meta.created_at or facts.now) > PENDING:
             reasons[task.status.err or "no reason reported"].append(task)
     return [

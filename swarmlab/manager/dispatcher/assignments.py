@@ -73,8 +73,9 @@ def _is_assigned(task: api.Task) -> bool:
 
 def _assignment(task: api.Task, withdrawing: Container[api.TaskId]) -> api.Task:
     """Return the task as its agent gets it: one in `withdrawing` goes on for now."""
-    if task.desired_state > api.TaskState.RUNNING and task.id in withdrawing:
-        return replace(task, desired_state=api.TaskState.RUNNING)
+    if task.desired_state > api.TaskState.COMPLETE and task.id in withdrawing:
+        goal = api.TaskState.RUNNING if task.job_iteration is None else api.TaskState.COMPLETE
+        return replace(task, desired_state=goal)
     return task
 
 

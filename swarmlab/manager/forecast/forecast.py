@@ -150,6 +150,8 @@ def _run_forecast(what: api.WhatIf, state: DecisionState, host: Host, *, afresh:
             faults.add(str(fields["error"]))
 
     cluster = VirtualCluster(state, host, on_record, afresh=afresh)
+    # No job ends in a forecast. A queue would find them all overdue in the end, and give up its reservations.
+    cluster.scheduler.last_turn = api.after(state.now, api.MINUTE)
     notes = _unsettled_notes(before, cluster)
     tracker = DisruptionTracker(cluster)
     apply_what_if(what, cluster)

@@ -18,7 +18,6 @@ from swarmlab.manager.job_labels import (
     QUEUE_LABEL,
     RAN,
     STARTED,
-    STOPPED,
     USER_LABEL,
     preemption_times,
     priority_of,
@@ -49,7 +48,7 @@ class JobIndex:
         self.pending = 0
         #: {job: the nodes whose room is held for its tasks, in the order of its batches}
         self.held: dict[str, list[api.NodeId]] = {}
-        #: {task that the queue has stopped and that may still run: its job}
+        #: {task that must stop and may still run: its job}
         self.stopping: dict[api.TaskId, str] = {}
         #: Gangs of which only some tasks have a node or held room, as an ordered set.
         self.partial: dict[str, None] = {}
@@ -179,10 +178,10 @@ class JobIndex:
             return
         job = task.service_annotations.name + ("" if service is not None and _is_gang(service) else f".{task.slot}")
         self.preemptions.update((at, job) for at in preemption_times(task))
-        if not is_live(task):
-            if STOPPED in task.annotations.labels and occupies_node(task):
+        if service is None or not is_live(task) or task.job_iteration != _status(service).job_iteration:
+            if occupies_node(task):
                 self.stopping[task.id] = job
-        elif service is not None and not has_stopped(task) and task.job_iteration == _status(service).job_iteration:
+        elif not has_stopped(task):
             self.has_services = True
             self._jobs[task.id], changed[job] = job, None
             self.tasks.setdefault(job, {})[task.id] = task

@@ -7,7 +7,6 @@ round checks whether the held room is free, and then assigns the tasks. Meanwhil
 
 import random
 from collections.abc import Collection, Iterable, Mapping
-from operator import le
 
 import numpy as np
 from msgspec.structs import replace
@@ -37,10 +36,11 @@ from swarmlab.manager.scheduler.turn_draft import (
     plan_on_nodes,
     reserved_nodes,
     tasks_on_nodes,
+    why_no_room,
 )
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Host, NodeTable
-from swarmlab.plugin.jobs import JobState, TurnUpdate, Units
+from swarmlab.plugin.jobs import TurnUpdate, Units
 
 #: Timers after this instant, in the year 2116, are dropped: times have 64 bits.
 _LATEST = 2**62
@@ -145,7 +145,7 @@ class JobQueue:
             self.index.repeat(job)
 
     def _stopping(self, view: SchedulerView) -> list[api.Task]:
-        """Return the victims' tasks whose end a node will report."""
+        """Return the tasks that must stop and whose end a node will report."""
         tasks = filter(None, map(view.snapshot.task, self.index.stopping))
         return [task for task in tasks if not node_is_lost(view.snapshot.node(task.node_id))]
 
@@ -174,17 +174,17 @@ class JobQueue:
         index, host, caller = self.index, self._host, self._host.caller
         view, is_live = self._after_victims(scheduling_round.view), index.has_services
         index.preemptions = {entry for entry in index.preemptions if entry[0] > view.now - BUDGET_WINDOW}
-        budget = (0 if caller.has_faults else host.preemption_budget) if is_live else None
+        had_faults = caller.has_faults
+        budget = (0 if had_faults else host.preemption_budget) if is_live else None
         draft = TurnDraft(view, host, index, held, budget)
         total, free = _sum_resources(draft.view.nodes)
         jobs = index.pop_changes()
-        # Such a job would hold up all behind it. A workload does not create them.
-        too_large = {job.name for job in jobs if is_live and _waits(job) and not all(map(le, job.units, total))}
+        misfits = self._find_misfits(draft.view, view) if is_live else {}
         update = TurnUpdate(
             now=now,
             total=total,
             free=free,
-            jobs=tuple(job for job in jobs if job.has_ended or job.name not in too_large) if too_large else jobs,
+            jobs=tuple(job for job in jobs if job.has_ended or job.name not in misfits) if misfits else jobs,
             is_whole=is_live,
             has_nodes=is_live or len(view.nodes) > 1,
         )
@@ -192,10 +192,12 @@ class JobQueue:
         has_failed = caller.has_blocked_plugin("swarmlab_schedule") or (caller.has_faults and bool(draft.victims))
         if has_failed:
             draft = self._place_without_queue(view, held)
-        if caller.has_faults and (has_failed or draft.over_budget):
-            timers = [view.now + _RETRY, *(() if has_failed else timers)]
-        elif draft.over_budget and index.preemptions:
-            timers.append(min(index.preemptions)[0] + BUDGET_WINDOW)
+        has_faults = had_faults or caller.has_faults
+        if has_failed or (has_faults and draft.over_budget):
+            timers = [view.now + (_RETRY if caller.has_faults else 1), *(() if has_failed else timers)]
+        elif draft.over_budget:
+            ends = (at + BUDGET_WINDOW for at, _ in index.preemptions)
+            timers.append(min(ends, default=None))
         self.next_turn = min((api.Instant(at) for at in timers if at is not None and now < at < _LATEST), default=None)
         starts = {job: found for job, found in draft.starts.items() if found is not held.get(job)}
         self._carry_out(scheduling_round, starts, draft.victims)
@@ -204,7 +206,40 @@ class JobQueue:
             self.last_turn = TurnRecord(at=now, starts=nodes, victims=draft.victims)
             self.is_due = bool(starts or draft.victims)
             if not self.is_due:
-                scheduling_round.actions += describe_places(index, draft, held, too_large, host, has_failed=has_failed)
+                scheduling_round.actions += describe_places(
+                    index,
+                    draft,
+                    held,
+                    misfits,
+                    self._describe_limits(has_failed=has_failed, has_faults=has_faults),
+                    has_failed=has_failed,
+                )
+
+    def _find_misfits(self, view: SchedulerView, without_held: SchedulerView) -> dict[str, str]:
+        """Return {waiting job: why} of those that lack room even without all other jobs.
+
+        They would hold up the jobs behind them, or have them preempted in vain. A workload does not create them.
+        """
+        index, empty = self.index, None
+        #: {(service, tasks of a job): why}. Such jobs are equal.
+        reasons: dict[tuple[api.ServiceId, int], str] = {}
+        found = {}
+        for job, state in index.states.items():
+            if state.started is not None:
+                continue
+            key = next(iter(index.tasks[job].values())).service_id, state.tasks
+            if key not in reasons and (reasons.setdefault(key, why_no_room(job, index, view))):
+                running = (task for tasks in index.tasks.values() for task in tasks.values())
+                empty = empty or without_held.without_tasks(tasks_on_nodes(running, view))
+                reasons[key] = why_no_room(job, index, empty)
+            if reasons[key]:
+                found[job] = reasons[key]
+        return found
+
+    def _describe_limits(self, *, has_failed: bool, has_faults: bool) -> str:
+        if has_failed:
+            return f"the queue {self._host.hooks.queues[0].plugin} has failed, so each job starts when it fits"
+        return "nothing is preempted after a plugin's fault" if has_faults else "the budget of preemptions is used up"
 
     def _place_without_queue(self, view: SchedulerView, held: Mapping[str, JobPlan]) -> TurnDraft:
         """Start each job that fits, higher priorities first, as a cluster without a queue does."""
@@ -294,10 +329,6 @@ class _TaskChanges:
             log_driver=task.log_driver,
             job_iteration=task.job_iteration,
         )
-
-
-def _waits(job: JobState) -> bool:
-    return job.started is None and not job.has_ended
 
 
 def _stop_for_client(task: api.Task) -> api.Action:

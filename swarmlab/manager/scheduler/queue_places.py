@@ -1,17 +1,16 @@
 """Places in the queue, as the reasons of pending tasks. So `service ps`, `explain`, `top` and the page show them."""
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.job_labels import PLACES, QUEUED, STOPPED, TOO_LARGE
-from swarmlab.manager.scheduler.filters import count_shortages, pending_reason
+from swarmlab.manager.job_labels import NOT_QUEUED, PLACES, QUEUED, STOPPED
 from swarmlab.manager.scheduler.job_index import JobIndex
-from swarmlab.manager.scheduler.turn_draft import JobPlan, TurnDraft, register_groups
+from swarmlab.manager.scheduler.turn_draft import JobPlan, TurnDraft, why_no_room
 from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.plugin import UNKNOWN_RUN_TIME, Host
+from swarmlab.plugin import UNKNOWN_RUN_TIME
 from swarmlab.plugin.jobs import TurnReport
 
 
@@ -19,41 +18,32 @@ def describe_places(
     index: JobIndex,
     draft: TurnDraft,
     held: Mapping[str, JobPlan],
-    too_large: Collection[str],
-    host: Host,
+    misfits: Mapping[str, str],
+    limit: str,
     *,
     has_failed: bool,
 ) -> Iterator[tuple[api.Action, ...]]:
-    """Yield the changes of the reasons after a turn that has neither started nor stopped a job."""
+    """Yield the changes of the reasons after a turn that has neither started nor stopped a job.
+
+    `misfits`: {job that is not in the queue: why}. `limit`: why preemptions were refused, or what follows from the
+    failure of the queue.
+    """
     view, report = draft.view, draft.last_report or TurnReport()
     texts = {job: _describe_held(job, found, index, view) for job, found in held.items()}
-    waiting = [job for job in index.in_order() if index.states[job].started is None]
-    texts |= {job: TOO_LARGE for job in waiting if job in too_large}
-    waiting = [job for job in waiting if job not in too_large]
-    known = set(waiting)
-    order = dict.fromkeys((*(job for job in report.order if job in known), *waiting))
-    for place, job in enumerate(order):
-        parts = [
-            f"{PLACES[place]} in the queue" if place < len(PLACES) else f"in the queue, after {len(PLACES)} or more"
-        ]
-        if place < len(PLACES) and job in report.reservations:
-            parts.append(_describe_start(report.reservations[job], view.now))
-        parts.append(next(iter(index.tasks[job].values())).annotations.labels.get(STOPPED, ""))
+    texts |= {job: f"{NOT_QUEUED}, since even without other jobs there is {why}" for job, why in misfits.items()}
+    waiting = dict.fromkeys(job for job in index.in_order() if index.states[job].started is None and job not in misfits)
+    for place, job in enumerate({**dict.fromkeys(job for job in report.order if job in waiting), **waiting}):
+        stopped = next(iter(index.tasks[job].values())).annotations.labels.get(STOPPED, "")
+        parts = [f"in the queue, after {len(PLACES)} or more", stopped]
         if place < len(PLACES):
-            parts.append(
-                f"the room is reserved for {report.delays[job]}"
-                if report.delays.get(job)
-                else _lacking(job, index, view)
-            )
-            if has_failed:
-                parts.append(f"the queue {host.hooks.queues[0].plugin} has failed, so each job starts when it fits")
-            elif draft.over_budget & {job, ""}:
-                is_faulty = host.caller.has_faults
-                parts.append(
-                    "nothing is preempted after a plugin's fault"
-                    if is_faulty
-                    else "the budget of preemptions is used up"
-                )
+            start, delayed = report.reservations.get(job), report.delays.get(job)
+            parts = [
+                f"{PLACES[place]} in the queue",
+                "" if start is None else _describe_start(start, view.now),
+                stopped,
+                why_no_room(job, index, view) or (f"the room is reserved for {delayed}" if delayed else ""),
+                limit if has_failed or draft.over_budget & {job, ""} else "",
+            ]
         texts[job] = "; ".join(filter(None, parts))
     for job, text in texts.items():
         for task in index.tasks[job].values():
@@ -87,14 +77,3 @@ def _describe_start(start: int, now: api.Instant) -> str:
         return "expected after a job without the label swarmlab.runtime"
     moment = datetime.fromtimestamp(max(start, now) // api.SECOND, UTC)
     return f"expected at {moment:%H:%M:%S} UTC" + (f" on {moment:%Y-%m-%d}" if start - now > 12 * api.HOUR else "")
-
-
-def _lacking(job: str, index: JobIndex, view: SchedulerView) -> str:
-    """Return why the nodes have no room for the job; empty if they have."""
-    for group in register_groups(job, index, view):
-        room = int(view.capacity(group).sum())
-        if not room:
-            return str(pending_reason(count_shortages(view.refusals(group))))
-        if room < group.count:
-            return f"room for {room} of {group.count} tasks"
-    return ""

@@ -91,6 +91,8 @@ class Scheduler:
         explains: bool = True,
         places: bool = True,
     ) -> None:
+        #: Timers of the queue after this instant do not fire.
+        self.last_turn: api.Instant | None = None
         self._places = places
         self._host = host
         self._proposals: ProposalQueue[api.TaskId] = ProposalQueue(TICK)
@@ -128,7 +130,7 @@ class Scheduler:
                 self._deadline = None
                 self._dirty |= self._strategy_busy
                 return self._round(now)
-            case TimerFired(name) if name == QUEUE_TICK:
+            case TimerFired(name) if name == QUEUE_TICK and (self.last_turn is None or now <= self.last_turn):
                 self._dirty = True
                 return self._round(now)
             case TimerFired(name) if name == EVALUATION_TICK:

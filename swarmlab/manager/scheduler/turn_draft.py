@@ -1,7 +1,6 @@
 """Draft of a turn: has the strategies place the jobs that a queue starts, on a what-if branch."""
 
 from bisect import bisect_left
-from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
@@ -9,7 +8,9 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.manager.job_labels import preemption_times
 from swarmlab.manager.scheduler.demand import occupies_node, to_group
+from swarmlab.manager.scheduler.filters import count_shortages, pending_reason
 from swarmlab.manager.scheduler.gangs import plan_with_gangs
 from swarmlab.manager.scheduler.job_index import JobIndex
 from swarmlab.manager.scheduler.view import SchedulerView
@@ -74,6 +75,17 @@ def register_groups(job: str, index: JobIndex, view: SchedulerView) -> list[Grou
     return list(map(view.register_group, groups))
 
 
+def why_no_room(job: str, index: JobIndex, view: SchedulerView) -> str:
+    """Return why the nodes have no room for the job; empty if they have."""
+    for group in register_groups(job, index, view):
+        room = int(view.capacity(group).sum())
+        if not room:
+            return str(pending_reason(count_shortages(view.refusals(group))))
+        if room < group.count:
+            return f"room for {room} of {group.count} tasks"
+    return ""
+
+
 def reserved_nodes(plans: Mapping[str, JobPlan], view: SchedulerView) -> list[Refusals]:
     """Return the nodes of these plans as refusals, for all others."""
     found = []
@@ -106,7 +118,6 @@ class TurnDraft(ClusterPlacer):
     ) -> None:
         self._before = self.view = view
         self._host, self._index, self._held, self._budget = host, index, held, budget
-        self._preempted = Counter(job for _, job in index.preemptions)
         #: {job: its plan}, also of the held ones.
         self.starts = dict(held)
         for found in held.values():
@@ -208,7 +219,11 @@ class TurnDraft(ClusterPlacer):
         if self._budget is None or not stored:
             return True
         used = len(self._index.preemptions) + len(self.victims)
-        return used + len(stored) <= self._budget and all(self._preempted[job] < JOB_BUDGET for job in stored)
+        return used + len(stored) <= self._budget and all(self._count_preemptions(job) < JOB_BUDGET for job in stored)
+
+    def _count_preemptions(self, job: str) -> int:
+        times = {at for task in self._index.tasks[job].values() for at in preemption_times(task)}
+        return sum(at > self._before.now - BUDGET_WINDOW for at in times)
 
     def _count_needed(self, job: str, running: Sequence[str], least: int) -> int | None:
         """Return the number of jobs at the beginning of `running` without which the job has room, at least `least`."""

@@ -42,7 +42,7 @@ def test_each_job_says_where_it_stands():
     cluster.submit("many", 1, cpus=2, tasks=25)
     assert cluster.reason("wide") == "first in the queue; expected at 00:02:01 UTC; room for 1 of 4 tasks"
     assert cluster.reason("long") == "second in the queue; the room is reserved for wide"
-    assert cluster.reason("huge") == "not in the queue: it reserves more than all nodes together have"
+    assert cluster.reason("huge").startswith("not in the queue, since even without other jobs there is no suitable")
     reasons = [task.status.err for task in cluster.tasks("many")]
     assert reasons[0] == "third in the queue; no suitable node (insufficient resources on 2 nodes)"
     assert (reasons[17][:17], set(reasons[18:])) == ("20th in the queue", {"in the queue, after 20 or more"})
@@ -65,12 +65,37 @@ def test_a_reservation_holds_room_on_nodes(strategy):
     assert cluster.starts["whole"] == [pytest.approx(51, abs=1)]
 
 
-def test_a_job_that_no_node_suits_holds_no_reservation():
-    cluster = JobCluster("easy", 2)
-    cluster.submit("lost", 1, cpus=2, constraints=["node.labels.gpu==yes"])
-    cluster.submit("next", 5)
-    assert cluster.states("next") == ["RUNNING"]
-    assert "constraints not satisfied" in cluster.reason("lost")
+@pytest.mark.parametrize("queue", ["easy", "fcfs", "sjf", "srtf", "priority", "conservative"])
+@pytest.mark.parametrize(
+    "misfit",
+    [
+        {"cpus": 3},
+        {"constraints": ["node.labels.gpu==yes"]},
+        {"cpus": 1.5, "tasks": 2, "gang": "true", "constraints": ["node.hostname==w1"]},
+    ],
+)
+def test_a_job_that_can_never_start_holds_up_no_other(queue, misfit):
+    cluster = JobCluster(queue, 2, 2)
+    cluster.submit("before", 100, cpus=2, runtime="10m")
+    cluster.submit("misfit", 1, runtime="1s", priority=9, **misfit)
+    cluster.submit("after", 100, cpus=2, runtime="10m")
+    cluster.run(5)
+    assert (cluster.states("before"), cluster.states("after")) == (["RUNNING"], ["RUNNING"])
+    assert cluster.reason("misfit").startswith("not in the queue, since even without other jobs there is")
+
+
+def test_a_job_that_is_created_again_waits_for_the_old_task_and_has_a_new_budget():
+    cluster = JobCluster("priority", 2)
+    cluster.submit("low", 1000, grace=2)
+    for number in range(JOB_BUDGET):
+        cluster.submit(f"urgent{number}", 1, cpus=2, priority=1)
+        cluster.run(5)
+    cluster.remove("low")
+    cluster.submit("low", 1000, grace=2)
+    assert cluster.reason("low").endswith("waits until low.0 has stopped")
+    cluster.run(5)
+    cluster.submit("last", 10, cpus=2, priority=1)
+    assert cluster.stopped == {"low": JOB_BUDGET + 1}
 
 
 def test_a_job_beyond_its_request_keeps_the_reservation_near():
