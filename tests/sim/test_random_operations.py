@@ -11,6 +11,8 @@ from swarmlab.raft import Raft
 from swarmlab.sim import run_operations
 from swarmlab.sim.state_directory import SimStateDirectory
 
+pytestmark = pytest.mark.timeout(600)
+
 
 def check(seed: int) -> None:
     result = run_operations(seed)
