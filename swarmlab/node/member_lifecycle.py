@@ -86,13 +86,12 @@ class MemberLifecycle(Generic[C]):
         return tuple(self._ports.remotes)
 
     def more_remotes(self) -> tuple[api.Peer, ...]:
-        """Return managers that the worker's list may lack: the node's own, or those that its last replica knew."""
+        """Return managers that the worker's list may lack: the node's own, and without a leader those of its log."""
         replica = self._ports.replica
         if replica is None:
             return self._last_managers
-        return (
-            _peers_of(replica) if replica.is_stopped else (api.Peer(self.record.node_id, self.record.advertise_addr),)
-        )
+        own = () if replica.is_stopped else (api.Peer(self.record.node_id, self.record.advertise_addr),)
+        return own if replica.leader is not None else (*own, *_peers_of(replica))
 
     def addresses(self) -> list[str]:
         """Return all addresses at which a manager may answer, that of the leader first."""
