@@ -315,7 +315,7 @@ class MemberLifecycle(Generic[C]):
             try:
                 if replica.is_leader and has_moved:
                     replica.join(self.record.node_id, address, lambda *_: None, replica.member.raft_id)
-                elif len(replica.members()) > 1 and (has_moved or not (had_leader or replica.leader)):
+                elif replica.voters != (replica.member.raft_id,) and (has_moved or not (had_leader or replica.leader)):
                     # The others may not reach this manager, so it does not learn the leader from them.
                     await self._call_managers(lambda manager: self._announce_at(manager, replica))
             except api.SwarmlabError as error:
