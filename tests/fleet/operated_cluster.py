@@ -179,7 +179,8 @@ class OperatedCluster:
     async def restore_all(self, machine: ManualMachine, archive: Path) -> None:
         """Restore the cluster on an empty machine. The other former managers are empty, too, and join."""
         if archive.parent != machine.home:
-            shutil.copy(archive, machine.home)
+            # A copy that stayed could be put back later. The manual forbids that: two machines would be the same node.
+            archive.replace(machine.home / ARCHIVE)
         await self._type_block(machine, "Restore all managers")
         await self._remove_lost_managers(machine)
         for manager in self.managers:
