@@ -180,7 +180,7 @@ class OperatedCluster:
         """Restore the cluster on an empty machine. The other former managers are empty, too, and join."""
         if archive.parent != machine.home:
             # A copy that stayed could be put back later. The manual forbids that: two machines would be the same node.
-            archive.replace(machine.home / ARCHIVE)
+            shutil.move(archive, machine.home / ARCHIVE)
         await self._type_block(machine, "Restore all managers")
         await self._remove_lost_managers(machine)
         for manager in self.managers:
