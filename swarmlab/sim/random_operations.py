@@ -420,6 +420,9 @@ class SwarmOperator:
             return bool(is_elsewhere) or "swarm leave" in message_of(machine) or not unhealed_reason(swarm, machine)
 
         if not swarm.run_until(is_decided, MESSAGE_SECONDS):
+            if DEMOTION_WAITS in message_of(machine):
+                # That advice came with the node's session. The next round follows it.
+                return
             reason = unhealed_reason(swarm, machine)
             raise InvariantViolation(f"{machine.name} {reason}, and does not say what to type: {self._says()}")
         if not unhealed_reason(swarm, machine):
