@@ -61,6 +61,7 @@ HOOKS = (
     "affinity",
     "usage",
     "observe",
+    "schedule",
     "think",
     "place",
     "standing",

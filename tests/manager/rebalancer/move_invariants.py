@@ -123,8 +123,9 @@ class MoveInvariants:
         new_tasks = [other for other in view.tasks_in(task.service_id, task.slot) if _moves(other, task)]
         if service is None or service.spec.replicated is None or not new_tasks or not _serves(view, before):
             return
-        if any(_serves(view, new) for new in new_tasks):
-            return
+        node = view.node(task.node_id)
+        if any(_serves(view, new) for new in new_tasks) or (node is not None and _is_vacant(node)):
+            return  # A drain stops the task, also in the middle of a move.
         serving = sum(_serves(view, other) for other in view.tasks_of(task.service_id))
         spare = serving - (service.spec.replicated.replicas - max_unavailable(service))
         self.least_spare = min(self.least_spare, spare)
