@@ -40,7 +40,7 @@ from swarmlab.edges.loop_driver import FailureSignal, LiveClock, new_seed
 from swarmlab.edges.plugin_process import PluginProcess
 from swarmlab.edges.prometheus import MetricsServer, MetricsSource, process_metrics
 from swarmlab.edges.tls.ca_client import request_certificate
-from swarmlab.edges.tls.credentials import Credentials
+from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 from swarmlab.metrics.registry import MetricsSnapshot
 from swarmlab.node import MemberStart, NodeLifecycle, NodeRecord
 from swarmlab.node.node_lifecycle import LOCKED
@@ -51,6 +51,11 @@ from swarmlab.store import EMPTY, Snapshot
 RETRY_FIRST_SECONDS, RETRY_LONGEST_SECONDS = 0.5, 30.0
 #: How long `init` and `join` wait until the node is ready. After that it continues in the background.
 READY_SECONDS = 20.0
+_NO_RECORD = (
+    "the state directory has the log of a manager, but no node.json: restore that file and restart. If this was the "
+    "only manager, 'swarmlab swarm init --force-new-cluster' continues with the log; 'swarmlab swarm leave --force' "
+    "deletes it"
+)
 _STOPPED = "this manager has stopped, and starts again when its disk takes data"
 
 
@@ -218,6 +223,8 @@ class Daemon(StackedContext):
         A standalone manager continues from the state `earlier`.
         """
         async with self._changing:
+            if request.force_new_cluster and self._has_log_without_record():
+                self._restore_record(request)
             if request.force_new_cluster and self.directory.record() is not None:
                 return await self._force_new_cluster(request)
             self._require_inactive()
@@ -278,7 +285,7 @@ class Daemon(StackedContext):
         )
         record = member.record if member is not None else self.directory.record()
         if record is None:
-            return status
+            return replace(status, error=_NO_RECORD) if self._has_log_without_record() else status
         status = replace(
             status,
             node_id=record.node_id,
@@ -354,7 +361,31 @@ class Daemon(StackedContext):
     def _require_inactive(self) -> None:
         if self.config.standalone and self.directory.record() is not None:
             raise api.Precondition("this cluster runs in one process; stop it, then repeat the command")
+        if self._has_log_without_record():
+            raise api.Precondition(_NO_RECORD)
         self.lifecycle.require_inactive()
+
+    def _has_log_without_record(self) -> bool:
+        """Return whether a new swarm would overwrite a log. A local cluster leaves one only if its start was killed."""
+        is_idle = self.state is api.DaemonState.INACTIVE and not self.embedded
+        return is_idle and self.directory.record() is None and self.directory.has_log()
+
+    def _restore_record(self, request: api.SwarmInitRequest) -> None:
+        """Write `node.json` again, from the certificate. Raises `Precondition` if that is sealed or missing."""
+        files = CertificateDirectory(self.directory.certificates)
+        credentials = None if files.is_sealed() else files.load()
+        if credentials is None:
+            raise api.Precondition("node.json is missing, and the node's key is sealed or missing: restore node.json")
+        listen, advertise = resolve_addresses(self.config, request.listen_addr, request.advertise_addr)
+        identity = credentials.identity()
+        record = NodeRecord(
+            node_id=identity.node_id,
+            cluster_id=identity.cluster_id,
+            listen_addr=listen.text,
+            advertise_addr=advertise.text,
+            hostname=self.config.hostname,
+        )
+        self.directory.save_record(record)
 
     # Members
 

@@ -19,7 +19,10 @@ RETRY_FIRST, RETRY_LONGEST = 0.5, 15.0
 #: Seconds between two checks whether the Raft group has a manager's address, and reaches it.
 ANNOUNCE_SECONDS = 5.0
 #: What a node that cannot heal has to do.
-REJOIN = "run 'swarmlab swarm leave --force' here, and join again"
+REJOIN = (
+    "run 'swarmlab swarm leave --force' here, and join again; then remove the node's old id with 'swarmlab node rm', "
+    "after 'node demote' if it is still listed as a manager"
+)
 
 
 async def call_in_turn(addresses: Iterable[str], call: Callable[[str], Awaitable[T]]) -> T:
@@ -115,7 +118,10 @@ class MemberLifecycle(Generic[C]):
             self._delete_manager()
             return
         if storage.has_log() and not storage.has_log_keys():
-            raise api.StateError(f"the keys of the manager's log, keys.json, are missing: restore them, or {REJOIN}")
+            raise api.StateError(
+                "the keys of the manager's log, keys.json, are missing. If the other managers have a quorum, delete "
+                f"the folder manager/ and restart; otherwise restore the keys, or {REJOIN}"
+            )
         if storage.has_staged_key():
             # The keys of the log decide which of the two unlock keys counts.
             storage.open_log_keys(self.unlock_key)
@@ -239,8 +245,7 @@ class MemberLifecycle(Generic[C]):
             elif status.refusal:
                 # The log stays: it may have changes that the other history lacks.
                 self._set_refusal(
-                    f"{status.refusal}. To make this node part of the cluster that goes on, {REJOIN}; then remove node "
-                    f"{self.record.node_id} there with 'swarmlab node rm', after 'node demote' if it is a member"
+                    f"{status.refusal}. To make node {self.record.node_id} part of the cluster that goes on, {REJOIN}"
                 )
                 await self._stop_manager(replica)
             elif status.removed and not self._awaits_certificate:

@@ -168,7 +168,7 @@ class NodeLifecycle(Generic[C, M]):
 
     async def leave(self, force: bool) -> None:
         """Leave the swarm. Raises `Precondition` if the node has none, or if it is a manager and `force` is false."""
-        if self._storage.record() is None:
+        if self._storage.record() is None and not (force and self._storage.has_log()):
             raise api.Precondition("this node is not part of a swarm")
         if not force:
             self._require_worker()

@@ -127,7 +127,8 @@ class RaftCluster:
         remedy = (
             "try again after the election"
             if reached >= needed
-            else "start the others, or if they are lost for good, run 'swarmlab swarm init --force-new-cluster' here"
+            else "start the others, or if they are lost for good, run 'swarmlab swarm init --force-new-cluster' on a "
+            "manager that still has its log"
         )
         return f"no manager leads: {reached} of {len(voters)} managers are reached, {needed} are needed; {remedy}"
 

@@ -224,3 +224,22 @@ async def test_a_node_that_no_manager_lets_in_works_on_as_a_worker(
             await swarm.until(lambda: swarm.node("w1").id in swarm.running("m1").values(), "w1 runs a task")
         await swarm.until(lambda: swarm.voters("m1") == 2, "w1 is let in")
         await swarm.until(lambda: not swarm.processes["w1"].status().error, "nothing is wrong any more")
+
+
+@pytest.mark.parametrize("keeps", [True, False])
+async def test_a_log_without_its_record_is_not_overwritten(keeps: bool, tmp_path: Path) -> None:
+    async with SwarmHarness(tmp_path) as swarm:
+        before = (await swarm.init()).status().node_id
+        async with swarm.client() as client:
+            await client.create_service(a_service(1))
+        await swarm.stop("m1")
+        (tmp_path / "m1" / "node.json").unlink()
+        node = await swarm.start("m1")
+        assert "the log of a manager, but no node.json" in node.status().error
+        for request in (node.init(SwarmInitRequest()), node.join(SwarmJoinRequest())):
+            with pytest.raises(Precondition, match=r"but no node\.json"):
+                await request
+        if not keeps:
+            await node.leave(force=True)
+        await node.init(SwarmInitRequest(force_new_cluster=keeps))
+        assert (len(swarm.view().services()), node.status().node_id == before) == (keeps, keeps)

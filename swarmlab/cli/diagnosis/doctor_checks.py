@@ -112,7 +112,7 @@ def _quorum(facts: ClusterFacts) -> _Result:
     text = f"{len(managers) - len(lost)} of {len(managers)} managers are reachable, {needed} are needed"
     if lost and spare <= 0:
         text += "; if one more fails, nothing can be changed" if spare == 0 else ""
-        remedy = f"restart {some_names(lost)}, or promote another node"
+        remedy = f"restart {some_names(lost)}, or promote another node; demote one that has joined again by its old id"
         return [_problem(text, remedy, severe=True)]
     if len(managers) % 2 == 0:
         text += f"; {len(managers)} managers tolerate no more failures than {len(managers) - 1}"
