@@ -229,8 +229,19 @@ class SmallSwarm:
             # The old task stops; a new one starts on the target, or fails there and another starts on the source.
             longest = api.seconds(facts.image.stop + facts.image.start + 15)
             for slot in missing:
+                if self._awaits_restart_on_source(name, slot):
+                    self._missing_since[name, slot] = now
                 if now - self._missing_since.setdefault((name, slot), now) > longest and self._is_calm(name):
                     raise HarmError(f"a replica is not brought back: {name}.{slot}")
+
+    def _awaits_restart_on_source(self, name: str, slot: int) -> bool:
+        """Return whether Docker has put the restart on the node that the last move has left. That keeps its delay."""
+        stops = [stop.task for stop in self.swarm.stops if (stop.task["ServiceID"], stop.task["Slot"]) == (name, slot)]
+        waiting = [task for task in self.swarm.live(name) if (task["Slot"], task["DesiredState"]) == (slot, "ready")]
+        has_failed = any(
+            (task["Slot"], task["Status"]["State"]) == (slot, "failed") for task in self.swarm.tasks_of(name)
+        )
+        return has_failed and any(task.get("NodeID") == stop["NodeID"] for task in waiting for stop in stops[-1:])
 
     def _is_settled_data(self, task: Json) -> bool:
         facts = self.services[task["ServiceID"]]

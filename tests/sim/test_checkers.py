@@ -290,7 +290,7 @@ def test_each_task_field_has_one_writer(
 @pytest.mark.parametrize(
     ("source", "action", "message"),
     [
-        ("scheduler", Create(task("x")), "scheduler creates Task x"),
+        ("reaper", Create(task("x")), "reaper creates Task x"),
         ("replicated", Create(service("api")), "replicated creates Service api"),
         ("scheduler", Delete(Task, "t"), "scheduler removes Task t"),
         ("reaper", Delete(Node, "n"), "reaper removes Node n"),
