@@ -10,6 +10,7 @@ import subprocess
 import tarfile
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -78,6 +79,12 @@ def lost_fields(version: Path, command: str, *words: str, socket: Path | None = 
     return set(json.loads((version / "fields.json").read_text())[command]) - field_paths(output)
 
 
+def lost_in_plans(version: Path, socket: Path) -> set[str]:
+    """Return the fields that neither the plan of one more task nor that of one fewer has."""
+    more, fewer = (lost_fields(version, "plan", "scale", f"web={count}", socket=socket) for count in (7, 5))
+    return more & fewer
+
+
 @pytest.mark.parametrize(("version", "agents"), [(V1, 2), (V2, 3), (V3, 3)], ids=["v1", "v2", "v3"])
 def test_a_cluster_of_one_process_starts_from_its_directory(tmp_path: Path, version: Path, agents: int) -> None:
     socket, stored_specs = tmp_path / "s", json.loads((version / "specs.json").read_text())["alone"]
@@ -93,10 +100,11 @@ def test_a_cluster_of_one_process_starts_from_its_directory(tmp_path: Path, vers
         assert not [name for name in names for content in stored if name in content]
         if version != V1:
             assert read(socket, "rebalance", "status")["paused"]
-            more, fewer = (lost_fields(version, "plan", "scale", f"web={count}", socket=socket) for count in (7, 5))
-            assert more & fewer == set()
+            # The stored tasks count as running until they restart, and a plan made meanwhile has fewer fields.
+            wait_until(lambda: not lost_in_plans(version, socket), lambda: lost_in_plans(version, socket))
             assert run_command(["strategy", "set", "rebalance"], socket).code == 0
-            assert lost_fields(version, "rebalance plan", socket=socket) == set()
+            lost = partial(lost_fields, version, "rebalance plan", socket=socket)
+            wait_until(lambda: not lost(), lost)
 
 
 @pytest.mark.parametrize(

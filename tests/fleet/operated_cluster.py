@@ -150,7 +150,9 @@ class OperatedCluster:
                 continue
             if "demote" not in line or (node is not None and node.manager_status is not None):
                 printed = await through.type(line, {"m3": old.node_id, " manager": f" {role}"})
-        if old.runs and not await old.is_at(api.DaemonState.INACTIVE):
+        status = await old.status() if old.runs else None
+        # A node without its node.json is inactive, and has an error until it has left.
+        if old.runs and (status is None or status.error or status.state is not api.DaemonState.INACTIVE):
             await old.type(leave)
         assert join.partition("SWMTKN")[0] in printed, printed
         self.managers = [new if manager is old else manager for manager in self.managers]
