@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.validation import check_cluster_spec
 from swarmlab.daemon import local_services
-from swarmlab.daemon.config import DaemonConfig, parse_address, resolve_addresses
+from swarmlab.daemon.config import Address, DaemonConfig, parse_address, resolve_addresses
 from swarmlab.daemon.event_log import EventLog
 from swarmlab.daemon.executors import ExecutorFactory, choose_executor
 from swarmlab.daemon.local_services import LocalServices, NodeRequests
@@ -233,10 +233,9 @@ class Daemon(StackedContext):
                 start_state = standalone_start(request, earlier, self.clock(), listen.text, advertise.text)
             else:
                 start_state = first_member_start(request, self.clock(), self.hostname, listen.text, advertise.text)
-            detected = listen.is_wildcard and not (request.advertise_addr or self.config.advertise_addr)
-            start_state = start_state._replace(record=replace(start_state.record, detected=detected))
-            await self._begin_swarm(start_state)
-            return api.SwarmInitResponse(start_state.record.node_id, start_state.record.cluster_id)
+            record = self._new_record(start_state.credentials, listen, advertise, request.advertise_addr)
+            await self._begin_swarm(start_state._replace(record=record))
+            return api.SwarmInitResponse(record.node_id, record.cluster_id)
 
     async def join(self, request: api.SwarmJoinRequest) -> api.SwarmJoinResponse:
         """Join a swarm. Raises `Precondition`, `InvalidSpec`, `StateError`, and the errors of the managers."""
@@ -248,13 +247,7 @@ class Daemon(StackedContext):
                 remotes, request.token, now=self.clock, availability=request.availability
             )
             identity = credentials.identity()
-            record = NodeRecord(
-                node_id=identity.node_id,
-                cluster_id=identity.cluster_id,
-                listen_addr=listen.text,
-                advertise_addr=advertise.text,
-                detected=listen.is_wildcard and not (request.advertise_addr or self.config.advertise_addr),
-            )
+            record = self._new_record(credentials, listen, advertise, request.advertise_addr)
             peers = tuple(api.Peer(api.NodeId(""), addr) for addr in remotes)
             await self._begin_swarm(MemberStart(record, credentials, peers))
             return api.SwarmJoinResponse(identity.node_id, identity.role)
@@ -377,21 +370,24 @@ class Daemon(StackedContext):
         if credentials is None:
             raise api.Precondition("node.json is missing, and the node's key is sealed or missing: restore node.json")
         listen, advertise = resolve_addresses(self.config, request.listen_addr, request.advertise_addr)
+        self.directory.save_record(self._new_record(credentials, listen, advertise, request.advertise_addr))
+
+    def _new_record(self, credentials: Credentials, listen: Address, advertise: Address, requested: str) -> NodeRecord:
+        """Return the content of `node.json`. `requested` is the address to advertise that the command has named."""
         identity = credentials.identity()
-        record = NodeRecord(
+        return NodeRecord(
             node_id=identity.node_id,
             cluster_id=identity.cluster_id,
             listen_addr=listen.text,
             advertise_addr=advertise.text,
+            detected=listen.is_wildcard and not (requested or self.config.advertise_addr),
             hostname=self.config.hostname,
         )
-        self.directory.save_record(record)
 
     # Members
 
     async def _begin_swarm(self, start_state: MemberStart[Credentials]) -> None:
-        record = replace(start_state.record, hostname=self.config.hostname)
-        await self.lifecycle.begin(start_state._replace(record=record))
+        await self.lifecycle.begin(start_state)
         await self._wait_ready()
 
     async def _wait_ready(self) -> None:

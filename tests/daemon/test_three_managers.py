@@ -243,3 +243,23 @@ async def test_a_log_without_its_record_is_not_overwritten(keeps: bool, tmp_path
             await node.leave(force=True)
         await node.init(SwarmInitRequest(force_new_cluster=keeps))
         assert (len(swarm.view().services()), node.status().node_id == before) == (keeps, keeps)
+
+
+async def test_a_restored_record_follows_the_default_route_as_the_lost_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def route_through(host: str) -> None:
+        for module in ("config", "stored_member"):
+            monkeypatch.setattr(f"swarmlab.daemon.{module}.default_host", lambda: host)
+
+    async with SwarmHarness(tmp_path) as swarm:
+        route_through("127.0.0.2")
+        await (await swarm.start("m1", listen_addr="")).init(SwarmInitRequest(listen_addr="0.0.0.0:0"))
+        listen = swarm.processes["m1"].status().listen_addr
+        await swarm.stop("m1")
+        (tmp_path / "m1" / "node.json").unlink()
+        await (await swarm.start("m1", listen_addr=listen)).init(SwarmInitRequest(force_new_cluster=True))
+        await swarm.stop("m1")
+        route_through("127.0.0.3")
+        await swarm.start("m1", listen_addr=listen)
+        await swarm.until(lambda: swarm.addr("m1").startswith("127.0.0.3:"), "m1 has the new address")
