@@ -149,7 +149,7 @@ async def test_start_and_stop_leave_nothing(executor: str, tmp_path: Path, tempo
     The first round only loads the libraries.
     """
     path = tmp_path / "run" / "s.sock"
-    left = []
+    left, open_files = [], []
     for _ in range(2):
         async with EmbeddedCluster(EmbeddedConfig(workers=2, executor=executor, socket=path)) as cluster:
             assert [node.status.state for node in cluster.view.nodes()] == [NodeState.READY] * 2
@@ -163,10 +163,13 @@ async def test_start_and_stop_leave_nothing(executor: str, tmp_path: Path, tempo
             assert bool(children()) is (executor == "process")
             assert entries(temporary)
         shared = [*MEMORY.glob(f"swarmlab-*/*{cluster.cluster_id}*")]
-        left.append((children(), threads(), handles(), entries(temporary), shared, path.exists()))
+        left.append((children(), threads(), entries(temporary), shared, path.exists()))
+        open_files.append(handles())
     assert left[0] == left[1]
+    # The count is that of the process, so it falls if a file of an earlier test or round is closed late.
+    assert open_files[1] <= open_files[0]
     assert left[1][0] == set()
-    assert left[1][3:] == ([], [], False)
+    assert left[1][2:] == ([], [], False)
 
 
 async def test_tasks_that_do_not_stop_are_killed_at_the_end() -> None:
