@@ -53,7 +53,7 @@ fleet: $(STAMP)
 month: $(STAMP)
 	.ci/test -s tests/fleet/month.py
 
-# An upgrade, the procedures of docs/operations.md, and random ones for OPERATIONS_MINUTES (30). Needs root.
+# An upgrade, the procedures of docs/own-cluster/several-machines.md, and random ones for OPERATIONS_MINUTES (30). Needs root.
 operations: $(STAMP)
 	$(BIN)/python -m pytest -s tests/fleet/mixed_managers.py tests/fleet/operations.py $(ONLY)
 

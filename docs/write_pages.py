@@ -29,7 +29,7 @@ EXPORTED_BY = {
 
 
 def commands_page() -> str:
-    """Return docs/commands.md."""
+    """Return docs/reference/commands.md."""
     first = {command: command.words.partition(" ")[0] for command in COMMANDS}
     cluster = [command for command in COMMANDS if first[command] not in LABORATORY + BENCHMARKS]
     laboratory = [command for command in COMMANDS if first[command] in LABORATORY]
@@ -38,7 +38,7 @@ def commands_page() -> str:
         (
             "# All commands",
             "`swarmlab help COMMAND` lists the flags of a command. "
-            "[The command line](cli.md) describes what all commands share.",
+            "[The command line](command-line.md) describes what all commands share.",
             "## Clusters",
             _command_table(cluster),
             "## Settings of a service",
@@ -72,11 +72,11 @@ def _settings() -> Iterator[tuple[str, str, str]]:
 
 
 def metrics_page() -> str:
-    """Return docs/metric-reference.md."""
+    """Return docs/reference/prometheus-metrics.md."""
     parts = [
         "# Metrics, dashboards and alerts",
         "This page lists all Prometheus series of swarmlab, the Grafana dashboards and the alerts. "
-        "[Observability](observability.md) shows how to set them up.",
+        "[Monitoring](../own-cluster/monitoring.md) shows how to set them up.",
         "## Dashboards",
         _table(("dashboard", "question that it answers"), _dashboards()),
         "## Alerts",
@@ -128,7 +128,7 @@ def _escaped(cell: str) -> str:
     return cell.replace("|", "\\|")
 
 
-PAGES = {"commands.md": commands_page, "metric-reference.md": metrics_page}
+PAGES = {"reference/commands.md": commands_page, "reference/prometheus-metrics.md": metrics_page}
 
 
 def main(arguments: list[str]) -> int:

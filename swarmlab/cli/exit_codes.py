@@ -26,7 +26,7 @@ class Exit(IntEnum):
     UNPLANNED = 255
 
 
-#: The table of docs/cli.md. What follows a ";" concerns only the command that it names.
+#: The table of docs/reference/command-line.md. What follows a ";" concerns only the command that it names.
 MEANING: dict[int, str] = {
     Exit.OK: "success",
     Exit.ERROR: "failure; `ab`: the candidate is worse or breaks a gate; `replay`: a decision differs; "

@@ -1,7 +1,7 @@
 """Catalogue of all metric series: their meaning, labels, and the processes that export them.
 
 Names begin with `swarmlab_`, except the usual ones of a process and two of SwarmKit. The exporter,
-docs/metric-reference.md, the dashboards and the alerts use this list. A series that is missing here cannot be exported.
+docs/reference/prometheus-metrics.md, the dashboards and the alerts use this list. A series that is missing here cannot be exported.
 Label values form closed sets, or grow with the nodes and services of the cluster. No label is a task.
 
 A series with labels appears with its first value and then stays, also with the value 0. So `rate()` and `> 0` work, and
@@ -87,7 +87,7 @@ STRATEGY = Label("strategy", of="installed strategies")
 RUN = Label("run", of="names of the runs; `live` for a live cluster")
 ARM = Label("arm", of="arms of the experiment, or the live and the shadow strategies")
 TITLE = Label("title", of="names of the arms on the dashboards")
-MEASURE = Label("measure", of="measures of docs/metrics.md")
+MEASURE = Label("measure", of="measures of docs/reference/placement-metrics.md")
 BOUND = Label("bound", ("low", "mean", "high"))
 VERDICT = Label("verdict", ("better", "worse", "same", "inconclusive", "kept", "failed", "none"))
 GATE = Label("gate", of="gates of `ab`")

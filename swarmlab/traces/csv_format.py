@@ -1,6 +1,6 @@
 """CSV format for traces from spreadsheets: tasks, machines and machine events.
 
-A folder has one or more of `tasks.csv`, `machines.csv` and `events.csv`; docs/trace-formats.md lists the columns, and
+A folder has one or more of `tasks.csv`, `machines.csv` and `events.csv`; docs/reference/trace-formats.md lists the columns, and
 `column_names.py` other usual names of them. "|" separates constraints or labels.
 """
 

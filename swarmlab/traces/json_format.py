@@ -1,4 +1,4 @@
-"""JSON format for traces; docs/trace-formats.md describes its fields."""
+"""JSON format for traces; docs/reference/trace-formats.md describes its fields."""
 
 import gzip
 from collections.abc import Mapping

@@ -31,7 +31,7 @@ def open_trace(text: str, seed: int = 0, *, progress: Callable[[float], None] | 
     """Return the trace that the value of `--workload` names.
 
     Args:
-        text: Sources and steps; docs/traces.md lists them.
+        text: Sources and steps; docs/laboratory/workloads.md lists them.
         seed: Seed of all random choices. The same text and seed give the same trace on every machine.
         progress: Called with the completed share, from 0 to 1.
 

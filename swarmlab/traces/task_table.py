@@ -49,7 +49,7 @@ def read_tasks(
     machines: Sequence[TraceMachine] = (),
     events: Sequence[MachineEvent] = (),
 ) -> Trace:
-    """Return the trace of a table of tasks or jobs. docs/trace-formats.md lists the columns.
+    """Return the trace of a table of tasks or jobs. docs/reference/trace-formats.md lists the columns.
 
     `split` is by default what the user has set, otherwise one task for each node of a job.
 

@@ -48,7 +48,7 @@ def scenarios() -> str:
 
 def labels() -> Iterator[str]:
     """Yield the labels that the manual mentions: all words `swarmlab.x` that are no modules."""
-    words = {word for page in MANUAL.glob("*.md") for word in re.findall(r"\bswarmlab\.[a-z.-]+\b", page.read_text())}
+    words = {word for page in MANUAL.rglob("*.md") for word in re.findall(r"\bswarmlab\.[a-z.-]+\b", page.read_text())}
     for word in sorted(words):
         if importlib.util.find_spec(".".join(word.split(".")[:2])) is None:
             yield word

@@ -151,7 +151,7 @@ def test_exit_codes(error: Exception, code: int) -> None:
 
 
 def test_the_documentation_has_the_same_table_of_exit_codes() -> None:
-    text = (ROOT / "docs" / "cli.md").read_text()
+    text = (ROOT / "docs/reference/command-line.md").read_text()
     for code, words in MEANING.items():
         assert f"| {int(code)} | {words} |" in text
 

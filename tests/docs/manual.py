@@ -19,7 +19,7 @@ from waiting import PATIENCE_SECONDS, wait_until, with_timeout_flag
 from swarmlab.cli.laboratory.ab.commands import WORKLOAD
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 #: Second word of a `sh` block whose commands a test cannot run.
 NOT_RUN = {"another-machine", "minutes", "registry", "root"}
 #: {command: further arguments}. The samples of the manual are simple, so a few random clusters show their faults.

@@ -1,4 +1,4 @@
-"""A machine that is set up as docs/operations.md says, and on which the commands of that page are typed."""
+"""A machine that is set up as docs/own-cluster/several-machines.md says, and on which the commands of that page are typed."""
 
 import asyncio
 import os
@@ -14,7 +14,7 @@ from interop.swarmlab_host import SWARMLAB
 
 from fleet.fleet_harness import PATIENCE_SECONDS, TICKS, FleetNode, programs
 
-MANUAL = (Path(__file__).parents[2] / "docs/operations.md").read_text()
+MANUAL = (Path(__file__).parents[2] / "docs/own-cluster/several-machines.md").read_text()
 #: The address that the manual gives to the machine at which the reader types.
 OWN_ADDRESS = "10.0.0.9"
 

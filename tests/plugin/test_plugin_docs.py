@@ -1,4 +1,4 @@
-"""The samples of docs/plugins.md work as described."""
+"""The samples of docs/laboratory/write-a-strategy.md work as described."""
 
 import re
 from pathlib import Path
@@ -7,7 +7,7 @@ from swarmlab.api import TaskState
 from swarmlab.plugin import Host
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task, assert_conforms, tasks_of
 
-TEXT = (Path(__file__).parents[2] / "docs" / "plugins.md").read_text()
+TEXT = (Path(__file__).parents[2] / "docs/laboratory/write-a-strategy.md").read_text()
 FIRST, STRATEGY, FILTER, LIMIT, SCORER = re.findall(r"```python[^\n]*\n(.*?)```", TEXT, re.DOTALL)
 
 

@@ -235,7 +235,7 @@ def test_each_hook_has_a_test_of_its_name() -> None:
 @pytest.mark.parametrize("hook", HOOKS)
 def test_the_reference_names_each_hook_with_its_signature(hook: str) -> None:
     arguments = ", ".join(inspect.signature(getattr(hookspecs, hook)).parameters)
-    assert f"`{hook}({arguments})`" in (ROOT / "docs" / "plugin-reference.md").read_text()
+    assert f"`{hook}({arguments})`" in (ROOT / "docs/reference/plugin-api.md").read_text()
 
 
 @pytest.mark.parametrize("hook", HOOKS)

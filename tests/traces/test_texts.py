@@ -1,4 +1,4 @@
-"""Generators, steps, machine shapes, our own file formats, and the texts of docs/traces.md."""
+"""Generators, steps, machine shapes, our own file formats, and the texts of docs/laboratory/workloads.md."""
 
 import hashlib
 import re
@@ -276,7 +276,7 @@ def test_written_trace_is_read_unchanged(name: str, tmp_path: Path) -> None:
 
 
 def test_page_lists_all_settings_with_defaults() -> None:
-    page = (Path(__file__).parents[2] / "docs" / "traces.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/laboratory/workloads.md").read_text()
     for owner, known in {**GENERATORS, **STEPS}.items():
         assert f"`{owner}`" in page
         for setting in known.settings:
@@ -286,7 +286,7 @@ def test_page_lists_all_settings_with_defaults() -> None:
 
 
 def test_examples_of_the_page_are_valid(tmp_path: Path) -> None:
-    page = (Path(__file__).parents[2] / "docs" / "traces.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/laboratory/workloads.md").read_text()
     blocks = re.findall(r"(?:^    .*\n)+", page, re.MULTILINE)
     saved = next(block for block in blocks if '"swarmlab-trace"' in block)
     sheet = next(block for block in blocks if "arrival," in block)

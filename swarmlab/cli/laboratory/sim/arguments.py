@@ -17,14 +17,14 @@ from swarmlab.cli.parser import (
 
 def run_arguments(parser: Parser) -> None:
     """--scenario plays scripted events on a small cluster and simulates every message. --workload runs a recorded
-    or synthetic trace on a cluster of any size, and shows the metrics of docs/metrics.md.
+    or synthetic trace on a cluster of any size, and shows the metrics of docs/reference/placement-metrics.md.
 
       swarmlab sim run --scenario rejoin.yml --strategy rebalance
       swarmlab sim run --cluster 100x16cpu/64GiB --workload poisson:rate=1/s --strategy binpack --output out
     """
     parser.own_exits = {Exit.ERROR: "failure, or the scenario did not end as it expects"}
     parser.value("--scenario", "FILE", "scenario to play")
-    parser.value("--workload", "TRACE", "file, folder or generator, and transforms: see docs/traces.md")
+    parser.value("--workload", "TRACE", "file, folder or generator, and transforms: see docs/laboratory/workloads.md")
     parser.value("--cluster", "NODES", "machines, such as 100x16cpu/64GiB (default: the machines of the trace)")
     parser.value("--strategy", "NAME|FILE:CLASS", "placement strategy (default: that of the scenario, else spread)")
     parser.many("--set", "KEY=VALUE", "parameter of the strategy; may be repeated")
@@ -71,7 +71,7 @@ def place_arguments(parser: Parser) -> None:
     parser.value("--cluster", "MACHINES", "machines, such as 20x8cpu/32GiB (default: the machines of the workload)")
     parser.value("--seed", "N", "seed of all random choices (default 0)", count)
     add_results(parser)
-    parser.argument("workload", "WORKLOAD", "inventory, trace or generator: see docs/traces.md")
+    parser.argument("workload", "WORKLOAD", "inventory, trace or generator: see docs/laboratory/workloads.md")
 
 
 def soak_arguments(parser: Parser) -> None:
