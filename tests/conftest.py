@@ -45,6 +45,6 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 def _no_solver_waits() -> Iterator[None]:
     """Stop the solver process, which waits for the next problem. Other files check for remaining processes."""
     yield
-    solver = sys.modules.get("swarmlab_strategies.solver_process")
+    solver = sys.modules.get("swarmlab_strategies.optimal.solver_process")
     if solver is not None:
         solver.stop_idle_solvers()

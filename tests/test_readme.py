@@ -39,10 +39,14 @@ def test_strategy_in_fifteen_lines(tmp_path: Path) -> None:
 
 def test_tables_name_what_is_shipped() -> None:
     """The table of strategies is that of the host, and the table of hooks that of the hook specifications."""
-    strategies = re.findall(r"^\| `([a-z-]+)` \|", (ROOT / "docs/laboratory/shipped-strategies.md").read_text(), re.MULTILINE)
+    strategies = re.findall(
+        r"^\| `([a-z-]+)` \|", (ROOT / "docs/laboratory/shipped-strategies.md").read_text(), re.MULTILINE
+    )
     assert sorted(strategies) == sorted(info.name for info in Host.load("spread").strategies())
     hooks = dict(
-        re.findall(r"^\| `(swarmlab_\w+)\(([^)]*)\)` \|", (ROOT / "docs/reference/plugin-api.md").read_text(), re.MULTILINE)
+        re.findall(
+            r"^\| `(swarmlab_\w+)\(([^)]*)\)` \|", (ROOT / "docs/reference/plugin-api.md").read_text(), re.MULTILINE
+        )
     )
     from swarmlab.plugin import hookspecs
 

@@ -24,7 +24,6 @@ ROWS = {
     "plugin": 2,
     "metrics": 2,
     "raft": 2,
-    "roadef": 2,
     "manager": 3,
     "agent": 3,
     "ca": 3,
@@ -36,11 +35,13 @@ ROWS = {
     "executors": 6,
     "traces": 6,  # a recording of a live cluster is one
     "docker_api": 7,
+    "serving": 7,
     "daemon": 8,
     "local_cluster": 9,
     "attached_swarm": 9,
     "experiment": 10,
     "bench": 10,
+    "reproduce": 11,
     "testing": 11,
     "strategy_search": 12,
     "cli": 13,
@@ -58,7 +59,6 @@ CORES = {
     "agent",
     "ca",
     "metrics",
-    "roadef",
     "attached_swarm",
 }
 #: Their modules that do I/O, and the reason.
@@ -68,7 +68,7 @@ NOT_CORES = {
     "swarmlab/attached_swarm/swarmkit_socket.py",  # finds a socket of the Engine
     "plugins/decisions.py",  # an observer: writes to a file, from a thread
     "plugins/usage_prometheus.py",  # asks a server, from a thread
-    "strategies/solver_process.py",  # waits for another process, in a thread
+    "strategies/optimal/solver_process.py",  # waits for another process, in a thread
     "swarmlab/api/proto/generate.py",  # a tool that runs the protobuf compiler
     "swarmlab/plugin/loading.py",  # finds and imports plugin files
 }
@@ -130,7 +130,8 @@ def _facts(path: Path) -> Facts:
 
 def _is_core(path: Path) -> bool:
     name = path.relative_to(ROOT).as_posix()
-    return name not in NOT_CORES and (_package(path) in CORES or _package(path) in ("strategies", "plugins"))
+    is_in_core = _package(path) in (*CORES, "strategies", "plugins") or name.startswith("swarmlab/reproduce/roadef/")
+    return is_in_core and name not in NOT_CORES
 
 
 def _violations(rule: Callable[[Path], Iterator[tuple[int, str]]], paths: Iterable[Path]) -> str:

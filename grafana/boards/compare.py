@@ -104,7 +104,10 @@ def create_board() -> Dashboard:
         .with_row(Row("Over time"))
         .with_panel(
             repeated(
-                _over_time("$measure", "A judged measure; without one, packing. docs/reference/placement-metrics.md defines them."),
+                _over_time(
+                    "$measure",
+                    "A judged measure; without one, packing. docs/reference/placement-metrics.md defines them.",
+                ),
                 "measure",
             )
         )

@@ -4,10 +4,10 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 
 from swarmlab import api
-from swarmlab.daemon.lab_service import LabService
-from swarmlab.edges.prometheus import MetricsSource, ScrapeTarget, cluster_targets, process_metrics, with_cluster
+from swarmlab.edges.http import MetricsSource, ScrapeTarget, cluster_targets, process_metrics, with_cluster
 from swarmlab.metrics.registry import Labels, MetricsSnapshot, merge_snapshots
 from swarmlab.node import DecisionCore
+from swarmlab.serving.lab_service import LabService
 from swarmlab.store import Snapshot
 
 #: The labels `instance` and `node_role` of the process, which is no node.

@@ -9,8 +9,8 @@ from typing import Any
 from swarmlab import api
 from swarmlab.bench.cluster import BenchCluster, ProgressCallback, connect, idle_service
 from swarmlab.bench.latency import latencies
+from swarmlab.bench.ports.request_bench import CLIENTS, KEPT, request_service, send_requests, wait_for_port
 from swarmlab.bench.processes import LOWEST, BenchProcess, BenchProcesses
-from swarmlab.bench.request_bench import CLIENTS, KEPT, request_service, send_requests, wait_for_port
 from swarmlab.component import derived_rng
 from swarmlab.docker_api.process import DOCKER_SOCKET
 from swarmlab.edges.scratch import scratch_directory

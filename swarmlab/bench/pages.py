@@ -9,8 +9,8 @@ from swarmlab.bench.latency import latencies
 from swarmlab.bench.processes import BenchProcesses
 from swarmlab.bench.scheduler import NOW
 from swarmlab.bench.scrape import SteadyDecisions
+from swarmlab.edges.http import MetricsServer, MetricsSource
 from swarmlab.edges.loop_driver import freeze_gc
-from swarmlab.edges.prometheus import MetricsServer, MetricsSource
 from swarmlab.edges.scratch import scratch_directory
 from swarmlab.page import Detail, PageSource, find_waiting_moves
 from swarmlab.plugin import Host, with_default_plugins

@@ -21,7 +21,7 @@ from swarmlab.component import (
     SetTimer,
     derived_rng,
 )
-from swarmlab.edges.plugin_process import PluginProcess
+from swarmlab.edges.plugins.plugin_process import PluginProcess
 from swarmlab.manager.meter import ManagerMeter
 from swarmlab.manager.rebalancer import Rebalancer
 from swarmlab.manager.scheduler import Scheduler

@@ -14,8 +14,8 @@ from swarmlab.bench.processes import BenchProcesses
 from swarmlab.bench.scheduler import NOW, BenchScheduler, SyntheticCluster
 from swarmlab.bench.solver_load import light_service
 from swarmlab.component import derived_rng
+from swarmlab.edges.http import MetricsServer, MetricsSource
 from swarmlab.edges.loop_driver import freeze_gc
-from swarmlab.edges.prometheus import MetricsServer, MetricsSource
 from swarmlab.edges.scratch import scratch_directory
 from swarmlab.plugin import Host, with_default_plugins
 

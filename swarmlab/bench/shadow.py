@@ -10,12 +10,12 @@ from swarmlab import api
 from swarmlab.bench.latency import latencies
 from swarmlab.bench.scheduler import MIB, synthetic_node
 from swarmlab.component import derived_rng
-from swarmlab.daemon.shadow_runner import ShadowRunner
 from swarmlab.edges.loop_driver import LiveClock
 from swarmlab.manager.controlapi import create_service
 from swarmlab.node import Manager, ManagerConfig, Ports, bootstrap_cluster
 from swarmlab.node.decision_core import Request
 from swarmlab.plugin import Host, with_default_plugins
+from swarmlab.serving.shadow_runner import ShadowRunner
 from swarmlab.store import ImmediateProposer
 
 #: Pause between two decisions, in which the event loop completes other work.

@@ -14,7 +14,6 @@ from swarmlab import api
 from swarmlab.api.validation import check_cluster_spec
 from swarmlab.daemon import local_services
 from swarmlab.daemon.config import Address, DaemonConfig, parse_address, resolve_addresses
-from swarmlab.daemon.event_log import EventLog
 from swarmlab.daemon.executors import ExecutorFactory, choose_executor
 from swarmlab.daemon.local_services import LocalServices, NodeRequests
 from swarmlab.daemon.manager_runner import ManagerRunner
@@ -27,7 +26,6 @@ from swarmlab.daemon.monitoring import (
 )
 from swarmlab.daemon.new_swarm import first_member_start, standalone_start
 from swarmlab.daemon.node_parts import NodeParts
-from swarmlab.daemon.page_source import page_source
 from swarmlab.daemon.process_context import EMBEDDED_GRACE, ProcessContext, StackedContext
 from swarmlab.daemon.recovery import change_settings
 from swarmlab.daemon.relay_runner import RelayRunner, node_relay
@@ -36,15 +34,17 @@ from swarmlab.daemon.stored_member import StoredMember
 from swarmlab.daemon.swarm_member import SwarmMember
 from swarmlab.docker_api.process import GatewayProcess
 from swarmlab.edges.grpc.socket_server import SocketServer
+from swarmlab.edges.http import MetricsServer, MetricsSource, process_metrics
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, new_seed
-from swarmlab.edges.plugin_process import PluginProcess
-from swarmlab.edges.prometheus import MetricsServer, MetricsSource, process_metrics
+from swarmlab.edges.plugins.plugin_process import PluginProcess
 from swarmlab.edges.tls.ca_client import request_certificate
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 from swarmlab.metrics.registry import MetricsSnapshot
 from swarmlab.node import MemberStart, NodeLifecycle, NodeRecord
 from swarmlab.node.node_lifecycle import LOCKED
 from swarmlab.page import PageSource
+from swarmlab.serving.event_log import EventLog
+from swarmlab.serving.page_source import page_source
 from swarmlab.store import EMPTY, Snapshot
 
 #: Back-off after a failed start of the stored member: first and longest delay; each is twice the last.

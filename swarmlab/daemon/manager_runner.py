@@ -13,7 +13,6 @@ import grpc
 
 from swarmlab import api
 from swarmlab.daemon.config import Address, DaemonConfig
-from swarmlab.daemon.lab_service import LabService, lab_handler
 from swarmlab.daemon.process_context import ManagerContext, ManagerPart, ProcessContext, StackedContext
 from swarmlab.edges.disk import KeyFile, SqliteRaftStorage, open_keys
 from swarmlab.edges.grpc import health
@@ -46,6 +45,7 @@ from swarmlab.node import (
     raft_metrics,
 )
 from swarmlab.plugin import Host
+from swarmlab.serving.lab_service import LabService, lab_handler
 from swarmlab.store import Committed
 
 #: How long a leader that stops waits for its successor.

@@ -6,7 +6,7 @@ from swarmlab import api
 from swarmlab.api.x509_checks import expiry_of
 from swarmlab.daemon.config import Address, MetricsConfig, parse_address
 from swarmlab.daemon.swarm_member import SwarmMember
-from swarmlab.edges.prometheus import (
+from swarmlab.edges.http import (
     PORT,
     MetricsServer,
     MetricsSource,

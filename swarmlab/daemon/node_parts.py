@@ -6,21 +6,21 @@ from typing import NamedTuple
 import grpc
 
 from swarmlab.daemon.config import DaemonConfig
-from swarmlab.daemon.event_log import EventLog
 from swarmlab.daemon.executors import ExecutorFactory
 from swarmlab.daemon.gossip_relay_runner import gossip_relay
-from swarmlab.daemon.lab_service import LabService
 from swarmlab.daemon.manager_runner import ManagerMembership, ManagerRunner
 from swarmlab.daemon.process_context import ManagerContext, ManagerPart, ProcessContext
 from swarmlab.daemon.relay_runner import RelayRunner
 from swarmlab.daemon.state_directory import StateDirectory
 from swarmlab.daemon.swarm_member import SwarmMember
 from swarmlab.daemon.worker_runner import WorkerMembership, WorkerRunner
-from swarmlab.edges.prometheus import METRICS_LABEL
+from swarmlab.edges.http import METRICS_LABEL
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.local_terminator import LocalTlsTerminator
 from swarmlab.node import Manager, MemberStart
 from swarmlab.plugin import Host
+from swarmlab.serving.event_log import EventLog
+from swarmlab.serving.lab_service import LabService
 
 #: Name of the socket for SwarmKit's `swarmctl`, beside that of the node.
 SWARMCTL = "swarmctl.sock"

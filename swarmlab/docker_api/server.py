@@ -22,7 +22,7 @@ from swarmlab.docker_api.system import server_version
 from swarmlab.docker_json.versions import PLATFORM, format_version, parse_version
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.grpc.socket_server import MAX_REQUEST_BYTES
-from swarmlab.edges.http_server import protocol_error
+from swarmlab.edges.http.server import protocol_error
 
 #: Limit of the first line and of each header, as Go's `net/http` has it. Commands send hundreds of ids in one line, and
 #: builds the logins of all registries in one header.

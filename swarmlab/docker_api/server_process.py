@@ -18,7 +18,7 @@ from swarmlab.docker_api.process import GatewayArguments, tls_context
 from swarmlab.docker_api.server import CALL_SECONDS, MAX_LINE_BYTES, DockerServer, error_response
 from swarmlab.docker_api.socket_handover import SocketHandover
 from swarmlab.edges.grpc.client import Client
-from swarmlab.edges.http_server import serve_http
+from swarmlab.edges.http.server import serve_http
 from swarmlab.process.message_socket import connect_owner
 from swarmlab.process.message_stream import MessageStream
 

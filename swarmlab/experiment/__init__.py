@@ -1,8 +1,7 @@
-"""Experiments: run workloads, compare strategies, and reproduce published results.
+"""Experiments: run workloads in simulated clusters, and compare strategies.
 
-Duty: single runs with their metrics (`simulate.py`, `runs.py`, `results.py`, `python_run.py`); comparisons of arms with
-paired seeds, verdicts and reports (`trial.py`, `comparison.py`, `statistics.py`); published experiments
-(`openb_experiment.py`).
+Duty: single runs with their metrics (`simulate.py`, `runs.py`, `results.py`, `python_run.py`), which `players` feed
+with a trace; comparisons with paired seeds and verdicts (`ab`); their `reports`; replays of recordings.
 Takes: workloads, clusters, names of strategies, seeds.
 Gives: results that depend only on the run's settings, not on the process or machine; verdicts with intervals.
 Never: places a task without a strategy that users can select.

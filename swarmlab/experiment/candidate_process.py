@@ -14,8 +14,8 @@ from pathlib import Path
 import msgspec
 
 from swarmlab import api
-from swarmlab.edges.plugin_process import PLUGIN_SERVER, CallLimits, PluginProcess
-from swarmlab.edges.plugin_wire import LARGEST_REQUEST, ForkRequest, WaitRequest
+from swarmlab.edges.plugins.plugin_process import PLUGIN_SERVER, CallLimits, PluginProcess
+from swarmlab.edges.plugins.plugin_wire import LARGEST_REQUEST, ForkRequest, WaitRequest
 from swarmlab.experiment.runs import CandidateLimits
 from swarmlab.plugin import Catalog
 from swarmlab.plugin.loading import has_other_packages, is_file, load_installed, may_be_replaced, split_spec
@@ -41,7 +41,7 @@ class ForkServer:
 
     def __init__(self, environment: Mapping[str, str]) -> None:
         flags = ("--installed",) if has_other_packages() else ()
-        program = Program(("-m", "swarmlab.edges.plugin_fork_server", *flags), environment=environment)
+        program = Program(("-m", "swarmlab.edges.plugins.plugin_fork_server", *flags), environment=environment)
         # Each packet is a whole request, so forks of this process can send theirs on the same connection.
         self._process = OwnedProcess(program.start, stop_seconds=STOP_SECONDS, kind=socket.SOCK_SEQPACKET)
 
@@ -94,7 +94,7 @@ def open_catalog(specs: Sequence[str], limits: CandidateLimits) -> Iterator[Cata
         yield load_installed()
         return
     if limits.confined:
-        from swarmlab.edges.confinement import check_confinement
+        from swarmlab.edges.plugins.confinement import check_confinement
 
         check_confinement()
     files = tuple(str(Path(split_spec(spec)[0]).absolute()) for spec in specs if is_file(spec))

@@ -19,11 +19,11 @@ from swarmlab.api.quantities import parse_duration
 from swarmlab.component.virtual_time import EPOCH
 from swarmlab.experiment.measures import ADVISORY, find_metric, parse_measures
 from swarmlab.experiment.placement_policy import Observation, PlacementPolicy, Scorer, columns_of, save_policy
+from swarmlab.experiment.players.trace_objects import node_of
 from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ESTIMATES, SAMPLE_COUNT, ClusterSample, resources_of
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate_trace
-from swarmlab.experiment.trace_objects import node_of
 from swarmlab.plugin import CallCancelled, Flags, Host, with_default_plugins
 from swarmlab.plugin.loading import load_installed
 from swarmlab.traces.sources import open_machines, open_trace

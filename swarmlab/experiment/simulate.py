@@ -18,7 +18,6 @@ from swarmlab import api
 from swarmlab.api.quantities import format_duration, parse_duration
 from swarmlab.component import Component, Effect, Event, Propose, TimerFired, derived_rng
 from swarmlab.component.virtual_time import EPOCH, LogLine
-from swarmlab.experiment.admission import find_rejected
 from swarmlab.experiment.candidate_process import open_catalog
 from swarmlab.experiment.job_metrics import (
     JOB_METRICS,
@@ -29,12 +28,13 @@ from swarmlab.experiment.job_metrics import (
     user_results,
     with_plugin_metrics,
 )
-from swarmlab.experiment.pool_player import PoolCluster, PoolPlayer, is_pool_run
+from swarmlab.experiment.players.admission import find_rejected
+from swarmlab.experiment.players.pool_player import PoolCluster, PoolPlayer, is_pool_run
+from swarmlab.experiment.players.trace_objects import node_of, task_spec
+from swarmlab.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD, TracePlayer
 from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ClusterSample, RunMetrics
 from swarmlab.experiment.runs import Interrupted, Run, RunResult
-from swarmlab.experiment.trace_objects import node_of, task_spec
-from swarmlab.experiment.trace_player import LONG_QUEUE, REPORT_PERIOD, TracePlayer
 from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.manager.scheduler import SchedulerColumns
 from swarmlab.manager.scheduler.view import SchedulerView

@@ -11,21 +11,18 @@ import grpc
 
 from swarmlab import api
 from swarmlab.component import derived_rng
-from swarmlab.daemon import Daemon, DaemonConfig, lab_service
+from swarmlab.daemon import Daemon, DaemonConfig
 from swarmlab.daemon.config import MetricsConfig, SchedulingConfig
-from swarmlab.daemon.event_log import EventLog
-from swarmlab.daemon.lab_service import LabService
 from swarmlab.daemon.manager_runner import ManagerRunner
-from swarmlab.daemon.page_source import page_source
 from swarmlab.daemon.process_context import StackedContext
 from swarmlab.daemon.relay_runner import RelayRunner
 from swarmlab.docker_api.process import DockerTcpConfig, GatewayProcess
 from swarmlab.edges.grpc import sockets
 from swarmlab.edges.grpc.handlers import service_handler
 from swarmlab.edges.grpc.socket_server import SocketServer
+from swarmlab.edges.http import MetricsServer
 from swarmlab.edges.loop_driver import LiveClock, new_seed
-from swarmlab.edges.plugin_process import PluginProcess
-from swarmlab.edges.prometheus import MetricsServer
+from swarmlab.edges.plugins.plugin_process import PluginProcess
 from swarmlab.edges.scratch import scratch_directory, socket_directory
 from swarmlab.local_cluster.earlier_state import mark_state, open_earlier_state
 from swarmlab.local_cluster.local_node import LocalNode, admission_changes, daemons_of
@@ -34,6 +31,10 @@ from swarmlab.metrics.registry import MetricsSnapshot
 from swarmlab.node.decision_core import Request
 from swarmlab.page import PageSource
 from swarmlab.plugin import Host
+from swarmlab.serving import lab_service
+from swarmlab.serving.event_log import EventLog
+from swarmlab.serving.lab_service import LabService
+from swarmlab.serving.page_source import page_source
 from swarmlab.store import EMPTY, CommitSubscription, Committed, Snapshot
 
 T = TypeVar("T")

@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping, Sequence
 from swarmlab import api
 from swarmlab.daemon import Daemon, DaemonConfig
 from swarmlab.daemon.config import resolve_addresses
-from swarmlab.daemon.event_log import EventLog
 from swarmlab.daemon.recovery import issue_credentials
 from swarmlab.daemon.relay_runner import RelayRunner
 from swarmlab.daemon.state_directory import StateDirectory
@@ -15,6 +14,7 @@ from swarmlab.edges.disk import has_raft_log
 from swarmlab.edges.tls.credentials import CertificateDirectory
 from swarmlab.manager.bootstrap import accepted_node
 from swarmlab.node import NodeRecord
+from swarmlab.serving.event_log import EventLog
 from swarmlab.store import Snapshot
 
 #: States of a daemon that has finished its start.

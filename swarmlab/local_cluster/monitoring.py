@@ -6,7 +6,7 @@ from swarmlab import api
 from swarmlab.daemon import Daemon
 from swarmlab.daemon.config import MetricsConfig
 from swarmlab.daemon.monitoring import metrics_server
-from swarmlab.edges.prometheus import MetricsServer, MetricsSource, ScrapeTarget, process_metrics, with_cluster
+from swarmlab.edges.http import MetricsServer, MetricsSource, ScrapeTarget, process_metrics, with_cluster
 from swarmlab.local_cluster.local_node import LocalNode, daemons_of
 from swarmlab.metrics.registry import MetricsSnapshot
 from swarmlab.page import PageSource

@@ -1,8 +1,8 @@
 """Catalogue of all metric series: their meaning, labels, and the processes that export them.
 
 Names begin with `swarmlab_`, except the usual ones of a process and two of SwarmKit. The exporter,
-docs/reference/prometheus-metrics.md, the dashboards and the alerts use this list. A series that is missing here cannot be exported.
-Label values form closed sets, or grow with the nodes and services of the cluster. No label is a task.
+docs/reference/prometheus-metrics.md, the dashboards and the alerts use this list. A series that is missing here cannot
+be exported. Label values form closed sets, or grow with the nodes and services of the cluster. No label is a task.
 
 A series with labels appears with its first value and then stays, also with the value 0. So `rate()` and `> 0` work, and
 an idle cluster has few series.

@@ -1,8 +1,12 @@
 """Old names of the plugin API. Each one still works and emits a DeprecationWarning."""
 
+import sys
 import warnings
 from collections.abc import Callable, Mapping
-from types import MappingProxyType
+from importlib import import_module
+from importlib.abc import Loader, MetaPathFinder
+from importlib.machinery import ModuleSpec
+from types import MappingProxyType, ModuleType
 from typing import Any, ClassVar
 
 #: {module: {old name: new name}} of exported names.
@@ -49,6 +53,26 @@ def serve_old_names(module: str, members: Mapping[str, Any]) -> Callable[[str], 
         return members[table[name]]
 
     return find
+
+
+def serve_old_modules(package: str, moved: Mapping[str, str]) -> None:
+    """Make modules of a package importable under their old names. `moved` is {old: new}, without `package`."""
+    sys.meta_path.append(_MovedModules({f"{package}.{old}": f"{package}.{new}" for old, new in moved.items()}))
+
+
+class _MovedModules(MetaPathFinder, Loader):
+    """Imports a module for its old name. Both names give the same object, so its classes exist once."""
+
+    def __init__(self, moved: Mapping[str, str]) -> None:
+        self._moved = moved
+
+    def find_spec(self, fullname: str, *_: object, **__: object) -> ModuleSpec | None:
+        return ModuleSpec(fullname, self) if fullname in self._moved else None
+
+    def exec_module(self, module: ModuleType) -> None:
+        old, new = module.__name__, self._moved[module.__name__]
+        _warn(old, new)
+        sys.modules[old] = import_module(new)
 
 
 class RenamedMembers:

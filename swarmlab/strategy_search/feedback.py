@@ -5,8 +5,8 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from swarmlab import api
-from swarmlab.experiment.comparison import MetricChange
-from swarmlab.experiment.trial import describe_change
+from swarmlab.experiment.ab.comparison import MetricChange
+from swarmlab.experiment.ab.trial import describe_change
 from swarmlab.strategy_search.judged_run import JudgedRun, WaitingKind
 from swarmlab.strategy_search.scoring import EQUAL, ScorePart
 

@@ -112,7 +112,7 @@ def is_scenario(workload: str) -> bool:
     if path.suffix not in (".yml", ".yaml") or workload.startswith("kubernetes:"):
         return False
     from swarmlab.traces.documents import is_kubernetes
-    from swarmlab.traces.formats import START
+    from swarmlab.traces.formats.detection import START
     from swarmlab.traces.text_files import read_text
 
     return not (path.is_file() and is_kubernetes(read_text(path, START)))
@@ -123,7 +123,7 @@ def as_pool(workload: str) -> str:
 
     A log stays as it is if it has the setting `per`, further sources, or steps that need single machines.
     """
-    from swarmlab.traces.formats import locate_trace
+    from swarmlab.traces.formats.detection import locate_trace
 
     (_, source), *rest = _split(workload)
     if any(joint == "+" or piece.partition(":")[0] in _STEPS_WITH_NODES for joint, piece in rest):
@@ -186,13 +186,13 @@ def _read_source(text: str, seed: int, place: int) -> Trace:
     path = path_of(text)
     word, sign, rest = text.partition(":")
     if word == SWARM:
-        from swarmlab.traces.docker_swarm import read_swarm
+        from swarmlab.traces.formats.docker_swarm import read_swarm
 
         return read_swarm(rest)
     if word in GENERATORS and not path:
         generator = GENERATORS[word]
         return generator.make(read_settings(rest, generator.settings, word), _derive_rng(seed, place, word))
-    from swarmlab.traces.formats import FORMATS, locate_trace, read_file
+    from swarmlab.traces.formats.detection import FORMATS, locate_trace, read_file
 
     named = bool(sign) and word in FORMATS and not path
     settings = ""

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from swarmlab_strategies.solver_process import stop_idle_solvers
+from swarmlab_strategies.optimal.solver_process import stop_idle_solvers
 
 
 @pytest.fixture

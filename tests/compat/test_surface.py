@@ -6,6 +6,7 @@
 import gzip
 import inspect
 import json
+import sys
 from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
@@ -15,7 +16,15 @@ import pytest
 
 from swarmlab.cli.commands import COMMANDS
 from swarmlab.cli.parser import Parser
-from swarmlab.plugin import hookspecs
+from swarmlab.plugin import Host, hookspecs
+
+#: The modules of `swarmlab_strategies` in 9a52a936. Strategies of users extend their classes.
+EARLIER_STRATEGY_MODULES = """
+affinity_model balanced batch_problem best_fit binpack cpsat dotproduct fgd fgd_evolved first_fit gpu_clustering
+gpu_packing kube kube_pods kube_scores lasting least_allocated leveling lifetimes make_room misplaced_tasks move_problem
+nilas node_load offers optimal optimal_moves random_ rebalance room_problem room_search score_columns share_prices
+solver_process solver_query spread typical_tasks usage_aware
+"""
 
 
 @pytest.fixture(params=["v1", "v2", "v3"])
@@ -68,6 +77,21 @@ def test_exported_names(surface: dict[str, Any]) -> None:
         for text in export_breaks(f"{module}.{name}", getattr(import_module(module), name), old)
     ]
     assert found == []
+
+
+@pytest.mark.parametrize("old", EARLIER_STRATEGY_MODULES.split())
+@pytest.mark.filterwarnings("ignore:swarmlab_strategies.* is deprecated:DeprecationWarning")
+def test_a_module_of_the_strategies_keeps_its_old_name(old: str) -> None:
+    module = import_module(f"swarmlab_strategies.{old}")
+    assert module is import_module(module.__name__)
+    assert Path(module.__file__).is_file()
+
+
+def test_a_strategy_is_one_class_under_both_names() -> None:
+    sys.modules.pop("swarmlab_strategies.offers", None)
+    with pytest.deprecated_call(match=r"use swarmlab_strategies\.gpu\.offers"):
+        from swarmlab_strategies.offers import OffersStrategy
+    assert type(Host.load("offers").strategy) is OffersStrategy
 
 
 def test_hooks(surface: dict[str, Any]) -> None:

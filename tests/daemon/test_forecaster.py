@@ -4,8 +4,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from swarmlab.daemon.lab_service import Forecaster
 from swarmlab.plugin import Host, reload_plugins
+from swarmlab.serving.lab_service import Forecaster
 from swarmlab.testing import SchedulerHarness, a_node
 
 FILE = """

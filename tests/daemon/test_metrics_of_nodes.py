@@ -13,7 +13,7 @@ from swarmlab.api import InvalidSpec, NodeRole, SwarmInitRequest, SwarmJoinReque
 from swarmlab.daemon import Daemon
 from swarmlab.daemon.config import MetricsConfig
 from swarmlab.daemon.monitoring import metrics_server
-from swarmlab.edges.prometheus import MetricsSource
+from swarmlab.edges.http import MetricsSource
 
 SHOWN = MetricsConfig(address="127.0.0.1:0")
 

@@ -12,8 +12,6 @@ from waiting import PATIENCE_SECONDS
 from swarmlab.api import HOUR, Instant, NodeRole, StateError, SwarmInitRequest
 from swarmlab.daemon import DaemonConfig
 from swarmlab.daemon.certificate_renewer import CertificateRenewer
-from swarmlab.daemon.event_log import EventLog
-from swarmlab.daemon.lab_service import LabService
 from swarmlab.daemon.manager_runner import ManagerMembership, ManagerRunner
 from swarmlab.daemon.new_swarm import first_member_start
 from swarmlab.daemon.process_context import ManagerContext, ManagerPart, ProcessContext
@@ -26,6 +24,8 @@ from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 from swarmlab.edges.tls.new_cluster import create_credentials
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.node import MemberStart
+from swarmlab.serving.event_log import EventLog
+from swarmlab.serving.lab_service import LabService
 
 NOW = LiveClock()
 #: A new swarm.

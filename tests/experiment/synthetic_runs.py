@@ -4,10 +4,10 @@ from collections.abc import Callable, Iterator, Sequence
 
 import numpy as np
 
+from swarmlab.experiment.ab.comparison import ComparisonRules
+from swarmlab.experiment.ab.trial import TrialPlan
 from swarmlab.experiment.backends import JobResult, RunJob
-from swarmlab.experiment.comparison import ComparisonRules
 from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
-from swarmlab.experiment.trial import TrialPlan
 
 METRICS = ("pending_seconds_p99", "allocation_cpu", "fragmentation_cpu", "fragmentation_memory", "moves", "restarts")
 

@@ -93,7 +93,7 @@ def test_a_system_without_landlock_refuses_confined_runs_alone(tmp_path: Path) -
     program = f"""
 import errno
 from msgspec.structs import replace
-from swarmlab.edges.linux_sandbox import ALLOW, FAIL, PROCESSORS, CallRule, filter_calls
+from swarmlab.edges.plugins.linux_sandbox import ALLOW, FAIL, PROCESSORS, CallRule, filter_calls
 from swarmlab.experiment.backends import RunJob, run_job
 from swarmlab.experiment.runs import CandidateLimits, Run
 for _, numbers in PROCESSORS.values():

@@ -17,7 +17,7 @@ import pytest
 import yaml
 
 from swarmlab.cli.main import build_call, main
-from swarmlab.experiment import markdown
+from swarmlab.experiment.reports import markdown
 
 ROOT = Path(__file__).resolve().parents[2]
 ACTION = ROOT / ".github/actions/swarmlab-ab"

@@ -25,7 +25,11 @@ HEAD = "job,arrival,lifetime,count,cpus"
 @pytest.fixture
 def fcfs(table):
     """Return the strategy of the manual that lets no job pass."""
-    [file] = [step for step in read_page(ROOT / "docs/laboratory/batch-jobs.md") if isinstance(step, DocFile) and step.name == "fcfs.py"]
+    [file] = [
+        step
+        for step in read_page(ROOT / "docs/laboratory/batch-jobs.md")
+        if isinstance(step, DocFile) and step.name == "fcfs.py"
+    ]
     return table(file.text, name=file.name)
 
 
@@ -245,7 +249,7 @@ def test_ends_are_noticed_within_a_second_also_in_a_long_trace(table):
 
 
 def test_the_limits_of_a_long_queue_are_noted(table, monkeypatch):
-    monkeypatch.setattr("swarmlab.experiment.trace_player.LONG_QUEUE", 2)
+    monkeypatch.setattr("swarmlab.experiment.players.trace_player.LONG_QUEUE", 2)
     monkeypatch.setattr("swarmlab.experiment.simulate.LONG_QUEUE", 2)
     result = run_workload(table("arrival,lifetime,count,cpus", "0,10,1,1", "0,50,4,1", "1000000,50,5,1"), "1x2cpu/1GiB")
     assert [note.partition(". ")[0].partition(";")[0] for note in result.notes] == [

@@ -1,4 +1,4 @@
-"""A machine that is set up as docs/own-cluster/several-machines.md says, and on which the commands of that page are typed."""
+"""A machine that is set up as docs/own-cluster/several-machines.md says, and on which its commands are typed."""
 
 import asyncio
 import os

@@ -1,4 +1,4 @@
-"""A cluster on five machines, the procedures of docs/own-cluster/several-machines.md for it, and the checks after each of them."""
+"""A cluster on five machines, the procedures of docs/own-cluster/several-machines.md, and the checks after each."""
 
 import asyncio
 import contextlib

@@ -1,7 +1,7 @@
 """What operators do to managers over the years, on real node processes. `make operations` runs it; it needs root.
 
-First each procedure of docs/own-cluster/several-machines.md is typed once. Then random operations follow for OPERATIONS_MINUTES. The seed
-determines the operations and their machines, but not who leads or how fast a process is.
+First each procedure of docs/own-cluster/several-machines.md is typed once. Then random operations follow for
+OPERATIONS_MINUTES. The seed determines the operations and their machines, but not who leads or how fast a process is.
 """
 
 import asyncio
@@ -17,7 +17,7 @@ import pytest
 from fleet.fleet_harness import lacks_hosts
 from fleet.manual_machine import ManualMachine
 from fleet.operated_cluster import ARCHIVE, OperatedCluster, operated_cluster
-from swarmlab.bench.hosts import NETWORK
+from swarmlab.bench.ports.hosts import NETWORK
 
 MINUTES = float(os.environ.get("OPERATIONS_MINUTES", "30"))
 #: Parts of a state directory that get lost.

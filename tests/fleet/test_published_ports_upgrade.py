@@ -13,7 +13,7 @@ from waiting import wait_until
 
 from fleet.earlier_release import unpack_release
 from fleet.fleet_harness import FleetHarness, FleetNode, lacks_hosts
-from swarmlab.bench.hosts import read_text
+from swarmlab.bench.ports.hosts import read_text
 
 #: Its relays have another protocol, and hold the sockets of the published ports themselves.
 RELEASE = "c5ae0875"

@@ -13,8 +13,8 @@ from board_reader import COMPOSE_FILE, OpenBoard, Prometheus, compose_prometheus
 from command_line import run_command
 
 from swarmlab.cli.laboratory import grafana_folder
-from swarmlab.experiment import openmetrics
 from swarmlab.experiment.measures import metric_info
+from swarmlab.experiment.reports import openmetrics
 
 SCENARIOS = GRAFANA.parent / "examples" / "scenarios"
 REJOIN = str(SCENARIOS / "rejoin.yml")

@@ -13,8 +13,15 @@ from interop.hosts import Hosts, tool, until
 from interop.steps import Steps
 from interop.swarmlab_host import SwarmlabHost
 
-from swarmlab.bench.hosts import NETWORK
-from swarmlab.bench.hosts_streams import FILE_SERVER, STREAM_SERVER, ServerAddresses, are_serving, transfer, write_files
+from swarmlab.bench.ports.hosts import NETWORK
+from swarmlab.bench.ports.hosts_streams import (
+    FILE_SERVER,
+    STREAM_SERVER,
+    ServerAddresses,
+    are_serving,
+    transfer,
+    write_files,
+)
 
 #: Length of the websocket, the events and the long poll.
 SECONDS = float(os.environ.get("LONG_POLL_SECONDS", "10"))

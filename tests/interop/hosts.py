@@ -13,8 +13,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Self
 
-from swarmlab.bench import hosts
-from swarmlab.bench.hosts import end_process, find_tool, kill_all, missing_tools, read_text, run_tool
+from swarmlab.bench.ports import hosts
+from swarmlab.bench.ports.hosts import end_process, find_tool, kill_all, missing_tools, read_text, run_tool
 
 end, tool, run = end_process, find_tool, run_tool
 #: Timeout for the start of an Engine, on a busy machine.

@@ -10,7 +10,7 @@ from interop.stock_swarm import IMAGE, QUICK, StockSwarm
 from swarmlab import api
 from swarmlab.agent.exec import LogOptions
 from swarmlab.edges.docker import Engine
-from swarmlab.traces.docker_swarm import read_swarm
+from swarmlab.traces.formats.docker_swarm import read_swarm
 
 pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("engines")]
 

@@ -26,7 +26,6 @@ from swarmlab.api import (
     seconds,
 )
 from swarmlab.cli.main import main
-from swarmlab.daemon.decision_feed import BATCH_SECONDS, DecisionFeed
 from swarmlab.edges.disk.recording import RecordingFile, frames_of
 from swarmlab.experiment.counterfactual import compute_counterfactual
 from swarmlab.experiment.replay import replay
@@ -42,6 +41,7 @@ from swarmlab.manager.recording.frames import (
     encode_frame,
 )
 from swarmlab.manager.recording.replayer import FrameReplayer
+from swarmlab.serving.decision_feed import BATCH_SECONDS, DecisionFeed
 from swarmlab.traces import ENDLESS
 from swarmlab.traces.sources import open_trace
 

@@ -8,7 +8,7 @@ import pytest
 from browser import open_page, start_browser
 from live_page import FAULTS
 
-from swarmlab.experiment.run_scenes import record_scenario
+from swarmlab.experiment.reports.run_scenes import record_scenario
 from swarmlab.experiment.runs import Run
 from swarmlab.page import Beat, Scene, StrategyPanel, page_html
 from swarmlab.page.scene import PageNode, PageService, Saying, SlotChange

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from swarmlab.api import MILLISECOND, SECOND, Duration, Instant, PluginError, UnknownPlugin
-from swarmlab.edges.plugin_process import PluginProcess
+from swarmlab.edges.plugins.plugin_process import PluginProcess
 from swarmlab.node.plugin_admin import PluginAdmin
 from swarmlab.plugin import FaultPolicy, Host, reload_plugins
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of

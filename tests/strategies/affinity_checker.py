@@ -1,6 +1,7 @@
 """Reference check of affinity terms: whether a batch satisfies the hard ones, and the cost of the others.
 
-It follows docs/own-cluster/affinity.md and docs/laboratory/shipped-strategies.md, and shares no code with the strategy under test.
+It follows docs/own-cluster/affinity.md and docs/laboratory/shipped-strategies.md, and shares no code with the strategy
+under test.
 """
 
 from collections.abc import Mapping, Sequence

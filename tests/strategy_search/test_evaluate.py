@@ -6,7 +6,7 @@ import pytest
 from command_line import run_command
 
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.traces.json_format import write_json
+from swarmlab.traces.formats.json_format import write_json
 from swarmlab.traces.sources import open_trace
 
 TASK = ("--cluster", "4x4cpu/8GiB", "--workload", "poisson:rate=1/s,tasks=12,lifetime=endless,cpu=1", "--jobs", "1")

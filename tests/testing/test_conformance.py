@@ -38,7 +38,7 @@ def broken(name: str, check: str) -> tuple[str, str]:
     return result.broken, result.case
 
 
-#: Tested with these clusters and five more in tests/strategies/test_fgd.py.
+#: Tested with these clusters and five more in tests/strategies/gpu/test_fgd.py.
 ELSEWHERE = {"fgd", "best-fit", "gpu-packing", "gpu-clustering"}
 
 

@@ -15,11 +15,11 @@ from hypothesis import strategies as st
 
 from swarmlab.api import HOUR, MINUTE, SECOND, InvalidSpec, Resources, generic_amount
 from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
-from swarmlab.traces.csv_format import write_csv
 from swarmlab.traces.distributions import LAWS
-from swarmlab.traces.formats import FORMATS
+from swarmlab.traces.formats.csv_format import write_csv
+from swarmlab.traces.formats.detection import FORMATS
+from swarmlab.traces.formats.json_format import write_json
 from swarmlab.traces.generators import GENERATORS
-from swarmlab.traces.json_format import write_json
 from swarmlab.traces.sources import open_machines, open_trace
 from swarmlab.traces.transforms import STEPS
 
@@ -306,7 +306,7 @@ import sys
 from swarmlab.traces.sources import open_machines, open_trace
 open_trace("poisson:tasks=5")
 open_machines("3x1cpu/1GiB")
-print([name for name in sys.modules if name.startswith(("swarmlab.edges", "swarmlab.traces.formats"))])
+print([name for name in sys.modules if name.startswith(("swarmlab.edges", "swarmlab.traces.formats.detection"))])
 """
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=False)
     assert (done.stdout, done.stderr) == ("[]\n", "")

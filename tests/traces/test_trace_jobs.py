@@ -8,8 +8,8 @@ import pytest
 
 from swarmlab.api import InvalidSpec
 from swarmlab.traces import Trace
-from swarmlab.traces.csv_format import write_csv
-from swarmlab.traces.json_format import write_json
+from swarmlab.traces.formats.csv_format import write_csv
+from swarmlab.traces.formats.json_format import write_json
 from swarmlab.traces.sources import open_trace
 
 S = 10**9

@@ -96,7 +96,7 @@ async def _clocks(client: Client) -> tuple[api.NodeClock, ...]:
 
 async def _metrics(status: api.LabStatus, nodes: Sequence[api.Node]) -> Mapping[str, bool]:
     """Return for each metrics endpoint, as host:port, whether it answers."""
-    from swarmlab.edges.prometheus.targets import cluster_targets
+    from swarmlab.edges.http.targets import cluster_targets
 
     own = [urlsplit(status.metrics).netloc] if status.metrics else []
     addresses = own + [target.address for target in cluster_targets(nodes)]

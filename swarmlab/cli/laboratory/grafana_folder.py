@@ -9,7 +9,7 @@ from swarmlab import api
 from swarmlab.cli.output.formats import print_line
 
 if TYPE_CHECKING:
-    from swarmlab.experiment.run_series import RunSeries
+    from swarmlab.experiment.reports.run_series import RunSeries
 
 COMPOSE_FILE = Path("docker-compose.monitoring.yml")
 _FOLDER = Path("grafana")

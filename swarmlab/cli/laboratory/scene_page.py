@@ -37,7 +37,7 @@ def show_page(scene: "Scene", options: argparse.Namespace) -> int:
 
 
 async def _serve(text: str) -> int:
-    from swarmlab.edges.prometheus.page_routes import serve_document
+    from swarmlab.edges.http.page_routes import serve_document
 
     stop = stop_event()
     async with serve_document(text) as url:

@@ -49,12 +49,12 @@ from swarmlab.api import (
     WorkerInfo,
     defaults,
 )
-from swarmlab.daemon.lab_service import lab_handler
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.grpc.cluster_server import user_services
 from swarmlab.edges.grpc.interceptor import AuthInterceptor
 from swarmlab.edges.grpc.log_publisher import is_selected, lines_of
 from swarmlab.edges.grpc.socket_server import SocketServer
+from swarmlab.serving.lab_service import lab_handler
 from swarmlab.store import CommitSubscription, Committed, ImmediateProposer, ProposalResult, Snapshot, Store
 
 T = TypeVar("T")

@@ -41,7 +41,6 @@ from swarmlab.component import (
     SetTimer,
     TimerFired,
 )
-from swarmlab.daemon.lab_service import lab_handler
 from swarmlab.edges.grpc.call_router import CallRouter
 from swarmlab.edges.grpc.cluster_server import ServerDependencies, cluster_server
 from swarmlab.edges.grpc.forwarding import Forwarder
@@ -55,6 +54,7 @@ from swarmlab.edges.tls.terminator import TlsTerminator
 from swarmlab.edges.tls.x509 import issue, make_request
 from swarmlab.manager.dispatcher import Dispatcher
 from swarmlab.node import JoinResult, MemberList, RaftMember, bootstrap_cluster
+from swarmlab.serving.lab_service import lab_handler
 from swarmlab.store import BecameLeader, Committed, ProposalResult
 
 MANAGER, WORKER = NodeRole.MANAGER, NodeRole.WORKER

@@ -21,8 +21,8 @@ from swarmlab.api import (
     TaskId,
     WorkerInfo,
 )
-from swarmlab.daemon import lab_service
 from swarmlab.edges.grpc.handlers import service_handler
+from swarmlab.serving import lab_service
 
 
 async def test_explain_takes_the_beginning_of_an_id(served):

@@ -64,7 +64,11 @@ def ab_arguments(parser: Parser) -> None:
     )
     parser.value("--first-seed", "N", "first seed (default 1)", count)
     parser.switch("--all-seeds", "run all seeds, even if the verdict is clear earlier")
-    parser.many("--metric", "NAME", "metric for the verdict; may be repeated (default: see docs/laboratory/compare-strategies.md)")
+    parser.many(
+        "--metric",
+        "NAME",
+        "metric for the verdict; may be repeated (default: see docs/laboratory/compare-strategies.md)",
+    )
     parser.many(
         "--gate",
         "BOUND",

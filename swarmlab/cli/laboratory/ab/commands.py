@@ -18,8 +18,7 @@ from swarmlab.cli.output.formats import output_file, plain, print_line, progress
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import labels, limits_of
 from swarmlab.edges.terminal import printable
-from swarmlab.experiment.backends import create_backend
-from swarmlab.experiment.comparison import (
+from swarmlab.experiment.ab.comparison import (
     BETTER,
     INCONCLUSIVE,
     SAME,
@@ -30,8 +29,11 @@ from swarmlab.experiment.comparison import (
     MetricChange,
     parse_gate,
 )
+from swarmlab.experiment.ab.sweep import SweepReport, SweepRow, runs_csv
+from swarmlab.experiment.ab.trial import Trial, TrialPlan, TrialReport, worst_verdict
+from swarmlab.experiment.backends import create_backend
 from swarmlab.experiment.measures import parse_measures
-from swarmlab.experiment.report_text import (
+from swarmlab.experiment.reports.report_text import (
     comparison_heading,
     describe_conditions,
     format_change,
@@ -40,12 +42,10 @@ from swarmlab.experiment.report_text import (
     reader_notes,
 )
 from swarmlab.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, NO_COST, Arm, CandidateLimits, Run, name_arms
-from swarmlab.experiment.sweep import SweepReport, SweepRow, runs_csv
-from swarmlab.experiment.trial import Trial, TrialPlan, TrialReport, worst_verdict
 from swarmlab.traces.sources import as_pool, is_recorded, is_scenario, open_machines, open_trace, window_length
 
 if TYPE_CHECKING:
-    from swarmlab.experiment.run_series import RunSeries
+    from swarmlab.experiment.reports.run_series import RunSeries
     from swarmlab.experiment.versions import CodeVersion
 
 #: Default cluster and workload: tasks of mixed sizes for ten minutes that just fit.
@@ -274,16 +274,16 @@ def _report_text(name: str, result: TrialReport | SweepReport, trials: Sequence[
         return json.dumps(plain(result), ensure_ascii=False, indent=2) + "\n"
     reports = [report.for_readers() for report in (result.reports if isinstance(result, SweepReport) else [result])]
     if name == "markdown":
-        from swarmlab.experiment.markdown import markdown_of_all
+        from swarmlab.experiment.reports.markdown import markdown_of_all
 
         return markdown_of_all(reports)
     if name == "junit":
-        from swarmlab.experiment.junit import junit_report
+        from swarmlab.experiment.reports.junit import junit_report
 
         return junit_report(*reports)
     outcomes = [{arm.name: trial.outcomes(arm.name) for arm in trial.plan.arms} for trial in trials]
-    from swarmlab.experiment.html_report import html_report, sweep_html
-    from swarmlab.experiment.run_scenes import trial_scene
+    from swarmlab.experiment.reports.html_report import html_report, sweep_html
+    from swarmlab.experiment.reports.run_scenes import trial_scene
 
     if isinstance(result, SweepReport):
         return sweep_html(result, outcomes)
@@ -294,7 +294,7 @@ def _report_text(name: str, result: TrialReport | SweepReport, trials: Sequence[
 
 def _series(report: TrialReport, trial: Trial, options: argparse.Namespace) -> "RunSeries":
     """Return the series of --openmetrics and --grafana."""
-    from swarmlab.experiment.openmetrics import comparison_series
+    from swarmlab.experiment.reports.openmetrics import comparison_series
 
     series = comparison_series(
         report.for_readers(),

@@ -125,7 +125,7 @@ async def live(options: argparse.Namespace) -> None:
 
 async def requests(options: argparse.Namespace) -> None:
     """Measure requests to a published port while tasks move, are updated and are lost."""
-    from swarmlab.bench import hosts_bench, request_bench
+    from swarmlab.bench.ports import hosts_bench, request_bench
 
     known: tuple[str, ...] = hosts_bench.EVENTS if options.hosts else request_bench.EVENTS
     if options.earlier:

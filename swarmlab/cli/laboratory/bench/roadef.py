@@ -16,7 +16,7 @@ from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags
 
 if TYPE_CHECKING:
-    from swarmlab.bench.roadef import SolverJob, SolverResult
+    from swarmlab.reproduce.roadef_runs import SolverJob, SolverResult
 
 
 def roadef(options: argparse.Namespace) -> Exit:
@@ -38,7 +38,7 @@ def _one(options: argparse.Namespace) -> Exit:
     import time
 
     started = time.monotonic()
-    from swarmlab.bench.roadef import best_known, solve_with_seeds
+    from swarmlab.reproduce.roadef_runs import best_known, solve_with_seeds
 
     instance = Path(options.instance)
     output = Path(options.output) if options.output else None
@@ -51,7 +51,7 @@ def _one(options: argparse.Namespace) -> Exit:
 
 def challenge(options: argparse.Namespace, tolerance: float | None = None) -> Exit:
     """Solve every instance of a folder; exit code 1 if a gap is larger than `tolerance`."""
-    from swarmlab.bench.roadef import best_known, challenge_jobs, reassign_all, relative_gap
+    from swarmlab.reproduce.roadef_runs import best_known, challenge_jobs, reassign_all, relative_gap
 
     folder = Path(options.data) if options.data else Path(os.environ.get("SWARMLAB_DATA", "../shared/data")) / "roadef"
     outputs = Path(options.output) if options.output else None
@@ -102,7 +102,7 @@ def _show_all(found: Sequence["SolverResult"], best: Mapping[str, int], output: 
 
 
 def _scaling(options: argparse.Namespace) -> Exit:
-    from swarmlab.bench.roadef import scaling
+    from swarmlab.reproduce.roadef_runs import scaling
 
     show_result({"bench": "roadef-scaling", **scaling(options.seed or 0)}, options.format)
     return Exit.OK
@@ -114,7 +114,7 @@ def _seeds(options: argparse.Namespace) -> int:
 
 
 def _job(options: argparse.Namespace, instance: Path, initial: Path, output: Path | None) -> "SolverJob":
-    from swarmlab.bench.roadef import SolverJob
+    from swarmlab.reproduce.roadef_runs import SolverJob
 
     files = {"instance": instance, "initial": initial, "output": output}
     return call_with_flags(SolverJob, options, rounds=options.iterations, **files)
@@ -122,7 +122,7 @@ def _job(options: argparse.Namespace, instance: Path, initial: Path, output: Pat
 
 def _document(found: "SolverResult", best: Mapping[str, int]) -> dict[str, Any]:
     """Return the result with its gap to the best known cost, without the thousands of numbers of the assignment."""
-    from swarmlab.bench.roadef import relative_gap
+    from swarmlab.reproduce.roadef_runs import relative_gap
 
     document = asdict(found)
     del document["assignment"]

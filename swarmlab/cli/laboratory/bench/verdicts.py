@@ -12,8 +12,8 @@ from swarmlab.cli.output.formats import progress_bar
 
 def verdicts(options: argparse.Namespace) -> None:
     """Run a strategy twice for each seed, and draw comparisons from the results."""
+    from swarmlab.experiment.ab.calibration import calibrate, run_pairs
     from swarmlab.experiment.backends import create_backend
-    from swarmlab.experiment.calibration import calibrate, run_pairs
     from swarmlab.experiment.runs import Run
     from swarmlab.plugin import Host
 

@@ -9,7 +9,7 @@ from swarmlab.cli.output.formats import print_line, progress_bar, show, show_dat
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import labels
 from swarmlab.experiment.measures import parse_measures
-from swarmlab.experiment.report_text import format_number
+from swarmlab.experiment.reports.report_text import format_number
 from swarmlab.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, NO_COST, Arm, CandidateLimits
 from swarmlab.strategy_search.evaluation import ALL, Evaluation, EvaluationTask
 from swarmlab.strategy_search.evaluation import evaluate as evaluate_candidate

@@ -16,7 +16,7 @@ from swarmlab.cli.output.formats import count_text, print_line, report_failures,
 from swarmlab.cli.output.table import Column
 
 if TYPE_CHECKING:
-    from swarmlab.experiment.openb_experiment import OpenbResult
+    from swarmlab.reproduce.openb_experiment import OpenbResult
 
 #: Default of $SWARMLAB_DATA: the folder with the public traces.
 DATA = Path("../shared/data")
@@ -67,15 +67,8 @@ COLUMNS: tuple[Column[PolicyResult], ...] = (
 
 def openb(options: argparse.Namespace) -> int:
     """Run the policies with each seed; exit code 1 if a mean or their order differs from the publication."""
-    from swarmlab.experiment.openb_experiment import (
-        FIRST_SEED,
-        POINTS,
-        POLICIES,
-        SEEDS,
-        policy_of,
-        published_allocation,
-    )
-    from swarmlab.traces.openb import read_machines, read_tasks
+    from swarmlab.reproduce.openb_experiment import FIRST_SEED, POINTS, POLICIES, SEEDS, policy_of, published_allocation
+    from swarmlab.traces.formats.openb import read_machines, read_tasks
 
     chosen = {name: POLICIES[name] for name in choose_parts("--policies", options.policies, POLICIES)}
     chosen |= {name: policy_of(name) for name in options.strategy}
@@ -160,7 +153,7 @@ def _print_bad_rows(bad: Sequence[object]) -> None:
 
 
 def _run(machines: Sequence[Any], tasks: Sequence[Any], which: tuple[str, int]) -> "OpenbResult":
-    from swarmlab.experiment.openb_experiment import run
+    from swarmlab.reproduce.openb_experiment import run
 
     return run(machines, tasks, *which)
 
@@ -168,7 +161,7 @@ def _run(machines: Sequence[Any], tasks: Sequence[Any], which: tuple[str, int]) 
 def _row(
     own: Sequence["OpenbResult"], first: Sequence["OpenbResult"], policy: Any, known: float | None, at: int
 ) -> PolicyResult:
-    from swarmlab.experiment.comparison import mean_interval
+    from swarmlab.experiment.ab.comparison import mean_interval
 
     values = [result.at(at) for result in own]
     leads = [value - result.at(at) for value, result in zip(values, first, strict=False)]
@@ -193,7 +186,7 @@ def _row(
 
 def _failures(rows: Sequence[PolicyResult], tolerance: float) -> list[str]:
     """Return the differences from the publication: means, and the order of the policies."""
-    from swarmlab.experiment.openb_experiment import SEEDS
+    from swarmlab.reproduce.openb_experiment import SEEDS
 
     compared = [row for row in rows if row.published is not None and row.difference is not None]
     found = [
@@ -210,7 +203,7 @@ def _failures(rows: Sequence[PolicyResult], tolerance: float) -> list[str]:
 
 
 def _format_lead(row: PolicyResult) -> str:
-    from swarmlab.experiment.report_text import format_mean
+    from swarmlab.experiment.reports.report_text import format_mean
 
     return format_mean(row.lead, row.lead_interval, sign="+")
 

@@ -10,7 +10,8 @@ from swarmlab.cli.laboratory.parallel import run_parallel
 from swarmlab.cli.laboratory.reproduce.commands import choose_tasks, find_data
 from swarmlab.cli.output.formats import output_file, print_line, report_failures, show, write_file
 from swarmlab.cli.output.table import Column
-from swarmlab.experiment.frontier import (
+from swarmlab.experiment.reports.report_text import format_mean
+from swarmlab.reproduce.frontier import (
     FRONTIER,
     FrontierRow,
     FrontierRule,
@@ -19,11 +20,10 @@ from swarmlab.experiment.frontier import (
     run_frontier,
     summarize_task,
 )
-from swarmlab.experiment.frontier_page import draw_unused_room, write_frontier_page
-from swarmlab.experiment.machine_bound import require_solver
-from swarmlab.experiment.openb_experiment import policy_of
-from swarmlab.experiment.report_text import format_mean
-from swarmlab.experiment.unused_room import UnusedRoom
+from swarmlab.reproduce.frontier_page import draw_unused_room, write_frontier_page
+from swarmlab.reproduce.machine_bound import require_solver
+from swarmlab.reproduce.openb_experiment import policy_of
+from swarmlab.reproduce.unused_room import UnusedRoom
 
 COLUMNS: tuple[Column[FrontierRow], ...] = (
     Column("TASK", lambda row: row.task),

@@ -11,7 +11,9 @@ from swarmlab.cli.laboratory.parallel import choose_parts, run_parallel
 from swarmlab.cli.laboratory.reproduce.commands import find_data
 from swarmlab.cli.output.formats import print_line, report_failures, show
 from swarmlab.cli.output.table import Column
-from swarmlab.experiment.queue_experiment import (
+from swarmlab.experiment.results import make_results_directory
+from swarmlab.experiment.runs import RunResult
+from swarmlab.reproduce.queue_experiment import (
     BATCH_RULES,
     GPU_RULES,
     PUBLISHED,
@@ -21,9 +23,7 @@ from swarmlab.experiment.queue_experiment import (
     run_batch_log,
     run_gpu_log,
 )
-from swarmlab.experiment.results import make_results_directory
-from swarmlab.experiment.runs import RunResult
-from swarmlab.traces.formats import locate_trace
+from swarmlab.traces.formats.detection import locate_trace
 
 #: {file in the public data: its nodes, if it has GPU jobs}
 _LOGS = {"kth-sp2.swf.gz": 0, "kth-sp2-no-ties.swf.gz": 0, "itp06.csv.gz": 16}

@@ -44,7 +44,7 @@ def run(options: argparse.Namespace) -> int:
     strategies = [options.strategy] if options.strategy else []
     parameters = labels("--set", options.set)
     if wants_page(options):
-        from swarmlab.experiment.run_scenes import record_scenario
+        from swarmlab.experiment.reports.run_scenes import record_scenario
         from swarmlab.experiment.runs import Run
 
         seed, limits = options.seed or 0, limits_of(options)

@@ -12,7 +12,7 @@ from swarmlab.cli.parser import Parser, span
 
 if TYPE_CHECKING:
     from swarmlab import api
-    from swarmlab.experiment.run_series import RunSeries
+    from swarmlab.experiment.reports.run_series import RunSeries
     from swarmlab.experiment.runs import RunResult
     from swarmlab.manager.virtual_cluster import VirtualCluster
     from swarmlab.metrics.arm_sample import ArmSample
@@ -128,7 +128,7 @@ class MetricsExport:
         """Write the series, once all arms have run. `logs` are the digests of their decisions."""
         from swarmlab.cli.laboratory.grafana_folder import store_run, write_lines
         from swarmlab.experiment.measures import ADVISORY
-        from swarmlab.experiment.run_series import START, RunSeries, unique_run_name, with_series
+        from swarmlab.experiment.reports.run_series import START, RunSeries, unique_run_name, with_series
         from swarmlab.metrics.arm_sample import arm_labels
 
         options, name = self._options, self._labels.get("run", self._run)

@@ -26,7 +26,7 @@ def show(options: argparse.Namespace) -> int:
     paths = [Path(text) for text in options.directories]
     runs = {str(path): load(path) for path in paths}
     if wants_page(options) and options.html and all(run.periods for run in runs.values()):
-        from swarmlab.experiment.html_report import jobs_html
+        from swarmlab.experiment.reports.html_report import jobs_html
 
         write_file("--html", Path(options.html), jobs_html(_by_strategy(runs)))
         print_line(f"written: {options.html}; open it in a browser")
@@ -49,7 +49,7 @@ def show(options: argparse.Namespace) -> int:
 
 
 def _play(runs: Mapping[str, "RunResult"], options: argparse.Namespace) -> int:
-    from swarmlab.experiment.run_scenes import record_runs
+    from swarmlab.experiment.reports.run_scenes import record_runs
 
     settings = {(run.run.workload, run.run.cluster, run.run.seed, run.run.horizon) for run in runs.values()}
     if len(settings) > 1:
@@ -65,7 +65,7 @@ def _play(runs: Mapping[str, "RunResult"], options: argparse.Namespace) -> int:
 
 def can_draw(wanted: bool | None = None) -> bool:
     """Return whether to draw plots. Without matplotlib, the tables are still shown, unless --plots was given."""
-    from swarmlab.experiment.plots import require_matplotlib
+    from swarmlab.experiment.reports.plots import require_matplotlib
 
     if wanted is False:
         return False
@@ -121,7 +121,7 @@ def _by_strategy(runs: Mapping[str, "RunResult"]) -> Mapping[str, "RunResult"]:
 
 def _draw(runs: Mapping[str, "RunResult"], folder: Path, picture: str) -> list[Path]:
     """Draw plots of all runs together, named after their strategies or else their folders, and return the files."""
-    from swarmlab.experiment import plots
+    from swarmlab.experiment.reports import plots
 
     drawn = _by_strategy({name: run for name, run in runs.items() if run.at})
     if not drawn:

@@ -14,7 +14,7 @@ from swarmlab.cli.output.table import Column
 if TYPE_CHECKING:
     from swarmlab.traces import Trace
     from swarmlab.traces.distributions import Setting
-    from swarmlab.traces.formats import TraceReader
+    from swarmlab.traces.formats.detection import TraceReader
     from swarmlab.traces.summary import CommonKind, ResourceDemand, Shape, Summary
 
 #: Maximum number of unreadable rows to list.
@@ -70,7 +70,7 @@ def _amount(resource: str, amount: float) -> str:
 def import_(options: argparse.Namespace) -> int:
     """Write the workload to the file."""
     if not options.workload:
-        from swarmlab.traces import formats
+        from swarmlab.traces.formats import detection as formats
 
         show_rows([(name, formats.find_reader(name)) for name in formats.FORMATS], FORMATS, output="table")
         print("\nswarm or swarm:ADDRESS reads a running Docker swarm.")
@@ -188,8 +188,8 @@ def _report(trace: "Trace", notes: Sequence[str] = ()) -> None:
 
 
 def _write(options: argparse.Namespace, strict: bool) -> int:
-    from swarmlab.traces.csv_format import write_csv, write_table
-    from swarmlab.traces.json_format import write_json
+    from swarmlab.traces.formats.csv_format import write_csv, write_table
+    from swarmlab.traces.formats.json_format import write_json
 
     path = Path(options.file)
     name = path.name.lower()

@@ -1,0 +1,311 @@
+"""Strategy `offers`: a place costs what its room could still have offered to the typical tasks.
+
+All amounts are thousandths of a device. The constants were chosen on openb's lists `default` and `cpu*` and on
+variations of `default`, with other seeds than those of `swarmlab reproduce`.
+"""
+
+from collections.abc import Sequence
+from operator import is_not
+
+import numpy as np
+
+from swarmlab.plugin import (
+    WHOLE,
+    ClusterView,
+    Flags,
+    Floats,
+    Group,
+    Ints,
+    NodeTable,
+    Scores,
+    ServiceId,
+    split_device_request,
+)
+
+from ..score_columns import build_scores
+from .share_prices import price_room
+from .typical_tasks import SizedTask, TypicalTask, TypicalTaskStrategy, Weights, find_patterns
+
+#: Weight of the room that typical tasks with one device lose, and of the room that those with several lose.
+NARROW_WEIGHT, WIDE_WEIGHT = 0.2, 0.05
+#: The price of room for a task is its scarcity to this power: all room of the cluster, divided by the room for it.
+SCARCITY_POWER = 1.5
+#: Weight of stranded devices: those without the CPU or memory that typical tasks need.
+STRANDED_WEIGHT = 1.5
+#: A gap has lost half its worth if the cluster has as many equal ones as this number of typical tasks would fit.
+HORIZON = 250.0
+#: Added to both sides of a scarcity, so that the last room for a task has a finite price.
+RESERVE = 2.0 * WHOLE
+#: Maximum number of shapes with one device, and with several; the rarer ones are left out.
+MOST_SHAPES = 16
+#: Maximum number of sets of constraints; tasks with rarer ones are left out.
+MOST_CONSTRAINTS = 64
+#: Maximum number of nodes whose tasks without a service are read for one plan.
+SAMPLED_NODES = 64
+#: Costs are compared with so many digits, and scores in so many steps. Then the lower id wins.
+DIGITS, SCORE_STEPS = 2, 10**9
+#: Every amount of room on a device.
+GAPS = np.arange(WHOLE + 1)
+
+
+class TypicalDemand:
+    """The typical tasks that use devices, as tables. Tasks with similar needs are merged into one shape.
+
+    Args:
+        weights: The typical tasks.
+        constraints: Their sets of constraints.
+        met: For each set, the nodes that meet it.
+    """
+
+    def __init__(self, weights: Weights, constraints: Sequence[tuple[str, ...]], met: Flags) -> None:
+        tasks = sorted(task for task in weights if task.amount) or [TypicalTask(0, WHOLE)]
+        count = np.array([weights.get(task, 1.0) for task in tasks])
+        cpu, memory = np.array([(task.nano_cpus, task.memory_bytes) for task in tasks], np.float64).T
+        width, depth = np.array([split_device_request(task.amount) for task in tasks]).T
+        by_depth = np.bincount(depth, count, WHOLE + 1)
+        #: Worth of each amount of room on a device.
+        self.worth = price_room({int(share): by_depth[share] for share in np.flatnonzero(by_depth[:WHOLE])})
+        #: For each amount of room, how many of the next `HORIZON` tasks would fit.
+        self.takers = HORIZON * np.cumsum(by_depth) / count.sum()
+        # A share that is free in the best packing still needs CPU and memory.
+        price = width * np.maximum(self.worth[depth], depth / 2)
+        shape = _merge(cpu / price, memory / price, width)
+        rows = {each: row for row, each in enumerate(constraints)}
+        total = int(shape.max()) + 1
+        cells = np.array([rows[task.constraints] for task in tasks]) * total + shape
+        demand = np.bincount(cells, count * price / (count * price).sum(), len(rows) * total).reshape(-1, total)
+        least = np.full((2, total), np.inf)
+        np.minimum.at(least[0], shape, cpu)
+        np.minimum.at(least[1], shape, memory)
+        cpu, memory, price, width = (
+            np.bincount(shape, count * column) / np.bincount(shape, count) for column in (cpu, memory, price, width)
+        )
+        narrow, wide = (_find_largest(demand.sum(axis=0) * part, MOST_SHAPES) for part in (width < 1.5, width > 1.5))
+        shapes, sets = np.concatenate([narrow, wide]), _find_largest(demand.sum(axis=1), MOST_CONSTRAINTS)
+        self._narrow = len(narrow)
+        #: [CPU or memory, shape]: the smallest need of its tasks.
+        self._least = least[:, shapes, None]
+        # 1 byte or nano-CPU for tasks that need none, and a little less than the need against rounding errors.
+        self._per_cpu, self._per_memory = ((1 + 1e-12) / np.maximum(need[shapes, None], 1) for need in (cpu, memory))
+        self._price, self._width = price[shapes, None], np.round(width[wide, None])
+        #: [set of constraints, node]: 1 if the node meets them.
+        self.met = met[sets].astype(np.float64)
+        #: The different columns of `met`, and which one each node has.
+        self.patterns, self.kinds = find_patterns(met[sets])
+        #: [set of constraints, shape]: share of all demand, times the weight of the shape.
+        self.weight = demand[sets][:, shapes] * np.where(width[shapes] > 1.5, WIDE_WEIGHT, NARROW_WEIGHT)
+        usual = demand.sum(axis=0)[narrow]
+        self._usual = usual / usual.sum() if len(narrow) else usual
+
+    def find_offers(self, cpu: Ints, memory: Ints, worth: Floats, idle: Ints) -> Floats:
+        """Return [shape, node]: what tasks of one shape could fill, on nodes with this free CPU, memory and devices."""
+        # Convert once: numpy would do it for each shape.
+        cpus, size, whole = cpu.astype(np.float64), memory.astype(np.float64), idle.astype(np.float64)
+        offers: Floats = self._per_cpu * cpus
+        np.minimum(offers, self._per_memory * size, out=offers)
+        offers *= (cpus >= self._least[0]) & (size >= self._least[1])
+        offers *= self._price
+        narrow, wide = offers[: self._narrow], offers[self._narrow :]
+        np.minimum(narrow, worth, out=narrow)
+        np.minimum(wide, np.floor(whole / self._width) * (WHOLE * self._width), out=wide)
+        return offers
+
+    def find_stranded(self, offers: Floats, worth: Floats) -> Floats:
+        """Return the stranded worth of each node. It is near 0 until most tasks lack CPU or memory there."""
+        lacking = self._usual.sum() - self._usual @ offers[: self._narrow] / np.maximum(worth, 1e-9)
+        stranded: Floats = worth * np.square(np.square(np.square(lacking)))
+        return stranded
+
+
+def _merge(cpu: Floats, memory: Floats, width: Ints) -> Ints:
+    """Return the shape of each task, from its needs for a thousandth of a device.
+
+    Tasks with one device have one shape within a factor of 2. Wider ones fit on few nodes, so their steps are finer.
+    """
+    steps = np.where(width > 1, 4, 1)
+    cpu_step, memory_step = ((steps * np.log2(1 + need)).astype(np.int64) for need in (cpu, memory))
+    return np.unique((np.minimum(width, 1 << 20) * 256 + cpu_step) * 256 + memory_step, return_inverse=True)[1]
+
+
+def _find_largest(values: Floats, count: int) -> Ints:
+    """Return the indices of the largest values above 0, at most `count`."""
+    return np.argsort(-values, kind="stable")[: min(count, int(np.count_nonzero(values)))]
+
+
+class NodeOffers:
+    """What each node offers to a typical demand. `update` computes only the nodes that changed."""
+
+    def __init__(self, demand: TypicalDemand, devices: int) -> None:
+        self.demand = demand
+        nodes = demand.met.shape[1]
+        #: Free amounts that the other fields were computed from. Nodes that accept no tasks have no free devices.
+        self._cpu, self._memory = np.zeros(nodes, np.int64), np.zeros(nodes, np.int64)
+        self.free = np.zeros((devices, nodes), np.int64)
+        self._worth, self._idle, self._stranded = np.zeros(nodes), np.zeros(nodes, np.int64), np.zeros(nodes)
+        self._offers = np.zeros((demand.weight.shape[1], nodes))
+        #: [set of constraints, shape]: sum of the offers. They are rounded, so that the order of updates has no effect.
+        self._supply = np.zeros(demand.weight.shape)
+        #: Number of devices with each amount of room.
+        self._gaps = np.bincount(self.free.ravel(), minlength=WHOLE + 1)
+        #: Nodes with the same number are equal, so one of them is priced. Most large clusters have many idle ones.
+        self._class = np.arange(nodes)
+
+    def update(self, cpu: Ints, memory: Ints, free: Ints) -> None:
+        """Take the free amounts of all nodes; those of devices are between 0 and 1000."""
+        changed = ((cpu != self._cpu) | (memory != self._memory) | (free != self.free).any(axis=0)).nonzero()[0]
+        now = free[:, changed]
+        self._gaps += np.bincount(now.ravel(), minlength=WHOLE + 1)
+        self._gaps -= np.bincount(self.free[:, changed].ravel(), minlength=WHOLE + 1)
+        self._cpu, self._memory, self.free = cpu, memory, free
+        worth = self._worth[changed] = self.demand.worth[now].sum(axis=0)
+        idle = self._idle[changed] = (now == WHOLE).sum(axis=0)
+        offers = self.demand.find_offers(cpu[changed], memory[changed], worth, idle)
+        self._supply += self.demand.met[:, changed] @ (offers.round() - self._offers[:, changed].round()).T
+        self._offers[:, changed] = offers
+        self._stranded[changed] = self.demand.find_stranded(offers, worth)
+        self._class[changed] = changed
+        if 2 * len(changed) > len(cpu):
+            keys = np.vstack([cpu, memory, self.demand.kinds, free])
+            order = np.lexsort(keys)
+            differs = np.diff(keys[:, order], prepend=-1).any(axis=0)
+            self._class[order] = len(cpu) + differs.cumsum()
+
+    def price_gaps(self, share: int) -> Floats:
+        """Return the cost of a share on a device with each amount of room; infinite if it does not fit.
+
+        It is the worth of the gap that the share takes, minus that of the gap that it leaves. A gap is worth less if
+        many equal ones wait for the same tasks.
+        """
+        worth, takers = self.demand.worth, self.demand.takers
+        taken = worth * takers / np.maximum(takers + self._gaps, 1e-9)
+        taken[WHOLE] = WHOLE
+        left = worth * takers / (takers + self._gaps + 1)
+        cost = np.full(WHOLE + 1, np.inf)
+        cost[share:] = np.round(taken[share:] - left[:-share], DIGITS)
+        return cost
+
+    def price_nodes(self, task: TypicalTask | SizedTask) -> tuple[Ints, Floats]:
+        """Return the nodes that have room for a task, and the cost of each."""
+        demand = self.demand
+        width, depth = split_device_request(task.amount) if task.amount else (0, WHOLE)
+        fits = (self._cpu >= task.nano_cpus) & (self._memory >= task.memory_bytes)
+        if depth == WHOLE:
+            fitting = (fits & (self._idle >= width)).nonzero()[0]
+            nodes, same = self._choose_distinct(fitting)
+            cost, worth, idle = np.zeros(len(nodes)), self._worth[nodes] - width * WHOLE, self._idle[nodes] - width
+        else:
+            # One minimum finds the cheapest device of each node, and of equal ones the tightest.
+            costs = self.price_gaps(depth)
+            order = np.append(np.argsort(costs, kind="stable"), 0)
+            rank = np.empty(WHOLE + 1, np.int64)
+            rank[order[:-1]] = GAPS
+            gap = order[rank[self.free].min(axis=0, initial=WHOLE + 1)]
+            fitting = (fits & (gap >= depth)).nonzero()[0]
+            nodes, same = self._choose_distinct(fitting)
+            gap = gap[nodes]
+            cost, idle = costs[gap], self._idle[nodes] - (gap == WHOLE)
+            worth = self._worth[nodes] - demand.worth[gap] + demand.worth[gap - depth]
+        after = demand.find_offers(
+            self._cpu[nodes] - task.nano_cpus, self._memory[nodes] - task.memory_bytes, worth, idle
+        )
+        cost += STRANDED_WEIGHT * (demand.find_stranded(after, worth) - self._stranded[nodes])
+        scarcity = (self._worth.sum() + RESERVE) / (self._supply + RESERVE)
+        price = (demand.weight * scarcity**SCARCITY_POWER).T @ demand.patterns
+        cost += np.einsum("ij,ij->j", price.take(demand.kinds[nodes], 1), self._offers.take(nodes, 1) - after)
+        return fitting, cost.round(DIGITS)[same]
+
+    def _choose_distinct(self, nodes: Ints) -> tuple[Ints, Ints]:
+        """Return one of the nodes for each class, and for each node the place of its class among them."""
+        classes = self._class[nodes]
+        table = np.empty(2 * len(self._class) + 1, np.int64)
+        table[classes] = nodes
+        distinct = nodes[table[classes] == nodes]
+        table[self._class[distinct]] = np.arange(len(distinct))
+        return distinct, table[classes]
+
+
+class OffersStrategy(TypicalTaskStrategy):
+    """Prefers the node and the device where a task costs the typical tasks the least room. For shared GPUs.
+
+    The cost of a place has three parts:
+
+    * Device: the worth of the gap that a share takes, minus that of the gap that it leaves. The worth comes from the
+      best packing of all typical shares (`price_room`).
+    * Offers: what each typical task could fill on the node before, minus after. Room counts more for a task that has
+      little of it in the whole cluster, as one with eight devices or one that needs a certain model.
+    * Stranded devices: those that are left without the CPU or memory that typical tasks need.
+
+    score = 1 / (1 + (cost - lowest cost) / 1000). The lower id wins a tie. Nodes where this kind of task failed five
+    times in five minutes come last. Spread preferences come before the score.
+
+    Args:
+        family: Device family: "gpu" stands for the kinds gpu_0, gpu_1 and so on.
+        typical: Typical tasks, "CPUS/THOUSANDTHS/MIB=WEIGHT" separated by commas: "3.152/810/5600=1047,8/1000=104";
+            empty: the running and pending tasks. Constraints follow the request: "8/1000 & node.labels.model==T4 = 12".
+    """
+
+    name = "offers"
+    aim = "pack"
+    counts_memory = True
+
+    def __init__(self, family: str = "gpu", typical: str = "") -> None:
+        super().__init__(family, typical)
+        self._offers = NodeOffers(TypicalDemand({}, [()], np.ones((1, 0), np.bool_)), 0)
+        #: Columns of the nodes that `_offers` was updated with.
+        self._columns: tuple[Ints | Flags, ...] = ()
+
+    def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
+        """Return a score that is higher the less room the typical tasks lose with one task of the group in place."""
+        self._prepare(group, view)
+        fitting, cost = self._find_offers(nodes).price_nodes(self._task_of(group))
+        scores = np.zeros(len(nodes))
+        scores[fitting] = WHOLE / (WHOLE + cost - cost.min(initial=np.inf))
+        return build_scores(scores, group, view, SCORE_STEPS)
+
+    def formula(self) -> str:
+        source = "given" if self._typical_parameter is not None else "learned"
+        return (
+            f"1 / (1 + (cost - lowest cost) / 1000), where cost is the room that typical tasks ({source}) lose, in "
+            f"thousandths of {self._family}; room that is scarce for a task counts more"
+        )
+
+    def _weights_of(self, groups: Sequence[Group], view: ClusterView) -> Weights:
+        """Add the running tasks without a service, estimated from those of some nodes."""
+        weights, nodes = super()._weights_of(groups, view), view.nodes
+        if self._typical_parameter is not None:
+            return weights
+        others = int(nodes.tasks.sum()) + sum(group.count for group in groups) - sum(weights.values())
+        used = np.flatnonzero(nodes.tasks).tolist() if others > 0 else []
+        sample = [
+            task.reservation
+            for node in used[:: 1 + len(used) // SAMPLED_NODES]
+            for task in view.tasks_on(nodes.ids[node], ServiceId(""))
+            if task.active
+        ]
+        found = dict(weights)
+        for wanted in sample:
+            task = SizedTask(wanted.nano_cpus, wanted.devices.get(self._family, 0), (), wanted.memory_bytes)
+            found[task] = found.get(task, 0.0) + others / len(sample)
+        return found
+
+    def _on_typical(self, weights: Weights, constraints: Sequence[tuple[str, ...]], met: Flags) -> None:
+        self._offers, self._columns = NodeOffers(TypicalDemand(weights, constraints, met), len(self._offers.free)), ()
+
+    def _choose_device(self, group: Group, view: ClusterView, node: int) -> int:
+        offers = self._find_offers(view.nodes)
+        free = offers.free[:, node]
+        return int(np.lexsort((free, offers.price_gaps(group.reservation.devices[self._family])[free]))[0])
+
+    def _find_offers(self, nodes: NodeTable) -> NodeOffers:
+        columns = cpu, memory, free, ready = (
+            nodes.cpu_free,
+            nodes.memory_free,
+            nodes.devices_free(self._family),
+            nodes.ready,
+        )
+        if not self._columns or any(map(is_not, columns, self._columns)):
+            if len(free) != len(self._offers.free):
+                self._offers = NodeOffers(self._offers.demand, len(free))
+            self._offers.update(cpu, memory, np.maximum(np.minimum(free, WHOLE * ready), 0))
+            self._columns = columns
+        return self._offers

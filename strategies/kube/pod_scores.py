@@ -1,0 +1,226 @@
+"""Scores of the nodes for a task group, as Kubernetes scores them for a pod.
+
+Kubernetes scores some properties of pods that services do not have. These labels of services add them:
+
+    swarmlab.kube.requests   THOUSANDTHS_OF_A_CORE/BYTES that NodeResourcesFit scores in place of the reservations
+    swarmlab.kube.spread     soft spread constraints, KEY=MAX_SKEW,... with the key `node` for single nodes; or none
+    swarmlab.kube.images     the image of each container, separated by commas
+
+A node label `image.NAME` has the size of an image that the node has. A weighted affinity term about a node label
+`taint.NAME` is a taint that the task should avoid.
+"""
+
+from collections.abc import Callable
+from typing import TypeAlias
+
+import numpy as np
+
+from swarmlab.plugin import (
+    ClusterView,
+    Flags,
+    Floats,
+    Group,
+    Ints,
+    NodeTable,
+    PluginError,
+    ResolvedTerm,
+    ServiceId,
+    Term,
+)
+
+from . import score_plugins as kube_scores
+from .score_plugins import MIB, MOST, SpreadConstraint
+
+REQUESTS, SPREAD, IMAGES = "swarmlab.kube.requests", "swarmlab.kube.spread", "swarmlab.kube.images"
+IMAGE, TAINT = "node.labels.image.", "node.labels.taint."
+#: Key whose domains are single nodes.
+HOST = "node.id"
+#: Nano-CPUs in a thousandth of a core.
+MILLI = 10**6
+
+#: Thousandths of a core, and bytes.
+Requests: TypeAlias = tuple[int, int]
+#: Requests that NodeResourcesFit assumes where a task has none.
+DEFAULT_REQUESTS: Requests = (100, 200 * MIB)
+#: Returns the scores for (requested, allocatable), each with a row for CPU and one for memory.
+FitFunction: TypeAlias = Callable[[Ints, Ints], Ints]
+
+
+class PodScores:
+    """Scores of the nodes for the next task of a group. They change as its tasks are placed.
+
+    Args:
+        group: The group.
+        view: The cluster.
+        additions: What NodeResourcesFit adds to the reservations on each node, a row for CPU and one for memory.
+        fit: The scoring strategy of NodeResourcesFit.
+        zone: Key of the zones.
+        scores_change: Whether NodeResourcesBalancedAllocation scores the change that the task makes.
+    """
+
+    def __init__(
+        self, group: Group, view: ClusterView, additions: Ints, fit: FitFunction, zone: str, *, scores_change: bool
+    ) -> None:
+        nodes = view.nodes
+        self._fit_function, self._scores_change = fit, scores_change
+        self._need, self._assumed_need = np.array([real_requests(group), scored_requests(group)], np.int64)[:, :, None]
+        cpu_used = -((nodes.cpu_free - nodes.cpu_total) // MILLI)
+        self._requested = np.stack((cpu_used, nodes.memory_total - nodes.memory_free))
+        self._assumed_requested = self._requested + additions
+        self._allocatable = np.stack((nodes.cpu_total // MILLI, nodes.memory_total))
+        #: Number of tasks that `add_task` placed on each node.
+        self._placed = [0] * len(nodes)
+        #: For each such number: the scores of NodeResourcesFit and NodeResourcesBalancedAllocation.
+        self._levels = [self._score_resources(0)]
+        self._fit, self._balance = self._levels[0].copy()
+
+        self._tasks = nodes.tasks_of(group.service).copy()
+        self._constraints, self._optional = _spread_constraints(group, view, zone)
+        self._selected = _selected_nodes(group, view)
+        images = [image for image in group.labels.get(IMAGES, "").split(",") if image]
+        sizes = [_image_sizes(image, nodes) for image in images]
+        self._images = kube_scores.image_locality(sizes, len(images)) if images else None
+        self._read_terms(group, view)
+
+    def by_plugin(self, feasible: Flags) -> dict[str, Ints]:
+        """Return {plugin: score of each node}. `feasible`: nodes with room. Plugins that skip the task are missing."""
+        found = {"NodeResourcesFit": self._fit}
+        found["TaintToleration"] = MOST - kube_scores.share_of_highest(self._taints, feasible)
+        if self._preferred is not None:
+            found["NodeAffinity"] = kube_scores.share_of_highest(self._preferred, feasible)
+        if self._attraction is not None:
+            found["InterPodAffinity"] = kube_scores.share_of_range(self._attraction, feasible)
+        if self._constraints:
+            found["PodTopologySpread"] = kube_scores.topology_spread(
+                self._constraints, self._tasks, feasible, self._selected, optional=self._optional
+            )
+        if self._need.any():
+            found["NodeResourcesBalancedAllocation"] = self._balance
+        if self._images is not None:
+            found["ImageLocality"] = self._images
+        return found
+
+    def add_task(self, node: int) -> None:
+        """Place a task on the node. Scores for affinity terms about tasks do not change."""
+        self._tasks[node] += 1
+        self._placed[node] += 1
+        level = self._placed[node]
+        if level == len(self._levels):
+            self._levels.append(self._score_resources(level))
+        self._fit[node], self._balance[node] = self._levels[level][:, node]
+
+    def _score_resources(self, placed: int) -> Ints:
+        """Return the scores that depend only on the requests on a node, if `placed` tasks are already on each."""
+        fit = self._fit_function(self._assumed_requested + (placed + 1) * self._assumed_need, self._allocatable)
+        before, after = (self._requested + number * self._need for number in (placed, placed + 1))
+        balance = kube_scores.balance(after, self._allocatable)
+        if self._scores_change:
+            balance = kube_scores.balance_change(kube_scores.balance(before, self._allocatable), balance)
+        return np.stack((fit, balance))
+
+    def _read_terms(self, group: Group, view: ClusterView) -> None:
+        """Add up the weighted affinity terms. Of a term with several choices, the first one counts."""
+        self._taints = np.zeros(len(view.nodes), np.int64)
+        preferred: list[Floats] = []
+        attraction: list[Floats] = []
+        for resolved in view.binding_terms(group):
+            term = resolved.term
+            if term.is_about_tasks:
+                attraction += _attraction(resolved, group, view.nodes)
+            elif term.hard:
+                continue
+            elif term.node.startswith(TAINT):
+                self._taints += ~view.holds(term)
+            else:
+                preferred.append(np.where(view.holds(term), term.weight, 0.0))
+        self._preferred = np.sum(preferred, axis=0) if preferred else None
+        self._attraction = np.sum(attraction, axis=0) if attraction else None
+
+
+def real_requests(group: Group) -> Requests:
+    """Return the reservations of a task."""
+    return -(-group.reservation.nano_cpus // MILLI), group.reservation.memory_bytes
+
+
+def scored_requests(group: Group) -> Requests:
+    """Return the requests of a task that NodeResourcesFit scores: it assumes some where a task has none."""
+    text = group.labels.get(REQUESTS, "")
+    if text:
+        cpu, _, memory = text.partition("/")
+        return _parse_whole(cpu, REQUESTS, text), _parse_whole(memory, REQUESTS, text)
+    real_cpu, real_memory = real_requests(group)
+    return real_cpu or DEFAULT_REQUESTS[0], real_memory or DEFAULT_REQUESTS[1]
+
+
+def _attraction(resolved: ResolvedTerm, group: Group, nodes: NodeTable) -> list[Floats]:
+    """Return what a term about tasks adds to each node, for the running tasks in the domain of the node."""
+    term = resolved.term
+    weight = -term.weight if term.avoid else term.weight
+    parts: list[tuple[ServiceId, float]] = []
+    if resolved.owner == group.service and not term.hard:
+        parts += [(service, weight) for service in resolved.aims]
+    if group.service in resolved.aims and not (term.hard and term.avoid):
+        # Running tasks also attract the new one by their own terms. A hard one counts 1.
+        parts.append((resolved.owner, 1.0 if term.hard else weight))
+    return [weight * _tasks_in_domain(service, term.domain, nodes) for service, weight in parts]
+
+
+def _tasks_in_domain(service: ServiceId, key: str, nodes: NodeTable) -> Floats:
+    """Return the tasks of the service in the domain of each node; 0 for nodes without the label."""
+    tasks = nodes.tasks_of(service).astype(np.float64)
+    if key == HOST:
+        return tasks
+    codes, values = nodes.domain(key)
+    sums = np.bincount(codes, tasks, len(values)).astype(np.float64)
+    sums[[value == "" for value in values]] = 0.0
+    return sums[codes]
+
+
+def _spread_constraints(group: Group, view: ClusterView, zone: str) -> tuple[list[SpreadConstraint], bool]:
+    """Return the soft spread constraints of the group, and whether nodes may lack their labels."""
+    text = group.labels.get(SPREAD, "")
+    if text:
+        return [_constraint(key, skew, view.nodes) for key, skew in _parse_spread(text)], False
+    if group.preferences:
+        return [_constraint(key, 1, view.nodes) for key in (*group.preferences, HOST)], False
+    service = view.services.get(group.service)
+    if service is None or service.mode != "replicated":
+        return [], True
+    return [_constraint(HOST, 3, view.nodes), _constraint(zone, 5, view.nodes)], True
+
+
+def _constraint(key: str, max_skew: int, nodes: NodeTable) -> SpreadConstraint:
+    if key in (HOST, "node.hostname"):
+        return SpreadConstraint(None, np.ones(len(nodes), np.bool_), max_skew)
+    codes, values = nodes.domain(key)
+    return SpreadConstraint(codes, np.array([value != "" for value in values], np.bool_)[codes], max_skew)
+
+
+def _selected_nodes(group: Group, view: ClusterView) -> Flags:
+    """Return the nodes that the constraints of the group allow. Taints do not count."""
+    found = np.ones(len(view.nodes), np.bool_)
+    for constraint in group.constraints:
+        if not constraint.startswith(TAINT):
+            found &= view.holds(Term(node=constraint, avoid=False))
+    return found
+
+
+def _image_sizes(image: str, nodes: NodeTable) -> Ints:
+    """Return the size of the image on each node; 0 where it is missing."""
+    codes, values = nodes.domain(f"{IMAGE}{image}")
+    return np.array([_parse_whole(value or "0", f"{IMAGE}{image}", value) for value in values], np.int64)[codes]
+
+
+def _parse_spread(text: str) -> list[tuple[str, int]]:
+    """Return the (key, maximum skew) pairs of the label SPREAD."""
+    pairs = [] if text == "none" else [part.rpartition("=") for part in text.split(",")]
+    return [
+        (HOST if key == "node" else f"node.labels.{key}", _parse_whole(skew, SPREAD, text)) for key, _, skew in pairs
+    ]
+
+
+def _parse_whole(number: str, label: str, value: str) -> int:
+    if not (number.isascii() and number.isdecimal() and len(number) < 19):
+        wanted = {REQUESTS: "THOUSANDTHS_OF_A_CORE/BYTES", SPREAD: "KEY=MAX_SKEW,... or none"}.get(label, "bytes")
+        raise PluginError("kube", "", f"the label {label} is {value!r}, wanted {wanted}")
+    return int(number)

@@ -1,0 +1,196 @@
+"""Strategy `kube`: the nodes that kube-scheduler chooses with its default profile."""
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab.plugin import (
+    ClusterView,
+    Flags,
+    Floats,
+    Group,
+    Ints,
+    NodeTable,
+    Placement,
+    Plan,
+    PluginError,
+    Scores,
+    ServiceId,
+    ServiceView,
+    Strategy,
+    merge_scores,
+    read_only,
+)
+
+from . import score_plugins as kube_scores
+from .pod_scores import REQUESTS, FitFunction, PodScores, Requests, real_requests, scored_requests
+
+#: Weight of each score plugin in the default profile.
+WEIGHTS = {
+    "TaintToleration": 3,
+    "NodeAffinity": 2,
+    "NodeResourcesFit": 1,
+    "PodTopologySpread": 2,
+    "InterPodAffinity": 2,
+    "NodeResourcesBalancedAllocation": 1,
+    "ImageLocality": 1,
+}
+#: Highest total.
+HIGHEST = kube_scores.MOST * sum(WEIGHTS.values())
+#: First version of Kubernetes that scores the change of the balance.
+BALANCE_CHANGE = (1, 36)
+
+
+class Kube(Strategy):
+    """Chooses the nodes that kube-scheduler would, with the plugins, weights and integers of its default profile.
+
+    total = 3 x TaintToleration + 2 x (NodeAffinity + PodTopologySpread + InterPodAffinity) + NodeResourcesFit +
+    NodeResourcesBalancedAllocation + ImageLocality, each from 0 to 100. Tasks are placed one by one. Of several best
+    nodes, one is drawn by the seed of the run. The scores of score plugins are added to total / 1200.
+
+    Source: Kubernetes 1.37, `pkg/scheduler`, with `percentageOfNodesToScore: 100`.
+
+    Args:
+        zone: Node label whose values are the zones.
+        version: Version of Kubernetes. Before 1.36, NodeResourcesBalancedAllocation has another formula.
+        fit: Scoring strategy of NodeResourcesFit: LeastAllocated, MostAllocated or RequestedToCapacityRatio.
+        shape: For RequestedToCapacityRatio: "PERCENT=SCORE,...", with scores from 0 to 10.
+    """
+
+    name = "kube"
+    aim = "spread"
+
+    def __init__(
+        self, zone: str = "zone", version: str = "1.37", fit: str = "LeastAllocated", shape: str = "0=0,100=10"
+    ) -> None:
+        fits: dict[str, FitFunction] = {
+            "LeastAllocated": kube_scores.least_allocated,
+            "MostAllocated": kube_scores.most_allocated,
+            "RequestedToCapacityRatio": partial(kube_scores.requested_to_capacity_ratio, shape=_parse_shape(shape)),
+        }
+        if fit not in fits:
+            raise PluginError(self.name, "", f"fit is {fit!r}, wanted one of {', '.join(fits)}")
+        self._fit = fits[fit]
+        self._scores_change = _parse_version(version) >= BALANCE_CHANGE
+        self._zone = zone if zone.startswith(("node.", "engine.")) else f"node.labels.{zone}"
+        #: Services of the latest view, and what NodeResourcesFit adds to the reservations of a task of some.
+        self._additions: tuple[Mapping[ServiceId, ServiceView] | None, dict[ServiceId, Requests]] = (None, {})
+        #: {(service, spec version, label): the same}
+        self._known_additions: dict[tuple[ServiceId, int, str], Requests] = {}
+
+    def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
+        """Return a plan that places one task after the other."""
+        return self._in_turn(groups, view, self._place_group)
+
+    def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
+        """Return the total of each node, divided by the highest possible one; 0 for nodes without room."""
+        feasible = view.capacity(group) > 0
+        if not feasible.any():
+            return Scores(read_only(np.zeros(len(nodes))))
+        return Scores(read_only(np.where(feasible, _total(self.pod_scores(group, view), feasible), 0) / HIGHEST))
+
+    def rank(self, group: Group, view: ClusterView) -> Floats:
+        """Return the negated scores that decide."""
+        # The strategy scores affinity terms as Kubernetes does, so the scores of swarmlab for them do not count.
+        affinity = tuple({f"{resolved.plugin}: " for resolved in view.binding_terms(group)})
+        parts = [part for part in view.score_parts(group) if not part.plugin.startswith(affinity)]
+        return -merge_scores(parts, len(view.nodes))
+
+    def formula(self) -> str:
+        return f"({' + '.join(f'{weight} x {plugin}' for plugin, weight in WEIGHTS.items())}) / {HIGHEST}"
+
+    def _place_group(self, group: Group, view: ClusterView) -> Placement | None:
+        counts = np.zeros(len(view.nodes), np.int64)
+        one = replace(group, count=1)
+        if group.count > 1 and self._is_independent(group, one, view):
+            room, scores = view.capacity(group).copy(), self.pod_scores(group, view)
+            for _ in range(min(group.count, int(room.sum()))):
+                feasible = room > 0
+                chosen = _draw_best(_total(scores, feasible), feasible, view)
+                scores.add_task(chosen)
+                counts[chosen] += 1
+                room[chosen] -= 1
+            return Placement.of(group.id, counts) if counts.any() else None
+        for _ in range(group.count):
+            feasible = view.capacity(one) > 0
+            if not feasible.any():
+                break
+            chosen = _draw_best(-self.rank(one, view), feasible, view)
+            counts[chosen] += 1
+            if group.count > 1:
+                view = view.after(Placement(group.id, np.array([chosen]), np.ones(1, np.int64)))
+        return Placement.of(group.id, counts) if counts.any() else None
+
+    def _is_independent(self, group: Group, one: Group, view: ClusterView) -> bool:
+        """Return whether a placed task changes nothing but its node's room and the scores of `PodScores`."""
+        if any(resolved.term.is_about_tasks for resolved in view.binding_terms(group)):
+            return False
+        if any(part.plugin != self.name for part in view.score_parts(one)):
+            return False
+        # Limits on several nodes together are divided among them: then fewer nodes have room for many tasks.
+        return np.array_equal(view.capacity(group) > 0, view.capacity(one) > 0)
+
+    def pod_scores(self, group: Group, view: ClusterView) -> PodScores:
+        """Return the scores of the nodes for the next task of the group, by plugin."""
+        if self._additions[0] is not view.services:
+            # All branches of a view share its services.
+            self._additions = view.services, self._find_additions(view)
+        additions = np.zeros((2, len(view.nodes)), np.int64)
+        for service, addition in self._additions[1].items():
+            additions += np.outer(addition, view.nodes.tasks_of(service))
+        return PodScores(group, view, additions, self._fit, self._zone, scores_change=self._scores_change)
+
+    def _find_additions(self, view: ClusterView) -> dict[ServiceId, Requests]:
+        """Return what NodeResourcesFit adds to the reservations of a task, for the services that lack some."""
+        before, self._known_additions = self._known_additions, {}
+        found = {}
+        for service in view.services.values():
+            key = (service.id, service.spec_version, service.labels.get(REQUESTS, ""))
+            addition = before.get(key)
+            if addition is None:
+                group = view.group_of(service.id)
+                (cpu, memory), (real_cpu, real_memory) = scored_requests(group), real_requests(group)
+                addition = (cpu - real_cpu, memory - real_memory)
+            self._known_additions[key] = addition
+            if any(addition):
+                found[service.id] = addition
+        return found
+
+
+def _total(scores: PodScores, feasible: Flags) -> Ints:
+    total = np.zeros(len(feasible), np.int64)
+    for plugin, values in scores.by_plugin(feasible).items():
+        total += WEIGHTS[plugin] * values
+    return total
+
+
+def _draw_best(scores: Ints | Floats, feasible: Flags, view: ClusterView) -> int:
+    """Return one of the feasible nodes with the highest score."""
+    usable = np.flatnonzero(feasible)
+    scores = scores[usable]
+    best = usable[scores == scores.max()]
+    return int(best[view.rng.randrange(len(best))])
+
+
+def _parse_version(text: str) -> tuple[int, ...]:
+    numbers = text.removeprefix("v").split(".")
+    if len(numbers) < 2 or not all(number.isascii() and number.isdecimal() for number in numbers[:2]):
+        raise PluginError(Kube.name, "", f"version is {text!r}, wanted a version of Kubernetes such as 1.35")
+    return int(numbers[0]), int(numbers[1])
+
+
+def _parse_shape(text: str) -> Ints:
+    """Return the score from 0 to 100 for each percentage in use."""
+    points = []
+    for part in text.split(","):
+        percent, _, score = (word.strip() for word in part.partition("="))
+        if not (percent.isdecimal() and score.isdecimal() and int(percent) <= 100 and int(score) <= 10):
+            raise PluginError(
+                Kube.name, "", f"shape has {part!r}, wanted PERCENT=SCORE, from 0 to 100 and from 0 to 10"
+            )
+        points.append((int(percent), 10 * int(score)))
+    if points != sorted(dict(points).items()):
+        raise PluginError(Kube.name, "", f"shape is {text!r}, wanted ascending percentages")
+    return kube_scores.interpolate(points)

@@ -1,0 +1,42 @@
+"""Strategy `nilas`: the node whose last task is expected to end no earlier than the new one."""
+
+import numpy as np
+
+from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Strategy
+
+from ..best_fit import BestFit
+from ..score_columns import build_scores
+from .lifetimes import ForecastCache, expected_seconds
+
+#: First second of each step of the temporal cost.
+STEPS = 3600 * np.array([0, 0.5, 1, 1.5, 2, 3, 4, 6, 12, 24, 168])
+
+
+class Nilas(Strategy):
+    """Prefers nodes whose expected end the task delays least, in steps from 30 minutes on; then as `best-fit`.
+
+    A node ends with its last task. The remaining run time of each task is estimated again for each decision, from its
+    age, by the forecast of `lasting`. Nodes where this kind of task failed five times in five minutes come last.
+
+    Source: "non-invasive lifetime-aware scoring" of Ling et al., "LAVA", MLSys 2025.
+    """
+
+    name = "nilas"
+    aim = "pack"
+
+    def __init__(self) -> None:
+        self._best_fit = BestFit()
+        self._forecasts = ForecastCache()
+
+    def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
+        """Return scores by the step of the delay, and within a step by the free resources."""
+        forecast = self._forecasts.of(view)
+        own = expected_seconds(forecast.running_of(group))
+        ends = np.where(nodes.tasks > forecast.counts, own, 0.0)
+        np.maximum.at(ends, forecast.nodes, expected_seconds(forecast.running))
+        step = np.searchsorted(STEPS, np.maximum(own - ends, 0), side="right")
+        fit = self._best_fit.score(group, nodes, view).values
+        return build_scores((len(STEPS) - step + fit) / len(STEPS), group, view)
+
+    def formula(self) -> str:
+        return "least first: step of (expected run time - longest remaining run time on the node), then as best-fit"

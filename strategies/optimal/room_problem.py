@@ -1,0 +1,181 @@
+"""Room for waiting tasks as a problem for CP-SAT: how many tasks of each service each node has in the end.
+
+It minimises the waiting tasks without room, then the moves. It adds up the reservations of each node, and knows no
+affinity and no single devices. So every plan that is possible fits into the model: its bounds hold. Whether a plan of
+the model is possible, the view decides.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+
+from swarmlab.plugin import ClusterView, Group, Ints, Move, Moves, Placement, Plan, TaskView
+
+from ..rebalance.leveling import capacity_for
+from ..rebalance.node_load import free_resources
+from ..score_columns import resource_columns
+from .batch_problem import rows_by_port
+from .cpsat import create_goal
+from .room_search import RoomSearch, fixed_refusals, room_reason
+
+#: Number of moves of a service to the same node that may have room at once.
+FEW = 8
+
+
+class RoomProblem:
+    """The problem for some waiting groups. `search` has the tasks that may move, and the best plan so far."""
+
+    def __init__(self, view: ClusterView, waiting: Sequence[Group], search: RoomSearch) -> None:
+        self._view, self._waiting = view, waiting
+        nodes = view.nodes
+        self._moving = list(search.movable.values())
+        #: The tasks that may leave, a list for each node, by row.
+        self._tasks: list[list[Sequence[TaskView]]] = [
+            [search.movable_tasks(group.service, place) for place in range(len(nodes))] for group in self._moving
+        ]
+        self._here: list[Ints] = [np.array([len(tasks) for tasks in row], np.int64) for row in self._tasks]
+        self._groups = [*self._moving, *waiting]
+        self._counts = [*(int(here.sum()) for here in self._here), *(group.count for group in waiting)]
+        self._room = list(self._rooms())
+
+    def request(self, search: RoomSearch) -> dict[str, Any]:
+        """Return the problem for `cpsat.solve`. It starts with the moves of the search."""
+        places = range(len(self._view.nodes))
+        amounts = [self._amounts(group) for group in self._groups]
+        kinds = sorted({kind for own in amounts for kind in own})
+        free = {kind: self._free(kind) for kind in kinds}
+        for here, own in zip(self._here, amounts, strict=False):
+            for kind, need in own.items():
+                free[kind] = free[kind] + here * need
+        return {
+            "count": self._counts,
+            "totals": [([row], count) for row, count in enumerate(self._counts)],
+            "room": [room.tolist() for room in self._room],
+            "need": [[own.get(kind, 0) for kind in kinds] for own in amounts],
+            "free": [[int(free[kind][place]) for kind in kinds] for place in places],
+            "limits": [(sharing, [1] * len(places)) for sharing in rows_by_port(self._groups)],
+            "goals": [
+                self._tasks_without_room(),
+                self._arrivals("moves", [np.zeros(len(places), np.int64)] * len(self._moving)),
+                # Of equal plans, one whose moves need not wait for each other is more often possible.
+                self._arrivals("moves that wait", [self._capacity(group) for group in self._moving]),
+            ],
+            "start": self._start(search),
+        }
+
+    def plan_of(self, counts: Sequence[Sequence[int]]) -> tuple[Move, ...] | None:
+        """Return the moves of an answer, in an order in which each has room; None if the view refuses the result."""
+        view, ids = self._view, self._view.nodes.ids
+        left: list[tuple[Group, TaskView, int]] = []
+        arriving = self._arriving(counts)
+        for row, group in enumerate(self._moving):
+            change = np.array(counts[row]) - self._here[row]
+            targets = np.repeat(np.arange(len(ids)), np.maximum(change, 0)).tolist()
+            leaving = [task for at, tasks in enumerate(self._tasks[row]) for task in tasks[: max(0, -int(change[at]))]]
+            left += [(group, task, target) for task, target in zip(leaving, targets, strict=True)]
+        moves: tuple[Move, ...] = ()
+        branch = view
+        while left:
+            later = []
+            for group, task, target in left:
+                if capacity_for(branch, group, branch.ranks(group))[target] > 0:
+                    moves = (*moves, Move(task.id, ids[target], _reason(view, task, arriving)))
+                    branch = branch.after(Moves(moves=moves[-1:]))
+                else:
+                    later.append((group, task, target))
+            if len(later) == len(left):
+                return None
+            left = later
+        rows = range(len(self._moving), len(self._groups))
+        placements = [Placement.of(self._groups[row].id, np.array(counts[row], np.int64)) for row in rows]
+        why = branch.why_infeasible(Plan(tuple(one for one in placements if len(one.nodes))))
+        return moves if why is None else None
+
+    def missing(self, counts: Sequence[Sequence[int]]) -> tuple[int, ...]:
+        """Return the tasks without room, for each waiting group."""
+        rows = range(len(self._moving), len(self._groups))
+        return tuple(self._counts[row] - sum(counts[row]) for row in rows)
+
+    def _arriving(self, counts: Sequence[Sequence[int]]) -> dict[int, str]:
+        """Return {node: the service that gets its room}: a waiting one if there is any."""
+        found: dict[int, str] = {}
+        for row, group in reversed(list(enumerate(self._groups))):
+            before = self._here[row] if row < len(self._here) else 0
+            for place in np.flatnonzero(np.array(counts[row]) > before).tolist():
+                found.setdefault(place, group.service_name)
+        return found
+
+    def _rooms(self) -> Iterator[Ints]:
+        """Yield the most tasks of each row on each node."""
+        nodes = self._view.nodes
+        for row, group in enumerate(self._groups):
+            moving = row < len(self._moving)
+            room = np.where(fixed_refusals(self._view, group), 0, self._counts[row]).astype(np.int64)
+            staying = nodes.tasks_of(group.service).astype(np.int64)
+            if moving:
+                room[nodes.suspect] = 0
+                staying -= self._here[row]
+            if group.max_replicas:
+                room = np.minimum(room, np.maximum(group.max_replicas - staying, 0))
+            yield np.maximum(room, self._here[row]) if moving else room
+
+    def _amounts(self, group: Group) -> dict[str, int]:
+        """Return {kind: what a task reserves}. A single device counts as a part of its family."""
+        nodes = self._view.nodes
+        family_of = {kind: family for family, kinds in nodes.device_families.items() for kind in kinds}
+        found: dict[str, int] = {}
+        for kind, _, _, need in resource_columns(group, nodes):
+            if need:
+                kind = family_of.get(kind, kind)
+                found[kind] = found.get(kind, 0) + need
+        return found
+
+    def _free(self, kind: str) -> Ints:
+        nodes = self._view.nodes
+        if kind in nodes.device_families:
+            return nodes.family_free(kind)
+        return free_resources(nodes, kind)
+
+    def _capacity(self, group: Group) -> Ints:
+        """Return how many tasks of the service each node has room for now."""
+        return self._view.capacity(self._view.group_of(group.service, FEW))
+
+    def _cells(self, rows: Iterable[int]) -> Iterator[tuple[int, int]]:
+        return ((row, place) for row in rows for place in np.flatnonzero(self._room[row]).tolist())
+
+    def _tasks_without_room(self) -> dict[str, Any]:
+        """Goal: waiting tasks without room. A running one without room is worse than all of them together."""
+        moving = len(self._moving)
+        weights = [1 + sum(self._counts[moving:]) if row < moving else 1 for row in range(len(self._groups))]
+        total = sum(weight * count for weight, count in zip(weights, self._counts, strict=True))
+        linear = [(row, place, -weights[row]) for row, place in self._cells(range(len(self._groups)))]
+        return create_goal("tasks without room", least=0, constant=total, linear=linear)
+
+    def _arrivals(self, name: str, free: Sequence[Ints]) -> dict[str, Any]:
+        """Goal: moving tasks that arrive on a node, without the first ones, as many as `free` says."""
+        costs: list[Any] = [
+            (1, "over", int(self._here[row][place] + free[row][place]), [], [(row, place, 1)])
+            for row, place in self._cells(range(len(self._moving)))
+        ]
+        return create_goal(name, least=0, costs=costs)
+
+    def _start(self, search: RoomSearch) -> list[list[int]]:
+        """Return the numbers after the moves of the search."""
+        counts = [here.copy() for here in self._here]
+        rows = {group.service: row for row, group in enumerate(self._moving)}
+        nodes = self._view.nodes
+        for move in search.moves:
+            task = self._view.task(move.task)
+            assert task is not None, f"the plan moves the task {move.task}, which is gone"
+            for node, change in ((task.node_id, -1), (move.to, 1)):
+                place = nodes.index(node)
+                assert place is not None, f"the plan has a move from or to {node}, which is no node"
+                counts[rows[task.service]][place] += change
+        return [row.tolist() for row in (*counts, *(search.placed_tasks(group) for group in self._waiting))]
+
+
+def _reason(view: ClusterView, task: TaskView, arriving: Mapping[int, str]) -> str:
+    place = view.nodes.index(task.node_id)
+    assert place is not None, f"task {task.id} is on {task.node_id}, which is no node"
+    return room_reason(view.nodes.hostnames[place], arriving.get(place, ""))

@@ -1,0 +1,167 @@
+"""Clients of `bench requests --hosts`, in a process of their own: a new connection for each request, at a fixed rate.
+
+`connection_load.py tcp|udp|vanishing HOST:PORT,... RATE TIMEOUT`
+
+They ask the addresses in turn, whatever the answers are, until their owner sends a message. Then they send a list of
+all requests, which `swarmlab.bench.ports.outages` reads. The module imports little of swarmlab, so that it starts
+quickly.
+"""
+
+import json
+import os
+import resource
+import select
+import socket
+import struct
+import sys
+import time
+from collections import deque
+from collections.abc import Sequence
+from errno import EINPROGRESS
+from itertools import cycle
+
+from swarmlab.process.message_socket import MessageSocket, connect_owner
+
+REQUEST = b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+END = b"\r\n\r\nok\n"
+#: Reason of a request without an answer in time.
+NO_ANSWER = "no answer"
+#: Longest time between two checks of the time limits.
+_PAUSE = 0.05
+#: Requests that are sent before answers are received. There are more only if this process is too slow for the rate.
+_SENT_AT_ONCE = 100
+#: Ports of UDP clients at each of their addresses.
+_FIRST_PORT, _PORTS = 10_000, 50_000
+#: Closes a socket with a reset.
+_RESET = struct.pack("ii", 1, 0)
+
+
+class OpenRequest:
+    """A request without an answer."""
+
+    __slots__ = ("address", "connection", "due", "is_sent", "received")
+
+    def __init__(self, connection: socket.socket, address: str, due: float) -> None:
+        self.connection = connection
+        self.address = address
+        #: When it had to be sent. The latency counts from here.
+        self.due = due
+        self.is_sent = False
+        self.received = b""
+
+
+class ConnectionLoad:
+    """Requests at a fixed rate.
+
+    Args:
+        kind: `tcp`; `udp`: each request comes from an address and port that no other one has; `vanishing`: clients of
+            TCP reset the connection as soon as they have sent the request.
+        addresses: HOST:PORT of each node.
+        rate: Requests per second in total.
+        timeout: Seconds after which a request without an answer has failed.
+    """
+
+    def __init__(self, kind: str, addresses: Sequence[str], rate: float, timeout: float) -> None:
+        self._is_udp, self._is_vanishing = kind == "udp", kind == "vanishing"
+        self._targets = cycle([(address, split_address(address)) for address in addresses])
+        self._rate, self._timeout = rate, timeout
+        self._epoll = select.epoll()
+        self._open: dict[int, OpenRequest] = {}
+        #: All requests, the oldest first. Some have an answer already.
+        self._pending: deque[OpenRequest] = deque()
+        self._sent = 0
+        #: When it was due, when it ended, the address, and the reason of a failure, of each request that has ended.
+        self._ended: list[tuple[float, float, str, str]] = []
+
+    def run(self, owner: int) -> list[tuple[float, float, str, str]]:
+        """Send requests until the file `owner` is readable. Return all of them when they have ended."""
+        self._epoll.register(owner, select.EPOLLIN)
+        start, is_over = time.monotonic(), False
+        while not is_over or self._open:
+            now = time.monotonic()
+            for _ in range(0 if is_over else _SENT_AT_ONCE):
+                if (due := start + self._sent / self._rate) > now:
+                    break
+                self._send(due)
+            self._expire(now)
+            next_due = start + self._sent / self._rate - time.monotonic()
+            for file, _ in self._epoll.poll(_PAUSE if is_over else max(0.0, min(next_due, _PAUSE))):
+                if file == owner:
+                    is_over = True
+                    self._epoll.unregister(owner)
+                else:
+                    self._on_ready(self._open[file])
+        return self._ended
+
+    def _send(self, due: float) -> None:
+        address, target = next(self._targets)
+        number = self._sent
+        self._sent += 1
+        try:
+            connection = socket.socket(socket.AF_INET, socket.SOCK_DGRAM if self._is_udp else socket.SOCK_STREAM)
+        except OSError as refusal:  # Too many requests wait for an answer.
+            self._ended.append((due, time.monotonic(), address, os.strerror(refusal.errno or 0)))
+            return
+        connection.setblocking(False)
+        if self._is_udp:
+            host, port = divmod(number, _PORTS)
+            connection.bind((f"127.0.1.{host + 1}", _FIRST_PORT + port))
+        request = OpenRequest(connection, address, due)
+        self._open[connection.fileno()] = request
+        self._pending.append(request)
+        self._epoll.register(connection, select.EPOLLOUT)
+        if (error := connection.connect_ex(target)) not in (0, EINPROGRESS):
+            self._finish(request, os.strerror(error))
+
+    def _on_ready(self, request: OpenRequest) -> None:
+        try:
+            if not request.is_sent:
+                request.connection.send(REQUEST)
+                request.is_sent = True
+                if self._is_vanishing:
+                    request.connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET)
+                    self._finish(request)
+                    return
+                self._epoll.modify(request.connection, select.EPOLLIN)
+                return
+            data = request.connection.recv(4096)
+        except OSError as error:
+            self._finish(request, os.strerror(error.errno or 0))
+            return
+        request.received += data
+        if request.received.endswith(END):
+            self._finish(request)
+        elif not data:
+            self._finish(request, "closed without an answer")
+
+    def _expire(self, now: float) -> None:
+        pending = self._pending
+        while pending and (pending[0].connection.fileno() < 0 or pending[0].due + self._timeout <= now):
+            request = pending.popleft()
+            if request.connection.fileno() >= 0:
+                self._finish(request, NO_ANSWER)
+
+    def _finish(self, request: OpenRequest, failure: str = "") -> None:
+        self._ended.append((request.due, time.monotonic(), request.address, failure))
+        del self._open[request.connection.fileno()]
+        request.connection.close()
+
+
+def split_address(address: str) -> tuple[str, int]:
+    """Return the host and port of HOST:PORT."""
+    host, _, port = address.rpartition(":")
+    return host, int(port)
+
+
+def main() -> None:
+    """Run the load of the arguments."""
+    kind, addresses, rate, timeout = sys.argv[1:]
+    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    owner = connect_owner()
+    found = ConnectionLoad(kind, addresses.split(","), float(rate), float(timeout)).run(owner.fileno())
+    MessageSocket(owner).send(json.dumps(found).encode())
+
+
+if __name__ == "__main__":
+    main()

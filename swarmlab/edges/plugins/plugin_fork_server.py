@@ -1,0 +1,128 @@
+"""Starts plugin servers in milliseconds: a process that has imported everything forks for each of them.
+
+`python -m swarmlab.edges.plugins.plugin_fork_server`: the process and its forks end with the laboratory. It has never
+seen a workload, so its forks cannot either. With `--installed`, it prepares for strategies of installed packages.
+"""
+
+import gc
+
+if __name__ == "__main__":
+    gc.disable()  # Until `main`: imports create no garbage.
+
+import os
+import resource
+import signal
+import socket
+import sys
+import time
+import traceback
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import numpy as np
+
+from swarmlab.edges.plugins.confinement import confine, keep_apart, prepare_confinement
+from swarmlab.edges.plugins.plugin_server import PluginServer, default_memory
+from swarmlab.edges.plugins.plugin_wire import LARGEST_REQUEST, ForkRequest, WaitRequest, members_of, types_of
+from swarmlab.plugin import Group, Placement, Strategy
+from swarmlab.plugin.loading import load_installed
+from swarmlab.process.message_socket import connect_owner
+
+
+def main() -> None:
+    """Fork plugin servers until the laboratory ends."""
+    _prepare_forks()
+    gc.freeze()  # A collection in a fork would write to all objects, and so copy all memory.
+    gc.set_threshold(20_000, 10, 10)  # As for each command.
+    gc.enable()
+    control = connect_owner()
+    #: {process: exit code, once it has ended}
+    processes: dict[int, int | None] = {}
+    while True:
+        data, descriptors, _, _ = socket.recv_fds(control, LARGEST_REQUEST, 2)
+        if not data:
+            break
+        request: Any = msgspec.json.decode(data, type=ForkRequest | WaitRequest)
+        if isinstance(request, ForkRequest):
+            answer: int | None = os.fork()
+            if not answer:
+                control.close()
+                os.close(descriptors[0])
+                _serve(request, descriptors[1])
+            os.close(descriptors[1])
+            processes[answer or 0] = None
+        else:
+            answer = _wait(request, processes)
+        with socket.socket(fileno=descriptors[0]) as reply, suppress(BrokenPipeError):
+            reply.send(msgspec.json.encode(answer))
+    for process in tuple(processes):
+        _wait(WaitRequest(process=process, seconds=0, kill=True), processes)
+    os._exit(0)  # The laboratory waits for this, and nothing needs cleaning up.
+
+
+def _prepare_forks() -> None:
+    """Do once what each fork would do at its start. No code of others runs here."""
+    if "--installed" in sys.argv:
+        load_installed(shipped=True)
+    prepare_confinement()
+    members_of(Strategy)
+    for method in (Strategy.score, Strategy.place):
+        types_of(method)
+    for kind in (Group, Placement):
+        msgspec.msgpack.Decoder(kind)  # It stores the types of the fields in the classes.
+
+
+def _wait(request: WaitRequest, processes: dict[int, int | None]) -> int | None:
+    """Return the exit code of a process; None if it runs, or was ended by this request."""
+    process, until = request.process, time.monotonic() + request.seconds
+    while processes[process] is None:
+        # The group exists until its leader is waited for, so no other one can have its number.
+        found = os.waitid(os.P_PID, process, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+        if found is not None:
+            processes[process] = found.si_status if found.si_code == os.CLD_EXITED else -found.si_status
+        elif time.monotonic() >= until:
+            break
+        else:
+            time.sleep(0.001)
+    code = processes[process]
+    if request.kill:
+        for kill in (os.kill, os.killpg):  # It may not have its group yet.
+            with suppress(ProcessLookupError, PermissionError):
+                kill(process, signal.SIGKILL)
+        os.waitpid(process, 0)
+        del processes[process]
+    return code
+
+
+def _serve(request: ForkRequest, connection: int) -> None:
+    """Become a plugin server, with the limits of the request."""
+    try:
+        os.setsid()
+        os.chdir(request.directory)
+        allocated = int(Path("/proc/self/statm").read_text().split()[5]) * os.sysconf("SC_PAGE_SIZE")
+        resource.setrlimit(resource.RLIMIT_DATA, (allocated + (request.memory or default_memory()),) * 2)
+        resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+        if "numpy.random" in sys.modules:  # Else its import seeds it.
+            np.random.seed()  # All forks would draw the same numbers.
+        Path("/proc/self/oom_score_adj").write_text("1000")
+        server = PluginServer(socket.socket(fileno=connection))
+        if request.files is None:
+            os.dup2(2, 1)  # What a strategy prints is no output of the command.
+            keep_apart()
+        else:
+            null = os.open(os.devnull, os.O_RDWR)
+            confine(map(Path, request.files))
+            os.dup2(null, 1)
+            os.dup2(null, 2)
+        sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
+        server.run()
+    except BaseException:
+        traceback.print_exc()
+    finally:
+        os._exit(1)
+
+
+if __name__ == "__main__":
+    main()

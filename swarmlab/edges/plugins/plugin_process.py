@@ -1,0 +1,534 @@
+"""The process that runs strategies and plugins which do not ship with swarmlab, for a manager or the laboratory."""
+
+import inspect
+import itertools
+import math
+import signal
+import time
+from collections.abc import Callable, Mapping, Sequence
+from contextvars import ContextVar
+from types import SimpleNamespace, new_class
+from typing import Any, NamedTuple, Self, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.edges.plugins.call_alarm import CallInterrupted, run_interruptible
+from swarmlab.edges.plugins.plugin_wire import (
+    ADVANCE_POOL,
+    BRANCHES,
+    SERVER,
+    Answer,
+    Call,
+    CallError,
+    InstalledPlugins,
+    LoadedPlugin,
+    LoadedStrategy,
+    PluginConnection,
+    RngState,
+    hook_signature,
+    members_of,
+    types_of,
+)
+from swarmlab.plugin import (
+    CallCancelled,
+    Catalog,
+    ClusterView,
+    DeadlineExceeded,
+    Group,
+    Limit,
+    NodeTable,
+    Placement,
+    Plan,
+    PluginError,
+    Strategy,
+    hookimpl,
+)
+from swarmlab.plugin.circuit_breaker import CodeInterrupted, LimitExceeded
+from swarmlab.plugin.jobs import ClusterPlacer, JobPlacer
+from swarmlab.process.message_socket import MessageSocket, OversizedMessage
+from swarmlab.process.owned_process import OwnedProcess, Program, StartProcess
+
+T = TypeVar("T")
+
+#: Seconds until a new process must answer. They do not count as time of a plugin.
+START_SECONDS = 60.0
+#: Seconds between two checks of the deadline.
+CHECK_SECONDS = 0.1
+#: Seconds after a deadline until the process ends itself, if no manager is left to end it.
+GRACE_SECONDS = 10.0
+#: Most bytes of a message, so that a process cannot fill the memory of the manager.
+LARGEST_MESSAGE = 1 << 28
+_NUMBERS = itertools.count(SERVER + 1)
+
+
+#: A plugin server with its own interpreter.
+PLUGIN_SERVER = Program(("-m", "swarmlab.edges.plugins.plugin_server"))
+
+
+class CallLimits(NamedTuple):
+    """Limits of calls without a `DeadlineRunner`, as in simulations, whose own time stands still meanwhile."""
+
+    #: Real time of one call. A strategy may set a longer one with `deadline_seconds`, if `may_extend`.
+    call: api.Duration = api.Duration(int(START_SECONDS) * api.SECOND)
+    may_extend: bool = True
+    #: Real time of all calls; None: no limit.
+    total: api.Duration | None = None
+
+    def call_of(self, remote: "RemotePlugin") -> api.Duration:
+        """Return the limit of a call of this strategy or plugin."""
+        return max(self.call, api.seconds(remote.deadline_seconds)) if self.may_extend else self.call
+
+
+class _ProcessEnded(CallCancelled):
+    """The process has ended, and with it all calls that are under way. The message says why."""
+
+
+class _InvalidMessage(ConnectionError):
+    """The process sent what a plugin server does not send."""
+
+
+class RemotePlugin(NamedTuple):
+    """A strategy or a plugin in the process. A new process creates it again at its next call."""
+
+    number: int
+    name: str
+    #: A name, "./file.py" or "./file.py:Class".
+    spec: str
+    #: Its file as it was loaded. A new process gets the same, whatever the file has become.
+    source: bytes
+    #: Parameters of a strategy; None: it is a plugin.
+    parameters: Mapping[str, Any] | None = None
+    #: `Strategy.deadline_seconds`
+    deadline_seconds: float = 0.0
+
+
+class PluginProcess:
+    """Runs what does not ship with swarmlab in a process, which is ended when a call exceeds its deadline.
+
+    The process starts with the first strategy or plugin that needs it. After it was ended, the next call starts a new
+    one. It never gets the store: a strategy reads the view that it was called with, through the same connection.
+
+    Args:
+        clock: Returns the current time.
+        start: Starts a process.
+        limits: Limits of calls that `run` does not make.
+    """
+
+    def __init__(
+        self,
+        clock: Callable[[], api.Instant],
+        start: StartProcess = PLUGIN_SERVER.start,
+        limits: CallLimits | None = None,
+    ) -> None:
+        self._clock = clock
+        self._start = start
+        self._limits = limits or CallLimits()
+        #: Real time of all calls without a `DeadlineRunner`.
+        self._used = api.Duration(0)
+        self._connection: _ProcessConnection | None = None
+        #: Deadline of the running call, and the time that it waited for a new process.
+        self._due: Callable[[], api.Instant] | None = None
+        self._starting: api.Duration = api.Duration(0)
+        #: Start of the running call without a `DeadlineRunner`, its limit, and what is left of the limit of all calls.
+        self._call = api.Instant(0), 0, 0.0
+
+    def __copy__(self) -> Self:
+        """Return another process, for a host that decides apart from this one's."""
+        return type(self)(self._clock, self._start, self._limits)
+
+    # The `DeadlineRunner` of a live host. Without it, `CallLimits` hold.
+
+    def now(self) -> api.Instant:
+        return self._clock()
+
+    def run(self, work: Callable[[], T], due: Callable[[], api.Instant]) -> T:
+        """Return the result of `work`. Its calls end at `due()`, of this process and inside the manager.
+
+        Raises:
+            DeadlineExceeded: A call took too long, or the process ended. The message says why, if it was not the time.
+        """
+        token = _ACTIVE.set(self)
+        self._due, self._starting = due, api.Duration(0)
+        try:
+            return run_interruptible(work, due, self._clock)
+        except _ProcessEnded as ended:
+            raise DeadlineExceeded(*ended.args) from None
+        except CallInterrupted:
+            raise CodeInterrupted from None
+        finally:
+            self._due = None
+            _ACTIVE.reset(token)
+
+    def check(self) -> None:
+        """Do nothing: work that was cancelled does not go on."""
+
+    def close(self) -> None:
+        if self._connection is not None:
+            self._connection.close()
+            self._connection = None
+
+    # The `PluginLoader` of a live host
+
+    def load_strategy(self, spec: str) -> tuple[type[Strategy], str]:
+        """Return a class that stands for the strategy in the process, and its origin."""
+        found: LoadedStrategy = self._call_server("describe_strategy", (spec, b""), spec, LoadedStrategy)
+        return _strategy_class(self, spec, found), found.origin
+
+    def load_plugin(self, spec: str) -> tuple[Any, str]:
+        """Return an object that stands for the plugin in the process, and its name."""
+        number = next(_NUMBERS)
+        found: LoadedPlugin = self._call_server("load_plugin", (number, spec, b""), spec, LoadedPlugin)
+        return _plugin_object(self, RemotePlugin(number, found.name, spec, found.source), found), found.name
+
+    def load_installed(self, origins: Sequence[str]) -> Catalog:
+        """Return the installed strategies and plugins of these entry points."""
+        found: InstalledPlugins = self._call_server("list_installed", (origins,), "plugins", InstalledPlugins)
+        return Catalog(
+            strategies={one.name: (_strategy_class(self, one.name, one), one.origin) for one in found.strategies},
+            plugins={name: (self.load_plugin(name)[0], origin) for name, origin in found.plugins.items()},
+            broken=found.broken,
+        )
+
+    def is_strategy(self, spec: str) -> bool:
+        found: bool = self._call_server("is_strategy", (spec,), spec, bool)
+        return found
+
+    def _call_server(self, name: str, arguments: Sequence[Any], spec: str, result: Any) -> Any:
+        return (_ACTIVE.get() or self)._guard(
+            lambda connection: connection.call(SERVER, name, arguments, result), spec, ""
+        )
+
+    # Calls
+
+    def create(self, remote: RemotePlugin) -> tuple[str, str]:
+        """Create a strategy. Return its aim and formula."""
+        return self._guard(lambda connection: connection.create(remote), remote.name, "")
+
+    def call(self, remote: RemotePlugin, method: str, arguments: Sequence[Any], result: Any) -> Any:
+        """Return the result of a method of a strategy, or of a hook.
+
+        Raises:
+            PluginError: It raised an exception, or its result has a wrong type.
+        """
+        hook = _HOOK_NAMES.get(method, method)
+
+        def call(connection: "_ProcessConnection") -> Any:
+            if remote.number not in connection.created:
+                connection.create(remote)
+            return connection.same(connection.call(remote.number, method, connection.same(arguments), result))
+
+        return self._guard(call, remote.name, hook, self._limits.call_of(remote))
+
+    def _guard(
+        self, call: Callable[["_ProcessConnection"], T], plugin: str, hook: str, limit: api.Duration | None = None
+    ) -> T:
+        """Return the result of `call`. If the process does not answer in time, end it. `limit`: by default to load."""
+        connection = self._connect()
+        outermost, began = not connection.depth, self._clock()
+        if outermost:
+            total = self._limits.total
+            rest = total - self._used if total is not None else math.inf
+            self._call = began, limit or api.seconds(START_SECONDS), rest
+        connection.depth += 1
+        try:
+            return call(connection)
+        except (TimeoutError, EOFError, ConnectionError) as error:
+            code = None
+            if isinstance(error, TimeoutError):
+                why = ""
+            elif isinstance(error, _InvalidMessage):
+                why = str(error)
+            else:
+                code = connection.wait()
+                why = _describe_end(code)
+            self.close()
+            if self._due is None:
+                raise self._to_error(plugin, hook, why, code) from None
+            # It starts while the manager goes on.
+            self._connection = _ProcessConnection(self._start, self._seconds_left)
+            raise _ProcessEnded(*([why] if why else [])) from None
+        except MemoryError as error:
+            raise LimitExceeded(plugin, hook, str(error), "too-large") from None
+        except RuntimeError as error:
+            raise PluginError(plugin, hook, str(error)) from None
+        finally:
+            connection.depth -= 1
+            if outermost:
+                self._used = api.Duration(self._used + self._clock() - began)
+                connection.forget()
+
+    def _to_error(self, plugin: str, hook: str, why: str, code: int | None) -> PluginError:
+        """Return the error of a call without a `DeadlineRunner` whose process has ended, or was ended for its time."""
+        if why:
+            killed = code == -signal.SIGKILL  # The kernel does that if memory runs out.
+            return LimitExceeded(plugin, hook, why, "too-large") if killed else PluginError(plugin, hook, why)
+        _, limit, rest = self._call
+        if self._limits.total is not None and rest <= limit:
+            why = f"all calls of the run took longer than {self._limits.total / api.SECOND:g} s"
+        else:
+            why = f"took longer than {limit / api.SECOND:g} s"
+        return LimitExceeded(plugin, hook, f"{why} and was ended", "too-slow")
+
+    def _connect(self) -> "_ProcessConnection":
+        if self._connection is None:
+            self._connection = _ProcessConnection(self._start, self._seconds_left)
+        connection = self._connection
+        if not connection.is_ready:
+            began = self._clock()
+            try:
+                connection.wait_until_ready()
+            except PluginError:
+                self.close()
+                raise
+            self._starting = api.Duration(self._starting + self._clock() - began)
+        return connection
+
+    def _seconds_left(self) -> float:
+        if self._due is not None:
+            return (self._due() + self._starting - self._clock()) / api.SECOND
+        began, limit, rest = self._call
+        return (began + min(limit, rest) - self._clock()) / api.SECOND
+
+
+#: The process whose host makes the running call: a clone of a host has its own.
+_ACTIVE: ContextVar[PluginProcess | None] = ContextVar("plugin process", default=None)
+#: Names under which the host reports the methods of a strategy.
+_HOOK_NAMES = {
+    "plan_in_background": "think",
+    "rank": "standing",
+    "evaluate": "judge",
+    ADVANCE_POOL: "swarmlab_schedule",
+}
+
+
+class _ProcessConnection(PluginConnection):
+    """A running process. It may read the views that it was called with, until the outermost call ends."""
+
+    ending_errors = (CallCancelled, KeyboardInterrupt)
+
+    def __init__(self, start: StartProcess, seconds_left: Callable[[], float]) -> None:
+        super().__init__()
+        #: Whether the process has answered.
+        self.is_ready = False
+        #: Number of nested calls.
+        self.depth = 0
+        #: Numbers of the strategies and plugins that it has.
+        self.created: set[int] = set()
+        self._time_left = seconds_left
+        #: {number: view or node table}
+        self._objects: dict[int, Any] = {}
+        self._object_numbers = itertools.count()
+        #: Numbers of the views and node tables in the arguments that were encoded last.
+        self._sent: list[int] = []
+        #: {number: (object, method, its place in the arguments)} of these, for the calls that are under way.
+        self._roles: dict[int, tuple[int, str, int]] = {}
+        #: {(object, method, place): the members that earlier calls have read}
+        self._habits: dict[tuple[int, str, int], dict[str, None]] = {}
+        #: Groups and placements that were sent or received. A view has caches for exactly these objects.
+        self._groups: dict[str, list[Group]] = {}
+        self._placements: dict[Any, Placement] = {}
+        try:
+            self._process = OwnedProcess(start)
+        except OSError as error:
+            raise PluginError("plugin process", "", f"cannot be started: {error.strerror}") from error
+        self._messages = MessageSocket(self._process.connection)
+        #: End the process, whatever it does.
+        self.close = self._process.end
+
+    def wait_until_ready(self) -> None:
+        """Wait until a new process answers. Raises PluginError if it does not."""
+        seconds_left, started_by = self._time_left, time.monotonic() + START_SECONDS
+        self._time_left = lambda: started_by - time.monotonic()
+        try:
+            self.call(SERVER, "hello", (), None)
+        except (TimeoutError, EOFError, ConnectionError) as error:
+            timed_out = isinstance(error, TimeoutError)
+            why = f"no answer for {START_SECONDS:g} s" if timed_out else _describe_end(self.wait())
+            raise PluginError("plugin process", "", f"cannot be started: {why}") from error
+        self._time_left, self.is_ready = seconds_left, True
+
+    def wait(self) -> int | None:
+        """Return the exit code of the process, which has closed the connection, and may be about to end."""
+        return self._process.wait(CHECK_SECONDS)
+
+    def create(self, remote: RemotePlugin) -> tuple[str, str]:
+        """Create the strategy or plugin in the process. Return the aim and the formula of a strategy."""
+        found = ("", "")
+        if remote.parameters is None:
+            self.call(SERVER, "load_plugin", (remote.number, remote.spec, remote.source), LoadedPlugin)
+        else:
+            arguments = (remote.number, remote.spec, remote.source, remote.parameters)
+            found = self.call(SERVER, "create_strategy", arguments, tuple[str, str])
+        self.created.add(remote.number)
+        return found
+
+    def forget(self) -> None:
+        """Drop the views and groups of a call that ended."""
+        self._objects.clear()
+        self._roles.clear()
+        self._groups.clear()
+        self._placements.clear()
+
+    def seconds_left(self) -> float:
+        return max(self._time_left(), 0.0) + GRACE_SECONDS
+
+    def write(self, message: bytes) -> None:
+        self._messages.send(message, max(self._time_left(), 0.001))
+
+    def receive(self) -> Call | Answer | CallError:
+        try:
+            return super().receive()
+        except msgspec.DecodeError as error:
+            raise _InvalidMessage(f"sent an invalid message to swarmlab: {error}") from None
+
+    def read(self) -> bytes:
+        try:
+            message = self._messages.receive(self._time_left, LARGEST_MESSAGE)
+        except OversizedMessage as error:
+            raise _InvalidMessage(
+                f"sent a result of {error.size:,} bytes, wanted: at most {LARGEST_MESSAGE:,}"
+            ) from None
+        if message is None:
+            raise EOFError
+        return message
+
+    def to_number(self, value: object) -> int:
+        number = self._register(value)
+        self._sent.append(number)
+        return number
+
+    def _register(self, value: object) -> int:
+        number = next(self._object_numbers)
+        self._objects[number] = value
+        return number
+
+    def values_for(self, target: int, name: str) -> Mapping[int, Mapping[str, msgspec.Raw]]:
+        # Each value that the process has to ask for costs as much as the call itself.
+        values = {}
+        for place, number in enumerate(self._sent):
+            role = self._roles[number] = target, name, place
+            values[number] = {path: self.encode(self._read(number, path)) for path in self._habits.get(role, ())}
+        self._sent.clear()
+        return values
+
+    def execute(self, call: Call) -> Any:
+        """Read a view or node table for the process. It may use the public members, as inside the manager."""
+        for number in call.released:
+            self._objects.pop(number, None)
+        target, name = self._objects[call.target], call.name
+        if isinstance(target, JobPlacer):
+            return getattr(target, name)(*self.decode(call.arguments, types_of(members_of(ClusterPlacer)[name][0])[0]))
+        if name in BRANCHES:
+            return self._register(target.after(self.same(*self.decode(call.arguments, (BRANCHES[name],)))))
+        if name == "rng":
+            return target.rng.getstate()
+        if name == "set_rng":
+            return target.rng.setstate(*self.decode(call.arguments, (RngState,)))
+        if name in ("__getitem__", "nodes.__getitem__"):
+            return (target.nodes if name[0] == "n" else target)[self.decode(call.arguments, (int,))[0]]
+        is_of_table = isinstance(target, NodeTable) or name.startswith("nodes.")
+        function, is_property = members_of(NodeTable if is_of_table else ClusterView)[name.removeprefix("nodes.")]
+        found = self._read(call.target, name)
+        if not is_property:
+            return found(*map(self.same, self.decode(call.arguments, types_of(function)[0])))
+        if call.target in self._roles:
+            self._habits.setdefault(self._roles[call.target], {})[name] = None
+        return found
+
+    def _read(self, number: int, path: str) -> Any:
+        """Return a member of a view or node table, or of the node table of a view ("nodes.NAME")."""
+        target, name = self._objects[number], path.removeprefix("nodes.")
+        return getattr(target if name == path else target.nodes, name)
+
+    def same(self, value: Any) -> Any:
+        """Return the equal group or placement that was sent or received before, else `value`."""
+        match value:
+            case Group():
+                known = self._groups.setdefault(value.id, [])
+                found = next((one for one in known if one is value or one == value), None)
+                if found is None:
+                    known.append(value)
+                return found or value
+            case Placement():
+                key = value.group, value.nodes.tobytes(), value.counts.tobytes(), tuple(sorted(value.devices.items()))
+                return self._placements.setdefault(key, value)
+            case Plan():
+                return replace(value, placements=tuple(map(self.same, value.placements)))
+            case list() | tuple() if not hasattr(value, "_fields"):  # Named tuples have only plain values.
+                return type(value)(map(self.same, value))
+        return value
+
+
+def _describe_end(code: int | None) -> str:
+    if code is None or code >= 0:
+        return f"ended its process with exit code {code}"
+    return f"its process was killed by signal {-code} ({signal.strsignal(-code)}), perhaps because of its memory"
+
+
+# What stands for strategies and plugins in the manager
+
+
+def _strategy_class(loader: PluginProcess, spec: str, described: LoadedStrategy) -> type[Strategy]:
+    """Return a class with the methods that the strategy overrides. The inherited ones run in the manager."""
+
+    def create(self: Any, **parameters: Any) -> None:
+        self.remote = RemotePlugin(
+            next(_NUMBERS), described.name, spec, described.source, parameters, described.deadline_seconds
+        )
+        self.aim, self.text = (_ACTIVE.get() or loader).create(self.remote)
+
+    def method(name: str) -> Callable[..., Any]:
+        result = types_of(getattr(Strategy, name))[1]
+
+        def call(self: Any, *arguments: Any) -> Any:
+            return (_ACTIVE.get() or loader).call(self.remote, name, arguments, result)
+
+        return call
+
+    keyword = inspect.Parameter.KEYWORD_ONLY
+    members = {
+        **{name: method(name) for name in described.methods},
+        **{name: getattr(described, name) for name in ("name", "aim", "api", "deadline_seconds")},
+        "__doc__": described.summary,
+        "__init__": create,
+        "__signature__": inspect.Signature(
+            [inspect.Parameter(name, keyword, default=value) for name, value in described.parameters.items()]
+        ),
+        "formula": lambda self: self.text,
+    }
+    return new_class(described.title, (Strategy,), exec_body=lambda namespace: namespace.update(members))
+
+
+def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: LoadedPlugin) -> Any:
+    """Return an object with the hook implementations of the plugin."""
+
+    def hook(name: str, names: Sequence[str]) -> Callable[..., Any]:
+        result = types_of(hook_signature(name))[1]
+
+        def call(*arguments: Any) -> Any:
+            found = (_ACTIVE.get() or loader).call(remote, name, arguments, result)
+            return _to_limits(found) if name == "swarmlab_limit" else found
+
+        call.arguments = tuple(names)  # type: ignore[attr-defined]
+        # The arguments of a queue are not those of its hook.
+        declared = () if name == "swarmlab_schedule" else names
+        call.__signature__ = inspect.Signature(  # type: ignore[attr-defined]
+            [inspect.Parameter(name, inspect.Parameter.POSITIONAL_OR_KEYWORD) for name in declared]
+        )
+        return hookimpl(call)
+
+    functions = {name: hook(name, names) for name, names in described.hooks.items()}
+    if "swarmlab_schedule" in functions:
+        functions["swarmlab_schedule"].advance_pool = hook(ADVANCE_POOL, ())  # type: ignore[attr-defined]
+    if described.options:
+        functions["swarmlab_add_options"] = hookimpl(lambda: described.options)
+    return SimpleNamespace(**functions, api=described.api, __file__=remote.spec)
+
+
+def _to_limits(found: Any) -> Any:
+    """Return decoded limits: a limit accepts two types of arrays, which msgspec does not decode."""
+    if isinstance(found, list):
+        return [_to_limits(one) for one in found]
+    return Limit(**found) if isinstance(found, dict) and found.keys() <= set(Limit.__struct_fields__) else found

@@ -1,0 +1,407 @@
+"""The plugin process: runs strategies and plugins that do not ship with swarmlab, for one manager or simulation.
+
+`python -m swarmlab.edges.plugins.plugin_server`; it ends with the manager.
+"""
+
+import inspect
+import os
+import random
+import resource
+import signal
+import socket
+import sys
+import time
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from functools import cache, cached_property
+from pathlib import Path
+from typing import Any, get_args
+
+import msgspec
+
+from swarmlab.api import Value
+from swarmlab.edges.plugins.plugin_wire import (
+    ADVANCE_POOL,
+    BRANCHES,
+    SERVER,
+    Answer,
+    Call,
+    CallError,
+    InstalledPlugins,
+    LoadedPlugin,
+    LoadedStrategy,
+    PluginConnection,
+    RngState,
+    hook_signature,
+    members_of,
+    types_of,
+)
+from swarmlab.plugin import API, Catalog, ClusterView, NodeTable, Option, Strategy
+from swarmlab.plugin.hook_implementations import HookFunction, collect_hook_implementations
+from swarmlab.plugin.jobs import ClusterPlacer, JobPlacer, TurnReport
+from swarmlab.plugin.loading import (
+    is_file,
+    is_strategy,
+    load_installed,
+    load_offers,
+    load_plugin,
+    load_strategy_class,
+    use_source,
+)
+from swarmlab.plugin.pool import PoolLoop
+from swarmlab.plugin.registry import create_strategy
+from swarmlab.plugin.validation import check_type, constructor_parameters
+from swarmlab.process.message_socket import MessageSocket, connect_owner
+
+#: Most memory that the process may use: this share of the machine's.
+MEMORY_SHARE = 0.5
+#: {field of `HookImplementations`: its hook}
+_HOOKS = {
+    "filters": "swarmlab_filter",
+    "scorers": "swarmlab_score",
+    "affinities": "swarmlab_affinity",
+    "observers": "swarmlab_observe",
+    "speeds": "swarmlab_speed",
+    "metrics": "swarmlab_metrics",
+    "usages": "swarmlab_usage",
+    "limits": "swarmlab_limit",
+    "gangs": "swarmlab_gang",
+    "queues": "swarmlab_schedule",
+}
+#: Arguments of these types are compared by value.
+_PLAIN_TYPES = (str, int, float)
+#: Members of a view or node table that all its branches share.
+_SHARED = frozenset(
+    (
+        *("version", "now", "options", "real_time", "services", "ids", "hostnames", "cpu_total", "memory_total"),
+        *("ready", "suspect", "label", "domain", "generic_kinds", "generic_total", "device_families"),
+        *("devices_total", "family_total", "run_times"),
+    )
+)
+
+
+class PluginServer(PluginConnection):
+    """Answers the calls of the manager. Its own calls read the views that the manager passed."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        super().__init__()
+        self._messages = MessageSocket(connection)
+        #: {("./file.py:Class" or name, content of the file): class}
+        self._classes: dict[tuple[str, bytes], type[Strategy]] = {}
+        self._strategies: dict[int, Strategy] = {}
+        #: {number of a plugin: {hook: its implementation}}
+        self._plugins: dict[int, dict[str, HookFunction]] = {}
+        #: Random generator of the running call: (number of the view, generator, state that the manager has).
+        self._rng: tuple[int, random.Random, RngState] | None = None
+        #: `Call.values` of the last call.
+        self._values: Mapping[int, Mapping[str, msgspec.Raw]] = {}
+        #: Time limit of the last call.
+        self._seconds = 0.0
+
+    def run(self) -> None:
+        """Answer calls until the manager ends."""
+        if os.environ.get("PYTHONBREAKPOINT", "") == "":  # Otherwise it is turned off, or a remote debugger.
+            sys.breakpointhook = _refuse_breakpoint
+        while True:
+            call = self.receive()
+            assert isinstance(call, Call), "nothing was called"
+            self.serve(call)
+
+    def write(self, message: bytes) -> None:
+        self._messages.send(message)
+
+    def read(self) -> bytes:
+        message = self._messages.receive()
+        if message is None:
+            os._exit(0)  # The manager has ended. Code of a plugin must not catch this.
+        return message
+
+    def to_number(self, value: object) -> int:
+        assert isinstance(value, _RemoteObject), "views and node tables come from the manager"
+        return value.number
+
+    def from_number(self, kind: type, number: int) -> object:
+        if kind is JobPlacer:
+            return RemotePlacer(self, number)
+        found = (RemoteView if kind is ClusterView else RemoteNodeTable)(self, number)
+        found.sent = self._values.get(number, {})
+        return found
+
+    def receive(self) -> Call | Answer | CallError:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        message = super().receive()
+        self._values = message.values if isinstance(message, Call) else {}
+        self._seconds = message.seconds if isinstance(message, Call) else self._seconds
+        # The signal has no handler, so it ends the process, whatever code runs: nobody else would, without a manager.
+        signal.setitimer(signal.ITIMER_REAL, self._seconds)
+        return message
+
+    def execute(self, call: Call) -> Any:
+        if call.target == SERVER:
+            function = getattr(self, call.name)
+            return function(*self.decode(call.arguments, types_of(function)[0]))
+        if call.target in self._strategies:
+            function = getattr(self._strategies[call.target], call.name)
+            types, result = types_of(getattr(Strategy, call.name))
+        else:
+            _, function, names = self._plugins[call.target][call.name]
+            spec = hook_signature(call.name)
+            types, result = types_of(spec)
+            known = dict(
+                zip([name for name in inspect.signature(spec).parameters if name != "self"], types, strict=True)
+            )
+            types = tuple(known[name] for name in names)
+        arguments = self.decode(call.arguments, types)
+        before, self._rng = self._rng, None
+        try:
+            return _check_object(function(*arguments), result)
+        finally:
+            if self._rng is not None and self._rng[1].getstate() != self._rng[2]:
+                self.call(self._rng[0], "set_rng", (self._rng[1].getstate(),), None)
+            self._rng = before
+
+    def rng_of(self, view: int) -> random.Random:
+        """Return the random generator of a view. The manager gets its state after the running call."""
+        if self._rng is None:
+            state = self.call(view, "rng", (), RngState)
+            self._rng = view, random.Random(), state
+            self._rng[1].setstate(state)
+        return self._rng[1]
+
+    # Calls of the manager
+
+    def hello(self) -> None:
+        """Answer that the process is ready."""
+
+    def describe_strategy(self, spec: str, source: bytes) -> LoadedStrategy:
+        """Load the strategy class of `spec`, as `load_strategy_class`. `source`: instead of the present file."""
+        with use_source(spec, source) as used:
+            cls, origin = load_strategy_class(spec, Catalog() if is_file(spec) else self._installed)
+        self._classes[spec, used.get(spec, b"")] = cls
+        return _describe_strategy(cls, origin, used.get(spec, b""))
+
+    def create_strategy(self, number: int, spec: str, source: bytes, parameters: Mapping[str, Any]) -> tuple[str, str]:
+        """Create a strategy of a class. Return its aim and its formula."""
+        if (spec, source) not in self._classes:
+            self.describe_strategy(spec, source)
+        strategy = self._strategies[number] = create_strategy(self._classes[spec, source], parameters, spec)
+        return strategy.aim, strategy.formula()
+
+    def load_plugin(self, number: int, spec: str, source: bytes) -> LoadedPlugin:
+        """Load the plugin that `spec` names, as the function `load_plugin`. `source`: instead of the present file."""
+        with use_source(spec, source) as used:
+            plugin, name = load_plugin(spec, self._installed)
+        hooks = collect_hook_implementations({name: plugin}, {})
+        own = {hook: getattr(hooks, field)[0] for field, hook in _HOOKS.items() if getattr(hooks, field)}
+        self._plugins[number] = dict(own)
+        if hooks.queues:
+            loop = PoolLoop(hooks.queues[0].function, time.perf_counter_ns)
+            self._plugins[number][ADVANCE_POOL] = HookFunction(name, loop.advance, ("request", "options"))
+        return LoadedPlugin(
+            name=name,
+            api=getattr(plugin, "api", API),
+            hooks={hook: function.arguments for hook, function in own.items()},
+            options=tuple(Option(option.partition(".")[2], value) for option, value in hooks.options.items()),
+            source=used.get(spec, b""),
+        )
+
+    def is_strategy(self, spec: str) -> bool:
+        return is_strategy(spec, self._installed)
+
+    def list_installed(self, origins: tuple[str, ...]) -> InstalledPlugins:
+        catalog = self._installed
+        strategies, broken = load_offers(catalog.strategies, origins)
+        plugins, broken_plugins = load_offers(catalog.plugins, origins)
+        return InstalledPlugins(
+            strategies=tuple(_describe_strategy(cls, origin) for cls, origin in strategies.values()),
+            plugins={name: origin for name, (_, origin) in plugins.items()},
+            broken={**catalog.broken, **broken, **broken_plugins},
+        )
+
+    @cached_property
+    def _installed(self) -> Catalog:
+        return load_installed()
+
+
+def _refuse_breakpoint(*_: object, **__: object) -> None:
+    """Replace `breakpoint()`: this process has no terminal."""
+    raise RuntimeError("breakpoint() has no terminal in the plugin process; `swarmlab sim run --debug` has a debugger")
+
+
+def _check_object(found: Any, result: Any) -> Any:
+    """Return the result of a plugin. Raises InvalidResult if it is a dict or object of another type than `result`.
+
+    It would be sent as {field: value}, and the manager would read it as the expected type with default values.
+    """
+    wanted = _value_types(result)
+    if wanted and isinstance(found, Mapping | msgspec.Struct) and not isinstance(found, wanted):
+        check_type(found, wanted[0])
+    return found
+
+
+@cache
+def _value_types(result: Any) -> tuple[type[Value], ...]:
+    return tuple(kind for kind in get_args(result) or (result,) if inspect.isclass(kind) and issubclass(kind, Value))
+
+
+def _describe_strategy(cls: type[Strategy], origin: str, source: bytes = b"") -> LoadedStrategy:
+    return LoadedStrategy(
+        name=cls.name,
+        title=cls.__name__,
+        summary=inspect.getdoc(cls) or "",
+        aim=cls.aim,
+        api=cls.api,
+        deadline_seconds=cls.deadline_seconds,
+        parameters=constructor_parameters(cls, origin),
+        methods=tuple(name for name in members_of(Strategy) if getattr(cls, name) is not getattr(Strategy, name)),
+        origin=origin,
+        source=source,
+    )
+
+
+class _RemoteObject:
+    """A view or node table of the manager. Each value is read once."""
+
+    def __init__(
+        self, server: PluginServer, number: int, shared: dict[Any, Any] | None = None, view: Any = None
+    ) -> None:
+        self.number = number
+        self._server = server
+        #: {(member, arguments): (arguments, value)}, of all branches and of this one.
+        self._shared: dict[Any, Any] = {} if shared is None else shared
+        self._own: dict[Any, Any] = {} if view is None else view._own
+        #: The view, for its node table.
+        self._view = view
+        #: {member: value} that came with the call.
+        self.sent: Mapping[str, msgspec.Raw] = {} if view is None else view.sent
+
+    def __del__(self) -> None:
+        if self._view is None:
+            self._server.released.append(self.number)
+
+    def fetch(self, name: str, arguments: tuple[Any, ...], function: Callable[..., Any]) -> Any:
+        cache = self._shared if name in _SHARED else self._own
+        # Arguments are stored with the value, so that no other object gets their id.
+        key = (name, *[one if isinstance(one, _PLAIN_TYPES) else id(one) for one in arguments])
+        if key not in cache:
+            path = name if self._view is None else f"nodes.{name}"
+            result = types_of(function)[1]
+            cache[key] = (
+                arguments,
+                self._server.decode(self.sent[path], result)
+                if path in self.sent
+                else self._server.call(self.number, path, arguments, result),
+            )
+        return cache[key][1]
+
+
+def _members(cls: type) -> dict[str, Any]:
+    """Return the public members of a class of the plugin API, each of which reads its value from the manager."""
+
+    def member(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
+        signature = inspect.signature(function)
+        count = len(signature.parameters) - 1
+
+        def read(self: _RemoteObject, *given: Any, **named: Any) -> Any:
+            if len(given) == count and not named:
+                return self.fetch(name, given, function)
+            bound = signature.bind(self, *given, **named)
+            bound.apply_defaults()
+            return self.fetch(name, bound.args[1:], function)
+
+        return read
+
+    found = {name: (member(name, function), is_property) for name, (function, is_property) in members_of(cls).items()}
+    return {name: property(read) if is_property else read for name, (read, is_property) in found.items()}
+
+
+_ViewMembers: Any = type("_ViewMembers", (_RemoteObject, ClusterView), _members(ClusterView))
+_TableMembers: Any = type(
+    "_TableMembers",
+    (_RemoteObject, NodeTable),
+    {
+        **_members(NodeTable),
+        "__len__": lambda self: len(self.ids),
+        "__getitem__": lambda self, index: self.fetch("__getitem__", (index,), NodeTable.__getitem__),
+    },
+)
+
+
+class RemoteNodeTable(_TableMembers):  # type: ignore[misc]
+    """A node table of the manager."""
+
+    def index(self, node: str) -> int | None:
+        """Return the index of the node in every column, or None."""
+        if "index" not in self._shared:
+            self._shared["index"] = {own: number for number, own in enumerate(self.ids)}
+        found: int | None = self._shared["index"].get(node)
+        return found
+
+
+class RemoteView(_ViewMembers):  # type: ignore[misc]
+    """A view of the manager."""
+
+    @property
+    def nodes(self) -> RemoteNodeTable:
+        return RemoteNodeTable(self._server, self.number, self._shared, self)
+
+    @property
+    def rng(self) -> random.Random:
+        generator: random.Random = self._server.rng_of(self.number)
+        return generator
+
+    def after(self, change: Any) -> "RemoteView":
+        name = next(name for name, kind in BRANCHES.items() if isinstance(change, kind))
+        return RemoteView(self._server, self._server.call(self.number, name, (change,), int), self._shared)
+
+
+class RemotePlacer(ClusterPlacer):
+    """The placer of a turn, which is in the manager."""
+
+    def __init__(self, server: PluginServer, number: int) -> None:
+        self._server, self._number = server, number
+
+    def find_victims(self, job: str, candidates: list[str]) -> list[str] | None:
+        found: list[str] | None = self._server.call(self._number, "find_victims", (job, candidates), list[str] | None)
+        return found
+
+    def start(self, job: str, victims: list[str]) -> bool:
+        return bool(self._server.call(self._number, "start", (job, victims), bool))
+
+    def preempt(self, job: str) -> None:
+        self._server.call(self._number, "preempt", (job,), None)
+
+    def count_ends(self, job: str, running: list[str], least: int) -> int | None:
+        found: int | None = self._server.call(self._number, "count_ends", (job, running, least), int | None)
+        return found
+
+    def start_beside(self, job: str, victims: list[str], reserved: str, ending: list[str]) -> bool | None:
+        found: bool | None = self._server.call(
+            self._number, "start_beside", (job, victims, reserved, ending), bool | None
+        )
+        return found
+
+    def may_preempt(self, job: str) -> bool:
+        return bool(self._server.call(self._number, "may_preempt", (job,), bool))
+
+    def report(self, report: TurnReport) -> None:
+        self._server.call(self._number, "report", (report,), None)
+
+
+def default_memory() -> int:
+    """Return the bytes that a process may use without a limit of its own."""
+    return int(os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") * MEMORY_SHARE)
+
+
+def main() -> None:
+    """Serve the manager that started this process."""
+    memory = default_memory()
+    hard = resource.getrlimit(resource.RLIMIT_DATA)[1]
+    resource.setrlimit(resource.RLIMIT_DATA, (memory if hard == resource.RLIM_INFINITY else min(memory, hard), hard))
+    with suppress(OSError):  # Where there is none, the kernel chooses by size.
+        Path("/proc/self/oom_score_adj").write_text("1000")
+    PluginServer(connect_owner()).run()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,54 @@
+"""The process of shadow strategies: reads the frames of a manager, sends each record as JSON.
+
+The strategies repeat the manager's scheduling rounds, and each runs a virtual cluster of its own.
+
+`python -m swarmlab.edges.plugins.shadow_process STRATEGY...`
+"""
+
+import sys
+import time
+
+import msgspec
+
+from swarmlab import api
+from swarmlab.manager.recording.shadow_comparison import ShadowComparison
+from swarmlab.page.shadow_cluster import SAMPLE_RECORD, ShadowClusters, read_frames
+from swarmlab.process.message_socket import MessageSocket, connect_owner
+from swarmlab.store import Snapshot
+
+#: Shortest time between two samples of the virtual clusters.
+_SAMPLE_SECONDS = 0.5
+
+
+def main() -> None:
+    """Compare the shadow strategies with the manager until the input ends."""
+    manager = MessageSocket(connect_owner(nice=10))  # The manager and its tasks have priority.
+    strategies = sys.argv[1:]
+    comparison, clusters = ShadowComparison(strategies, time.process_time), ShadowClusters(strategies)
+    #: {strategy: the state of its cluster at the last sample}
+    sampled: dict[str, Snapshot] = {}
+    due = 0.0
+    try:
+        for frame, now in read_frames(manager):
+            if frame is not None:
+                for record in comparison.process_frame(frame):
+                    manager.put(_encode_record(record.name, record.fields))
+                clusters.process(frame)
+            elif clusters.shadows and time.monotonic() >= due:
+                for strategy, shadow in zip(strategies, clusters.shadows, strict=True):
+                    shadow.advance(now)
+                    if sampled.get(strategy) is not shadow.cluster.view:
+                        sampled[strategy] = shadow.cluster.view
+                        manager.put(_encode_record(SAMPLE_RECORD, {"strategy": strategy, "sample": shadow.sample()}))
+                due = time.monotonic() + _SAMPLE_SECONDS
+    except api.SwarmlabError as error:
+        manager.send(_encode_record("shadow-failed", {"strategy": "", "error": str(error)}))
+        raise SystemExit(1) from error
+
+
+def _encode_record(name: str, fields: object) -> bytes:
+    return msgspec.json.encode((name, fields), order="deterministic")
+
+
+if __name__ == "__main__":
+    main()

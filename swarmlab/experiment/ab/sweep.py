@@ -1,0 +1,52 @@
+"""Comparisons of the same arms on several workloads."""
+
+import csv
+import io
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from swarmlab import api
+from swarmlab.experiment.ab.comparison import MetricChange
+from swarmlab.experiment.ab.trial import TrialReport
+
+
+class SweepRow(NamedTuple):
+    """A judged metric of a candidate on one workload."""
+
+    workload: str
+    candidate: str
+    effect: MetricChange
+
+
+class SweepReport(api.Value, frozen=True, kw_only=True):
+    """A comparison for each workload. Each has its own seeds, intervals and verdict."""
+
+    #: The worst of all.
+    verdict: str
+    #: Short name of each workload, such as "rate=2/s".
+    workloads: tuple[str, ...]
+    reports: tuple[TrialReport, ...]
+
+    @property
+    def rows(self) -> list[SweepRow]:
+        """The judged metrics that are not 0 everywhere, by metric, candidate and workload."""
+        rows = [
+            SweepRow(workload, comparison.candidate, effect)
+            for workload, report in zip(self.workloads, self.reports, strict=True)
+            for comparison in report.for_readers().comparisons
+            for effect in comparison.judged
+        ]
+        shown = list(dict.fromkeys(row.effect.metric for row in rows if row.effect.baseline or row.effect.candidate))
+        rows = [row for row in rows if row.effect.metric in shown]
+        return sorted(rows, key=lambda row: (shown.index(row.effect.metric), row.candidate))
+
+
+def runs_csv(workloads: Sequence[str], reports: Sequence[TrialReport]) -> str:
+    """Return a table with a row for each run, and a column for each metric."""
+    names = sorted({name for report in reports for run in report.runs for name in run.metrics})
+    text = io.StringIO()
+    writer = csv.writer(text, lineterminator="\n")
+    writer.writerow(("workload", "arm", "seed", *names))
+    for workload, report in zip(workloads, reports, strict=True):
+        writer.writerows((workload, run.arm, run.seed, *map(run.metrics.get, names)) for run in report.runs)
+    return text.getvalue()

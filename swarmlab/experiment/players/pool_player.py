@@ -1,0 +1,343 @@
+"""Plays jobs on a single machine by counting its resources, without store, scheduler and agents.
+
+With one node, a strategy has no choice. So the decisions, their log and the metrics are those of `TracePlayer` on a
+`VirtualCluster`, in a twentieth of the time.
+"""
+
+import random
+import time
+from collections.abc import Callable, Mapping, Sequence
+from heapq import heapify, heappop, heappush
+from typing import Any
+
+import numpy as np
+from msgspec.structs import replace
+from numpy.typing import NDArray
+
+from swarmlab import api
+from swarmlab.component.virtual_time import EPOCH, EventQueue
+from swarmlab.experiment.players import trace_player
+from swarmlab.experiment.players.trace_objects import pending_task
+from swarmlab.experiment.players.work_progress import WorkProgress
+from swarmlab.experiment.run_metrics import RunMetrics
+from swarmlab.experiment.runs import Run
+from swarmlab.manager.scheduler import SchedulerColumns
+from swarmlab.manager.scheduler.job_index import GPU
+from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.manager.virtual_cluster import Recorder
+from swarmlab.plugin import Host
+from swarmlab.plugin.hook_implementations import HookFunction
+from swarmlab.plugin.jobs import JobState, Units
+from swarmlab.plugin.loading import DEFAULT_PLUGINS
+from swarmlab.plugin.pool import NEVER, TIME_SLICE, PoolDecisions, PoolLoop, PoolRequest
+from swarmlab.plugin.validation import InvalidResult
+from swarmlab.store import EMPTY, Snapshot, apply
+from swarmlab.traces import ENDLESS, Trace, TraceMachine
+
+#: Shipped strategies that place each task for which the only node has room.
+POOL_STRATEGIES = ("balanced", "best-fit", "binpack", "first-fit", "least-allocated", "random", "spread")
+#: Most arrivals of one request, apart from those of the same instant.
+_MOST_ARRIVALS = 2000
+_RUNNING = api.TaskStatus(state=api.TaskState.RUNNING)
+
+
+def is_pool_run(run: Run, trace: Trace, machines: Sequence[TraceMachine], host: Host) -> bool:
+    """Return whether only the queue and the free amounts of one machine decide when the jobs run."""
+    hooks, strategy = host.hooks, type(host.strategy)
+    functions = [one for some in hooks if isinstance(some, tuple) for one in some if isinstance(one, HookFunction)]
+    return (
+        len(machines) == len(hooks.queues) == 1
+        and len(trace.jobs) == len(trace)
+        and len(np.unique(trace.job[trace.job >= 0])) == len(trace)
+        and not (trace.events or run.regret or (trace.lifetime == ENDLESS).any())
+        and not any(kind.constraints or kind.labels or kind.service for kind in trace.kinds)
+        and all(map(_to_units, [machines[0].resources, *(kind.resources for kind in trace.kinds)]))
+        and all(one in (*hooks.queues, *hooks.metrics) or one.plugin in DEFAULT_PLUGINS for one in functions)
+        and strategy.name in POOL_STRATEGIES
+        and strategy.__module__.startswith("swarmlab_strategies.")
+        and host.registry.rebalance_strategy is None
+    )
+
+
+def _to_units(resources: api.Resources) -> Units | None:
+    """Return the amounts as a queue counts them; None if there are other resources."""
+    counted = [item.discrete_resource_spec for item in resources.generic]
+    gpus = [item.value for item in counted if item is not None and item.kind == GPU]
+    return (resources.nano_cpus, resources.memory_bytes, 1000 * sum(gpus)) if len(gpus) == len(counted) else None
+
+
+class PoolCluster:
+    """One node and the jobs that wait or run. They become objects of a store only when a metric reads them.
+
+    Each job has one task, so both have the same index in the trace.
+    """
+
+    def __init__(self, trace: Trace, specs: Sequence[api.TaskSpec], node: api.Node, host: Host) -> None:
+        self.heap = EventQueue(EPOCH)
+        self.trace, self.node, self.host = trace, node, host
+        self._specs = specs
+        #: {job: when it began to wait}, and {job: its end}
+        self.waiting: dict[int, api.Instant] = {}
+        self.running: dict[int, int] = {}
+        #: {job: its preemptions}, if it has had any.
+        self.preemptions: dict[int, int] = {}
+        #: Time of the last arrival, start, preemption or end.
+        self.last_change = self.heap.start
+        self._snapshot = apply(EMPTY, api.Changes.atomic(api.Create(node)).groups, EPOCH, 1).snapshot
+        self._columns = SchedulerColumns()
+        self._columns.reset(self._snapshot)
+        #: {running job in the snapshot: its task}
+        self._stored: dict[int, api.TaskId] = {}
+
+    @property
+    def elapsed(self) -> api.Duration:
+        """Virtual time since the start."""
+        return api.between(self.heap.start, self.heap.now)
+
+    @property
+    def view(self) -> Snapshot:
+        """The node and all tasks."""
+        snapshot = self.current_view().snapshot
+        for job, since in self.waiting.items():
+            changes = api.Changes.atomic(api.Create(self._to_task(job)))
+            snapshot = apply(snapshot, changes.groups, since, snapshot.version + 1).snapshot
+        return snapshot
+
+    def current_view(self) -> SchedulerView:
+        """Return the view that a scheduler would have now, without the pending tasks."""
+        ended = [job for job in self._stored if job not in self.running]
+        actions: list[api.Action] = [api.Delete(api.Task, self._stored.pop(job)) for job in ended]
+        for job in self.running:
+            if job not in self._stored:
+                held = self.trace.kinds[self.trace.kind.item(job)].resources.generic
+                task = replace(
+                    self._to_task(job), node_id=self.node.id, status=_RUNNING, assigned_generic_resources=held
+                )
+                actions.append(api.Create(task))
+                self._stored[job] = task.id
+        if actions:
+            applied = apply(self._snapshot, (tuple(actions),), self.heap.now, self._snapshot.version + 1)
+            self._snapshot = applied.snapshot
+            self._columns.apply_commit(applied.snapshot, applied.changes)
+        return self._columns.cluster_view(self._snapshot, self.heap.now, random.Random(0), self.host)
+
+    def task_id(self, job: int) -> api.TaskId:
+        """Return the id that `TracePlayer` gives the present task of a job."""
+        return api.TaskId(f"t{job:09}.{self.preemptions[job]}" if job in self.preemptions else f"t{job:09}")
+
+    def _to_task(self, job: int) -> api.Task:
+        kind = self.trace.kind.item(job)
+        task = pending_task(self.trace.kinds[kind], self._specs[kind], self.trace.jobs[job])
+        return replace(task, id=self.task_id(job))
+
+
+class PoolPlayer:
+    """Sends the arrivals to a `PoolLoop`, and checks and carries out its decisions. The methods are `TracePlayer`'s.
+
+    The loop runs in the process of the queue, unless that is confined: it has the lifetimes, and arrivals in advance.
+    Whatever it returns, no job starts before its arrival or without room, and only this class records times.
+
+    Args:
+        run: Settings of the run.
+        cluster: Gets the jobs.
+        rejected: Whether each job can never start.
+        metrics: Counts the placements.
+        on_record: Called for each decision.
+        spans: Gets the real nanoseconds of each turn that has changed something.
+    """
+
+    #: Each end is noticed at its time.
+    longest_delay = 0
+
+    def __init__(
+        self,
+        run: Run,
+        cluster: PoolCluster,
+        rejected: NDArray[np.bool_],
+        metrics: RunMetrics,
+        on_record: Recorder,
+        spans: list[int],
+    ) -> None:
+        trace, description = cluster.trace, cluster.node.description
+        self._cluster, self._metrics, self._on_record, self._spans = cluster, metrics, on_record, spans
+        self.progress = WorkProgress(trace, rejected, run.preemption_cost, run.checkpoint)
+        total = _to_units(description.resources) if description and description.resources else None
+        assert total is not None, "`is_pool_run` has checked the machine"
+        self._total = self._free = total
+        self._units = [_to_units(kind.resources) or total for kind in trace.kinds]
+        self._kinds: list[int] = trace.kind.tolist()
+        self._numbers = {job.name: number for number, job in enumerate(trace.jobs)}
+        #: The jobs that can start, their arrivals, and how many of them were sent and have arrived.
+        self._jobs: list[int] = np.flatnonzero(~rejected).tolist()
+        self._arrivals: list[api.Instant] = [*(trace.at[~rejected] + cluster.heap.start).tolist(), api.Instant(2**63)]
+        self._sent = self._arrived = 0
+        #: Heap of (end, running job).
+        self._ends: list[tuple[int, int]] = []
+        self._last_end = cluster.heap.start
+        #: Input of the next request.
+        self._victims: list[tuple[str, api.Duration | None, int]] = []
+        #: Number of turns with preemptions since the last end.
+        self._preemptions = 0
+        #: (when the job began to wait, its start) since the last update of the metrics.
+        self._placements: list[tuple[int, int]] = []
+        self._strategy = cluster.host.strategy.name
+        self._queue = queue = cluster.host.hooks.queues[0]
+        remote = getattr(queue.function, "advance_pool", None)
+        is_local = remote is None or run.limits.confined or run.limits.decision < 50 * TIME_SLICE
+        self._advance: Callable[[PoolRequest, Mapping[str, Any]], PoolDecisions] = (
+            PoolLoop(queue.function, time.perf_counter_ns).advance if is_local or remote is None else remote
+        )
+
+    def run_until(self, elapsed: api.Duration) -> None:
+        """Run the simulation until `elapsed`."""
+        until = api.after(self._cluster.heap.start, elapsed)
+        while (last := self._arrivals[min(self._sent + _MOST_ARRIVALS, len(self._jobs))]) < until:
+            self._decide_until(last)
+        self._decide_until(until)
+        self._pass_time(until, inclusive=True)
+
+    def run_until_jobs_end(self, horizon: api.Duration) -> None:
+        """Run until the last job has ended or nothing can start any more, at most until `horizon` unless that is 0."""
+        cluster = self._cluster
+        limit = api.after(cluster.heap.start, horizon) if horizon else NEVER
+        decisions = self._decide_until(limit, trace_player.MOST_IDLE_EVENTS)
+        end = max([self._last_end, *cluster.running.values()])
+        if cluster.waiting or self._arrived < len(self._jobs):
+            end = max(end, cluster.heap.start + cluster.trace.span) + trace_player.SETTLED
+            end = limit if decisions.has_timer else max(end, decisions.now)
+        end = max(end, cluster.heap.now)
+        self._pass_time(api.Instant(min(end, limit)), inclusive=True)
+
+    def run_until_all_start(self) -> None:
+        """Do nothing: after `run_until_jobs_end` without a horizon, no job can start any more."""
+
+    def _decide_until(self, until: api.Instant, most_idle: int | None = None) -> PoolDecisions:
+        """Have the queue decide until then, and carry it out. Return the last result of the loop."""
+        host, arrivals = self._cluster.host, self._pop_arrivals(until)
+        while True:
+            request = PoolRequest(
+                total=self._total, until=until, arrivals=arrivals, victims=self._victims, most_idle=most_idle
+            )
+            arrivals, self._victims = [], []
+            decisions = host.caller.call(
+                lambda: self._advance(request, host.hooks.options),  # noqa: B023 - it is called at once
+                self._queue.plugin,
+                "swarmlab_schedule",
+                None,
+            )
+            try:
+                self._apply(decisions, until)
+            except InvalidResult as error:
+                raise api.PluginError(self._queue.plugin, "swarmlab_schedule", str(error)) from None
+            if decisions is not None and decisions.is_done:
+                return decisions
+
+    def _pop_arrivals(self, until: api.Instant) -> list[tuple[JobState, int]]:
+        found, jobs, remaining = [], self._cluster.trace.jobs, self.progress.remaining
+        while (arrived := self._arrivals[self._sent]) <= until:
+            number = self._jobs[self._sent]
+            self._sent += 1
+            job = jobs[number]
+            state = JobState(
+                name=job.name,
+                user=job.user,
+                queue=job.queue,
+                priority=job.priority,
+                tasks=1,
+                units=self._units[self._kinds[number]],
+                requested=job.requested or None,
+                arrived=arrived,
+            )
+            found.append((state, remaining(number)))
+        return found
+
+    def _apply(self, decisions: object, until: api.Instant) -> None:
+        """Carry out decisions. Raises InvalidResult if a queue could not have made them."""
+        if not isinstance(decisions, PoolDecisions):
+            raise InvalidResult(f"gave {type(decisions).__name__}, wanted: decisions")
+        heap = self._cluster.heap
+        for now, victims, starts, span in decisions.turns:
+            if not heap.now <= now <= until:
+                raise InvalidResult(f"decides at {now} ns, wanted: from {heap.now} to {until}")
+            self._pass_time(now)
+            self._spans.append(span)
+            self._cluster.last_change = now
+            if victims:
+                self._preempt(victims, now)
+            for name in starts:
+                self._start(name, now)
+
+    def _pass_time(self, until: api.Instant, *, inclusive: bool = False) -> None:
+        """Handle the ends and arrivals until then, and the samples before it; if `inclusive`, also those at it."""
+        heap = self._cluster.heap
+        while (due := heap.next_due()) is not None and due < until + inclusive:
+            self._end_and_arrive(due)
+            self._update_metrics()
+            heap.step()
+        self._end_and_arrive(until)
+        heap.now = until
+        if inclusive:
+            self._update_metrics()
+
+    def _update_metrics(self) -> None:
+        self._metrics.count_placements(self._placements, len(self._cluster.waiting))
+        self._placements = []
+
+    def _end_and_arrive(self, until: api.Instant) -> None:
+        cluster, ends = self._cluster, self._ends
+        while ends and ends[0][0] <= until:
+            end, job = heappop(ends)
+            self._release(job)
+            self._preemptions = 0
+            self._last_end = cluster.last_change = api.Instant(end)
+        while (arrived := self._arrivals[self._arrived]) <= until:
+            cluster.waiting[self._jobs[self._arrived]] = arrived
+            self._arrived += 1
+            cluster.last_change = max(cluster.last_change, arrived)
+
+    def _release(self, job: int) -> None:
+        del self._cluster.running[job]
+        free, units = self._free, self._units[self._kinds[job]]
+        self._free = free[0] + units[0], free[1] + units[1], free[2] + units[2]
+
+    def _start(self, name: str, now: api.Instant) -> None:
+        cluster, job = self._cluster, self._numbers.get(name, -1)
+        since = cluster.waiting.pop(job, None)
+        if since is None:
+            raise InvalidResult(f"starts the job {name!r}, wanted: one that waits")
+        kind = self._kinds[job]
+        free, units = self._free, self._units[kind]
+        self._free = free = free[0] - units[0], free[1] - units[1], free[2] - units[2]
+        if free[0] < 0 or free[1] < 0 or free[2] < 0:
+            raise InvalidResult(f"starts the job {name!r}, wanted: one that has room")
+        elapsed = api.Duration(now - cluster.heap.start)
+        end = cluster.running[job] = now + self.progress.start(job, elapsed)
+        heappush(self._ends, (end, job))
+        self._placements.append((since, now))
+        fields = {
+            "group": f"one-off:{cluster.task_id(job)}",
+            "job": name,
+            "nodes": {cluster.node.id: 1},
+            "pending": 0,
+            "service": cluster.trace.kinds[kind].name,
+            "strategy": self._strategy,
+            "tasks": 1,
+        }
+        self._on_record(elapsed, "scheduler", "placed", fields)
+
+    def _preempt(self, victims: Sequence[str], now: api.Instant) -> None:
+        cluster, progress, elapsed = self._cluster, self.progress, self._cluster.elapsed
+        self._preemptions += 1
+        trace_player.check_preemptions(self._preemptions, cluster.host)
+        for name in victims:
+            job = self._numbers.get(name, -1)
+            if job not in cluster.running:
+                raise InvalidResult(f"preempts the job {name!r}, wanted: one that runs")
+            self._release(job)
+            cluster.waiting[job] = now
+            cluster.preemptions[job] = cluster.preemptions.get(job, 0) + 1
+            progress.stop([job], elapsed, is_preemption=True)
+            self._victims.append((name, progress.requested(job) or None, progress.remaining(job)))
+            self._on_record(elapsed, "scheduler", "preempted", {"job": name, "tasks": 1})
+        self._ends = [(end, job) for job, end in cluster.running.items()]
+        heapify(self._ends)

@@ -1,0 +1,110 @@
+"""Plays the tasks of a trace that are replicas: their service grows with each arrival and shrinks with each end."""
+
+from collections import deque
+from collections.abc import Callable, Sequence
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.experiment.players.trace_objects import service_spec
+from swarmlab.manager.controlapi import create_service, scale_service
+from swarmlab.manager.orchestrator.slots import age_key, is_live
+from swarmlab.manager.virtual_cluster import VirtualCluster
+from swarmlab.traces import ENDLESS, Trace
+
+
+class ReplicaPlayer:
+    """Client that scales the services of a trace. A lifetime begins when a replica runs.
+
+    At its end, the orchestrator selects the replica that stops. It prefers those that do not run, so while some have
+    not started, the player selects the oldest. Of a kind that is a service only because of its labels or its limit per
+    node, it selects the one whose lifetime has ended.
+
+    Args:
+        trace: The trace.
+        control_plane: The simulated cluster.
+        on_start: Called with the index of a task in the trace and its lifetime, when that begins.
+    """
+
+    def __init__(self, trace: Trace, control_plane: VirtualCluster, on_start: Callable[[int, int], None]) -> None:
+        self._trace = trace
+        self._control_plane = control_plane
+        self._on_start = on_start
+        #: The latest end of a lifetime that has begun.
+        self.last_end = control_plane.heap.start
+        #: {kind: its service}, and {service: indexes of the replicas that have not started yet}.
+        self._services: dict[int, api.ServiceId] = {}
+        self._unstarted: dict[api.ServiceId, deque[int]] = {}
+        #: {time: {kind: slots of the replicas that end then}}
+        self._shrinks: dict[api.Instant, dict[int, list[int]]] = {}
+
+    def grow(self, kind: int, numbers: Sequence[int]) -> api.Changes:
+        """Return the changes that add the tasks with these indexes to the service of their kind."""
+        known = self._services.get(kind)
+        if known is not None:
+            self._unstarted[known].extend(numbers)
+            return self._scale(known, len(numbers))
+        cluster = self._control_plane
+        spec = service_spec(self._trace.kinds[kind], len(numbers))
+        changes, service = create_service(cluster.view, spec, cluster.ids, cluster.heap.now)
+        self._services[kind] = service.id
+        self._unstarted[service.id] = deque(numbers)
+        return changes
+
+    def on_running(self, task: api.Task) -> None:
+        """Begin the lifetime of a replica. A replacement has none of its own: that of the lost replica continues."""
+        unstarted = self._unstarted.get(task.service_id)
+        if not unstarted:
+            return
+        number = unstarted.popleft()
+        lifetime = int(self._trace.lifetime[number])
+        self._on_start(number, lifetime)
+        if lifetime == ENDLESS:
+            return
+        end = api.after(self._control_plane.heap.now, api.Duration(lifetime))
+        self.last_end = max(self.last_end, end)
+        if end not in self._shrinks:
+            self._shrinks[end] = {}
+            self._control_plane.heap.schedule_at(end, lambda: self._shrink(end))
+        self._shrinks[end].setdefault(int(self._trace.kind[number]), []).append(task.slot)
+
+    def _replicas(self, service_id: api.ServiceId) -> tuple[api.Service, int]:
+        service = self._control_plane.view.service(service_id)
+        assert service is not None, "the player created it"
+        assert service.spec.replicated is not None, "the player created it"
+        return service, service.spec.replicated.replicas
+
+    def _scale(self, service_id: api.ServiceId, by: int) -> api.Changes:
+        service, replicas = self._replicas(service_id)
+        return scale_service(self._control_plane.view, service, replicas + by)[0]
+
+    def _shrink(self, at: api.Instant) -> None:
+        """Scale down the services whose replicas have reached the end of their lifetime."""
+        changes = api.Changes()
+        for kind, slots in self._shrinks.pop(at).items():
+            service = self._services[kind]
+            changes += self._scale(service, -len(slots))
+            if not self._trace.kinds[kind].service and self._replicas(service)[1] > len(slots):
+                changes += self._remove(service, len(slots), slots)
+            elif self._unstarted[service]:
+                changes += self._remove(service, len(slots), ())
+        self._control_plane.commit(changes)
+
+    def _remove(self, service: api.ServiceId, count: int, slots: Sequence[int]) -> api.Changes:
+        """Return the changes that remove `count` slots: those of `slots` that have run, then the oldest that run."""
+        view = self._control_plane.view
+
+        def has_run(slot: int) -> bool:
+            tasks = [task for task in view.tasks_in(service, slot) if task.desired_state < api.TaskState.REMOVE]
+            return any(task.status.state >= api.TaskState.RUNNING for task in tasks)
+
+        chosen = dict.fromkeys(filter(has_run, slots))
+        if len(chosen) < count:
+            live = sorted(filter(is_live, view.tasks_of(service)), key=age_key)
+            chosen |= dict.fromkeys(task.slot for task in live if task.status.state is api.TaskState.RUNNING)
+        return api.Changes.each(
+            api.Update(replace(task, desired_state=api.TaskState.REMOVE))
+            for slot in list(chosen)[:count]
+            for task in view.tasks_in(service, slot)
+            if task.desired_state < api.TaskState.REMOVE
+        )

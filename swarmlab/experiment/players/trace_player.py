@@ -1,0 +1,377 @@
+"""Plays a trace on a simulated cluster: the arrivals and ends of its tasks and jobs, and the events of its machines."""
+
+import heapq
+from collections import Counter
+from collections.abc import Callable, Sequence
+from functools import partial
+
+import numpy as np
+from msgspec.structs import replace
+from numpy.typing import NDArray
+
+from swarmlab import api
+from swarmlab.component.virtual_time import ScheduledEvent
+from swarmlab.experiment.players.replica_player import ReplicaPlayer
+from swarmlab.experiment.players.trace_objects import pending_task, placed_job
+from swarmlab.experiment.players.work_progress import WorkProgress
+from swarmlab.experiment.run_metrics import FAILED
+from swarmlab.manager.job_labels import PREEMPTED
+from swarmlab.manager.virtual_cluster import LOST_AFTER, VirtualCluster
+from swarmlab.plugin import Host
+from swarmlab.store import Committed
+from swarmlab.traces import ENDLESS, MachineEvent, Trace
+from swarmlab.traces.trace import NO_JOB, is_service
+
+# Read for every task of every commit: a name of the module is faster than one of the class.
+_ASSIGNED, _RUNNING = api.TaskState.ASSIGNED, api.TaskState.RUNNING
+_UPDATED, _REMOVED = api.ChangeKind.UPDATED, api.ChangeKind.REMOVED
+
+#: While tasks without a job are pending, ends are reported at least this often.
+REPORT_PERIOD = api.SECOND
+#: With more pending tasks than this, or with none, they are reported at most `REPORTS` times: a round reads them all.
+LONG_QUEUE, REPORTS = 1000, 10_000
+#: Time after which the cluster has handled each change of the player, also the loss of a machine.
+SETTLED = api.Duration(2 * LOST_AFTER)
+#: Limits for a queue whose timers go on for ever: turns while no end is in sight, and preemptions without any end.
+MOST_IDLE_EVENTS = MOST_PREEMPTIONS = 100_000
+_NEVER = api.Instant(2**63 - 1)
+
+
+class TracePlayer:
+    """Client that creates and removes the tasks of a trace.
+
+    Tasks that arrive together are one request. A task without a service is deleted at the end of its lifetime. If it is
+    lost with its machine, it is created again at once for the remaining time, and so are the other tasks of its job.
+    The lifetimes of a job begin when all its tasks run. `ReplicaPlayer` has the tasks that are replicas.
+
+    Args:
+        trace: The trace.
+        specs: The task spec of each kind of the trace.
+        control_plane: The simulated cluster.
+        nodes: The node of each machine of the trace; empty: ignore the machine events.
+        rejected: Whether each task can never start. Those of jobs are not created.
+        on_restarts: Called with the number of running tasks that are deleted because their job has lost another one.
+        preemption_cost: Time that a preemption adds to the run and the request of a job of one task, and of several.
+        checkpoint: As for `WorkProgress`.
+    """
+
+    def __init__(
+        self,
+        trace: Trace,
+        specs: Sequence[api.TaskSpec],
+        control_plane: VirtualCluster,
+        nodes: Sequence[api.NodeId],
+        rejected: NDArray[np.bool_] | None = None,
+        on_restarts: Callable[[int], None] = lambda _: None,
+        preemption_cost: tuple[int, int] = (0, 0),
+        checkpoint: int = 0,
+    ) -> None:
+        self._trace = trace
+        self._control_plane = control_plane
+        self._nodes = nodes
+        self._rejected = np.zeros(len(trace), np.bool_) if rejected is None else rejected
+        self._on_restarts = on_restarts
+        self.progress = WorkProgress(trace, self._rejected, preemption_cost, checkpoint)
+        #: Number of turns with preemptions since the last end.
+        self._preemptions = 0
+        #: Number of the queue's timers in a row while no end was in sight, after the planned end of the run.
+        self._idle_turns = 0
+        self._specs = specs
+        #: Number of tasks with `is_work` in jobs that have not ended.
+        self._open_job_tasks = int((self.progress.times.is_work & (trace.job != NO_JOB)).sum())
+        #: Longest time by which the report of an end was late while tasks were pending.
+        self.longest_delay = 0
+        #: Index of the first task of each arrival time, then the number of tasks.
+        self._batch_starts = [*np.flatnonzero(np.diff(trace.at, prepend=-1)).tolist(), len(trace)]
+        #: Place of the next arrivals in that list, and their event.
+        self._next_batch = 0
+        self._next_arrival: ScheduledEvent | None = None
+        self._replicas = ReplicaPlayer(trace, control_plane, self._set_times)
+        #: {job that has arrived and not ended: its tasks, as an ordered set}
+        self._job_tasks: dict[int, dict[api.TaskId, None]] = {}
+        #: {job: when one of its machines lost its power}
+        self._cut_at: dict[int, int] = {}
+        #: {job of which a part runs: the number of these tasks}
+        self._starting: Counter[int] = Counter()
+        #: {running task without a service: end of its lifetime}
+        self._end_of: dict[api.TaskId, api.Instant] = {}
+        #: Heap of (end, task without a service). A task that was lost is created again with another id.
+        self._ends: list[tuple[api.Instant, api.TaskId]] = []
+        #: Number of pending tasks, without those that fit on no machine.
+        self._pending = 0
+        self._period = max(1, trace.span // REPORTS)
+        #: Time of the last arrival, machine event or reported end.
+        self._last_change = api.after(control_plane.heap.start, trace.span)
+        control_plane.subscribe(self._on_commit)
+        self._schedule_arrival()
+        for event in trace.events if nodes else ():
+            self._schedule(event.at, partial(self._run_event, event))
+
+    def run_until(self, elapsed: api.Duration) -> None:
+        """Run the simulation until `elapsed`."""
+        until = api.after(self._control_plane.heap.start, elapsed)
+        while self._step(until):
+            pass
+        self._control_plane.heap.run_until(until)
+
+    def run_until_jobs_end(self, horizon: api.Duration) -> None:
+        """Run until the last job has ended or nothing can start any more, at most until `horizon` unless that is 0."""
+        limit = api.after(self._control_plane.heap.start, horizon) if horizon else _NEVER
+        self._run_while(lambda: self._open_job_tasks > 0, limit)
+
+    def run_until_all_start(self) -> None:
+        """Run until the end of each task with `is_work` is known, or nothing can start any more."""
+        self._run_while(lambda: self.progress.unstarted > 0, _NEVER)
+
+    def _run_while(self, is_open: Callable[[], bool], limit: api.Instant) -> None:
+        while is_open():
+            self._idle_turns = 0 if self._ends else self._idle_turns
+            timer = self._control_plane.scheduler.next_turn if self._idle_turns < MOST_IDLE_EVENTS else None
+            is_idle = not self._ends
+            last = max(self._last_change, self._replicas.last_end, timer or self._last_change)
+            until = limit if self._ends else min(limit, api.after(last, SETTLED))
+            if not self._step(until):
+                self._control_plane.heap.run_until(until)
+                return
+            self._idle_turns += is_idle and self._control_plane.heap.now == timer
+
+    def _step(self, until: api.Instant) -> bool:
+        """Report the next ends, or run the next event. Return False if there is none until then."""
+        heap = self._control_plane.heap
+        due = heap.next_due()
+        limit = until if due is None else min(due, until)
+        if self._ends and (report_time := self._report_time(self._ends[0][0], limit)) <= limit:
+            self._end(report_time)
+            return True
+        if due is None or due > until:
+            return False
+        if self._trace.jobs and self._next_arrival is not None and self._next_arrival.at == due:
+            heap.now = due  # Arrivals come before the timer of a queue.
+            self._control_plane.commit(self._pop_arrivals())
+            return True
+        return heap.step()
+
+    def _report_time(self, end: api.Instant, limit: api.Instant) -> api.Instant:
+        """Return when an end is reported. `limit`: time of the next event.
+
+        With jobs, each end is reported at its time; also if run times are counted and no task is pending. Otherwise,
+        without pending tasks and rebalancing, no decision depends on it, and all ends are reported just before the next
+        event. With them, ends are reported at the next multiple of a period.
+        """
+        host = self._control_plane.host
+        if self._trace.jobs or (host.reads_run_times and not self._pending):
+            return end
+        if end > limit or not (self._pending or host.registry.rebalance_strategy is not None):
+            return max(end, limit)
+        start = self._control_plane.heap.start
+        period = min(self._period, REPORT_PERIOD) if 0 < self._pending <= LONG_QUEUE else self._period
+        return api.after(start, api.Duration(-(-(end - start) // period) * period))
+
+    @property
+    def _elapsed(self) -> int:
+        return self._control_plane.heap.now - self._control_plane.heap.start
+
+    def _schedule(self, elapsed: int, action: Callable[[], None]) -> ScheduledEvent:
+        heap = self._control_plane.heap
+        return heap.schedule_at(api.after(heap.start, api.Duration(elapsed)), action)
+
+    # --- arrivals
+
+    def _schedule_arrival(self) -> None:
+        first = self._batch_starts[self._next_batch]
+        self._next_arrival = None
+        if first < len(self._trace):
+            at = int(self._trace.at[first])
+            self._next_arrival = self._schedule(at, lambda: self._control_plane.commit(self._pop_arrivals()))
+
+    def _pop_arrivals(self) -> api.Changes:
+        """Return the changes that create the next tasks, which arrive at the same time."""
+        trace = self._trace
+        first, end = self._batch_starts[self._next_batch : self._next_batch + 2]
+        self._next_batch += 1
+        if self._next_arrival is not None:
+            self._next_arrival.cancel()
+        self._schedule_arrival()
+        names: list[api.TaskId] = []
+        replicas: dict[int, list[int]] = {}
+        columns = trace.kind[first:end].tolist(), trace.job[first:end].tolist()
+        for number, (kind, job) in enumerate(zip(*columns, strict=True), first):
+            if job == NO_JOB and is_service(trace.kinds[kind]):
+                replicas.setdefault(kind, []).append(number)
+            elif job == NO_JOB or not self._rejected[number]:
+                names.append(api.TaskId(f"t{number:09}"))
+        changes = api.Changes.each(self._create(names))
+        for kind, numbers in replicas.items():
+            changes += self._replicas.grow(kind, numbers)
+        return changes
+
+    def _create(self, names: Sequence[api.TaskId]) -> list[api.Action]:
+        """Return the actions that create these tasks without a service."""
+        numbers = list(map(_number, names))
+        columns = self._trace.kind[numbers].tolist(), self._trace.job[numbers].tolist()
+        #: {(kind, job): a task without an id}. Tasks that share their parts are grouped faster.
+        models: dict[tuple[int, int], api.Task] = {}
+        actions: list[api.Action] = []
+        for name, kind, job in zip(names, *columns, strict=True):
+            if (kind, job) not in models:
+                own = None if job == NO_JOB else replace(self._trace.jobs[job], requested=self.progress.requested(job))
+                models[kind, job] = pending_task(self._trace.kinds[kind], self._specs[kind], own)
+            if job != NO_JOB:
+                self._job_tasks.setdefault(job, {})[name] = None
+            actions.append(api.Create(replace(models[kind, job], id=name)))
+        return actions
+
+    # --- starts, ends and losses
+
+    def _on_commit(self, event: Committed) -> None:
+        lost: list[api.Task] = []
+        preempted: list[api.Task] = []
+        for change in event.changes:
+            task, old = change.object, change.old
+            if type(task) is api.Task:
+                self._pending += change.kind is not _REMOVED and self._is_pending(task)
+                self._pending -= type(old) is api.Task and self._is_pending(old)
+                state = task.status.state
+                if change.kind is _UPDATED and type(old) is api.Task and state is not old.status.state:
+                    if state is _RUNNING:
+                        self._on_running(task)
+                    elif state in FAILED and not task.service_id:
+                        lost.append(task)
+                elif task.status.message == PREEMPTED and change.kind is _UPDATED:
+                    preempted.append(task)
+            elif type(task) is api.Node and task.status.state is api.NodeState.DOWN and change.kind is _UPDATED:
+                lost += [each for each in event.view.tasks_on(task.id) if not each.service_id]
+        heap = self._control_plane.heap
+        if lost:
+            heap.schedule_at(heap.now, lambda: self._create_again(lost))
+        if preempted:
+            heap.schedule_at(heap.now, lambda: self._requeue(preempted))
+
+    def _is_pending(self, task: api.Task) -> bool:
+        if task.status.state >= _ASSIGNED:
+            return False
+        return bool(task.service_id) or not self._rejected[_number(task.id)]
+
+    def _job_of(self, name: api.TaskId) -> int:
+        return int(self._trace.job[_number(name)]) if self._trace.jobs else NO_JOB
+
+    def _on_running(self, task: api.Task) -> None:
+        if task.service_id:
+            self._replicas.on_running(task)
+        elif (job := self._job_of(task.id)) == NO_JOB:
+            self._begin_lifetime(task.id)
+        else:
+            self._starting[job] += 1
+            if self._starting[job] == len(self._job_tasks[job]):
+                del self._starting[job]
+                speed = self._speed(job) if self._control_plane.host.hooks.speeds else 1.0
+                for name in self._job_tasks[job]:
+                    self._begin_lifetime(name, speed)
+
+    def _speed(self, job: int) -> float:
+        view = self._control_plane.view
+        tasks = [task for name in self._job_tasks[job] if (task := view.task(name)) is not None]
+        return self._control_plane.host.speed(placed_job(self._trace.jobs[job], tasks, view))
+
+    def _begin_lifetime(self, name: api.TaskId, speed: float = 1.0) -> None:
+        lifetime = self.progress.start(_number(name), self._elapsed, speed)
+        if lifetime != ENDLESS:
+            end = self._end_of[name] = api.after(self._control_plane.heap.now, api.Duration(lifetime))
+            heapq.heappush(self._ends, (end, name))
+
+    def _set_times(self, number: int, lifetime: int) -> None:
+        """Record that a replica runs from now on."""
+        self.progress.record_run(number, self._elapsed, lifetime)
+
+    def _end(self, until: api.Instant) -> None:
+        """Delete all tasks whose lifetime has ended. With jobs, arrivals of that instant are in the same commit."""
+        heap = self._control_plane.heap
+        ended: list[api.TaskId] = []
+        first = last = self._ends[0][0]
+        while self._ends and self._ends[0][0] <= until:
+            last, name = heapq.heappop(self._ends)
+            # A task that was lost continues under another id.
+            if self._end_of.pop(name, None) is not None:
+                self._open_job_tasks -= self._forget(name) and bool(self.progress.times.is_work[_number(name)])
+                ended.append(name)
+        heap.now = max(heap.now, last)
+        self._preemptions = 0 if ended else self._preemptions
+        self._last_change = max(self._last_change, heap.now)
+        if self._pending:
+            self.longest_delay = max(self.longest_delay, heap.now - first)
+        changes = api.Changes.each([api.Delete(api.Task, name) for name in ended])
+        if self._trace.jobs and self._next_arrival is not None and self._next_arrival.at == heap.now:
+            changes += self._pop_arrivals()
+        self._control_plane.commit(changes)
+
+    def _forget(self, name: api.TaskId) -> bool:
+        """Drop the entries of a task that is deleted. Return whether it belongs to a job."""
+        job = self._job_of(name)
+        if job != NO_JOB:
+            del self._job_tasks[job][name]
+            if not self._job_tasks[job]:
+                del self._job_tasks[job]
+        return job != NO_JOB
+
+    def _requeue(self, preempted: Sequence[api.Task]) -> None:
+        """Let preempted jobs wait again. Raises PluginError if the queue does nothing else any more."""
+        self._preemptions += 1
+        check_preemptions(self._preemptions, self._control_plane.host)
+        self._create_again(preempted, is_preemption=True)
+        self._ends = sorted(end for end in self._ends if end[1] in self._end_of)
+
+    def _create_again(self, lost: Sequence[api.Task], *, is_preemption: bool = False) -> None:
+        """Create lost tasks again, with the others of their jobs. No orchestrator does this without a service."""
+        view, now = self._control_plane.view, self._elapsed
+        names = dict.fromkeys(task.id for task in lost if view.task(task.id) is not None)
+        for job in dict.fromkeys(map(self._job_of, names)):
+            self._starting.pop(job, None)
+            others = [view.task(name) for name in self._job_tasks.get(job, ()) if name not in names]
+            self._on_restarts(sum(task is not None and task.status.state is _RUNNING for task in others))
+            names |= self._job_tasks.get(job, {})
+            if job != NO_JOB:
+                self.progress.stop(
+                    list(map(_number, self._job_tasks[job])), self._cut_at.pop(job, now), is_preemption=is_preemption
+                )
+        actions: list[api.Action] = []
+        for old in names:
+            if self._job_of(old) == NO_JOB:
+                self.progress.stop([_number(old)], now, is_preemption=False)
+            self._end_of.pop(old, None)
+            base, _, turn = old.partition(".")
+            name = api.TaskId(f"{base}.{int(turn or 0) + 1}")
+            self._forget(old)
+            actions += [api.Delete(api.Task, old), *self._create([name])]
+        self._control_plane.commit(api.Changes.each(actions))
+
+    # --- machines
+
+    def _run_event(self, event: MachineEvent) -> None:
+        node = self._nodes[event.machine]
+        if event.event == "start":
+            self._control_plane.start(node)
+        elif event.event == "stop":
+            self._control_plane.stop(node)
+            self._cut_jobs_on(node)
+        elif event.resources is not None:
+            self._control_plane.resize(node, event.resources)
+
+    def _cut_jobs_on(self, node: api.NodeId) -> None:
+        """End the progress of the jobs of a machine without power. They wait again once the cluster has noticed it."""
+        for task in self._control_plane.view.tasks_on(node):
+            if task.id in self._end_of and (job := self._job_of(task.id)) != NO_JOB:
+                self._cut_at[job] = self._elapsed
+                for name in self._job_tasks[job]:
+                    self._end_of.pop(name, None)
+
+
+def check_preemptions(turns: int, host: Host) -> None:
+    """Raise PluginError if the queue has preempted jobs in too many turns since the last end."""
+    if turns > MOST_PREEMPTIONS:
+        queue = host.hooks.queues[0].plugin
+        raise api.PluginError(queue, "", f"preempted jobs in {MOST_PREEMPTIONS:,} turns, and none has ended since")
+
+
+def _number(name: api.TaskId) -> int:
+    """Return the index in the trace of a task of the player."""
+    return int(name[1:10])

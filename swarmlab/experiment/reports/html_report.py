@@ -1,0 +1,251 @@
+"""HTML report: the verdict, a playable picture or Gantt chart, tables and plots; one file that loads nothing else."""
+
+from collections.abc import Mapping, Sequence
+from html import escape
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from swarmlab import api
+from swarmlab.experiment.ab.comparison import Comparison, MetricChange
+from swarmlab.experiment.ab.sweep import SweepReport
+from swarmlab.experiment.ab.trial import TrialReport
+from swarmlab.experiment.reports import plots
+from swarmlab.experiment.reports.gantt import gantt_html
+from swarmlab.experiment.reports.report_text import (
+    describe_arm,
+    describe_conditions,
+    format_change,
+    format_gate_figure,
+    format_number,
+    reader_notes,
+)
+from swarmlab.experiment.runs import RunResult
+from swarmlab.page import Scene, page_html
+
+if TYPE_CHECKING:
+    from matplotlib.figure import Figure
+
+#: Number of arms with a Gantt chart.
+_MOST_CHARTS = 4
+_FIGURES = "<th class=number>baseline<th class=number>candidate<th class=number>change<th>verdict"
+_STYLE = """
+:root { color-scheme: light dark; --ink: #22272e; --faint: #b3bac4; --paper: #ffffff; --card: #f5f6f8;
+  --better: #1f7d44; --worse: #c23030; --inconclusive: #94650a; --same: #66707d; }
+@media screen and (prefers-color-scheme: dark) { :root { --ink: #dfe4ea; --faint: #59636f; --paper: #16191d;
+  --card: #20252b; --better: #57c983; --worse: #f07878; --inconclusive: #e0ac45; --same: #98a3b0; } }
+* { box-sizing: border-box; }
+body { margin: 0 auto; max-width: 64rem; padding: 1.5rem; color: var(--ink); background: var(--paper);
+  font: 15px/1.5 system-ui, sans-serif; }
+h1 { font-size: 1.5rem; margin: 0 0 .25rem; }
+h2 { font-size: 1.15rem; margin: 2.5rem 0 .5rem; }
+h3 { font-size: 1rem; margin: 1.75rem 0 .25rem; }
+code { font: 13px/1.5 ui-monospace, monospace; overflow-wrap: anywhere; }
+.scene { display: block; width: min(100vw - 3rem, 88rem); height: min(60rem, 90vh); min-height: 48rem;
+  margin: 1rem 0 .5rem calc(50% - min(50vw - 1.5rem, 44rem)); border: 1px solid var(--faint); border-radius: .5rem; }
+.plot { background: var(--card); border-radius: .5rem; padding: .75rem; margin: .5rem 0; overflow-x: auto; }
+.plot svg { display: block; width: 100%; min-width: 36rem; height: auto; }
+.gantt canvas { display: block; width: 100%; cursor: crosshair; touch-action: pan-y; }
+.gantt .bar { display: flex; flex-wrap: wrap; gap: .4rem; align-items: center; font-size: 13px; }
+.gantt .bar span span { margin-left: .6rem; padding-left: .25rem; border-left: .9rem solid; white-space: nowrap; }
+.gantt .title { margin: .75rem 0 .25rem; white-space: nowrap; overflow: hidden; text-overflow: ellipsis; }
+.gantt output { margin-left: 1rem; }
+.table { overflow-x: auto; margin: 0 0 1.25rem; }
+table { border-collapse: collapse; width: 100%; font-variant-numeric: tabular-nums; }
+th, td { text-align: left; padding: .3rem .75rem .3rem 0; border-bottom: 1px solid var(--faint); white-space: nowrap; }
+th { font-weight: 600; }
+.number { text-align: right; }
+.verdict { font-weight: 600; }
+.better, .kept { color: var(--better); } .worse, .failed { color: var(--worse); }
+.inconclusive { color: var(--inconclusive); } .same { color: var(--same); }
+.note { color: var(--same); }
+summary { cursor: pointer; margin: .75rem 0; }
+@media (max-width: 46rem) { .scene { height: 96rem; } }
+@media print { body { padding: 0; font-size: 12px; } h1 { font-size: 1.1rem; } h2, h3, .note { break-after: avoid; }
+  .scene { width: 100%; height: 50rem; margin: .5rem 0; } .scene, .plot, table { break-inside: avoid; } }
+"""
+
+
+def html_report(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: Scene | str = "") -> str:
+    """Return the page. Without matplotlib, it has no plots.
+
+    Args:
+        report: The comparison.
+        outcomes: {arm: {seed: result}}
+        scene: What the picture plays, or why there is none.
+    """
+    return to_document(f"{_title(report)}: {report.verdict}", _body(report, outcomes, scene))
+
+
+def sweep_html(sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, RunResult]]]) -> str:
+    """Return the page of several workloads: their judged metrics, then each report without its playable picture."""
+    title, rows = f"{_title(sweep.reports[0])} on {len(sweep.reports)} workloads", sweep.rows
+    cells = "".join(
+        f"<tr><td>{escape(effect.metric)}<td>{escape(candidate)}<td>{escape(workload)}{_figures(effect)}"
+        for workload, candidate, effect in rows
+    )
+    body = [
+        f"<h1>{escape(title)}: {_verdict_html(sweep.verdict)}</h1>",
+        "<p class=note>The worst verdict counts. Each workload is a comparison with its own confidence.</p>",
+        _missing_plots() or (_plot(plots.plot_sweep(sweep)) if rows else ""),
+        f"<div class=table><table><tr><th>metric<th>candidate<th>workload{_FIGURES}{cells}</table></div>",
+    ]
+    for name, report, runs in zip(sweep.workloads, sweep.reports, outcomes, strict=True):
+        summary = f"<summary>{escape(name)}: {_verdict_html(report.verdict)}</summary>"
+        body += [f"<details>{summary}", *_body(report.for_readers(), runs, ""), "</details>"]
+    return to_document(f"{title}: {sweep.verdict}", body)
+
+
+def jobs_html(runs: Mapping[str, RunResult]) -> str:
+    """Return a page with the Gantt charts and the waits of {name: run with jobs}."""
+    title = f"Jobs of {' and '.join(runs)}"
+    waits = _missing_plots() or _plot(plots.plot_waits({name: [run] for name, run in runs.items()}))
+    return to_document(title, [f"<h1>{escape(title)}</h1>", gantt_html(runs), "<h2>Waits</h2>", waits])
+
+
+def _title(report: TrialReport) -> str:
+    names = [comparison.candidate for comparison in report.comparisons]
+    return f"{f'{len(names)} candidates' if len(names) > 3 else ' and '.join(names)} against {report.plan.arms[0].name}"
+
+
+def _missing_plots() -> str:
+    """Return a note if matplotlib is missing."""
+    try:
+        plots.require_matplotlib()
+    except api.Unsupported as error:
+        return f"<p class=note>{escape(str(error))}</p>"
+    return ""
+
+
+def _jobs(outcomes: Mapping[str, Mapping[int, RunResult]], *, drawn: bool) -> list[str]:
+    """Return the Gantt charts of one seed, and the waits at the seeds that have jobs in all arms."""
+    arms = {arm: runs for arm, runs in outcomes.items() if any(run.jobs for run in runs.values())}
+    seeds = sorted(
+        set.intersection(*({seed for seed in runs if runs[seed].jobs} for runs in arms.values())) if arms else ()
+    )
+    if not seeds:
+        return []
+    charted = dict(
+        islice(((arm, runs[seeds[0]]) for arm, runs in arms.items() if runs[seeds[0]].periods), _MOST_CHARTS)
+    )
+    parts = [f"<h2>Jobs at seed {seeds[0]}</h2>", gantt_html(charted)] if charted else []
+    if drawn:
+        waits = plots.plot_waits({arm: [runs[seed] for seed in seeds] for arm, runs in arms.items()})
+        where = f"{len(seeds)} seeds" if len(seeds) > 1 else f"seed {seeds[0]}"
+        parts += [f"<h2>Waits at {where}</h2>", _plot(waits)]
+    return parts
+
+
+def _body(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: Scene | str) -> list[str]:
+    heading = f"{escape(_title(report))}: {_verdict_html(report.verdict)}"
+    sentences = [escape(comparison.summary) for comparison in report.comparisons]
+    one = len(sentences) == 1
+    missing = _missing_plots()
+    # Runs of another version may have no series.
+    runs = {arm: drawn for arm, found in outcomes.items() if (drawn := [run for run in found.values() if run.at])}
+    body = [
+        f"<h1>{sentences[0] if one else heading}</h1>",
+        *(f"<p>{sentence}</p>" for sentence in sentences if not one),
+        _picture(scene),
+        *_jobs(outcomes, drawn=not missing),
+        f"<h2>{heading}</h2>" if one else "",
+        f"<p><code>{escape(describe_conditions(report))}</code></p>",
+        missing,
+        *(_section(report, comparison, outcomes, drawn=not missing) for comparison in report.comparisons),
+    ]
+    if runs and not missing:
+        seed = min(min(found) for found in outcomes.values() if found)
+        firsts = {arm: found[0] for arm, found in runs.items()}
+        body += [
+            "<h2>Over time</h2>",
+            "<p class=note>Lines are means over the seeds, bands show minimum and maximum.</p>",
+            _plot(plots.plot_over_time(runs)),
+            f"<h2>Tasks on each node</h2><p class=note>At seed {seed}. Of large clusters, only some nodes.</p>",
+            _plot(plots.plot_heat_maps(firsts)),
+        ]
+    return [*body, _failures(report), _about(report)]
+
+
+def to_document(title: str, body: Sequence[str]) -> str:
+    """Return a page in the style of the reports, from a title as text and parts of a body as HTML."""
+    return (
+        '<!doctype html>\n<html lang="en"><head><meta charset="utf-8">'
+        '<meta name="viewport" content="width=device-width, initial-scale=1">'
+        f"<title>{escape(title)}</title><style>{_STYLE}</style></head>\n"
+        "<body>\n" + "\n".join(filter(None, body)) + "\n</body></html>\n"
+    )
+
+
+def _picture(scene: Scene | str) -> str:
+    """Return the page of the scene, in a frame that keeps its style and script apart from the report."""
+    if isinstance(scene, str):
+        return f"<p class=note>There is no picture of a run: {escape(scene)}.</p>" if scene else ""
+    # In single quotes, since the scene is full of double ones.
+    document = page_html(scene).replace("&", "&amp;").replace("'", "&#39;")
+    names = " and ".join(panel.strategy for panel in scene.panels)
+    return (
+        f"<iframe class=scene sandbox=allow-scripts title=\"{escape(names)}\" srcdoc='{document}'></iframe>\n"
+        f"<p class=note>{escape(scene.name)}</p>"
+    )
+
+
+def _section(
+    report: TrialReport, comparison: Comparison, outcomes: Mapping[str, Mapping[int, RunResult]], *, drawn: bool
+) -> str:
+    baseline = report.plan.arms[0].name
+    parts = []
+    if len(report.comparisons) > 1:
+        parts.append(f"<h2>{escape(comparison.candidate)}: {_verdict_html(comparison.verdict)}</h2>")
+    if comparison.gates:
+        rows = "".join(
+            f"<tr><td><code>{escape(one.gate.text)}</code><td>{_verdict_html(one.verdict)}<td>{format_gate_figure(one)}"
+            for one in comparison.gate_figures
+        )
+        parts.append(f"<div class=table><table><tr><th>gate<th>verdict<th>measured{rows}</table></div>")
+    parts.append(_table(comparison.judged))
+    if comparison.others:
+        parts.append(f"<details><summary>Not judged</summary>{_table(comparison.others)}</details>")
+    if comparison.seeds and drawn:
+        both = {arm: outcomes[arm] for arm in (baseline, comparison.candidate)}
+        parts += [
+            "<h3>Changes and their intervals</h3><p class=note>Metrics with * are not judged.</p>",
+            _plot(plots.plot_changes(comparison)),
+            "<h3>Each seed</h3>",
+            _plot(plots.plot_distributions(comparison, both)),
+        ]
+    return "\n".join(parts)
+
+
+def _table(effects: Sequence[MetricChange]) -> str:
+    rows = "\n".join(f"<tr><td>{escape(effect.metric)}<td>{effect.better}{_figures(effect)}" for effect in effects)
+    return f"<div class=table><table><tr><th>metric<th>better{_FIGURES}\n{rows}</table></div>"
+
+
+def _figures(effect: MetricChange) -> str:
+    """Return the cells below `_FIGURES`."""
+    texts = (format_number(effect.baseline), format_number(effect.candidate), escape(format_change(effect)))
+    return "".join(f"<td class=number>{text}" for text in texts) + f"<td>{_verdict_html(effect.verdict)}"
+
+
+def _plot(figure: "Figure") -> str:
+    return f"<div class=plot>{plots.to_svg(figure)}</div>"
+
+
+def _verdict_html(verdict: str) -> str:
+    return f'<span class="verdict {verdict}">{verdict}</span>' if verdict else ""
+
+
+def _failures(report: TrialReport) -> str:
+    rows = [
+        f"<li>{escape(failure.arm)} at seed {failure.seed}: <code>{escape(failure.error)}</code>"
+        for failure in report.failures
+    ]
+    return f"<h2>Runs that failed</h2><ul>{''.join(rows)}</ul>" if rows else ""
+
+
+def _about(report: TrialReport) -> str:
+    arms = [f"<li>{escape(arm.name)}: <code>{escape(describe_arm(arm))}</code>" for arm in report.plan.arms]
+    notes = "".join(f"<p class=note>{escape(note)}</p>" for note in reader_notes(report))
+    return (
+        f"<h2>What was run</h2><ul>{''.join(arms)}</ul><p><code>{escape(report.command)}</code></p>{notes}"
+        f"<p class=note>swarmlab {escape(report.version)}</p>"
+    )

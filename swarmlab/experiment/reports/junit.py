@@ -1,0 +1,71 @@
+"""JUnit XML report: a suite for each candidate, a test for each judged metric or gate."""
+
+import re
+from xml.etree.ElementTree import Element, SubElement, indent, tostring
+
+from swarmlab.experiment.ab.comparison import INCONCLUSIVE, WORSE, Comparison
+from swarmlab.experiment.ab.trial import TrialReport
+from swarmlab.experiment.reports.report_text import (
+    comparison_heading,
+    describe_conditions,
+    format_change,
+    format_number,
+)
+
+#: Characters that XML 1.0 forbids.
+_FORBIDDEN = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+
+
+def junit_report(*reports: TrialReport) -> str:
+    """Return the report: worse metrics and failed gates fail, inconclusive ones are skipped, failed runs are errors."""
+    root = Element("testsuites", name="swarmlab ab")
+    for report, comparison in [(one, each) for one in reports for each in one.comparisons]:
+        setting = report.plan.setting
+        where = f" on {setting.workload} {setting.cluster}".rstrip() if len(reports) > 1 else ""
+        suite = SubElement(root, "testsuite", name=_clean(comparison_heading(report, comparison) + where))
+        properties = SubElement(suite, "properties")
+        SubElement(properties, "property", name="summary", value=_clean(comparison.summary))
+        SubElement(properties, "property", name="conditions", value=_clean(describe_conditions(report)))
+        SubElement(properties, "property", name="verdict", value=comparison.verdict)
+        _cases(suite, comparison)
+        arms = (report.plan.arms[0].name, comparison.candidate)
+        for failure in report.failures:
+            if failure.arm in arms:
+                case = _case(suite, f"{failure.arm} at seed {failure.seed}")
+                SubElement(case, "error", message=_clean(failure.error))
+        for case in suite.findall("testcase"):
+            case.set("classname", _clean(f"swarmlab.ab.{comparison.candidate}{where}"))
+        for name, tag in (("tests", "testcase"), ("failures", ".//failure"), ("errors", ".//error")):
+            suite.set(name, str(len(suite.findall(tag))))
+        suite.set("skipped", str(len(suite.findall(".//skipped"))))
+    indent(root)
+    return '<?xml version="1.0" encoding="UTF-8"?>\n' + tostring(root, encoding="unicode") + "\n"
+
+
+def _cases(suite: Element, comparison: Comparison) -> None:
+    """Add the test cases. If there are gates, only they can fail, because they determine the verdict."""
+    for gate in comparison.gates:
+        case = _case(suite, gate.gate)
+        if gate.verdict == "failed":
+            SubElement(case, "failure", message=f"exceeds the bound by {format_number(gate.excess)}")
+        elif gate.verdict == INCONCLUSIVE:
+            SubElement(case, "skipped", message=INCONCLUSIVE)
+    for effect in comparison.effects:
+        if not effect.counts or comparison.gates:
+            continue
+        case = _case(suite, effect.metric)
+        change = f"{format_number(effect.baseline)} to {format_number(effect.candidate)}: {format_change(effect)}"
+        if effect.verdict == WORSE:
+            SubElement(case, "failure", message=f"worse: {change}")
+        elif effect.verdict == INCONCLUSIVE:
+            SubElement(case, "skipped", message=f"{INCONCLUSIVE}: {change}")
+        else:
+            SubElement(case, "system-out").text = f"{effect.verdict}: {change}"
+
+
+def _case(suite: Element, name: str) -> Element:
+    return SubElement(suite, "testcase", name=_clean(name))
+
+
+def _clean(text: str) -> str:
+    return _FORBIDDEN.sub("?", text)

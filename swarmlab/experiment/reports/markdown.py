@@ -1,0 +1,115 @@
+"""Markdown report for a comment on a pull request."""
+
+from collections.abc import Sequence
+
+from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
+from swarmlab.experiment.ab.trial import TrialReport
+from swarmlab.experiment.reports.report_text import (
+    describe_arm,
+    describe_conditions,
+    format_change,
+    format_gate_figure,
+    format_number,
+    reader_notes,
+)
+
+#: First line of each comment. The next run finds the comment by it and replaces it.
+MARKER = "<!-- swarmlab-ab -->"
+#: Maximum length in bytes. GitHub allows 65,536 characters (error: "body is too long, maximum is 65536"). The rest is
+#: for texts that the GitHub action adds to the marker.
+LIMIT = 65_536 - 256
+#: Maximum number of failures that are listed.
+FAILURES = 10
+SIGNS = {BETTER: "✅", SAME: "✅", WORSE: "❌", INCONCLUSIVE: "❔", "kept": "✅", "failed": "❌"}
+
+
+def markdown_of(report: TrialReport, limit: int = LIMIT) -> str:
+    """Return the report. Details and rows are left out if it would exceed `limit` bytes."""
+    for details, rows in ((True, None), (False, None), (False, 50), (False, 5), (False, 0)):
+        text = _text(report, details=details, rows=rows)
+        if len(text.encode(errors="backslashreplace")) <= limit:
+            return text
+    return text.encode(errors="backslashreplace")[: limit - 5].decode(errors="ignore") + " ...\n"
+
+
+def markdown_of_all(reports: Sequence[TrialReport]) -> str:
+    """Return the reports of several workloads as one comment."""
+    first, *others = (markdown_of(report, LIMIT // len(reports)) for report in reports)
+    return "".join([first, *(text.removeprefix(MARKER) for text in others)])
+
+
+def _text(report: TrialReport, *, details: bool, rows: int | None) -> str:
+    lines = [MARKER, f"### {SIGNS[report.verdict]} {_headline(report)}", ""]
+    for comparison in report.comparisons:
+        lines += [_escaped(comparison.summary[:1000]), ""]
+    lines += [_code(describe_conditions(report)), ""]
+    for comparison in report.comparisons:
+        if len(report.comparisons) > 1:
+            lines += [f"#### {SIGNS[comparison.verdict]} {_escaped(comparison.candidate)}: {comparison.verdict}", ""]
+        lines += _gates(comparison)
+        lines += _table(comparison.judged[:rows])
+        if rows is not None and len(comparison.judged) > rows:
+            lines += [f"{len(comparison.judged) - rows} more metrics are not shown.", ""]
+        if details and comparison.others:
+            lines += ["<details><summary>Not judged</summary>", "", *_table(comparison.others), "</details>", ""]
+    lines += _failures(report)
+    lines += [f"<sub>{' '.join(map(_escaped, reader_notes(report)))}</sub>", ""]
+    if details:
+        lines += ["<details><summary>What was run</summary>", "", *_arms(report), "</details>", ""]
+    return "\n".join(lines)
+
+
+def _headline(report: TrialReport) -> str:
+    if len(report.comparisons) == 1:
+        [comparison] = report.comparisons
+        return f"{_escaped(comparison.candidate)} against {_escaped(report.plan.arms[0].name)}: {comparison.verdict}"
+    return f"{len(report.comparisons)} candidates against {_escaped(report.plan.arms[0].name)}"
+
+
+def _gates(comparison: Comparison) -> list[str]:
+    if not comparison.gates:
+        return []
+    rows = [
+        f"| `{one.gate.text}` | {SIGNS[one.verdict]} {one.verdict} | {format_gate_figure(one)} |"
+        for one in comparison.gate_figures
+    ]
+    return ["| gate | | measured |", "| --- | --- | --- |", *rows, ""]
+
+
+def _table(effects: Sequence[MetricChange]) -> list[str]:
+    if not effects:
+        return []
+    rows = [
+        f"| {_escaped(effect.metric)} | {format_number(effect.baseline)} | {format_number(effect.candidate)} "
+        f"| {format_change(effect)} | {SIGNS.get(effect.verdict, '')} {effect.verdict} |"
+        for effect in effects
+    ]
+    return ["| metric | baseline | candidate | change | verdict |", "| --- | ---: | ---: | ---: | --- |", *rows, ""]
+
+
+def _failures(report: TrialReport) -> list[str]:
+    if not report.failures:
+        return []
+    shown = [
+        f"* {_escaped(failure.arm)} at seed {failure.seed}: {_code(failure.error[:500])}"
+        for failure in report.failures[:FAILURES]
+    ]
+    more = [f"* and {len(report.failures) - FAILURES} more"] if len(report.failures) > FAILURES else []
+    return ["**Failed runs**, which are not included above:", "", *shown, *more, ""]
+
+
+def _arms(report: TrialReport) -> list[str]:
+    rows = [f"* {_escaped(arm.name)}: {_code(describe_arm(arm))}" for arm in report.plan.arms]
+    return [*rows, "", "```", report.command.replace("```", ""), "```", "", f"swarmlab {report.version}", ""]
+
+
+def _code(text: str) -> str:
+    """Return the text as inline code in a single line."""
+    return f"`{' '.join(text.replace('`', chr(39)).split())}`"
+
+
+def _escaped(text: str) -> str:
+    """Return the text without effects in Markdown or HTML, and without mentions of users."""
+    for sign in "\\`*_[]|~#@":
+        text = text.replace(sign, f"\\{sign}" if sign != "@" else "@\u200b")
+    return text.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;").replace("\n", " ")

@@ -1,0 +1,219 @@
+"""Exports a comparison as OpenMetrics series for Prometheus."""
+
+import itertools
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
+from swarmlab.experiment.ab.trial import TrialReport, describe_metric
+from swarmlab.experiment.measures import ADVISORY, metric_info
+from swarmlab.experiment.reports.report_text import describe_conditions
+from swarmlab.experiment.reports.run_series import START, RunSeries, unique_run_name, with_series
+from swarmlab.experiment.runs import Arm, Interrupted, RunResult
+from swarmlab.experiment.simulate import simulate
+from swarmlab.metrics.arm_sample import ArmLabels, ArmSample, arm_labels
+from swarmlab.metrics.registry import Labels, MetricsSnapshot
+from swarmlab.sim.arm_recorder import ArmRecorder, sample_interval
+
+if TYPE_CHECKING:
+    from swarmlab.manager.virtual_cluster import VirtualCluster
+    from swarmlab.sim import SimCluster
+
+#: {metric without its resource: series of a live cluster}
+_PLACEMENT = {
+    "imbalance": "swarmlab_placement_imbalance_ratio",
+    "allocation": "swarmlab_placement_allocated_ratio",
+    "stranded": "swarmlab_placement_fragmentation_ratio",
+}
+_RESOURCES = ("cpu", "memory", "tasks")
+#: Series of a result that are measures of its arm, besides the judged ones, if the run is not repeated.
+_MEASURES = ("imbalance_tasks", "packing", "nodes_used", "waiting", "moves")
+#: Verdicts on candidates and gates, the worst first.
+_SEVERITY = ("failed", WORSE, INCONCLUSIVE, SAME, "kept", BETTER)
+_YES = {True: "yes", False: "no"}
+
+
+def comparison_series(
+    report: TrialReport,
+    outcomes: Mapping[str, Mapping[int, RunResult]],
+    labels: Mapping[str, str],
+    on_note: Callable[[str], None],
+    *,
+    unique: bool = False,
+) -> RunSeries:
+    """Return the series of each arm's cluster at the first seed, then the results over all seeds.
+
+    Args:
+        report: The comparison.
+        outcomes: {arm: {seed: result}}
+        labels: Added to all series; `run` is the name of the run.
+        on_note: Called with a sentence for each arm whose nodes have numbers in place of names.
+        unique: A name from `labels` gets a digest, as the default name does.
+    """
+    arms = report.plan.arms
+    words = labels.get("run") or f"{'-'.join(arm.name for arm in arms[1:3])}-vs-{arms[0].name}"
+    logs = [result.log_sha256 for results in outcomes.values() for result in results.values()]
+    name = unique_run_name(words, report.plan, logs, sorted(labels.items()))
+    run = RunSeries(words if "run" in labels and not unique else name, labels)
+    of = {arm.name: arm_labels(run.name, arm.name, "" if place else "baseline") for place, arm in enumerate(arms)}
+    seeds = [set(results) for results in outcomes.values() if results]
+    seed = min(set.intersection(*seeds), default=None) if seeds else None
+    judged = {
+        row.effect.metric for comparison in report.comparisons for row in _scorecard_rows(comparison) if row.judged
+    }
+    for position, arm in enumerate(arms):
+        if seed is not None and seed in outcomes[arm.name]:
+            result = outcomes[arm.name][seed]
+            try:
+                samples = with_series(_repeat(report, arm, result), result, {"packing", *judged})
+            except (api.SwarmlabError, Interrupted) as error:
+                on_note(f"the nodes of {arm.name} have numbers in place of names: {error}")
+                samples = with_series(_numbered_samples(result), result, {*_MEASURES, *judged})
+            run.add_arm(of[arm.name], position, samples)
+            _add_cluster(run, arm.name, samples, result)
+    results, end = run.add_writer(), run.last_time
+    # The candidates take turns in the scorecard, the worst first.
+    for rank, comparison in enumerate(sorted(report.comparisons, key=lambda one: _SEVERITY.index(one.verdict))):
+        own = of[comparison.candidate]
+        info: dict[Labels, float] = {(*own, *_verdict(report, comparison), _conditions(report, seed)): 1}
+        rows = _comparison_metrics(own, comparison, itertools.count(rank, len(report.comparisons)))
+        results.add_snapshot(end, {"swarmlab_experiment_info": info, **rows})
+    effects = (effect for comparison in report.comparisons for effect in comparison.effects)
+    means: dict[Labels, float] = {
+        (run.name, arms[0].name, effect.metric): effect.baseline for effect in effects if effect.metric not in ADVISORY
+    }
+    results.add_snapshot(end, {"swarmlab_experiment_outcome": means})
+    return run
+
+
+def _repeat(report: TrialReport, arm: Arm, result: RunResult) -> dict[float, ArmSample]:
+    """Repeat a run, and return its samples: a result has neither the names of nodes nor services.
+
+    Raises:
+        StateError: The run cannot be repeated. Also the errors of `simulate`.
+    """
+    if arm.ref or report.interrupted:
+        raise api.StateError("it runs another version of swarmlab" if arm.ref else "the comparison was interrupted")
+    recorders: list[ArmRecorder] = []
+
+    def watch(cluster: "VirtualCluster | SimCluster", end: api.Duration) -> None:
+        recorders.append(ArmRecorder(cluster, sample_interval(end)))
+
+    # Naming a metric leaves out the costly ones.
+    if simulate(replace(result.run, metrics=("moves",)), watch=watch).log_sha256 != result.log_sha256:
+        raise api.StateError("its repeated run makes other decisions")
+    return recorders[0].finish()
+
+
+def _numbered_samples(result: RunResult) -> dict[float, ArmSample]:
+    """Return the samples that a result has itself."""
+    found = {}
+    for place, at in enumerate(result.at):
+        nodes = {f"node-{number:03}": tasks[place] for number, tasks in enumerate(result.heat)}
+        empty = sum(not tasks for tasks in nodes.values())
+        found[round(START + at, 3)] = ArmSample(measures={"nodes_empty": empty}, nodes=nodes, services={})
+    return found
+
+
+def _add_cluster(run: RunSeries, arm: str, samples: Mapping[float, ArmSample], result: RunResult) -> None:
+    """Add the series of the placement under the names that a live cluster has for them."""
+    writer = run.add_writer(arm=arm)
+    names = {f"{kind}_{resource}": (name, resource) for kind, name in _PLACEMENT.items() for resource in _RESOURCES}
+    for seconds, sample in with_series(samples, result, names).items():
+        found: dict[str, dict[Labels, float]] = {
+            "swarmlab_node_tasks": {(node, node): tasks for node, tasks in sample.nodes.items()}
+        }
+        for measure, value in sample.measures.items():
+            if measure in names:
+                found.setdefault(names[measure][0], {})[names[measure][1],] = value
+            elif measure == "nodes_used":
+                found["swarmlab_placement_nodes_used"] = {(): value}
+        writer.add_snapshot(seconds, found)
+
+
+def _conditions(report: TrialReport, seed: int | None) -> str:
+    """Return how sure the verdicts are, and what was run."""
+    sure = f"{100 * report.plan.rules.confidence:g} % confidence"
+    if report.plan.same_tasks:
+        sure += " for these recorded tasks alone, so there are no intervals"
+    pictures = "" if seed is None else f" The pictures show seed {seed}."
+    return f"Judged with {sure}, on {describe_conditions(report)}.{pictures}"
+
+
+class _ScorecardRow(NamedTuple):
+    """A measure, or a gate on it."""
+
+    effect: MetricChange
+    #: Whether it decides the verdict on the candidate.
+    judged: bool
+    verdict: str
+    gate: str = ""
+
+    @property
+    def labels(self) -> Labels:
+        """Values of the labels of its position, after those of the arm."""
+        metric, better = self.effect.metric, self.effect.better
+        words, percent = describe_metric(metric), metric_info(metric).factor == 100
+        notes = [
+            *(["figures in %" if self.gate else "in %"] if percent else []),
+            *([f"{better} is better"] if better and not self.gate else []),
+        ]
+        description = f"gate {self.gate}" if self.gate else metric
+        description += (f" ({', '.join(notes)})" if notes else "") + (f", {words}" if words != metric else "")
+        return metric, _YES[self.judged], self.verdict or "none", description, _YES[percent], self.gate
+
+
+def _scorecard_rows(comparison: Comparison) -> list[_ScorecardRow]:
+    """Return the rows of a candidate, the reasons of its verdict first. If there are gates, they alone are judged."""
+    gates = [_ScorecardRow(one.effect, True, one.verdict, one.gate.text) for one in comparison.gate_figures]
+    gates.sort(key=lambda row: _SEVERITY.index(row.verdict))
+    left_out = {*ADVISORY, *(row.effect.metric for row in gates)}
+    effects = [effect for effect in comparison.effects if effect.metric not in left_out]
+    rows = [_ScorecardRow(effect, effect.counts and not gates, effect.verdict) for effect in effects]
+    reason = None if gates else comparison.verdict
+    rows.sort(key=lambda row: (not row.judged, row.verdict != reason, row.verdict not in (BETTER, WORSE)))
+    return gates + rows
+
+
+def _verdict(report: TrialReport, comparison: Comparison) -> tuple[str, str]:
+    """Return the verdict on a candidate as a word and as a sentence. A failed run comes first, as in the exit code."""
+    arms = report.plan.arms[0].name, comparison.candidate
+    failed = Counter(failure.arm for failure in report.failures if failure.arm in arms)
+    failures = [f"{arm} failed at {count} seed{'s' if count > 1 else ''}." for arm, count in failed.items()]
+    return "failed" if failed else comparison.verdict, " ".join([*failures, comparison.summary])
+
+
+def _comparison_metrics(labels: ArmLabels, comparison: Comparison, positions: Iterable[int]) -> MetricsSnapshot:
+    """Return the rows of a candidate in the scorecard, its means, and its known differences from the baseline."""
+    run, arm, _ = labels
+    effects = [effect for effect in comparison.effects if effect.metric not in ADVISORY]
+
+    def bounds(intervals: Mapping[Labels, tuple[float | None, ...]]) -> dict[Labels, float]:
+        return {
+            (run, arm, *key, bound): value
+            for key, interval in intervals.items()
+            for bound, value in zip(("low", "mean", "high"), interval, strict=True)
+            if value is not None
+        }
+
+    rows = zip(_scorecard_rows(comparison), positions, strict=False)
+    return {
+        "swarmlab_experiment_measure_position": {(*labels, *row.labels): position for row, position in rows},
+        "swarmlab_experiment_outcome": {(run, arm, effect.metric): effect.candidate for effect in effects},
+        "swarmlab_experiment_difference_ratio": bounds(
+            {(one.metric,): (one.change_low, one.change, one.change_high) for one in effects}
+        ),
+        "swarmlab_experiment_difference": bounds(
+            {(one.metric,): (one.low, one.difference, one.high) for one in effects}
+        ),
+        "swarmlab_experiment_gate_figure": bounds(
+            {
+                (one.effect.metric, one.gate.text, one.of): (one.low, one.mean, one.high)
+                for one in comparison.gate_figures
+            }
+        ),
+    }

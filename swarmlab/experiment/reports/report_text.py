@@ -1,0 +1,138 @@
+"""Texts that all reports of a comparison share."""
+
+from swarmlab.api.quantities import format_duration
+from swarmlab.edges.terminal import printable
+from swarmlab.experiment.ab.comparison import Comparison, GateFigure, MetricChange, needs_normality
+from swarmlab.experiment.ab.trial import TrialPlan, TrialReport
+from swarmlab.experiment.runs import Arm
+from swarmlab.traces.sources import is_scenario
+
+#: Maximum number of notes in a report.
+NOTES = 5
+
+
+def format_number(value: float) -> str:
+    """Format a number with three digits, or as a whole number from 100 on, so that tables fit a terminal."""
+    if value == int(value) or abs(value) >= 100:
+        return f"{value:,.0f}" if abs(value) < 1e9 else f"{value:.2e}"
+    return f"{value:.3g}"
+
+
+def format_difference(value: float) -> str:
+    """Format a difference with its sign; 0 has none."""
+    return f"{'+' if value > 0 else ''}{format_number(value)}"
+
+
+def format_mean(mean: float | None, interval: tuple[float, float] | None, sign: str = "") -> str:
+    """Return a mean with half the width of its interval, "95.26 ± 0.05"; with `sign` "+", also a plus."""
+    if mean is None:
+        return ""
+    return f"{mean:{sign}.2f}" + (f" ± {(interval[1] - interval[0]) / 2:.2f}" if interval else "")
+
+
+def format_change(effect: MetricChange) -> str:
+    """Format a change as `+12.8% (+0.1..+25.4)`, or as an absolute difference if the baseline is 0."""
+    if effect.change is None:
+        middle, low, high, unit = format_difference(effect.difference), effect.low, effect.high, ""
+        ends = None if low is None or high is None else (format_difference(low), format_difference(high))
+    else:
+        middle, low, high, unit = format_percent(effect.change), effect.change_low, effect.change_high, "%"
+        ends = None if low is None or high is None else (format_percent(low), format_percent(high))
+    if not effect.verdict:
+        return middle + unit
+    if ends is None:
+        return f"{middle}{unit} (?)"
+    return middle + unit if ends == (middle, middle) else f"{middle}{unit} ({ends[0]}..{ends[1]})"
+
+
+def format_gate_figure(figure: GateFigure) -> str:
+    """Format the figure that a gate limits, as `format_change` does."""
+    formatted = {"share": format_percent, "difference": format_difference, "value": format_number}[figure.of]
+    middle = formatted(figure.mean) + ("%" if figure.of == "share" else "")
+    if figure.low is None or figure.high is None:
+        return f"{middle} (?)"
+    low, high = formatted(figure.low), formatted(figure.high)
+    return middle if low == high else f"{middle} ({low}..{high})"
+
+
+def format_percent(share: float) -> str:
+    """Format a signed share in per cent, without the per cent sign."""
+    value = 100 * share
+    text = f"{value:+.0f}" if abs(value) >= 99.95 else f"{value:+.1f}"
+    return "0" if float(text) == 0 else text
+
+
+def comparison_heading(report: TrialReport, comparison: Comparison) -> str:
+    """Return the title of a comparison."""
+    return f"{comparison.candidate} against {report.plan.arms[0].name}"
+
+
+def describe_conditions(report: TrialReport) -> str:
+    """Return the workload, the cluster and the number of seeds."""
+    plan = report.plan
+    where = f" on {plan.setting.cluster}" if plan.setting.cluster else ""
+    seeds = f"{report.seeds} seed{'' if report.seeds == 1 else 's'}"
+    if report.interrupted:
+        seeds += f" of {plan.seeds}, interrupted"
+    elif report.seeds < plan.seeds:
+        clear = all(comparison.seeds for comparison in report.comparisons)
+        seeds += f" of {plan.seeds}, stopped because {'the verdict was clear' if clear else 'an arm failed at each'}"
+    return printable(f"{plan.setting.workload}{where}; {seeds}")
+
+
+def reader_notes(report: TrialReport) -> list[str]:
+    """Return the notes that explain the results."""
+    plan = report.plan
+    found = _interval_notes(plan)
+    if plan.seeds == 1:
+        found.append("One seed does not show how much the metrics vary by chance.")
+    elif needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / (len(plan.arms) - 1)):
+        found.append(
+            f"With {plan.seeds} seeds they assume normally distributed differences. More seeds need no such assumption."
+        )
+    found += [
+        f"{comparison.candidate} and {plan.arms[0].name} made the same decisions at every seed."
+        for comparison in report.comparisons
+        if comparison.identical
+    ]
+    if report.interrupted:
+        found.append("The comparison was interrupted: these are partial results.")
+    # Notes of the runs, such as tasks that fit on no machine.
+    found += [f"{note}." for note in report.notes[:NOTES]]
+    if len(report.notes) > NOTES:
+        found.append(f"{len(report.notes) - NOTES} more notes are not shown.")
+    return found
+
+
+def _interval_notes(plan: TrialPlan) -> list[str]:
+    """Return what the intervals are about, or why there are none."""
+    sure = f"{100 * plan.rules.confidence:g} %"
+    if plan.same_tasks:
+        return [
+            "There are no intervals (?): each seed ran the same recorded tasks, which says nothing about another day. "
+            "--windows N compares on N parts of a trace, with intervals.",
+            f"The verdicts hold for these tasks alone, with {sure} confidence.",
+        ]
+    found = [f"The intervals of all judged metrics hold together with {sure} confidence, also at interim analyses."]
+    if any(gate.of == "share" for gate in plan.rules.gates):
+        found.append("A gate in % is decided by its own interval, which includes the variation of the baseline.")
+    if plan.window:
+        length = format_duration(plan.window)
+        found.append(f"Each seed ran another {length} of the workload: the intervals are about periods like these.")
+        found.append("A period inherits no backlog from the one before, so waits can be shorter than in one whole run.")
+    elif is_scenario(plan.setting.workload):
+        found.append("Each seed ran the same scenario: the intervals are about the chance within it alone.")
+    return found
+
+
+def describe_arm(arm: Arm) -> str:
+    """Return the strategy of an arm with all parameters and plugins."""
+    return " ".join(
+        [
+            arm.strategy,
+            *(f"{key}={value}" for key, value in arm.parameters.items()),
+            *([f"queue {arm.queue}"] if arm.queue else []),
+            *(f"plugin {plugin}" for plugin in arm.plugins),
+            *([f"at {arm.ref}"] if arm.ref else []),
+        ]
+    )

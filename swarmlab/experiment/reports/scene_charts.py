@@ -1,0 +1,113 @@
+"""The metrics that a page draws below its clusters: which ones, and their values over time."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from swarmlab import api
+from swarmlab.experiment.ab.comparison import Comparison
+from swarmlab.experiment.ab.trial import describe_metric
+from swarmlab.experiment.measures import metric_info
+from swarmlab.experiment.run_metrics import TaskCounter
+from swarmlab.experiment.runs import RunResult
+from swarmlab.manager.virtual_cluster import VirtualCluster
+from swarmlab.page.scene import SceneChart
+
+if TYPE_CHECKING:
+    from swarmlab.sim import SimCluster
+
+#: Charts of a scene.
+CHARTS = 2
+#: Samples of the metrics that count tasks.
+SAMPLES = 100
+#: What is drawn for runs that nobody has judged, if it is not the same all the time.
+_USUAL = ("imbalance_tasks", "waiting", "restarts", "moves", "fragmentation_cpu", "allocation_cpu")
+
+#: {metric: (second, value) in the order of time}
+Series = Mapping[str, Sequence[tuple[float, float]]]
+
+
+class TaskSeries:
+    """Samples the metrics of which a result has only the last value: waiting times, placements and restarts."""
+
+    def __init__(self, warmup: api.Duration) -> None:
+        self._warmup = warmup
+        self._series: dict[str, list[tuple[float, float]]] = {}
+
+    def follow(self, cluster: "VirtualCluster | SimCluster", span: api.Duration) -> None:
+        """Sample this cluster, which has not begun to run."""
+        counter, heap = TaskCounter(), cluster.heap
+
+        def sample() -> None:
+            second = api.between(heap.start, heap.now) / api.SECOND
+            for metric, value in counter.metrics(cluster.view, heap.start, self._warmup, heap.now).items():
+                self._series.setdefault(metric, []).append((second, value))
+
+        cluster.subscribe(counter.on_commit)
+        if self._warmup:
+            heap.schedule_at(api.after(heap.start, self._warmup), counter.end_warmup)
+        for number in range(1, SAMPLES + 1):
+            elapsed = self._warmup + (span - self._warmup) * number // SAMPLES
+            heap.schedule_at(api.after(heap.start, api.Duration(elapsed)), sample)
+
+    def with_result(self, result: RunResult) -> Series:
+        """Return these series and those of the run's result."""
+        own = {metric: tuple(zip(result.at, values, strict=True)) for metric, values in result.series.items()}
+        return {**self._series, **own}
+
+
+def deciding_metrics(comparison: Comparison) -> list[str]:
+    """Return the judged metrics: first those that have the verdict of the whole, and the largest relative changes."""
+    ranked = sorted(
+        comparison.judged,
+        key=lambda effect: (
+            not effect.difference,
+            effect.verdict != comparison.verdict,
+            -abs(effect.change) if effect.change is not None else float("-inf"),
+        ),
+    )
+    return [effect.metric for place, effect in enumerate(ranked) if effect.difference or not place]
+
+
+def clip(series: Series, first: float, last: float) -> Series:
+    """Return the samples between two seconds."""
+    return {metric: [point for point in points if first <= point[0] <= last] for metric, points in series.items()}
+
+
+def scene_charts(runs: Sequence[Series], judged: Sequence[str] = ()) -> tuple[SceneChart, ...]:
+    """Return the charts of some runs: at most one of each kind, such as "pending" or "imbalance".
+
+    Args:
+        runs: The series of each panel.
+        judged: The metrics to draw, the most important first. Those that a run does not have are left out. If that
+            leaves none, usual ones are drawn, first those in which the runs differ.
+    """
+    chosen = [metric for metric in judged if all(series.get(metric) for series in runs)]
+    if not chosen:
+        values = {metric: [[value for _, value in series.get(metric, ())] for series in runs] for metric in _USUAL}
+        chosen = [metric for metric, lines in values.items() if all(lines) and len(set().union(*lines)) > 1]
+        chosen.sort(key=lambda metric: all(line == values[metric][0] for line in values[metric]))
+    kinds: dict[str, str] = {}
+    for metric in chosen:
+        kinds.setdefault(metric.partition("_")[0], metric)
+    return tuple(_chart(metric, runs) for metric in list(kinds.values())[:CHARTS])
+
+
+def _chart(metric: str, runs: Sequence[Series]) -> SceneChart:
+    info = metric_info(metric)
+    lines = tuple(_steps((at, info.factor * value) for at, value in series[metric]) for series in runs)
+    title = describe_metric(metric).removeprefix("the ").replace("_", " ")
+    if all(len(series[metric]) == 1 for series in runs):
+        title += ", of the whole run"
+    else:  # The verdict is about the mean of these samples, or the last one.
+        title = title.removeprefix("mean ").removesuffix(" at the end")
+    return SceneChart(metric=metric, title=title, unit=info.unit, better=info.better, lines=lines)
+
+
+def _steps(points: Iterable[tuple[float, float]]) -> tuple[tuple[float, float], ...]:
+    """Return the points at which the value changes, rounded."""
+    found: list[tuple[float, float]] = []
+    for at, exact in points:
+        value = float(f"{exact:.4g}")
+        if not found or found[-1][1] != value:
+            found.append((round(at, 3), value))
+    return tuple(found)

@@ -1,0 +1,61 @@
+"""Reads workloads of the simulator Batsim: JSON with jobs and the profiles that say how long they run."""
+
+import re
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from swarmlab import api
+from swarmlab.traces.cells import is_endless
+from swarmlab.traces.column_names import TableSettings
+from swarmlab.traces.formats.detection import TraceReader
+from swarmlab.traces.jobs import NODES, PROCESSORS
+from swarmlab.traces.machines import name_machines
+from swarmlab.traces.tables import TextTable
+from swarmlab.traces.task_table import read_tasks
+from swarmlab.traces.text_files import read_text
+from swarmlab.traces.trace import SkippedRows, Trace
+
+_START = re.compile(r'\s*\{(?=.*"nb_res"\s*:)(?=.*"(jobs|profiles)"\s*:)', re.DOTALL)
+#: Memory of a machine, which the format does not have.
+_MEMORY = 1 << 30
+
+
+def read_batsim(path: Path, settings: TableSettings) -> Trace:
+    """Read a workload. Each of its `nb_res` resources is a machine with one CPU.
+
+    Raises InvalidSpec also if no job has a duration.
+    """
+    left_out = SkippedRows()
+    if settings.share < 1 or settings.split == NODES:
+        raise api.InvalidSpec(f"{path}?{settings.text}, wanted: only skip, and per with a number of processors")
+    try:
+        found = msgspec.json.decode(read_text(path, note=left_out.note), type=dict[str, Any])
+        jobs = [(job, found["profiles"][job["profile"]]) for job in found["jobs"]]
+        columns = {
+            "arrival": [str(job["subtime"]) for job, _ in jobs],
+            "cpus": [str(job["res"]) for job, _ in jobs],
+            "lifetime": [str(profile.get("delay", job.get("expected_execution_time", ""))) for job, profile in jobs],
+            "job": [str(job["id"]) for job, _ in jobs],
+            "requested": [str(job.get("walltime") or "") for job, _ in jobs],
+        }
+        machines = name_machines([(api.Resources(10**9, _MEMORY), {})] * int(found["nb_res"]))
+    except (msgspec.DecodeError, KeyError, TypeError, ValueError) as error:
+        raise api.InvalidSpec(f"{path}: {error!r}, wanted: a workload of Batsim") from error
+    table = TextTable(path, columns, range(1, len(jobs) + 1), left_out, settings)
+    for row, (_, profile) in enumerate(jobs):
+        if is_endless(columns["lifetime"][row]):
+            wanted = "delay, or a job with expected_execution_time"
+            table.skip_row(row, f"the profile is {profile.get('type')!r}, wanted: {wanted}")
+    return read_tasks(path, "batsim", table, split=settings.split or PROCESSORS, machines=machines)
+
+
+READERS = {
+    "batsim": TraceReader(
+        "Workloads of the simulator Batsim",
+        lambda path, settings, _: read_batsim(path, settings),
+        file=lambda start: _START.match(start) is not None,
+        columns=(),
+    )
+}

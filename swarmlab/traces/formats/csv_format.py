@@ -1,0 +1,217 @@
+"""CSV format for traces from spreadsheets: tasks, machines and machine events.
+
+A folder has one or more of `tasks.csv`, `machines.csv` and `events.csv`; docs/reference/trace-formats.md lists the
+columns, and `column_names.py` other usual names of them. "|" separates constraints or labels.
+"""
+
+import csv
+import gzip
+import io
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+
+from swarmlab import api
+from swarmlab.traces.cells import LEAST_BYTES, parse_instant
+from swarmlab.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings
+from swarmlab.traces.formats.detection import TraceReader
+from swarmlab.traces.job_columns import JOB_COLUMNS
+from swarmlab.traces.tables import TextTable, has_columns, read_table
+from swarmlab.traces.task_table import SIZES, TIME_WANTED, read_labels, read_sizes, read_tasks
+from swarmlab.traces.text_files import find_file, read_text
+from swarmlab.traces.trace import ENDLESS, NO_JOB, MachineEvent, SkippedRows, Trace, TraceMachine, machine_trace
+
+TASKS = ("arrival", "lifetime", "batch", "service", "kind", *SIZES, "constraints", "max_replicas", "labels")
+MACHINES = ("name", *SIZES, "labels")
+EVENTS = ("at", "machine", "event", *SIZES)
+#: Required columns of each file. A single file is identified by them.
+NEEDED = {
+    "tasks.csv": ("arrival",),
+    "machines.csv": ("name", "cpus", "memory"),
+    "events.csv": ("at", "machine", "event"),
+}
+_NAMES = {"tasks.csv": TASK_NAMES, "machines.csv": MACHINE_NAMES, "events.csv": {}}
+#: Columns that a user may name, in `csv:FILE?COLUMN=HEADER`.
+CHOICES = tuple(dict.fromkeys((*TASKS, *TASK_NAMES, *MACHINES)))
+#: Columns whose equal values keep rows together.
+_KEYS = ("job", "batch")
+#: Rows below a table that are no machines.
+_TOTALS = frozenset({"total", "totals", "sum", "average", "mean", "summe", "gesamt"})
+
+
+def read_csv(path: Path, settings: TableSettings) -> Trace:
+    """Read a folder with these files, or a single file."""
+    left_out = SkippedRows()
+    chosen = settings.columns
+    if path.is_dir():
+        found = {name: find_file(path, name, name.replace(".csv", ".jsonl")) for name in NEEDED}
+        files = {name: file for name, file in found.items() if file is not None}
+        if not files:
+            raise api.NotFound(f"{path}: no {' or '.join(NEEDED)}")
+    else:
+        files = {"tasks.csv" if "arrival" in chosen else detect_table(read_text(path, 1 << 16)) or "machines.csv": path}
+    tables = {}
+    for name, file in files.items():
+        names = ColumnNames(_NAMES[name], chosen)
+        own = settings if name == "tasks.csv" else settings._replace(share=1.0)
+        table = read_table(file, NEEDED[name], own, left_out, rename=names, numbered=names.by_number, keys=_KEYS)
+        table.units = {column: names.unit(column, header) for column, header in table.headers.items()}
+        # Numbers are for tables without a header, so there are no names to report.
+        table.is_public = names.by_number
+        tables[name] = table
+    missing = [column.header for name, column in chosen.items() if not any(name in table for table in tables.values())]
+    if missing:
+        seen = ", ".join(header for table in tables.values() for header in table.headers.values())
+        raise api.InvalidSpec(f"{path}: no column {missing[0]}; seen: {seen[:200]}")
+    if "tasks.csv" not in tables:
+        if settings.split or settings.share < 1:
+            raise api.InvalidSpec(
+                f"{path}?{settings.text}: the settings per and thin are for tasks, and this table has machines"
+            )
+        next(iter(tables.values())).skip_chosen()
+    machines = _machines(tables["machines.csv"]) if "machines.csv" in tables else []
+    events = _events(tables["events.csv"], machines) if "events.csv" in tables else []
+    if "tasks.csv" in tables:
+        return read_tasks(path, "csv", tables["tasks.csv"], machines=machines, events=events)
+    return machine_trace(path.stem, "csv", path, machines, left_out, events)
+
+
+def detect_table(start: str) -> str:
+    """Return which of the files begins with this text, according to its columns; empty if none does."""
+    return next((name for name, wanted in NEEDED.items() if has_columns(start, wanted, ColumnNames(_NAMES[name]))), "")
+
+
+def write_csv(trace: Trace, folder: Path) -> None:
+    """Write a trace as CSV files into `folder`. Files without rows are not written."""
+    folder.mkdir(parents=True, exist_ok=True)
+    found = _tables(trace)
+    for name in NEEDED:
+        (folder / name).unlink(missing_ok=True)
+        if name in found:
+            (folder / name).write_text(found[name], encoding="utf-8", newline="")
+
+
+def write_table(trace: Trace, path: Path) -> None:
+    """Write a trace that has only tasks or only machines as one CSV file, with gzip if the name ends in .gz.
+
+    Raises:
+        InvalidSpec: The trace needs several files.
+    """
+    found = _tables(trace)
+    if len(found) != 1:
+        raise api.InvalidSpec(
+            f"{path}: {len(found)} tables ({', '.join(found)}), wanted: a folder, or a name that ends in .json"
+        )
+    [text] = found.values()
+    data = text.encode()
+    path.write_bytes(gzip.compress(data, 6, mtime=0) if path.suffix == ".gz" else data)
+
+
+def _tables(trace: Trace) -> dict[str, str]:
+    """Return {file: its text} for the tables that have rows."""
+    texts = {}
+    for name, columns, rows in (
+        ("tasks.csv", (*TASKS, *JOB_COLUMNS) if trace.jobs else TASKS, _task_rows(trace)),
+        ("machines.csv", MACHINES, _machine_rows(trace)),
+        ("events.csv", EVENTS, _event_rows(trace)),
+    ):
+        found = list(rows)
+        if found:
+            file = io.StringIO(newline="")
+            writer = csv.writer(file, lineterminator="\n")
+            writer.writerow(columns)
+            writer.writerows(found)
+            texts[name] = file.getvalue()
+    return texts
+
+
+def _task_rows(trace: Trace) -> Iterable[Sequence[object]]:
+    kinds = [
+        (
+            kind.name if kind.service else "",
+            "" if kind.service else kind.name,
+            *_size_cells(kind.resources),
+            "|".join(kind.constraints),
+            kind.max_replicas or "",
+            _label_cell(kind.labels),
+        )
+        for kind in trace.kinds
+    ]
+    jobs: dict[int, Sequence[object]] = {
+        number: (job.name, job.user, job.queue, job.priority or "", _seconds(job.requested) if job.requested else "")
+        for number, job in enumerate(trace.jobs)
+    }
+    jobs[NO_JOB] = ("",) * len(JOB_COLUMNS) if trace.jobs else ()
+    columns = (trace.at, trace.lifetime, trace.batch, trace.kind, trace.job)
+    for at, lifetime, batch, kind, job in zip(*(column.tolist() for column in columns), strict=True):
+        yield _seconds(at), "" if lifetime == ENDLESS else _seconds(lifetime), batch, *kinds[kind], *jobs[job]
+
+
+def _machine_rows(trace: Trace) -> Iterable[Sequence[object]]:
+    for machine in trace.machines:
+        yield machine.name, *_size_cells(machine.resources), _label_cell(machine.labels)
+
+
+def _event_rows(trace: Trace) -> Iterable[Sequence[object]]:
+    for event in trace.events:
+        sizes = _size_cells(event.resources) if event.resources else ("", "", "")
+        yield _seconds(event.at), trace.machines[event.machine].name, event.event, *sizes
+
+
+def _machines(table: TextTable) -> list[TraceMachine]:
+    labels = table.read("labels", read_labels, "LABEL=VALUE separated by |", ())
+    names, sizes = table.names("name"), read_sizes(table)
+    for row, (name, size) in enumerate(zip(names, sizes, strict=True)):
+        if name.lower() in _TOTALS:
+            table.skip_row(row, f"name is {name!r}, wanted: a machine")
+        if not size.nano_cpus or not size.memory_bytes:
+            seen = f"{api.format_cpus(size.nano_cpus)} CPUs and {api.format_bytes(size.memory_bytes)} of memory"
+            table.skip_row(row, f"the machine has {seen}, wanted: more than 0")
+    table.report()
+    return [
+        TraceMachine(name=name, resources=resources, labels=dict(pairs))
+        for name, resources, pairs, good in zip(names, sizes, labels, table.good.tolist(), strict=True)
+        if good
+    ]
+
+
+def _events(table: TextTable, machines: Sequence[TraceMachine]) -> list[MachineEvent]:
+    places = {machine.name: place for place, machine in enumerate(machines)}
+    words = {"start": "start", "stop": "stop", "resize": "resize"}
+    rows = zip(
+        table.read_amounts("at", parse_instant, TIME_WANTED),
+        table.read("machine", places.__getitem__, "a machine of machines.csv", 0),
+        table.read("event", words.__getitem__, "start, stop or resize", "stop"),
+        read_sizes(table),
+        strict=True,
+    )
+    found = [
+        MachineEvent(at=api.Duration(at), machine=machine, event=event, resources=sizes if event == "resize" else None)
+        for at, machine, event, sizes in rows
+    ]
+    table.report()
+    return [event for event, good in zip(found, table.good.tolist(), strict=True) if good]
+
+
+def _seconds(nanoseconds: int) -> str:
+    return api.format_cpus(nanoseconds)
+
+
+def _label_cell(labels: Mapping[str, str]) -> str:
+    return "|".join(f"{name}={value}" for name, value in labels.items())
+
+
+def _size_cells(resources: api.Resources) -> tuple[str, int | str, str]:
+    size = resources.memory_bytes
+    memory = f"{size}B" if 0 < size < LEAST_BYTES else size  # Without the unit, it would look like a forgotten one.
+    return api.format_cpus(resources.nano_cpus), memory, api.format_generic_resources(resources.generic)
+
+
+READERS = {
+    "csv": TraceReader(
+        "Tasks and machines from a spreadsheet",
+        lambda path, settings, _: read_csv(path, settings),
+        lambda names: any(name in NEEDED or name.replace(".jsonl", ".csv") in NEEDED for name in names),
+        lambda start: bool(detect_table(start)),
+        CHOICES,
+    )
+}

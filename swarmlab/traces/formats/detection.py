@@ -1,0 +1,196 @@
+"""Trace formats: their readers, and the detection of a file's format."""
+
+from collections.abc import Callable, Sequence
+from functools import cache
+from importlib import import_module
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.traces.column_names import TableSettings, parse_settings
+from swarmlab.traces.distributions import DAY, PortableRandom
+from swarmlab.traces.text_files import plain_name, read_text
+from swarmlab.traces.trace import Trace, with_columns
+
+#: {format: module of its reader}. The module has the reader in `READERS`, and is imported when a file needs it.
+FORMATS = {
+    "json": "json_format",
+    "csv": "csv_format",
+    "azure": "azure",
+    "vmtable": "vmtable",
+    "openb": "openb",
+    "alibaba2018": "alibaba",
+    "alibaba2025": "alibaba",
+    "google2019": "google",
+    "google2011": "google",
+    "pai": "gpu_clusters",
+    "philly": "gpu_clusters",
+    "huawei": "vmtable",
+    "functions": "call_counts",
+    "batsim": "batsim",
+    "swf": "swf",
+    "slurm": "slurm",
+    "recording": "recording_trace",
+    "kubernetes": "kubernetes",
+    "docker": "docker_swarm",
+}
+#: The only binary format.
+RECORDING = "recording"
+#: Users' own tables, whose columns have many names. The other formats come first.
+GENERAL = "csv"
+#: A source whose first task arrives later counts from another start, such as 1970.
+LATEST_START = api.Duration(365 * DAY)
+#: Endings of data files.
+_DATA = (".csv", ".txt", ".json", ".jsonl", ".tsv", ".parquet", ".xlsx", ".swf")
+#: Number of files in a folder that are opened to find its format.
+MOST_FILES = 20
+#: Bytes at the beginning of a file that determine its format.
+START = 1 << 16
+
+
+class TraceReader(NamedTuple):
+    """Description, reader and detection of a format.
+
+    Readers raise NotFound if a file does not exist, and InvalidSpec if it is invalid, lacks a required column, or has
+    no valid row.
+    """
+
+    what: str
+    read: Callable[[Path, TableSettings, PortableRandom], Trace]
+    #: Detection: by the file names in a folder, in lower case and without `.gz`, and by the beginning of a file.
+    folder: Callable[[set[str]], bool] = lambda _: False
+    file: Callable[[str], bool] = lambda _: False
+    #: Columns that a user may name in `FORMAT:PATH?COLUMN=HEADER`; None: the format has no settings at all.
+    columns: Sequence[str] | None = None
+
+
+@cache
+def find_reader(name: str) -> TraceReader:
+    """Return the reader of a format."""
+    found: TraceReader = import_module(f"{__package__}.{FORMATS[name]}").READERS[name]
+    return found
+
+
+def table_hint(path: Path) -> str:
+    """Return how to read a table of an unknown format, as the end of an error."""
+    return f"; a table is read if you name its columns: csv:{path}?arrival=COLUMN&cpus=COLUMN"
+
+
+def has_prefix(names: set[str], *words: str) -> bool:
+    """Return whether a name begins with one of the words."""
+    return any(name.startswith(words) for name in names)
+
+
+def locate_trace(path: Path) -> tuple[str, Path]:
+    """Return the format of a file or folder, and the path to read: a folder may have its only trace in one file.
+
+    Raises:
+        InvalidSpec: No format matches, or several do.
+    """
+    from swarmlab.edges.disk.recording import is_recording
+
+    if path.is_dir():
+        files = sorted(path.iterdir())
+        names = {plain_name(file) for file in files}
+        # Some publishers name the folder after the table, and its files by their numbers.
+        whole = names | {path.resolve().name.lower()} if has_prefix(names, "part-", "0000") else names
+        found = {name: path for name in FORMATS if find_reader(name).folder(whole)} or _formats_inside(files, path)
+        seen = ", ".join(file.name for file in files[:5]) or "nothing"
+    elif is_recording(path):
+        return RECORDING, path
+    else:
+        start = read_text(path, START)
+        # Trying all formats imports all readers.
+        is_log = plain_name(path).endswith(".swf") and find_reader("swf").file(start)
+        found = dict.fromkeys(["swf"] if is_log else _formats_of(start), path)
+        seen = repr(start.lstrip().partition("\n")[0][:60])
+    if len(found) > 1:
+        first = next(iter(found))
+        raise api.InvalidSpec(f"{path}: files of {' and '.join(found)}, wanted: one format, as in {first}:{path}")
+    if found:
+        return next(iter(found.items()))
+    hint = "" if path.is_dir() else table_hint(path)
+    raise api.InvalidSpec(
+        f"{path}: unknown format, seen: {seen}, wanted: one of {', '.join(FORMATS)}, or FORMAT:{path}{hint}"
+    )
+
+
+def _formats_of(start: str) -> list[str]:
+    """Return the formats of a file that begins with this text."""
+    found = [name for name in FORMATS if name != GENERAL and find_reader(name).file(start)]
+    return found or [name for name in (GENERAL,) if find_reader(name).file(start)]
+
+
+def _formats_inside(files: Sequence[Path], folder: Path) -> dict[str, Path]:
+    """Return {format: path to read} for the first files of a folder, whatever their names are."""
+    found: dict[str, list[Path]] = {}
+    for file in files[:MOST_FILES]:
+        first = next((inside for inside in sorted(file.iterdir()) if inside.is_file()), file) if file.is_dir() else file
+        try:
+            names = _formats_of(read_text(first, START))
+        except (api.InvalidSpec, api.NotFound):
+            continue
+        for name in names:
+            found.setdefault(name, []).append(first)
+    return {name: paths[0] if len(paths) == 1 else folder for name, paths in found.items()}
+
+
+def read_file(path: Path, name: str, settings: str, rng: PortableRandom) -> Trace:
+    """Read the trace in a file or folder of the format `name`, with the settings after `?`.
+
+    Raises:
+        NotFound: The file does not exist.
+        InvalidSpec: The file is invalid, or has neither tasks nor machines, or the format has no settings.
+    """
+    reader = find_reader(name)
+    if settings and reader.columns is None:
+        others = ", ".join(other for other in FORMATS if find_reader(other).columns is not None)
+        raise api.InvalidSpec(f"{name}:{path}?{settings}: {name} has no settings; these formats have some: {others}")
+    found = reader.read(path, parse_settings(settings, reader.columns or ()), rng)
+    return _count_from_start(_check_content(found, path, name))
+
+
+def _check_content(trace: Trace, path: Path, name: str) -> Trace:
+    """Return the trace with a note about other files of its folder.
+
+    Raises:
+        InvalidSpec: It has neither tasks nor machines, so the format is probably another one.
+    """
+    others = unread_files(trace, path)
+    if not len(trace) and not trace.machines:
+        more = f"; not read: {', '.join(others)}" if others else ""
+        raise api.InvalidSpec(
+            f"{path}: no task and no machine found as {name}{more}, wanted: another format, as in FORMAT:PATH"
+        )
+    if others and not len(trace):
+        trace.about["notes"] = [*trace.about.get("notes", ()), f"{path}: files not read: {', '.join(others)}"]
+    return trace
+
+
+def unread_files(trace: Trace, path: Path) -> list[str]:
+    """Return the names of data files in a folder that are not part of the trace, at most ten."""
+    if not path.is_dir():
+        return []
+    read = str(trace.about.get("file", ""))
+    names = [file.name for file in sorted(path.iterdir()) if plain_name(file).endswith(_DATA) and str(file) != read]
+    return names[:10] if read != str(path) else []
+
+
+def _count_from_start(trace: Trace) -> Trace:
+    """Return the trace with times since its first arrival, if they count from a start that is years before it."""
+    times = trace.at if len(trace) else np.array([event.at for event in trace.events], dtype=np.int64)
+    start = int(times.min(initial=0 if not len(times) else times[0]))
+    if start < LATEST_START:
+        return trace
+    found = with_columns(
+        trace,
+        at=trace.at - start,
+        events=[replace(event, at=api.Duration(max(event.at - start, 0))) for event in trace.events],
+    )
+    first = np.datetime64(start // api.SECOND, "s")
+    note = f"times count from the first one, which is {first} UTC as Unix time; a run has midnight then"
+    found.about["notes"] = [*found.about.get("notes", ()), note]
+    return found

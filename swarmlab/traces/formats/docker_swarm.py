@@ -1,0 +1,162 @@
+"""Reads the nodes and running tasks of a Docker swarm, from the Docker API or from what `docker inspect` prints.
+
+It only reads from the Docker API.
+
+All tasks arrive at 0, services in the order of their creation. Nodes that are drained or not ready are down.
+"""
+
+import asyncio
+from collections import Counter
+from collections.abc import Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.docker_json import TaskReader, node_from_json, service_from_json
+from swarmlab.traces.cluster_objects import NodeLabels, suits_node, task_kind, trace_machine
+from swarmlab.traces.documents import ObjectFilter, read_documents
+from swarmlab.traces.formats.detection import TraceReader
+from swarmlab.traces.trace import ENDLESS, MachineEvent, SkippedRows, Trace, build_trace
+
+NODES, SERVICES = "docker node inspect $(docker node ls -q)", "docker service inspect $(docker service ls -q)"
+
+
+def read_swarm(address: str) -> Trace:
+    """Read the swarm of the manager at `address`; "": that of the environment.
+
+    Raises:
+        NotFound: No Docker Engine is reachable there.
+        InvalidSpec: The Docker Engine is not a manager of a swarm.
+    """
+    # The caller may have an event loop, as notebooks do.
+    with ThreadPoolExecutor(1) as pool:
+        return trace_from_api(*pool.submit(asyncio.run, _read_lists(address)).result())
+
+
+async def _read_lists(address: str) -> list[list[Any]]:
+    from swarmlab.edges.docker import Engine, EngineApiError, EngineUnavailableError
+
+    engine = Engine(address or None)
+    try:
+        return [await engine.get_json(path) for path in ("/nodes", "/services", "/tasks")]
+    except EngineUnavailableError as error:
+        raise api.NotFound(f"no Docker Engine: {error}") from error
+    except EngineApiError as error:
+        raise api.InvalidSpec(
+            f"the Docker Engine at {engine.url} returned: {error}, wanted: a manager of a swarm"
+        ) from error
+    finally:
+        await engine.close()
+
+
+def read_docker(path: Path) -> Trace:
+    """Read the nodes and services in a file, or in all files of a folder.
+
+    The replicas of the services arrive at 0. Global services have a task for each node that is up and suits them.
+
+    Raises:
+        NotFound: The file does not exist.
+        InvalidSpec: The file has other objects, such as the short lists of `docker node ls`.
+    """
+    nodes: list[api.Node] = []
+    services: list[api.Service] = []
+    report, seen = SkippedRows(), ObjectFilter()
+    for file, item in read_documents(path):
+        if not seen.is_new(file, str(item.get("ID", "")) if "Spec" in item else ""):
+            continue
+        spec = item.get("Spec")
+        # YAML may have times that are no texts, and people empty those that they do not want to show.
+        data = msgspec.to_builtins({key: value for key, value in item.items() if value != ""})
+        if isinstance(spec, dict) and "TaskTemplate" in spec:
+            services.append(service_from_json(data))
+        elif isinstance(spec, dict) and "Description" in item:
+            nodes.append(_read_node(data))
+        elif "Hostname" in item:
+            raise api.InvalidSpec(f"{file}: a list of nodes without their sizes, wanted: the output of {NODES}")
+        elif "Replicas" in item:
+            raise api.InvalidSpec(f"{file}: a list of services without their specs, wanted: the output of {SERVICES}")
+        else:
+            raise api.InvalidSpec(
+                f"{file}: an object with {', '.join(list(item)[:5])}, wanted: the output of {NODES}, or of {SERVICES}"
+            )
+    running = [service.id for service in services for _ in range(_number_of_tasks(service, nodes))]
+    seen.report(path, report)
+    found = _build_trace(nodes, services, running, report)
+    found.about = {**found.about, "format": "docker", "file": str(path)}
+    return found
+
+
+def _read_node(data: Any) -> api.Node:
+    """Return a node with the role that it should have. It may not have taken it yet, and files may lack its status."""
+    node = node_from_json(data)
+    return replace(node, role=node.spec.desired_role)
+
+
+def _number_of_tasks(service: api.Service, nodes: Iterable[api.Node]) -> int:
+    """Return the number of tasks that a service should have on these nodes at the same time."""
+    spec = service.spec
+    if spec.replicated is not None:
+        return spec.replicated.replicas
+    if spec.replicated_job is not None:
+        total, at_once = spec.replicated_job.total_completions, spec.replicated_job.max_concurrent
+        return min(total or at_once, at_once or total)
+    return sum(not _is_down(node) and suits_node(service, node) for node in nodes)
+
+
+def trace_from_api(nodes: Sequence[Any], services: Sequence[Any], tasks: Sequence[Any]) -> Trace:
+    """Build a trace from the responses of the Docker API to `/nodes`, `/services` and `/tasks`."""
+    # A failed task waits for its restart in the state READY.
+    running = [
+        task for task in TaskReader()(tasks, {}) if task.desired_state in (api.TaskState.READY, api.TaskState.RUNNING)
+    ]
+    running.sort(key=lambda task: (task.meta.created_at or 0, task.id))
+    return _build_trace(
+        [_read_node(node) for node in nodes],
+        [service_from_json(service) for service in services],
+        [task.service_id for task in running],
+        SkippedRows(),
+    )
+
+
+def _build_trace(
+    nodes: list[api.Node], services: list[api.Service], running: Iterable[api.ServiceId], report: SkippedRows
+) -> Trace:
+    """Return the trace of a cluster. `running` has the service of each task. `report` gets what is left out."""
+    nodes.sort(key=lambda node: (api.node_name(node), node.id))
+    services.sort(key=lambda service: (service.meta.created_at or 0, service.id))
+    labels: NodeLabels = {}
+    kinds = [task_kind(service, service.spec.task, labels, nodes) for service in services]
+    hostnames = Counter(map(api.node_name, nodes))
+    down = [
+        MachineEvent(at=api.Duration(0), machine=place, event="stop")
+        for place, node in enumerate(nodes)
+        if _is_down(node)
+    ]
+    place_of = {service.id: place for place, service in enumerate(services)}
+    kind = np.array([place_of[service] for service in running if service in place_of], dtype=np.int32)
+    start = np.zeros(len(kind), dtype=np.int64)
+    placements = [service.spec.task.placement for service in services]
+    if spread := sum(placement is not None and bool(placement.preferences) for placement in placements):
+        report.note(f"services whose spread preferences are left out: {spread:,}")
+    about = {"format": "swarm", "services": len(services), **report.about()}
+    machines = [trace_machine(node, hostnames, labels) for node in nodes]
+    return build_trace("swarm", kinds, start, kind, start + ENDLESS, kind, machines=machines, events=down, about=about)
+
+
+def _is_down(node: api.Node) -> bool:
+    """Return whether a node runs no tasks."""
+    return node.status.state != api.NodeState.READY or node.spec.availability == api.Availability.DRAIN
+
+
+READERS = {
+    "docker": TraceReader(
+        "Nodes and services of Docker, as `docker inspect` prints them",
+        lambda path, *_: read_docker(path),
+        file=lambda start: any(word in start for word in ('"TaskTemplate"', '"Availability"', '"Replicas"')),
+    )
+}

@@ -1,0 +1,233 @@
+"""JSON format for traces; docs/reference/trace-formats.md describes its fields."""
+
+import gzip
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Annotated, Any, Literal
+
+import msgspec
+import numpy as np
+from msgspec import Meta, field
+
+from swarmlab import api
+from swarmlab.traces.formats.detection import TraceReader
+from swarmlab.traces.text_files import read_text
+from swarmlab.traces.trace import (
+    ENDLESS,
+    LONGEST,
+    NO_JOB,
+    MachineEvent,
+    TaskKind,
+    Trace,
+    TraceJob,
+    TraceMachine,
+    build_trace,
+)
+
+VERSION = 1
+
+_Count = Annotated[int, Meta(ge=0, le=2**63 - 1)]
+_Time = Annotated[int, Meta(ge=0, le=LONGEST)]
+_Generic = Mapping[str, _Count | tuple[str, ...]]
+
+
+class _Sized(api.Value, frozen=True, kw_only=True):
+    #: CPUs and bytes.
+    cpus: Annotated[float, Meta(ge=0, le=1e9)] = 0.0
+    memory: _Count = 0
+    #: {kind: amount, or names of units}
+    generic: _Generic = field(default_factory=dict)
+
+    @property
+    def resources(self) -> api.Resources:
+        items: list[api.GenericResource] = []
+        for kind, found in self.generic.items():
+            if isinstance(found, int):
+                items.append(api.generic_amount(kind, found))
+            else:
+                items += [api.generic_unit(kind, name) for name in found]
+        return api.Resources(round(self.cpus * 10**9), self.memory, tuple(items))
+
+
+class _MachineJson(_Sized, frozen=True, kw_only=True):
+    name: str
+    labels: Mapping[str, str] = field(default_factory=dict)
+
+
+class _KindJson(_MachineJson, frozen=True, kw_only=True):
+    constraints: tuple[str, ...] = ()
+    max_replicas: _Count = 0
+    service: bool = False
+
+
+class _MachineEventJson(_Sized, frozen=True, kw_only=True):
+    at: _Time
+    machine: str
+    event: Literal["start", "stop", "resize"]
+
+
+class _JobJson(api.Value, frozen=True, kw_only=True):
+    name: Annotated[str, Meta(min_length=1)]
+    user: str = ""
+    queue: str = ""
+    priority: Annotated[int, Meta(ge=-(2**53), le=2**53)] = 0
+    requested: _Time = 0
+
+
+class _TasksJson(api.Value, frozen=True, kw_only=True):
+    at: list[_Time]
+    kind: list[_Count]
+    lifetime: list[Annotated[int, Meta(ge=ENDLESS, le=LONGEST)]]
+    batch: list[_Count]
+    job: list[Annotated[int, Meta(ge=NO_JOB)]] | None = None
+
+
+class _TraceJson(api.Value, frozen=True, kw_only=True):
+    format: Literal["swarmlab-trace"]
+    version: int
+    name: str
+    about: Mapping[str, Any] = field(default_factory=dict)
+    machines: tuple[_MachineJson, ...] = ()
+    events: tuple[_MachineEventJson, ...] = ()
+    kinds: tuple[_KindJson, ...] = ()
+    jobs: tuple[_JobJson, ...] = ()
+    tasks: _TasksJson = _TasksJson(at=[], kind=[], lifetime=[], batch=[])
+
+
+def read_json(path: Path) -> Trace:
+    """Read a trace from a JSON file.
+
+    Raises:
+        NotFound: The file does not exist.
+        InvalidSpec: The document is invalid. The message names the field.
+    """
+    try:
+        found = _decode(read_text(path))
+    except msgspec.DecodeError as error:
+        raise api.InvalidSpec(f"{path}: not a trace in JSON: {error}") from error
+    if found.version != VERSION:
+        raise api.InvalidSpec(f"{path}: version is {found.version}, wanted: {VERSION}")
+    tasks = found.tasks
+    lengths = {name: len(column) for name, column in msgspec.structs.asdict(tasks).items() if column is not None}
+    if len(set(lengths.values())) > 1:
+        raise api.InvalidSpec(f"{path}: tasks have columns of {lengths} entries, wanted: equal lengths")
+    if max(tasks.kind, default=-1) >= len(found.kinds):
+        raise api.InvalidSpec(f"{path}: a task has kind {max(tasks.kind)}, wanted: below {len(found.kinds)}")
+    _check_jobs(path, found)
+    places = {machine.name: place for place, machine in enumerate(found.machines)}
+    for what, names in (("machines", len(places)), ("kinds", len({kind.name for kind in found.kinds}))):
+        if names != len(getattr(found, what)):
+            raise api.InvalidSpec(f"{path}: two {what} have the same name, wanted: unique names")
+    unknown = next((event.machine for event in found.events if event.machine not in places), None)
+    if unknown is not None:
+        raise api.InvalidSpec(f"{path}: an event has the machine {unknown!r}, wanted: one of `machines`")
+    return build_trace(
+        found.name,
+        msgspec.convert(found.kinds, tuple[TaskKind, ...], from_attributes=True),
+        np.array(tasks.at, dtype=np.int64),
+        np.array(tasks.kind, dtype=np.int32),
+        np.array(tasks.lifetime, dtype=np.int64),
+        np.array(tasks.batch, dtype=np.int64),
+        machines=msgspec.convert(found.machines, tuple[TraceMachine, ...], from_attributes=True),
+        events=[
+            MachineEvent(
+                at=api.Duration(event.at),
+                machine=places[event.machine],
+                event=event.event,
+                resources=event.resources if event.event == "resize" else None,
+            )
+            for event in found.events
+        ],
+        about=found.about,
+        jobs=msgspec.convert(found.jobs, tuple[TraceJob, ...], from_attributes=True),
+        job=None if tasks.job is None else np.array(tasks.job, dtype=np.int32),
+    )
+
+
+def _check_jobs(path: Path, found: _TraceJson) -> None:
+    """Raise `InvalidSpec` unless the tasks of each job are one batch, and no replicas."""
+    tasks = found.tasks
+    if tasks.job is None:
+        if found.jobs:
+            raise api.InvalidSpec(f"{path}: {len(found.jobs)} jobs, but no task has one; wanted: a column `job`")
+        return
+    batches: dict[int, tuple[int, int]] = {}
+    for job, kind, at, batch in zip(tasks.job, tasks.kind, tasks.at, tasks.batch, strict=True):
+        if job == NO_JOB:
+            continue
+        if job >= len(found.jobs):
+            raise api.InvalidSpec(f"{path}: a task has job {job}, wanted: below {len(found.jobs)}")
+        name = found.jobs[job].name
+        if found.kinds[kind].service:
+            raise api.InvalidSpec(f"{path}: job {name} has a replica of {found.kinds[kind].name}, wanted: no service")
+        if batches.setdefault(job, (at, batch)) != (at, batch):
+            raise api.InvalidSpec(f"{path}: the tasks of job {name} differ in `at` or `batch`, wanted: one batch")
+
+
+def _decode(text: str) -> _TraceJson:
+    """Decode a trace. Whole numbers may have a point: programs write 600.0."""
+    try:
+        return msgspec.json.decode(text, type=_TraceJson)
+    except msgspec.ValidationError:
+        return msgspec.convert(_with_whole_numbers(msgspec.json.decode(text)), _TraceJson)
+
+
+def _with_whole_numbers(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: _with_whole_numbers(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_with_whole_numbers(item) for item in value]
+    return int(value) if isinstance(value, float) and value.is_integer() else value
+
+
+def write_json(trace: Trace, path: Path) -> None:
+    """Write a trace as JSON, with gzip if the name ends in .gz. Equal traces give equal bytes."""
+    found = _TraceJson(
+        format="swarmlab-trace",
+        version=VERSION,
+        name=trace.name,
+        about=trace.about,
+        machines=tuple(_MachineJson(**_fields(machine)) for machine in trace.machines),
+        events=tuple(
+            _MachineEventJson(**{**_fields(event), "machine": trace.machines[event.machine].name})
+            for event in trace.events
+        ),
+        kinds=tuple(_KindJson(**_fields(kind)) for kind in trace.kinds),
+        jobs=tuple(_JobJson(**msgspec.structs.asdict(job)) for job in trace.jobs),
+        tasks=_TasksJson(
+            at=trace.at.tolist(),
+            kind=trace.kind.tolist(),
+            lifetime=trace.lifetime.tolist(),
+            batch=trace.batch.tolist(),
+            job=trace.job.tolist() if trace.jobs else None,
+        ),
+    )
+    data = msgspec.json.encode(found)
+    path.write_bytes(gzip.compress(data, 6, mtime=0) if path.suffix == ".gz" else data)
+
+
+def _fields(value: TraceMachine | MachineEvent | TaskKind) -> dict[str, Any]:
+    """Return the fields of an object, with its resources as plain values."""
+    found = msgspec.structs.asdict(value)
+    resources = found.pop("resources")
+    return found if resources is None else {**found, **_sizes(resources)}
+
+
+def _sizes(resources: api.Resources) -> dict[str, Any]:
+    generic: dict[str, Any] = {}
+    for item in resources.generic:
+        if item.discrete_resource_spec:
+            generic[item.discrete_resource_spec.kind] = item.discrete_resource_spec.value
+        elif item.named_resource_spec:
+            kind, name = item.named_resource_spec.kind, item.named_resource_spec.value
+            generic[kind] = (*generic.get(kind, ()), name)
+    return {"cpus": resources.nano_cpus / 10**9, "memory": resources.memory_bytes, "generic": generic}
+
+
+READERS = {
+    "json": TraceReader(
+        "Traces written by `swarmlab trace import`",
+        lambda path, *_: read_json(path),
+        file=lambda start: '"swarmlab-trace"' in start,
+    )
+}

@@ -1,0 +1,242 @@
+"""Comparisons: verdicts, gates, intervals, failed runs and interruptions."""
+
+import math
+
+import numpy as np
+import pytest
+from experiment.synthetic_runs import SyntheticBackend, a_plan
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from swarmlab.api import InvalidSpec
+from swarmlab.experiment.ab.comparison import (
+    Comparison,
+    ComparisonRules,
+    compare_arms,
+    interim_looks,
+    intervals,
+    parse_gate,
+)
+from swarmlab.experiment.ab.trial import FailedSeed, Trial, verdict_sentence
+from swarmlab.experiment.measures import parse_measures
+from swarmlab.experiment.reports.report_text import describe_conditions, format_change, format_gate_figure
+from swarmlab.experiment.runs import FailedRun
+
+
+def _compare(baseline: list[float], candidate: list[float], metric: str = "moves", **rules: object) -> Comparison:
+    pairs = [({metric: one}, {metric: other}) for one, other in zip(baseline, candidate, strict=True)]
+    return compare_arms("new", pairs, seen=[len(pairs)], planned=len(pairs), rules=ComparisonRules(**rules))  # type: ignore[arg-type]
+
+
+BASE = [100.0, 110.0, 95.0, 105.0, 120.0, 90.0, 101.0, 99.0]
+
+
+@pytest.mark.parametrize(
+    ("candidate", "metric", "verdict"),
+    [
+        ([value + 10 for value in BASE], "moves", "worse"),
+        ([value - 10 for value in BASE], "moves", "better"),
+        ([value - 10 for value in BASE], "allocation_cpu", "worse"),
+        (BASE, "moves", "same"),
+        # A significant difference, but below 1 % and so irrelevant.
+        ([value + 0.2 for value in BASE], "moves", "same"),
+        ([value + (-30, 30)[place % 2] for place, value in enumerate(BASE)], "moves", "inconclusive"),
+    ],
+)
+def test_verdict_of_one_metric(candidate: list[float], metric: str, verdict: str) -> None:
+    found = _compare(BASE, candidate, metric)
+    assert found.verdict == verdict
+    assert found.effects[0].verdict == verdict
+
+
+@pytest.mark.parametrize(
+    ("aim", "imbalance", "packing", "verdict"),
+    [
+        ("spread", 0.5, 1.0, "better"),
+        ("spread", 1.0, 1.0, "worse"),  # The moves change nothing.
+        ("spread", 1.5, 1.5, "worse"),  # They serve another aim.
+        ("pack", 1.5, 1.5, "better"),
+    ],
+)
+def test_moves_are_judged_by_what_they_change(aim: str, imbalance: float, packing: float, verdict: str) -> None:
+    pairs = [
+        (
+            {"moves": 0.0, "imbalance_cpu": one, "packing": one},
+            {"moves": 5.0, "imbalance_cpu": imbalance * one, "packing": packing * one},
+        )
+        for one in BASE
+    ]
+    found = compare_arms("new", pairs, seen=[8], planned=8, rules=ComparisonRules(aim=aim))
+    assert found.verdict == verdict
+
+
+def test_metric_that_is_better_or_the_same_does_not_delay_the_verdict() -> None:
+    """A metric that is certainly not worse leaves the overall verdict to the others."""
+    candidate = [value - step for value, step in zip(BASE, (0, -20, 30, 0, 25, -15, 0, 0), strict=True)]
+    found = _compare(BASE, candidate)
+    assert (found.effects[0].verdict, found.verdict) == ("inconclusive", "inconclusive")
+    found = _compare(BASE, [value - step for value, step in zip(BASE, (0, 0, 9, 0, 0, 8, 0, 0), strict=True)])
+    assert (found.effects[0].verdict, found.verdict) == ("inconclusive", "same")
+    assert found.reason == "not worse; may be better: moves"
+    gain = f"moves by up to {-100 * found.effects[0].change_low:.1f} %"
+    assert (
+        verdict_sentence(found, "old")
+        == f"new is not worse than old, and may be better: {gain}. More seeds can decide."
+    )
+    assert verdict_sentence(_compare(BASE, BASE), "old").startswith("new is as good as old")
+
+
+@pytest.mark.parametrize(
+    ("gate", "verdict", "overall"),
+    [
+        ("moves <= +15%", "kept", "same"),
+        ("moves <= +5%", "failed", "worse"),
+        ("moves <= +10", "kept", "same"),
+        ("moves<=+9.5", "failed", "worse"),
+        ("moves <= 130", "kept", "same"),
+        ("moves <= 112", "inconclusive", "inconclusive"),
+        ("moves >= 90", "kept", "same"),
+        ("moves >= +20%", "failed", "worse"),
+    ],
+)
+def test_gates_alone_determine_the_verdict(gate: str, verdict: str, overall: str) -> None:
+    """The candidate has about 110 moves instead of 100, which would be worse without a gate."""
+    found = _compare(BASE, [value + 10 for value in BASE], gates=(parse_gate(gate),))
+    assert (found.gates[0].verdict, found.verdict) == (verdict, overall)
+
+
+@pytest.mark.parametrize("metric", ["imbalance_cpu", "nodes_used"])
+def test_the_metric_of_a_gate_is_shown_as_judged(metric: str) -> None:
+    assert not _compare(BASE, BASE, metric).judged
+    found = _compare(BASE, BASE, metric, gates=(parse_gate(f"{metric} <= +5%"),))
+    assert [effect.metric for effect in found.judged] == [metric]
+
+
+@pytest.mark.parametrize(
+    ("gate", "verdict"), [("moves <= +5%", "kept"), ("moves <= +0", "kept"), ("moves >= +5%", "failed")]
+)
+def test_equal_arms_keep_all_bounds_on_changes(gate: str, verdict: str) -> None:
+    """Two seeds are enough, even if they differ a lot from each other."""
+    assert _compare([100.0, 5000.0], [100.0, 5000.0], gates=(parse_gate(gate),)).gates[0].verdict == verdict
+
+
+@pytest.mark.parametrize("text", ["moves", "moves < 5", "moves <= 5%", "moves <= +5%%", "<= 5", "moves <= five", ""])
+def test_invalid_gate_is_rejected(text: str) -> None:
+    with pytest.raises(InvalidSpec, match=r"wanted: METRIC <= \+5%"):
+        parse_gate(text)
+
+
+def test_units_are_optional_and_unknown_metrics_are_rejected() -> None:
+    found = _compare(BASE, BASE, "pending_seconds_p99", gates=(parse_gate("pending_p99 <= +5%"),))
+    assert found.gates[0].verdict == "kept"
+    with pytest.raises(InvalidSpec, match="no run has a metric 'pendin_seconds_p99'; did you mean pending_seconds_p99"):
+        _compare(BASE, BASE, "pending_seconds_p99", measures=parse_measures(["pendin_seconds_p99:lower"]))
+
+
+def test_few_seeds_use_students_t() -> None:
+    """Three differences of 1.0, 1.1 and 1.05: t(0.975, 2) is 4.3027."""
+    [found] = intervals(np.array([[1.0], [1.1], [1.05]]), [3], 3, 0.05)
+    assert found.high - found.mean == pytest.approx(4.3027 * 0.05 / math.sqrt(3), rel=1e-4)
+    assert intervals(np.array([[1.0]]), [1], 1, 0.05)[0].high == math.inf
+
+
+def test_two_of_thirty_seeds_give_no_interval() -> None:
+    """This happens after an interruption, even if the differences are equal."""
+    assert intervals(np.array([[2.0], [2.0]]), [2], 30, 0.05)[0].low == -math.inf
+
+
+@pytest.mark.parametrize(
+    ("seeds", "verdict"), [(1, "inconclusive"), (2, "inconclusive"), (5, "inconclusive"), (6, "worse")]
+)
+def test_difference_at_few_seeds_may_be_chance(seeds: int, verdict: str) -> None:
+    """The candidate misses expectations at a few of 30 seeds. The probability of that is 2 ** -(seeds - 1)."""
+    for amount in (1.0, 3.0, 0.1):
+        candidate = [amount * (place < seeds) for place in range(30)]
+        found = _compare([0.0] * 30, candidate, "unmet")
+        assert found.verdict == verdict
+        assert (found.effects[0].low == 0.0) == (verdict == "inconclusive")
+
+
+@settings(max_examples=3)
+@given(
+    st.lists(st.floats(-1e6, 1e6, width=32), min_size=8, max_size=12),
+    st.sampled_from([-1.0, 2.0, 1e-3, 1e6]),
+)
+def test_intervals_scale_with_the_unit_and_contain_the_mean(differences: list[float], factor: float) -> None:
+    column = np.array(differences)[:, None]
+    count = len(differences)
+    [one] = intervals(column, [count], count, 0.05)
+    [other] = intervals(column * factor, [count], count, 0.05)
+    assert one.low <= one.mean <= one.high
+    assert sorted([other.low, other.high]) == pytest.approx(
+        sorted([one.low * factor, one.high * factor]), rel=1e-6, abs=1e-6 * abs(factor) * max(map(abs, differences))
+    )
+
+
+def test_times_of_interim_analyses() -> None:
+    assert interim_looks(30) == (10, 20, 30)
+    assert interim_looks(12) == (8, 12)
+    assert interim_looks(5) == (5,)
+    assert interim_looks(30, early=False) == (30,)
+
+
+def test_failed_seed_is_reported_and_left_out() -> None:
+    """The other seeds are compared."""
+    trial = Trial(a_plan(early=False))
+    report = trial.run(
+        SyntheticBackend(lambda seed, metrics: FailedRun(error="KeyError: 'rack'") if seed == 17 else metrics)
+    )
+    assert report.failures == (FailedSeed(arm="new", seed=17, error="KeyError: 'rack'"),)
+    assert report.comparisons[0].seeds == 29
+    assert list(trial.outcomes("old")) == list(range(1, 31))
+
+
+def test_error_at_every_seed_ends_the_trial() -> None:
+    backend = SyntheticBackend(lambda _seed, _metrics: FailedRun(error="no such file", hopeless=True))
+    with pytest.raises(InvalidSpec, match="no such file"):
+        Trial(a_plan()).run(backend)
+    # If each run of a strategy fails, the trial stops at the first interim analysis.
+    report = Trial(a_plan()).run(SyntheticBackend(lambda _seed, _metrics: FailedRun(error="it raises")))
+    assert (report.seeds, report.verdict, len(report.failures)) == (10, "inconclusive", 10)
+    assert describe_conditions(report) == "made up; 10 seeds of 30, stopped because an arm failed at each"
+
+
+def test_failing_candidate_does_not_stop_the_others() -> None:
+    """The candidate without a difference still gets all seeds."""
+    plan = a_plan()
+    third = replace(plan.arms[1], name="third")
+    backend = SyntheticBackend(lambda _seed, _metrics: FailedRun(error="it raises"), noise=0.3)
+    report = Trial(replace(plan, arms=(*plan.arms, third))).run(backend)
+    assert [comparison.seeds for comparison in report.comparisons] == [0, 30]
+
+
+def test_interruption_gives_a_partial_report() -> None:
+    def change(seed: int, metrics: dict[str, float]) -> dict[str, float]:
+        if seed == 13:
+            raise KeyboardInterrupt
+        return {name: 2 * value for name, value in metrics.items()}
+
+    report = Trial(a_plan(early=False)).run(SyntheticBackend(change))
+    assert report.interrupted
+    assert report.comparisons[0].seeds == 17  # the backend runs the seeds 30 to 14
+    assert report.verdict == "worse"
+
+
+def test_a_gate_shows_the_interval_that_decides_it() -> None:
+    """The difference is always 100, but its share of the baseline varies."""
+    found = _compare(BASE, [value + 100 for value in BASE], gates=(parse_gate("moves <= +100%"),))
+    [figure] = found.gate_figures
+    assert format_change(found.effects[0]) == "+97.6%"
+    assert (figure.verdict, format_gate_figure(figure)) == ("inconclusive", "+97.6% (+90.0..+105)")
+
+
+@pytest.mark.parametrize(
+    ("gate", "baseline", "shown"), [("moves <= +5", 2.0, "+1"), ("moves <= 5", 2.0, "3"), ("moves >= +5%", 0.0, "+3")]
+)
+def test_a_kept_gate_is_named_with_its_figures(gate: str, baseline: float, shown: str) -> None:
+    found = _compare([baseline] * 8, [3.0] * 8, gates=(parse_gate(gate),))
+    assert format_gate_figure(found.gate_figures[0]) == shown
+    assert verdict_sentence(found, "old") == (
+        f"new keeps {gate} against old: the number of moved tasks is 3 instead of {baseline:g}."
+    )
