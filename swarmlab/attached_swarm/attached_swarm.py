@@ -20,20 +20,20 @@ from swarmlab.attached_swarm.swarm_connection import SwarmConnection, connect_sw
 from swarmlab.attached_swarm.swarm_logs import read_logs
 from swarmlab.attached_swarm.swarmkit_socket import SwarmKitSocket, find_swarmkit_socket, open_swarmkit_socket
 from swarmlab.component import Event, effect_handler
-from swarmlab.daemon.config import MetricsConfig, SchedulingConfig
-from swarmlab.daemon.monitoring import metrics_server
-from swarmlab.daemon.process_context import StackedContext
 from swarmlab.edges.disk.directory import DirectoryLock, make_directory, replace_file
 from swarmlab.edges.grpc.cluster_server import user_services
 from swarmlab.edges.grpc.socket_server import SocketServer
 from swarmlab.edges.http import MetricsServer
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, LoopTimers, new_seed
 from swarmlab.edges.plugins.plugin_process import PluginProcess
+from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.manager.rebalancer.settings import AUTO, PLAN, TRIAL
 from swarmlab.manager.rebalancer.state import configure_start, encode_failures, encode_state, restore_state
 from swarmlab.node import Ports
+from swarmlab.serving.config import MetricsConfig, SchedulingConfig
 from swarmlab.serving.event_log import EventLog
 from swarmlab.serving.lab_service import LabService, lab_handler
+from swarmlab.serving.monitoring import metrics_server
 from swarmlab.serving.page_source import page_source
 from swarmlab.store import Committed
 

@@ -1,79 +1,21 @@
 """Configuration of a daemon, and its network addresses."""
 
 import socket
-from collections.abc import Mapping
 from ipaddress import ip_address
 from pathlib import Path
-from typing import NamedTuple
-
-from msgspec import field
 
 from swarmlab import api
 from swarmlab.docker_api.process import DockerTcpConfig
 from swarmlab.edges.interface_address import interface_address
-from swarmlab.plugin import DeadlineRunner, Host, with_default_plugins
-from swarmlab.plugin.host import PREEMPTION_BUDGET
+from swarmlab.edges.network_address import LOOPBACK, MANAGER_PORT, Address, parse_address
+from swarmlab.serving.config import MetricsConfig, SchedulingConfig
 
-#: Port and address on which managers listen, as in Docker.
-PORT = 2377
-LISTEN = f"0.0.0.0:{PORT}"
+#: Address on which managers listen, as in Docker.
+LISTEN = f"0.0.0.0:{MANAGER_PORT}"
 #: Port for connections between nodes to published ports, and how many ports after it are tried.
 RELAY_PORT, RELAY_TRIES = 7377, 20
 #: A documentation address (RFC 5737). No packet is sent to it: `connect` only selects the local address.
 _FAR_AWAY = ("192.0.2.1", 9)
-LOOPBACK = "127.0.0.1"
-
-
-class MetricsConfig(api.Value, frozen=True, kw_only=True):
-    """Address and TLS settings of a metrics server."""
-
-    #: HOST or HOST:PORT; empty: the default port on the loopback and on Docker's bridge, or the next free one.
-    address: str = ""
-    #: PEM files for HTTPS; both or neither.
-    certificate: Path | None = None
-    key: Path | None = None
-    #: CA that signs client certificates; None: clients need none.
-    clients: Path | None = None
-
-
-class SchedulingConfig(api.Value, frozen=True, kw_only=True):
-    """Strategies and plugins of a cluster."""
-
-    #: The strategy that places tasks.
-    strategy: str = "spread"
-    #: The strategy that moves tasks; empty: `strategy`, if it can.
-    rebalance: str = ""
-    #: Share of the plans that are compared with the optimal one; 0: none.
-    regret_sample: float = 0.0
-    parameters: Mapping[str, str] = field(default_factory=dict)
-    plugins: tuple[str, ...] = ()
-    #: Name or file of the queue of jobs, and how many it may preempt in ten minutes.
-    queue: str = ""
-    preemption_budget: int = PREEMPTION_BUDGET
-    #: Shadow strategies: their decisions are compared, never applied.
-    shadow: tuple[str, ...] = ()
-    #: How long the scheduler waits for further commits after each one.
-    debounce: api.Duration = api.Duration(50 * api.MILLISECOND)
-    #: How long the rebalancer waits after the last node of a burst has joined.
-    settle: api.Duration = api.seconds(1)
-
-    def host(self, watch: DeadlineRunner | None = None) -> Host:
-        """Load the strategies and plugins, shadow strategies apart. `watch` enforces their time limits.
-
-        Raises:
-            UnknownPlugin, PluginError: A strategy or plugin does not exist or cannot be loaded.
-        """
-        return Host.load(
-            self.strategy,
-            plugins=with_default_plugins(self.plugins),
-            parameters=dict(self.parameters),
-            watch=watch,
-            mover=self.rebalance,
-            yardstick="optimal" if self.regret_sample else "",
-            sample=self.regret_sample,
-            queue=self.queue,
-            preemption_budget=self.preemption_budget,
-        )
 
 
 class DaemonConfig(SchedulingConfig, frozen=True, kw_only=True):
@@ -113,52 +55,7 @@ class DaemonConfig(SchedulingConfig, frozen=True, kw_only=True):
     standalone: bool = False
 
 
-class Address(NamedTuple):
-    """A host and a port."""
-
-    host: str
-    port: int
-
-    @property
-    def text(self) -> str:
-        """host:port, IPv6 hosts in brackets."""
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
-
-    @property
-    def is_wildcard(self) -> bool:
-        """Whether it means all addresses of the machine."""
-        return self.host in ("", "0.0.0.0", "::")  # noqa: S104  # compared, not bound
-
-    @property
-    def local(self) -> "Address":
-        """Where a process of this machine reaches a server that listens on this address."""
-        return self._replace(host="::1" if self.host == "::" else LOOPBACK) if self.is_wildcard else self
-
-
-def parse_address(what: str, text: str, port: int = PORT) -> Address:
-    """Parse `text`: host, host:port or [host]:port. `port` is the default port.
-
-    Raises `InvalidSpec` if it has another form.
-    """
-    bracketed = text.startswith("[")
-    host, colon, digits = text.rpartition(":")
-    if not colon or (bracketed and not host.endswith("]")) or (not bracketed and ":" in host):
-        host, digits = text, str(port)
-    host = host[1:-1] if host.startswith("[") and host.endswith("]") else host
-    if (
-        not host
-        or host.isdigit()  # a port alone
-        or set(host) & set("[]")
-        or not digits.isascii()
-        or not digits.isdigit()
-        or int(digits) > 65535
-        or any(map(str.isspace, host))
-    ):
-        raise api.InvalidSpec(f"{what}: {text!r}, wanted: HOST or HOST:PORT")
-    return Address(host, int(digits))
-
-
-def _parse_own_address(what: str, text: str, port: int = PORT) -> Address:
+def _parse_own_address(what: str, text: str, port: int = MANAGER_PORT) -> Address:
     """Parse an address of this machine. In place of the host there may be the name of an interface."""
     address = parse_address(what, text, port)
     return address._replace(host=interface_address(address.host) or address.host)

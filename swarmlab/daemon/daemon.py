@@ -13,20 +13,14 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.validation import check_cluster_spec
 from swarmlab.daemon import local_services
-from swarmlab.daemon.config import Address, DaemonConfig, parse_address, resolve_addresses
+from swarmlab.daemon.config import DaemonConfig, resolve_addresses
 from swarmlab.daemon.executors import ExecutorFactory, choose_executor
 from swarmlab.daemon.local_services import LocalServices, NodeRequests
 from swarmlab.daemon.manager_runner import ManagerRunner
-from swarmlab.daemon.monitoring import (
-    advertised_address,
-    member_checks,
-    member_metrics,
-    member_targets,
-    metrics_server,
-)
+from swarmlab.daemon.monitoring import advertised_address, member_checks, member_metrics, member_targets
 from swarmlab.daemon.new_swarm import first_member_start, standalone_start
 from swarmlab.daemon.node_parts import NodeParts
-from swarmlab.daemon.process_context import EMBEDDED_GRACE, ProcessContext, StackedContext
+from swarmlab.daemon.process_context import EMBEDDED_GRACE, ProcessContext
 from swarmlab.daemon.recovery import change_settings
 from swarmlab.daemon.relay_runner import RelayRunner, node_relay
 from swarmlab.daemon.state_directory import SOCKET, StateDirectory
@@ -36,7 +30,9 @@ from swarmlab.docker_api.process import GatewayProcess
 from swarmlab.edges.grpc.socket_server import SocketServer
 from swarmlab.edges.http import MetricsServer, MetricsSource, process_metrics
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, new_seed
+from swarmlab.edges.network_address import Address, parse_address
 from swarmlab.edges.plugins.plugin_process import PluginProcess
+from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.edges.tls.ca_client import request_certificate
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 from swarmlab.metrics.registry import MetricsSnapshot
@@ -44,6 +40,7 @@ from swarmlab.node import MemberStart, NodeLifecycle, NodeRecord
 from swarmlab.node.node_lifecycle import LOCKED
 from swarmlab.page import PageSource
 from swarmlab.serving.event_log import EventLog
+from swarmlab.serving.monitoring import metrics_server
 from swarmlab.serving.page_source import page_source
 from swarmlab.store import EMPTY, Snapshot
 

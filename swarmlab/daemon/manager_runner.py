@@ -12,8 +12,8 @@ from typing import Any, NamedTuple
 import grpc
 
 from swarmlab import api
-from swarmlab.daemon.config import Address, DaemonConfig
-from swarmlab.daemon.process_context import ManagerContext, ManagerPart, ProcessContext, StackedContext
+from swarmlab.daemon.config import DaemonConfig
+from swarmlab.daemon.process_context import ManagerContext, ManagerPart, ProcessContext
 from swarmlab.edges.disk import KeyFile, SqliteRaftStorage, open_keys
 from swarmlab.edges.grpc import health
 from swarmlab.edges.grpc.call_router import CallRouter
@@ -26,7 +26,9 @@ from swarmlab.edges.grpc.raft_transport import GrpcTransport
 from swarmlab.edges.grpc.rate_limit import RateLimiter
 from swarmlab.edges.grpc.remotes import WEIGHT
 from swarmlab.edges.loop_driver import LoopTimers
+from swarmlab.edges.network_address import Address
 from swarmlab.edges.scratch import socket_directory
+from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.edges.tls.signer import authority_ports
 from swarmlab.edges.tls.terminator import ConnectionLimits, TlsTerminator

@@ -1,51 +1,18 @@
-"""Metrics server of a daemon: metrics, health checks and scrape targets."""
+"""Content of a daemon's metrics server: metrics, health checks and scrape targets."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 
 from swarmlab import api
 from swarmlab.api.x509_checks import expiry_of
-from swarmlab.daemon.config import Address, MetricsConfig, parse_address
 from swarmlab.daemon.swarm_member import SwarmMember
 from swarmlab.edges.http import (
-    PORT,
     MetricsServer,
-    MetricsSource,
     ScrapeTarget,
-    bridge_address,
     cluster_targets,
     with_cluster,
 )
-from swarmlab.edges.tls.https_context import https_context
+from swarmlab.edges.network_address import Address
 from swarmlab.metrics.registry import Distribution, Labels, MetricsSnapshot, merge_snapshots
-from swarmlab.page import PageSource
-
-#: Number of ports after the default one to try if no address is configured.
-TRIES = 20
-
-
-def metrics_server(
-    config: MetricsConfig,
-    own: MetricsSource,
-    targets: Callable[[str], Iterable[ScrapeTarget]],
-    others: Callable[[], Mapping[str, MetricsSource]] = dict,
-    page: Callable[[], PageSource | None] = lambda: None,
-) -> MetricsServer:
-    """Return the configured server. It listens after its entry.
-
-    Raises InvalidSpec if the address is malformed, or a certificate or key is missing or not valid.
-    """
-    tls = None
-    if config.certificate is not None and config.key is not None:
-        tls = https_context("the metrics", config.certificate, config.key, config.clients)
-    elif config.certificate or config.key or config.clients:
-        raise api.InvalidSpec("HTTPS for metrics needs a certificate and its key, but one of them is missing")
-    if config.address:
-        address = parse_address("metrics address", config.address, PORT)
-        return MetricsServer(address.host, address.port, own, targets, others=others, tls=tls, page=page)
-    # A Prometheus in a container reaches this machine by the bridge, since its loopback is its own.
-    bridge = bridge_address()
-    also = (bridge,) if bridge else ()
-    return MetricsServer("127.0.0.1", PORT, own, targets, others=others, tls=tls, tries=TRIES, also=also, page=page)
 
 
 def advertised_address(server: MetricsServer) -> str:

@@ -1,40 +1,20 @@
 """Contexts that the components of one daemon share."""
 
 import asyncio
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from contextlib import AbstractAsyncContextManager, AsyncExitStack
-from typing import Any, NamedTuple, Self
+from contextlib import AbstractAsyncContextManager
+from typing import Any, NamedTuple
 
 from swarmlab import api
 from swarmlab.agent import CALL_TIMEOUT
-from swarmlab.daemon.config import Address
 from swarmlab.edges.loop_driver import FailureSignal
+from swarmlab.edges.network_address import Address
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.node import Manager
 
 #: Extra time for answers and heartbeats between nodes of one process. They are late only because the process is, and a
 #: node that ends closes its connections. Workers that gave up would connect again, which makes it later still.
 EMBEDDED_GRACE = api.Duration(2 * api.MINUTE)
-
-
-class StackedContext(ABC):
-    """An async context. On exit, and if its start fails, all that `_start` put on the stack ends in reverse order."""
-
-    _stack: AsyncExitStack
-
-    async def __aenter__(self) -> Self:
-        async with AsyncExitStack() as stack:
-            await self._start(stack)
-            self._stack = stack.pop_all()
-        return self
-
-    async def __aexit__(self, *failure: object) -> None:
-        await self._stack.aclose()
-
-    @abstractmethod
-    async def _start(self, stack: AsyncExitStack) -> None:
-        """Start, and put on the stack all that must end."""
 
 
 class ProcessContext(NamedTuple):

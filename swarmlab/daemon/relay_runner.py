@@ -10,9 +10,10 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.daemon.config import RELAY_PORT, RELAY_TRIES, DaemonConfig, parse_address
+from swarmlab.daemon.config import RELAY_PORT, RELAY_TRIES, DaemonConfig
 from swarmlab.edges.disk import make_directory
 from swarmlab.edges.grpc.dispatcher_client import OpenRoutes, SendReport
+from swarmlab.edges.network_address import parse_address
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.relay.process import RelayProcess
 

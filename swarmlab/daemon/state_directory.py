@@ -7,7 +7,6 @@ from typing import TypeVar
 import msgspec
 
 from swarmlab import api
-from swarmlab.daemon.config import Address, parse_address
 from swarmlab.edges.disk import (
     DirectoryLock,
     KeyFile,
@@ -19,6 +18,7 @@ from swarmlab.edges.disk import (
     sync_directory,
 )
 from swarmlab.edges.disk.raft_storage import FILE as LOG_FILE
+from swarmlab.edges.network_address import Address, parse_address
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 from swarmlab.node import NodeRecord
 

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.daemon.config import (
-    LOOPBACK,
     DaemonConfig,
     change_addresses,
     check_listen_address,
@@ -20,6 +19,7 @@ from swarmlab.daemon.recovery import reissue_credentials, view_with_log
 from swarmlab.daemon.state_directory import StateDirectory, addresses_of
 from swarmlab.daemon.stored_logs import open_raft_log
 from swarmlab.daemon.swarm_member import SwarmMember, fetch_unlock_key
+from swarmlab.edges.network_address import LOOPBACK
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
 from swarmlab.node import MemberStart, NodeRecord, RecoveredState
 

@@ -11,7 +11,7 @@ from swarmlab import api
 from swarmlab.agent.exec import Configure
 from swarmlab.daemon.certificate_renewer import CertificateRenewer
 from swarmlab.daemon.manager_runner import ManagerMembership, ManagerRunner
-from swarmlab.daemon.process_context import ProcessContext, StackedContext
+from swarmlab.daemon.process_context import ProcessContext
 from swarmlab.daemon.recovery import reissue_credentials
 from swarmlab.daemon.state_directory import StateDirectory, addresses_of
 from swarmlab.daemon.worker_runner import WorkerMembership, WorkerRunner
@@ -19,6 +19,7 @@ from swarmlab.edges.disk import check_space
 from swarmlab.edges.grpc.membership import join_group, leave_group
 from swarmlab.edges.grpc.reachability import serve_reachability_check
 from swarmlab.edges.loop_driver import cancel_and_wait
+from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.edges.tls.ca_client import call, renew_certificate
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.security_config import SecurityConfig

@@ -15,12 +15,13 @@ from swarmlab import api
 from swarmlab.agent.exec import Configure, Described, Execute, LeaveRequested, Persist
 from swarmlab.component import Event
 from swarmlab.daemon.executors import ExecutorFactory, RuntimeContext
-from swarmlab.daemon.process_context import ProcessContext, StackedContext
+from swarmlab.daemon.process_context import ProcessContext
 from swarmlab.daemon.relay_runner import RelayRunner
 from swarmlab.edges.disk import WorkerStorage
 from swarmlab.edges.grpc.dispatcher_client import DispatcherClient
 from swarmlab.edges.grpc.remotes import WEIGHT, Remotes
 from swarmlab.edges.loop_driver import LoopTimers, cancel_and_wait
+from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.executors.node_facts import NodeFacts
 from swarmlab.node import Ports, WorkerConfig, WorkerNode, WorkerPorts

@@ -12,9 +12,7 @@ import grpc
 from swarmlab import api
 from swarmlab.component import derived_rng
 from swarmlab.daemon import Daemon, DaemonConfig
-from swarmlab.daemon.config import MetricsConfig, SchedulingConfig
 from swarmlab.daemon.manager_runner import ManagerRunner
-from swarmlab.daemon.process_context import StackedContext
 from swarmlab.daemon.relay_runner import RelayRunner
 from swarmlab.docker_api.process import DockerTcpConfig, GatewayProcess
 from swarmlab.edges.grpc import sockets
@@ -24,6 +22,7 @@ from swarmlab.edges.http import MetricsServer
 from swarmlab.edges.loop_driver import LiveClock, new_seed
 from swarmlab.edges.plugins.plugin_process import PluginProcess
 from swarmlab.edges.scratch import scratch_directory, socket_directory
+from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.local_cluster.earlier_state import mark_state, open_earlier_state
 from swarmlab.local_cluster.local_node import LocalNode, admission_changes, daemons_of
 from swarmlab.local_cluster.monitoring import cluster_metrics_server
@@ -32,6 +31,7 @@ from swarmlab.node.decision_core import Request
 from swarmlab.page import PageSource
 from swarmlab.plugin import Host
 from swarmlab.serving import lab_service
+from swarmlab.serving.config import MetricsConfig, SchedulingConfig
 from swarmlab.serving.event_log import EventLog
 from swarmlab.serving.lab_service import LabService
 from swarmlab.serving.page_source import page_source

@@ -4,12 +4,12 @@ from collections.abc import Callable, Iterable, Mapping
 
 from swarmlab import api
 from swarmlab.daemon import Daemon
-from swarmlab.daemon.config import MetricsConfig
-from swarmlab.daemon.monitoring import metrics_server
 from swarmlab.edges.http import MetricsServer, MetricsSource, ScrapeTarget, process_metrics, with_cluster
 from swarmlab.local_cluster.local_node import LocalNode, daemons_of
 from swarmlab.metrics.registry import MetricsSnapshot
 from swarmlab.page import PageSource
+from swarmlab.serving.config import MetricsConfig
+from swarmlab.serving.monitoring import metrics_server
 
 #: Name of the scrape target for the process itself.
 PROCESS = "process"

@@ -1,7 +1,7 @@
 """What a leader serves about its decisions, in every kind of cluster.
 
 Duty: the calls behind `explain`, `plan`, `rebalance` and `record` (`lab_service.py`), the content of the page, shadow
-strategies, and the list of recent events.
+strategies, the list of recent events, the metrics server, and the settings for these and for the strategies.
 Takes: a `DecisionCore`: that of a manager, or that beside an attached swarm.
 Gives: handlers of calls, and streams of decisions and events.
 Never: depends on where the state of the cluster comes from.

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from swarmlab.api import InvalidSpec
-from swarmlab.daemon.config import Address, DaemonConfig, change_addresses, parse_address, resolve_addresses
+from swarmlab.daemon.config import DaemonConfig, change_addresses, resolve_addresses
+from swarmlab.edges.network_address import Address, parse_address
 
 
 @pytest.mark.parametrize(

@@ -11,9 +11,9 @@ from waiting import PATIENCE_SECONDS
 
 from swarmlab.api import InvalidSpec, NodeRole, SwarmInitRequest, SwarmJoinRequest
 from swarmlab.daemon import Daemon
-from swarmlab.daemon.config import MetricsConfig
-from swarmlab.daemon.monitoring import metrics_server
 from swarmlab.edges.http import MetricsSource
+from swarmlab.serving.config import MetricsConfig
+from swarmlab.serving.monitoring import metrics_server
 
 SHOWN = MetricsConfig(address="127.0.0.1:0")
 

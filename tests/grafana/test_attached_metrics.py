@@ -9,7 +9,7 @@ from attached_swarm.fake_engine import engine
 from waiting import PATIENCE_SECONDS
 
 from swarmlab.attached_swarm import AttachedConfig, AttachedSwarm
-from swarmlab.daemon.config import MetricsConfig
+from swarmlab.serving.config import MetricsConfig
 
 
 def a_manager(name: str, reachability: str) -> dict[str, object]:

@@ -218,7 +218,7 @@ ATTACH = """
 import asyncio, sys
 from pathlib import Path
 from swarmlab.attached_swarm import AttachedConfig, AttachedSwarm, SwarmConnection
-from swarmlab.daemon.config import MetricsConfig
+from swarmlab.serving.config import MetricsConfig
 from swarmlab.edges.docker import Engine
 
 async def attach(_, docker, __, socket, ___, metrics):

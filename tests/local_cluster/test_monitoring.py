@@ -23,11 +23,11 @@ from swarmlab.api import (
     seconds,
 )
 from swarmlab.daemon import swarm_member
-from swarmlab.daemon.config import MetricsConfig
 from swarmlab.edges.disk import SqliteRaftStorage
 from swarmlab.edges.grpc.client import Client
 from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
 from swarmlab.manager.controlapi import create_service
+from swarmlab.serving.config import MetricsConfig
 
 #: Prometheus configuration of the documentation.
 CONFIGURATION = {

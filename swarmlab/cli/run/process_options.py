@@ -15,8 +15,8 @@ from swarmlab.cli.exit_codes import Exit, InvalidInput, quote, suggest_names
 from swarmlab.cli.run.arguments import DOCKER_API_PORT, OFF
 
 if TYPE_CHECKING:
-    from swarmlab.daemon.config import MetricsConfig
     from swarmlab.docker_api.process import DockerTcpConfig
+    from swarmlab.serving.config import MetricsConfig
 
 #: Signals to end the process that arrive within this time count once.
 TWICE_SECONDS = 1.0
@@ -27,7 +27,7 @@ _DOCKER_API_FILES = ("docker_api_ca", "docker_api_cert", "docker_api_key")
 
 def metrics_config(options: argparse.Namespace, *, by_default: bool) -> "MetricsConfig | None":
     """Return the configuration of the metrics endpoint; None if it is disabled."""
-    from swarmlab.daemon.config import MetricsConfig
+    from swarmlab.serving.config import MetricsConfig
 
     asked = [options.metrics, options.metrics_cert, options.metrics_key, options.metrics_client_ca]
     if options.metrics == OFF or not (by_default or any(asked)):
@@ -112,8 +112,8 @@ def docker_api_config(options: argparse.Namespace) -> "DockerTcpConfig | None":
             f"--docker-api {options.docker_api}: {', '.join(missing)} missing; without certificates, everybody who "
             "reaches this address could run any program on every node"
         )
-    from swarmlab.daemon.config import parse_address
     from swarmlab.docker_api.process import DockerTcpConfig
+    from swarmlab.edges.network_address import parse_address
 
     address = parse_address("--docker-api", options.docker_api, DOCKER_API_PORT)
     ca, certificate, key = (str(Path(getattr(options, name)).absolute()) for name in _DOCKER_API_FILES)

@@ -1,0 +1,62 @@
+"""Settings that every kind of cluster has: its strategies and plugins, and its metrics server."""
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from msgspec import field
+
+from swarmlab import api
+from swarmlab.plugin import DeadlineRunner, Host, with_default_plugins
+from swarmlab.plugin.host import PREEMPTION_BUDGET
+
+
+class MetricsConfig(api.Value, frozen=True, kw_only=True):
+    """Address and TLS settings of a metrics server."""
+
+    #: HOST or HOST:PORT; empty: the default port on the loopback and on Docker's bridge, or the next free one.
+    address: str = ""
+    #: PEM files for HTTPS; both or neither.
+    certificate: Path | None = None
+    key: Path | None = None
+    #: CA that signs client certificates; None: clients need none.
+    clients: Path | None = None
+
+
+class SchedulingConfig(api.Value, frozen=True, kw_only=True):
+    """Strategies and plugins of a cluster."""
+
+    #: The strategy that places tasks.
+    strategy: str = "spread"
+    #: The strategy that moves tasks; empty: `strategy`, if it can.
+    rebalance: str = ""
+    #: Share of the plans that are compared with the optimal one; 0: none.
+    regret_sample: float = 0.0
+    parameters: Mapping[str, str] = field(default_factory=dict)
+    plugins: tuple[str, ...] = ()
+    #: Name or file of the queue of jobs, and how many it may preempt in ten minutes.
+    queue: str = ""
+    preemption_budget: int = PREEMPTION_BUDGET
+    #: Shadow strategies: their decisions are compared, never applied.
+    shadow: tuple[str, ...] = ()
+    #: How long the scheduler waits for further commits after each one.
+    debounce: api.Duration = api.Duration(50 * api.MILLISECOND)
+    #: How long the rebalancer waits after the last node of a burst has joined.
+    settle: api.Duration = api.seconds(1)
+
+    def host(self, watch: DeadlineRunner | None = None) -> Host:
+        """Load the strategies and plugins, shadow strategies apart. `watch` enforces their time limits.
+
+        Raises:
+            UnknownPlugin, PluginError: A strategy or plugin does not exist or cannot be loaded.
+        """
+        return Host.load(
+            self.strategy,
+            plugins=with_default_plugins(self.plugins),
+            parameters=dict(self.parameters),
+            watch=watch,
+            mover=self.rebalance,
+            yardstick="optimal" if self.regret_sample else "",
+            sample=self.regret_sample,
+            queue=self.queue,
+            preemption_budget=self.preemption_budget,
+        )
