@@ -13,13 +13,23 @@ from pathlib import Path
 import docker
 import pytest
 
-from swarmlab.edges.docker import engine_answers, engine_url
+from swarmlab import api
+from swarmlab.edges.docker import check_engine, engine_url
 from swarmlab.executors.docker import ContainerEngine, remove_containers
 
 #: Built from the machine's static busybox, without a registry.
 TEST_IMAGE = "swarmlab-test/busybox:latest"
 #: Label of the objects of this run. Another run may use the same Engine.
 TEST_CLUSTER = f"swarmlab-test-{os.getpid()}-{secrets.token_hex(3)}"
+
+
+async def engine_answers(url: str | None = None, seconds: float = 3) -> bool:
+    """Return whether the engine at `url` accepts a client."""
+    try:
+        await check_engine(url, seconds)
+    except api.ExecutorError:
+        return False
+    return True
 
 
 def image_tar(busybox: Path) -> bytes:

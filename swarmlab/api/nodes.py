@@ -85,15 +85,6 @@ class NodeStatus(Value, frozen=True):
     addr: str = ""
 
 
-class RaftMemberStatus(Value, frozen=True):
-    """Status of a Raft member, as the responding manager sees it."""
-
-    leader: bool = False
-    #: As seen by the responding manager.
-    reachability: Reachability = Reachability.UNKNOWN
-    message: str = ""
-
-
 class ManagerStatus(Value, frozen=True, kw_only=True):
     """Raft status of a manager node, added when the node is read."""
 

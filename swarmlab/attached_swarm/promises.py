@@ -8,8 +8,6 @@ from swarmlab import api
 from swarmlab.attached_swarm.spec_edits import BUSY, Json, find_live, has_older_tasks, has_remains, update_state
 from swarmlab.manager.moves import ORDER, START_FIRST, STOP_FIRST, MovePromise
 
-#: For so long after a deployment, `docker service rollback` has to work. A move makes it do nothing.
-ROLLBACK_TIME = api.HOUR
 #: SwarmKit starts a new task a minute after its creation, even if the old one still stops. The old one gets its signal
 #: some seconds after that creation.
 LONGEST_GRACE = api.Duration(55 * api.SECOND)

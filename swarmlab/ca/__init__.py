@@ -7,7 +7,7 @@ Never: keeps a private key longer than a request needs it, or uses a socket, a c
 """
 
 from swarmlab.ca.authority import CertificateAuthority
-from swarmlab.ca.certificate_records import BACKDATE, check_member, check_role, role_for_token, trusted_roots
+from swarmlab.ca.certificate_records import BACKDATE, check_member, check_role, role_for_token
 from swarmlab.ca.messages import ANONYMOUS, CARequest, ConnectionPeer, Identity, MakeRoot, RootMade, Sign, Signed
 from swarmlab.ca.renewal import NodeReceived, Renew, RenewalFailed, RenewalScheduler, Renewed
 
@@ -30,5 +30,4 @@ __all__ = [
     "check_member",
     "check_role",
     "role_for_token",
-    "trusted_roots",
 ]

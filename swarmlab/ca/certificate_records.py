@@ -27,11 +27,6 @@ def signing_root(root: api.RootCA) -> tuple[api.SigningRoot, bytes]:
     return api.SigningRoot(rotation.ca_cert, rotation.ca_key), rotation.cross_signed_ca_cert
 
 
-def trusted_roots(root: api.RootCA) -> bytes:
-    """Return the roots that verify client certificates, PEM: during a rotation, the current and the next one."""
-    return root.ca_cert + (root.root_rotation.ca_cert if root.root_rotation is not None else b"")
-
-
 def new_node(
     cluster: api.Cluster, node_id: api.NodeId, role: api.NodeRole, request: api.IssueNodeCertificateRequest
 ) -> api.Node:

@@ -32,7 +32,7 @@ from swarmlab.docker_json.specs import (
     task_spec_from_json,
     task_spec_to_json,
 )
-from swarmlab.docker_json.tasks import TaskReader, TaskWriter, task_from_json
+from swarmlab.docker_json.tasks import TaskReader, TaskWriter
 
 __all__ = [
     "LOCAL_STATES",
@@ -55,7 +55,6 @@ __all__ = [
     "service_spec_from_json",
     "service_spec_to_json",
     "service_to_json",
-    "task_from_json",
     "task_spec_from_json",
     "task_spec_to_json",
     "to_json",

@@ -49,16 +49,6 @@ class TaskWriter:
         return {"Network": self._networks[network.id], "Addresses": list(api.addresses_on(task, attachment))}
 
 
-def task_from_json(data: Mapping[str, Any], unknown: dict[str, Any] | None = None) -> api.Task:
-    """Return a task. Docker's JSON does not have the name and the ports of its service, which `TaskReader` adds."""
-    return _read_task(
-        data,
-        lambda _, spec: task_spec_from_json(spec, "Spec", unknown),
-        lambda _, network: from_json(api.Network, network, "NetworksAttachments.Network", unknown),
-        unknown,
-    )
-
-
 def image_facts_from_json(data: Mapping[str, Any]) -> api.ImageFacts:
     """Return the facts of an inspected image, or of a container, whose settings include those of its image."""
     config = data.get("Config") or {}
@@ -67,22 +57,38 @@ def image_facts_from_json(data: Mapping[str, Any]) -> api.ImageFacts:
 
 
 class TaskReader:
-    """Reads lists of tasks. Tasks of one version of a service share its spec."""
+    """Reads lists of tasks. Tasks of one version of a service share its spec. `unknown`: as for `from_json`."""
 
-    def __init__(self) -> None:
-        self._read_spec = _SharedParts(lambda spec: task_spec_from_json(spec, "Spec"))
+    def __init__(self, unknown: dict[str, Any] | None = None) -> None:
+        self._unknown = unknown
+        self._read_spec = _SharedParts(lambda spec: task_spec_from_json(spec, "Spec", unknown))
         self._read_network = _SharedParts(
-            lambda network: from_json(api.Network, network, "NetworksAttachments.Network")
+            lambda network: from_json(api.Network, network, "NetworksAttachments.Network", unknown)
         )
 
     def __call__(self, items: Iterable[Any], services: Mapping[api.ServiceId, api.Service]) -> Iterator[api.Task]:
         """Yield the tasks, with the names and ports of their services. `services` is {id: service}."""
         for item in items:
-            task = _read_task(item, self._read_spec, self._read_network)
+            task = self._read_task(item)
             service = services.get(task.service_id)
             if service is not None:
                 task = replace(task, service_annotations=service.spec.annotations, endpoint=service.endpoint)
             yield task
+
+    def _read_task(self, data: Mapping[str, Any]) -> api.Task:
+        rest = {key: item for key, item in data.items() if key not in ("Spec", "NetworksAttachments")}
+        networks = [
+            api.NetworkAttachment(
+                network=self._read_network(attachment["Network"].get("ID", ""), attachment["Network"]),
+                addresses=tuple(attachment.get("Addresses") or ()),
+            )
+            for attachment in data.get("NetworksAttachments") or ()
+        ]
+        return replace(
+            from_json(api.Task, rest, unknown=self._unknown),
+            spec=self._read_spec(data.get("ServiceID", ""), data.get("Spec") or {}),
+            networks=tuple(networks),
+        )
 
 
 class _SharedParts(Generic[V]):
@@ -100,25 +106,3 @@ class _SharedParts(Generic[V]):
                 return value
         versions.append((data, self._read(data)))
         return versions[-1][1]
-
-
-def _read_task(
-    data: Mapping[str, Any],
-    read_spec: Callable[[str, Any], api.TaskSpec],
-    read_network: Callable[[str, Any], api.Network],
-    unknown: dict[str, Any] | None = None,
-) -> api.Task:
-    """Return a task. The functions get the id of the service or network, and the JSON."""
-    rest = {key: item for key, item in data.items() if key not in ("Spec", "NetworksAttachments")}
-    networks = [
-        api.NetworkAttachment(
-            network=read_network(attachment["Network"].get("ID", ""), attachment["Network"]),
-            addresses=tuple(attachment.get("Addresses") or ()),
-        )
-        for attachment in data.get("NetworksAttachments") or ()
-    ]
-    return replace(
-        from_json(api.Task, rest, unknown=unknown),
-        spec=read_spec(data.get("ServiceID", ""), data.get("Spec") or {}),
-        networks=tuple(networks),
-    )

@@ -8,7 +8,7 @@ Never: reads a clock, writes, sends, or reads the data of entries.
 
 from swarmlab.raft.codec import decode_change, decode_message, encode_change, encode_message
 from swarmlab.raft.config import MemberConfig
-from swarmlab.raft.membership import apply_change, bootstrap_state, check_change
+from swarmlab.raft.membership import apply_change, check_change
 from swarmlab.raft.messages import (
     NO_MEMBER,
     ConfigChange,
@@ -51,7 +51,6 @@ __all__ = [
     "Role",
     "SnapshotMeta",
     "apply_change",
-    "bootstrap_state",
     "check_change",
     "decode_change",
     "decode_message",

@@ -10,18 +10,16 @@ also accepts none before the last one is applied, so a log never has two uncommi
 """
 
 from bisect import bisect_right
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 
 from swarmlab.api.errors import AlreadyExists, InvalidSpec, NotFound, Precondition
-from swarmlab.raft.codec import decode_change, encode_change
+from swarmlab.raft.codec import decode_change
 from swarmlab.raft.messages import (
     NO_MEMBER,
     ConfigChange,
     ConfigChangeKind,
     ConfState,
     EntryKind,
-    HardState,
-    InitialState,
     LogEntry,
 )
 
@@ -60,18 +58,6 @@ def check_change(members: ConfState, change: ConfigChange) -> None:
         raise AlreadyExists(f"raft member {member} is a learner")
     if not apply_change(members, change).voters:
         raise Precondition(f"raft member {member} is the last voter")
-
-
-def bootstrap_state(members: Sequence[ConfigChange]) -> InitialState:
-    """Return the initial state of a new cluster: a log that begins with its members, committed.
-
-    A member that joins later starts with an empty state and gets the log from the leader.
-    """
-    entries = tuple(
-        LogEntry(index=index, term=1, kind=EntryKind.CONFIG, data=encode_change(change))
-        for index, change in enumerate(members, 1)
-    )
-    return InitialState(hard_state=HardState(term=1, commit=len(entries)), entries=entries)
 
 
 class Memberships:

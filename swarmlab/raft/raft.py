@@ -44,8 +44,8 @@ class Raft:
     The driver calls `tick` at regular intervals, `step` for each message, and the methods that propose. Then it calls
     `ready`, executes the result in the given order, and passes it to `advance`. Only one `Ready` may be pending.
 
-    The first members of a cluster start from `bootstrap_state`. A member that joins starts from an empty `InitialState`
-    and waits for the leader.
+    The first members of a cluster start from an `InitialState` whose snapshot or log names them. A member that joins
+    starts from an empty one and waits for the leader.
     """
 
     def __init__(self, config: MemberConfig, stored: InitialState, rng: random.Random) -> None:

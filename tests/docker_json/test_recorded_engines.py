@@ -31,7 +31,7 @@ def test_objects_are_written_as_they_were_read(recorded: Any) -> None:
             docker_json.service_to_json(docker_json.service_from_json(service, unknown))
             for service in recorded["services"]
         ],
-        "tasks": [write_task(docker_json.task_from_json(task, unknown)) for task in recorded["tasks"]],
+        "tasks": [write_task(task) for task in docker_json.TaskReader(unknown)(recorded["tasks"], {})],
         "networks": [
             docker_json.network_to_json(docker_json.network_from_json(network, unknown), version)
             for network in recorded["networks"]
@@ -63,9 +63,8 @@ def test_tasks_have_names_and_ports_of_their_services(recorded: Any) -> None:
     assert {task.service_annotations.name for task in tasks} == {"web", "agent", "lost", "once"}
     for task, data in zip(tasks, recorded["tasks"], strict=True):
         service = services[task.service_id]
-        assert task == replace(
-            docker_json.task_from_json(data), service_annotations=service.spec.annotations, endpoint=service.endpoint
-        )
+        [alone] = docker_json.TaskReader()([data], {})
+        assert task == replace(alone, service_annotations=service.spec.annotations, endpoint=service.endpoint)
     web = [task for task in tasks if task.service_annotations.name == "web" and "B=2" in task.spec.container.env]
     assert len(web) == 2
     assert web[0].spec is web[1].spec

@@ -30,11 +30,16 @@ def write_service(service: api.Service) -> dict[str, Any]:
     )
 
 
+def read_task(data: dict[str, Any], unknown: dict[str, Any]) -> api.Task:
+    [task] = docker_json.TaskReader(unknown)([data], {})
+    return task
+
+
 #: {class: (function that writes an object, function that reads it)}
 CONVERTERS: dict[type[api.Value], tuple[Any, Any]] = {
     api.Node: (docker_json.to_json, docker_json.node_from_json),
     api.Service: (write_service, docker_json.service_from_json),
-    api.Task: (lambda task: docker_json.TaskWriter(VERSION)(task), docker_json.task_from_json),
+    api.Task: (lambda task: docker_json.TaskWriter(VERSION)(task), read_task),
     api.Secret: (docker_json.to_json, lambda data, unknown: docker_json.from_json(api.Secret, data, unknown=unknown)),
     api.Config: (docker_json.to_json, lambda data, unknown: docker_json.from_json(api.Config, data, unknown=unknown)),
 }

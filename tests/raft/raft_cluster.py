@@ -1,7 +1,7 @@
 """A Raft cluster for tests: disks may be slow or lose the last write; messages may be lost, repeated or reordered."""
 
 import random
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -20,13 +20,25 @@ from swarmlab.raft import (
     Ready,
     Role,
     SnapshotMeta,
-    bootstrap_state,
     decode_message,
     encode_message,
 )
+from swarmlab.raft.codec import encode_change
 
 #: Applied state of a member: index and data of every entry with data.
 State = tuple[tuple[int, bytes], ...]
+
+
+def bootstrap_state(members: Sequence[ConfigChange]) -> InitialState:
+    """Return the initial state of a new cluster: a log that begins with its members, committed.
+
+    A member that joins later starts with an empty state and gets the log from the leader.
+    """
+    entries = tuple(
+        LogEntry(index=index, term=1, kind=EntryKind.CONFIG, data=encode_change(change))
+        for index, change in enumerate(members, 1)
+    )
+    return InitialState(hard_state=HardState(term=1, commit=len(entries)), entries=entries)
 
 
 @dataclass

@@ -3,7 +3,7 @@
 import random
 
 import pytest
-from raft_cluster import RaftTestCluster
+from raft_cluster import RaftTestCluster, bootstrap_state
 
 from swarmlab.api import InvalidSpec
 from swarmlab.raft import (
@@ -21,7 +21,6 @@ from swarmlab.raft import (
     Ready,
     Role,
     SnapshotMeta,
-    bootstrap_state,
 )
 from swarmlab.raft.quorum import VoteResult, count_votes, majority_size, majority_value
 

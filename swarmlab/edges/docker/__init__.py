@@ -7,7 +7,7 @@ Never: interprets answers; `docker_json` does.
 """
 
 from swarmlab.edges.docker.address import EngineAddress, find_engine
-from swarmlab.edges.docker.engine import Engine, check_engine, engine_answers, engine_url
+from swarmlab.edges.docker.engine import Engine, check_engine, engine_url
 from swarmlab.edges.docker.errors import EngineAbsentError, EngineApiError, EngineUnavailableError
 from swarmlab.edges.docker.streams import json_objects
 
@@ -18,7 +18,6 @@ __all__ = [
     "EngineApiError",
     "EngineUnavailableError",
     "check_engine",
-    "engine_answers",
     "engine_url",
     "find_engine",
     "json_objects",

@@ -55,15 +55,6 @@ async def check_engine(url: str | None = None, seconds: float = 30) -> EngineAdd
     raise EngineAbsentError(engine.url, "it is a swarmlab cluster")
 
 
-async def engine_answers(url: str | None = None, seconds: float = 3) -> bool:
-    """Return whether the engine at `url` accepts a client."""
-    try:
-        await check_engine(url, seconds)
-    except api.ExecutorError:
-        return False
-    return True
-
-
 class Engine:
     """Client of one Docker Engine.
 

@@ -32,7 +32,6 @@ from swarmlab.manager.controlapi.payloads import (
 from swarmlab.manager.controlapi.resources import (
     create_extension,
     create_resource,
-    list_extensions,
     list_resources,
     remove_extension,
     remove_resource,
@@ -69,7 +68,6 @@ __all__ = [
     "get_service",
     "list_clusters",
     "list_configs",
-    "list_extensions",
     "list_networks",
     "list_nodes",
     "list_resources",

@@ -81,11 +81,6 @@ def create_extension(
     return api.Changes.atomic(api.Create(extension)), extension
 
 
-def list_extensions(view: Snapshot, filters: api.Filters = EVERYTHING) -> tuple[api.Extension, ...]:
-    """Return the matching extensions, sorted by id."""
-    return filter_objects(view.all(api.Extension), filters)
-
-
 def remove_extension(view: Snapshot, extension_id: api.ExtensionId) -> tuple[api.Changes, None]:
     """Delete the extension.
 

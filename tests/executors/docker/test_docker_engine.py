@@ -8,11 +8,11 @@ from pathlib import Path
 import msgspec
 import pytest
 from certificates import make_certificates
-from docker_engine import TEST_CLUSTER, TEST_IMAGE
+from docker_engine import TEST_CLUSTER, TEST_IMAGE, engine_answers
 from executor_harness import docker_harness
 
 from swarmlab.api import ExecutorError
-from swarmlab.edges.docker import engine_answers, engine_url
+from swarmlab.edges.docker import engine_url
 from swarmlab.edges.docker.errors import EngineUnavailableError, rejection
 from swarmlab.edges.docker.streams import json_objects
 from swarmlab.executors.docker import ContainerEngine

@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
-from docker_engine import TEST_CLUSTER, import_test_image
+from docker_engine import TEST_CLUSTER, engine_answers, import_test_image
 from executor_harness import (
     FOREVER,
     LiveExecutorHarness,
@@ -24,7 +24,6 @@ from swarmlab.agent.exec import ControllerOperation, Interrupt
 from swarmlab.api import (
     NodeId,
 )
-from swarmlab.edges.docker import engine_answers
 from swarmlab.executors.controller_driver import ControllerDriver
 from swarmlab.executors.docker import ContainerEngine, DockerExecutor
 from swarmlab.executors.node_facts import NodeFacts

@@ -19,7 +19,6 @@ from swarmlab.manager.controlapi import (
     create_extension,
     create_resource,
     get_object,
-    list_extensions,
     list_resources,
     remove_extension,
     remove_resource,
@@ -39,7 +38,7 @@ def test_an_extension_needs_a_free_name_that_is_no_kind_of_ours(harness: ApiHarn
     with pytest.raises(NameConflict):
         declared(harness, "Dashboard")
     assert get_object(harness.view, Extension, kind.id).annotations.name == "dashboard"
-    assert [found.id for found in list_extensions(harness.view, Filters(names=("dashboard",)))] == [kind.id]
+    assert [found.id for found in harness.view.all(Extension)] == [kind.id]
 
 
 def test_an_extension_in_use_stays(harness: ApiHarness) -> None:
