@@ -8,7 +8,7 @@ gang.
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from swarmlab.plugin import Group, Option, hookimpl
+from swarmlab.plugin import Group, Option, hookimpl, parse_switch
 
 LABEL = "swarmlab.gang"
 
@@ -22,9 +22,7 @@ def swarmlab_add_options() -> Sequence[Option]:
 @hookimpl
 def swarmlab_gang(group: Group, options: Mapping[str, Any]) -> str:
     """Return the label's value; for "true" the name of the service. A job is placed whole without a gang."""
-    value = group.labels.get(options["gang.label"], "").strip()
-    if value.lower() in ("", "false", "no", "0"):
-        return ""
-    if value.lower() in ("true", "yes", "1"):
+    value = parse_switch(group.labels.get(options["gang.label"], ""))
+    if value is True:
         return "" if group.job else group.service_name
-    return value
+    return value or ""

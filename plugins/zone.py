@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from swarmlab.plugin import ClusterView, Group, Limit, NodeTable, Option, hookimpl
+from swarmlab.plugin import ClusterView, Group, Limit, NodeTable, Option, hookimpl, parse_switch
 
 LABEL = "swarmlab.zone"
 
@@ -27,11 +27,11 @@ def swarmlab_add_options() -> Sequence[Option]:
 @hookimpl
 def swarmlab_limit(group: Group, nodes: NodeTable, view: ClusterView, options: Mapping[str, Any]) -> Limit | None:
     """Return how many more tasks each domain may have."""
-    value = group.labels.get(LABEL, "true" if options["zone.every"] else "").strip()
+    value = parse_switch(group.labels.get(LABEL, "true" if options["zone.every"] else ""))
     service = view.services.get(group.service)
-    if value.lower() in ("", "false", "no", "0") or service is None or service.mode != "replicated":
+    if value is False or service is None or service.mode != "replicated":
         return None
-    key = options["zone.key"] if value.lower() in ("true", "yes", "1") else value
+    key = options["zone.key"] if value is True else value
     places, texts = nodes.domain(key)
     held = np.bincount(places, nodes.tasks_of(group.service), len(texts)).astype(np.int64)
     domains = int(np.count_nonzero(np.bincount(places[nodes.ready], minlength=len(texts))))

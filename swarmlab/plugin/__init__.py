@@ -62,7 +62,7 @@ from swarmlab.plugin.decisions import (
     read_only,
 )
 from swarmlab.plugin.filling import fill, level, spread_keys, spread_over
-from swarmlab.plugin.groups import Group, Reservation
+from swarmlab.plugin.groups import Group, Reservation, parse_switch
 from swarmlab.plugin.hookspecs import Option, hookimpl, hookspec
 from swarmlab.plugin.host import Host, StrategyPlan
 from swarmlab.plugin.jobs import UNKNOWN_RUN_TIME, QueuedJob, ResourceAmounts
@@ -215,6 +215,7 @@ __all__ = [
     "level",
     "merge_scores",
     "parse_choice",
+    "parse_switch",
     "parse_term",
     "pool_of",
     "read_only",

@@ -61,3 +61,16 @@ class Group(api.Value, frozen=True, kw_only=True):
     #: User and queue of the job; empty if unknown.
     user: str = ""
     queue: str = ""
+
+
+def parse_switch(text: str) -> bool | str:
+    """Parse the value of a label that switches a feature on, and may name its setting.
+
+    Returns:
+        False for "", "false", "no" and "0"; True for "true", "yes" and "1"; else the text. Case and outer spaces do not
+        matter, and the text is returned without these spaces.
+    """
+    value = text.strip()
+    if value.lower() in ("", "false", "no", "0"):
+        return False
+    return True if value.lower() in ("true", "yes", "1") else value

@@ -1,7 +1,7 @@
 """Jobs as a queue sees them, and the messages between a queue and the scheduler."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, NamedTuple
 
@@ -81,6 +81,20 @@ class JobPlacer(ABC):
     @abstractmethod
     def preempt(self, job: str) -> None:
         """Stop a running job."""
+
+
+def spare_victims(victims: list[str], has_room: Callable[[list[str]], bool]) -> list[str]:
+    """Return the victims without those that a job does not need. Later ones are spared first.
+
+    Args:
+        victims: The shortest beginning of the candidates that makes room. So the last one is always needed.
+        has_room: Returns whether the job has room once these jobs have stopped.
+    """
+    for spared in reversed(victims[:-1]):
+        others = [victim for victim in victims if victim != spared]
+        if has_room(others):
+            victims = others
+    return victims
 
 
 class TurnReport(api.Value, frozen=True, kw_only=True):

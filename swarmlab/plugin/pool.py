@@ -8,7 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin.jobs import JobPlacer, JobState, TurnUpdate, Units
+from swarmlab.plugin.jobs import JobPlacer, JobState, TurnUpdate, Units, spare_victims
 from swarmlab.plugin.validation import InvalidResult
 
 #: The function `QueueState.run_turn` of a queue.
@@ -156,12 +156,7 @@ class PoolLoop(JobPlacer):
         needed = next((size for size in sizes if self._used_after(job, candidates[:size])), None)
         if needed is None:
             return None
-        victims = candidates[:needed]
-        for spared in reversed(victims[:-1]):
-            others = [victim for victim in victims if victim != spared]
-            if self._used_after(job, others):
-                victims = others
-        return victims
+        return spare_victims(candidates[:needed], lambda victims: self._used_after(job, victims) is not None)
 
     def start(self, job: str, victims: list[str]) -> bool:
         if victims or job in self._running or job in self._starts or job not in self._jobs:

@@ -25,7 +25,7 @@ from swarmlab.manager.job_labels import (
 )
 from swarmlab.manager.orchestrator.slots import created_at, has_stopped, is_live
 from swarmlab.manager.scheduler.demand import TaskBatch, group_key, job_of, occupies_node, reservation_of, to_batches
-from swarmlab.plugin import declared_run_time
+from swarmlab.plugin import declared_run_time, parse_switch
 from swarmlab.plugin.jobs import JobState
 from swarmlab.store import Snapshot
 
@@ -233,7 +233,7 @@ def _status(service: api.Service) -> api.JobStatus:
 def _is_gang(service: api.Service) -> bool:
     """Return whether all tasks of a replicated job are one job. They cannot be if only some may run at a time."""
     spec, value = service.spec.replicated_job, service.spec.annotations.labels.get(GANG_LABEL, "")
-    is_labelled = value.strip().lower() not in ("", "false", "no", "0")
+    is_labelled = bool(parse_switch(value))
     return is_labelled and spec is not None and not 0 < spec.max_concurrent < spec.total_completions
 
 

@@ -41,9 +41,8 @@ from swarmlab.manager.scheduler.turn_draft import (
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Host, NodeTable
 from swarmlab.plugin.jobs import TurnUpdate, Units
+from swarmlab.plugin.pool import NEVER
 
-#: Timers after this instant, in the year 2116, are dropped: times have 64 bits.
-_LATEST = 2**62
 #: A turn has the time of its timer, so that `every` holds, unless the timer is later than this.
 _MOST_DELAY = api.Duration(5 * api.SECOND)
 #: Time until a queue that has failed gets its next turn.
@@ -198,7 +197,7 @@ class JobQueue:
         elif draft.over_budget:
             ends = (at + BUDGET_WINDOW for at, _ in index.preemptions)
             timers.append(min(ends, default=None))
-        self.next_turn = min((api.Instant(at) for at in timers if at is not None and now < at < _LATEST), default=None)
+        self.next_turn = min((api.Instant(at) for at in timers if at is not None and now < at < NEVER), default=None)
         starts = {job: found for job, found in draft.starts.items() if found is not held.get(job)}
         self._carry_out(scheduling_round, starts, draft.victims)
         if is_live:

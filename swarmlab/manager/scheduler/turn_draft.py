@@ -15,7 +15,7 @@ from swarmlab.manager.scheduler.gangs import plan_with_gangs
 from swarmlab.manager.scheduler.job_index import JobIndex
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Group, Host, Placement, Plan, Refusals, StrategyPlan
-from swarmlab.plugin.jobs import ClusterPlacer, TurnReport
+from swarmlab.plugin.jobs import ClusterPlacer, TurnReport, spare_victims
 from swarmlab.plugin.validation import InvalidResult
 
 #: Sliding window of the budgets of preemptions, and how often one job may be preempted in it.
@@ -135,13 +135,10 @@ class TurnDraft(ClusterPlacer):
         self._check(job, candidates)
         allowed = [other for other in candidates if self._is_in_budget([other])]
         needed = self._count_needed(job, allowed, 0)
-        victims = allowed[:needed]
-        for spared in reversed(victims[:-1]) if needed else ():
-            others = [victim for victim in victims if victim != spared]
-            if self._plan(job, self._without(others)):
-                victims = others
-        if needed is not None and self._is_in_budget(victims):
-            return victims
+        if needed is not None:
+            victims = spare_victims(allowed[:needed], lambda others: self._plan(job, self._without(others)) is not None)
+            if self._is_in_budget(victims):
+                return victims
         if needed is not None or len(allowed) < len(candidates):
             self.over_budget.add(job)
         return None
