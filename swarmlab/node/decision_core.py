@@ -139,7 +139,7 @@ class DecisionCore(ABC):
             rng("scheduler"),
             debounce=config.debounce,
             latency=config.latency,
-            witness=self.recorder.on_round,
+            on_round=self.recorder.on_round,
             places=config.places,
         )
         #: Handles requests about strategies and plugins.
@@ -147,7 +147,7 @@ class DecisionCore(ABC):
             host, self._scheduler, ports.record, ports.clock, lambda: self._post(Scheduler.name, TimerFired(QUEUE_TICK))
         )
         self._rebalancer = Rebalancer(
-            host, settle=config.settle, witness=self.recorder.on_moves_planned, mover=config.mover
+            host, settle=config.settle, on_plan=self.recorder.on_moves_planned, mover=config.mover
         )
         self._manual_plans = ManualPlans(host, self._rebalancer)
         self._meter = ManagerMeter(host, self._scheduler, self._rebalancer)

@@ -69,10 +69,10 @@ def cluster_server(path: Path, services: ServerDependencies, interceptor: AuthIn
     # A joining manager first asks for the health of this service: a stock manager does not have it.
     parts = {RAFT: lambda: True, **services.parts}
     handlers = (
-        service_handler(nodes.DISPATCHER, nodes.dispatcher_methods(router), mend=True),
-        service_handler(nodes.LOG_BROKER, nodes.log_broker_methods(router), mend=True),
-        service_handler(nodes.RESOURCE_ALLOCATOR, nodes.routed_methods(nodes.RESOURCE_ALLOCATOR, router), mend=True),
-        service_handler(nodes.RELAY, nodes.relay_methods(router), mend=True),
+        service_handler(nodes.DISPATCHER, nodes.dispatcher_methods(router), repair=True),
+        service_handler(nodes.LOG_BROKER, nodes.log_broker_methods(router), repair=True),
+        service_handler(nodes.RESOURCE_ALLOCATOR, nodes.routed_methods(nodes.RESOURCE_ALLOCATOR, router), repair=True),
+        service_handler(nodes.RELAY, nodes.relay_methods(router), repair=True),
         service_handler(nodes.CA, nodes.ca_methods(router)),
         service_handler(nodes.NODE_CA, nodes.node_ca_methods(router, services.attempts)),
         service_handler(membership.SERVICE, membership.methods(services.control_plane)),

@@ -290,4 +290,4 @@ def _read(kind: type[V], data: bytes) -> V:
     Raises:
         InvalidSpec: The bytes are not such a message.
     """
-    return decode(kind, parser(codec(kind).message.DESCRIPTOR, mend=True)(data))
+    return decode(kind, parser(codec(kind).message.DESCRIPTOR, repair=True)(data))

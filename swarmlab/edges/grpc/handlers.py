@@ -170,9 +170,9 @@ _KINDS: Mapping[tuple[bool, bool], str] = {
 
 
 def service_handler(
-    service: ServiceDescriptor, *methods: Methods, mend: bool = False, whole: bool = True
+    service: ServiceDescriptor, *methods: Methods, repair: bool = False, whole: bool = True
 ) -> grpc.GenericRpcHandler:
-    """Return the handler of a service. `mend` repairs texts that are not UTF-8; else they are rejected.
+    """Return the handler of a service. Texts that are not UTF-8 are rejected, unless `repair` is set.
 
     `whole`: all methods of the service are given. False: another handler has the others.
 
@@ -184,12 +184,12 @@ def service_handler(
     wrong = sorted(given.keys() ^ known.keys() if whole else given.keys() - known.keys())
     if wrong:
         raise TypeError(f"{service.full_name} has missing or wrong methods: {', '.join(wrong)}")
-    handlers = {name: _method_handler(known[name], function, mend) for name, function in given.items()}
+    handlers = {name: _method_handler(known[name], function, repair) for name, function in given.items()}
     return grpc.method_handlers_generic_handler(service.full_name, handlers)
 
 
-def _method_handler(method: MethodDescriptor, function: Callable[[Any], Any], mend: bool) -> grpc.RpcMethodHandler:
-    parse = parser(method.input_type, mend)
+def _method_handler(method: MethodDescriptor, function: Callable[[Any], Any], repair: bool) -> grpc.RpcMethodHandler:
+    parse = parser(method.input_type, repair)
 
     async def parse_all(chunks: AsyncIterator[bytes]) -> AsyncIterator[Any]:
         async for chunk in chunks:
@@ -240,8 +240,8 @@ async def to_response(kind: Descriptor, answer: Answer) -> Message:
 
 
 @cache
-def parser(kind: Descriptor, mend: bool = False) -> Parse:
-    """Return a parser for messages of that kind. `mend` repairs texts that are not UTF-8; else they are rejected.
+def parser(kind: Descriptor, repair: bool = False) -> Parse:
+    """Return a parser for messages of that kind. Texts that are not UTF-8 are rejected, unless `repair` is set.
 
     grpc could parse too, but its status for invalid bytes would be INTERNAL.
 
@@ -255,7 +255,7 @@ def parser(kind: Descriptor, mend: bool = False) -> Parse:
             return cls.FromString(data)
         except DecodeError as error:
             # Go programs do not check the encoding of texts, and a task's error message may contain any bytes.
-            repaired = repair_utf8(kind, data) if mend else data
+            repaired = repair_utf8(kind, data) if repair else data
             if repaired == data:
                 raise api.InvalidSpec(f"{len(data)} bytes, wanted: a message {kind.full_name} ({error})") from error
         try:

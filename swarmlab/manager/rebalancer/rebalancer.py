@@ -74,7 +74,7 @@ class Rebalancer:
         host: The strategies in use.
         settle: A plan is made once no trigger came for this long.
         goes_on: Continue the term of an earlier rebalancer: do not plan because the term starts.
-        witness: Called with each automatic plan.
+        on_plan: Called with each automatic plan.
         mover: Name of the component that makes the moves.
     """
 
@@ -86,12 +86,12 @@ class Rebalancer:
         *,
         settle: api.Duration = api.SECOND,
         goes_on: bool = False,
-        witness: Callable[[PlanWithContext], None] | None = None,
+        on_plan: Callable[[PlanWithContext], None] | None = None,
         mover: str = ORCHESTRATOR,
     ) -> None:
         self._host = host
         self._mover = mover
-        self._on_plan = witness
+        self._on_plan = on_plan
         self._goes_on = goes_on
         self._settle = settle
         self._term = 0

@@ -71,7 +71,7 @@ class Scheduler:
         debounce: Time without such commits before a round begins.
         latency: Longest time from the first such commit to the round.
         memory: Failure history of an earlier scheduler, for the first leader term.
-        witness: Called after each round, with its time, the ids of the deferred groups, and the queue's turn.
+        on_round: Called after each round, with its time, the ids of the deferred groups, and the queue's turn.
         explains: Record the reasons of decisions, and update the text of a pending task whenever its reasons change,
             not only once.
         places: Assign tasks to nodes. If not, a round only finds why pending tasks have no node.
@@ -87,7 +87,7 @@ class Scheduler:
         debounce: api.Duration = api.Duration(50 * api.MILLISECOND),  # noqa: B008 - an integer
         latency: api.Duration = api.SECOND,
         memory: FailureHistory | None = None,
-        witness: Callable[[api.Instant, tuple[str, ...], TurnRecord | None], None] | None = None,
+        on_round: Callable[[api.Instant, tuple[str, ...], TurnRecord | None], None] | None = None,
         explains: bool = True,
         places: bool = True,
     ) -> None:
@@ -97,7 +97,7 @@ class Scheduler:
         self._host = host
         self._proposals: ProposalQueue[api.TaskId] = ProposalQueue(TICK)
         self._explains = explains
-        self._on_round = witness
+        self._on_round = on_round
         self._initial_failure_history = memory
         self._rng = rng
         self._debounce = debounce

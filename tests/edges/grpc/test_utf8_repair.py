@@ -24,29 +24,29 @@ def a_report(err: str = "MARK") -> bytes:
     return message.SerializeToString()
 
 
-def mended(kind, data: bytes):
+def repaired(kind, data: bytes):
     return kind.FromString(repair_utf8(kind.DESCRIPTOR, data))
 
 
 def test_one_bad_byte_costs_that_byte():
     """Deep within a message; everything around it is unchanged."""
-    message = mended(REPORT, a_report().replace(b"MARK", b"\xffa\xc3b"))
+    message = repaired(REPORT, a_report().replace(b"MARK", b"\xffa\xc3b"))
     assert message.updates[0].status.err == "\ufffda\ufffdb"
     message.updates[0].status.err = "MARK"
     assert message.SerializeToString() == a_report()
 
 
-def test_lengths_grow_with_what_is_mended():
+def test_lengths_grow_with_what_is_repaired():
     """An invalid byte becomes three, so the lengths of all outer messages grow."""
     data = SESSION(description={"hostname": "X" * 120}).SerializeToString().replace(b"X", b"\xfe")
-    assert mended(SESSION, data).description.hostname == "\ufffd" * 120
+    assert repaired(SESSION, data).description.hostname == "\ufffd" * 120
 
 
 def test_keys_and_values_of_maps():
     message = SESSION()
     message.description.engine.labels["KEY"] = "VAL"
     data = message.SerializeToString().replace(b"KEY", b"k\xffy").replace(b"VAL", b"v\xffl")
-    assert dict(mended(SESSION, data).description.engine.labels) == {"k\ufffdy": "v\ufffdl"}
+    assert dict(repaired(SESSION, data).description.engine.labels) == {"k\ufffdy": "v\ufffdl"}
 
 
 def test_bytes_are_left_alone():
@@ -67,7 +67,7 @@ def test_what_is_no_message_stays_none(data):
     """It is returned unchanged, and the parser rejects it."""
     assert repair_utf8(REPORT.DESCRIPTOR, data) == data
     with pytest.raises(InvalidSpec):
-        parser(REPORT.DESCRIPTOR, mend=True)(data)
+        parser(REPORT.DESCRIPTOR, repair=True)(data)
 
 
 @given(st.binary(max_size=200))
@@ -85,5 +85,5 @@ def test_any_bytes(data):
 def test_any_text(data):
     """The message arrives, whatever a stock engine writes into a text."""
     marked = a_report("M" * len(data))
-    message = mended(REPORT, marked.replace(b"M" * len(data), data) if data else marked)
+    message = repaired(REPORT, marked.replace(b"M" * len(data), data) if data else marked)
     assert message.updates[0].status.err == data.decode(errors="replace")
