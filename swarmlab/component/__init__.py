@@ -32,6 +32,7 @@ from swarmlab.component.runner import (
     GarbageCollectionPaused,
     ProposalItem,
     ProposalQueue,
+    TimerPort,
     derived_rng,
     effect_handler,
 )
@@ -58,6 +59,7 @@ __all__ = [
     "Send",
     "SetTimer",
     "TimerFired",
+    "TimerPort",
     "derived_rng",
     "effect_handler",
 ]

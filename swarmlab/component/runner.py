@@ -26,6 +26,16 @@ from swarmlab.component.component import (
 EffectHandler = Callable[[str, Effect], None]
 
 
+class TimerPort(Protocol):
+    """Named timers. Each sends `TimerFired` to the component that set it."""
+
+    def set(self, owner: str, name: str, at: api.Instant) -> None:
+        """Set the timer to `at`, or to now if that has passed. Replaces a timer of the same owner and name."""
+
+    def cancel(self, owner: str, name: str) -> None:
+        """Cancel the timer, if it is set."""
+
+
 class ComponentRunner:
     """Runs components in a fixed order on one thread.
 

@@ -12,26 +12,16 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import (
-    CancelTimer,
-    Component,
-    ComponentRunner,
-    Effect,
-    Propose,
-    Proposed,
-    Record,
-    SetTimer,
-    TimerFired,
-    derived_rng,
-)
+from swarmlab.component import Component, derived_rng
 from swarmlab.component.virtual_time import EPOCH, EventQueue, ScheduledEvent, Timers
 from swarmlab.manager.bootstrap import bootstrap_cluster, control_plane_components
 from swarmlab.manager.orchestrator.slots import node_is_lost
 from swarmlab.manager.scheduler import Scheduler
 from swarmlab.manager.scheduler.node_columns import FailureHistory
 from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.manager.wiring import ManagerWiring
 from swarmlab.plugin import Host
-from swarmlab.store import BecameLeader, Committed, ImmediateProposer, ProposalResult, Snapshot, Store
+from swarmlab.store import BecameLeader, Committed, ImmediateProposer, Snapshot, Store
 
 #: Takes a log event: virtual time since the start, component, event, fields.
 Recorder = Callable[[api.Duration, str, str, Mapping[str, Any]], None]
@@ -78,7 +68,7 @@ class TaskEnd(NamedTuple):
     err: str = ""
 
 
-class VirtualManager:
+class VirtualManager(ManagerWiring):
     """Components of a manager in virtual time, with a store of their own. `heap` advances the time.
 
     Args:
@@ -97,34 +87,19 @@ class VirtualManager:
     ) -> None:
         self.on_record = on_record
         self.heap = EventQueue(now)
-        self._timers = Timers(self.heap, lambda owner, name: self._runner.post(owner, TimerFired(name)))
-        ports: dict[type[Effect], Callable[[str, Any], None]] = {
-            Propose: self._propose,
-            SetTimer: lambda source, effect: self._timers.set(source, effect.name, effect.at),
-            CancelTimer: lambda source, effect: self._timers.cancel(source, effect.name),
-            Record: lambda source, effect: self.on_record(self.elapsed, source, effect.name, effect.fields),
-        }
-        self._runner = ComponentRunner(components, ports, self.heap.clock)
-        self.store = store(self.heap.clock, self._on_commit)
-
-    @property
-    def view(self) -> Snapshot:
-        """The committed state of the cluster."""
-        return self.store.view
+        self._timers = Timers(self.heap, self._on_timer)
+        super().__init__(
+            components,
+            self.heap.clock,
+            self._timers,
+            lambda source, record: self.on_record(self.elapsed, source, record.name, record.fields),
+            lambda on_commit: store(self.heap.clock, on_commit),
+        )
 
     @property
     def elapsed(self) -> api.Duration:
         """Virtual time since the start."""
         return api.between(self.heap.start, self.heap.now)
-
-    def _on_commit(self, event: Committed) -> None:
-        self._runner.broadcast(event)
-
-    def _propose(self, source: str, effect: Propose) -> None:
-        def done(result: ProposalResult) -> None:
-            self._runner.post(source, Proposed(effect.tag, result.version, result.refused, result.error))
-
-        self.store.propose(effect.changes, done)
 
 
 class VirtualCluster(VirtualManager):
@@ -202,7 +177,7 @@ class VirtualCluster(VirtualManager):
         for task in state.snapshot.tasks():
             self._check_task(task)
             self._schedule_end(task)
-        self._runner.broadcast(BecameLeader(state.snapshot))
+        self.runner.broadcast(BecameLeader(state.snapshot))
 
     @property
     def is_busy(self) -> bool:

@@ -21,7 +21,6 @@ from swarmlab.node.ports import (
     Ports,
     RaftStorage,
     RaftWrite,
-    TimerPort,
 )
 from swarmlab.node.raft_cluster import JoinResult, MessageOrigin, ReplicaConfig, ReplicaStatus
 from swarmlab.node.raft_metrics import raft_metrics
@@ -63,7 +62,6 @@ __all__ = [
     "Replica",
     "ReplicaConfig",
     "ReplicaStatus",
-    "TimerPort",
     "WorkerConfig",
     "WorkerNode",
     "WorkerPorts",

@@ -13,19 +13,13 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.component import (
-    CancelTimer,
     Component,
-    ComponentRunner,
     Effect,
     EffectHandler,
     Event,
     Propose,
-    Proposed,
     Record,
-    SetTimer,
-    TimerFired,
     derived_rng,
-    effect_handler,
 )
 from swarmlab.manager.forecast import DecisionState
 from swarmlab.manager.meter import ManagerMeter
@@ -34,6 +28,7 @@ from swarmlab.manager.rebalancer import ManualPlans, PlanRequested, Rebalancer, 
 from swarmlab.manager.recording import DecisionRecorder
 from swarmlab.manager.scheduler import Scheduler
 from swarmlab.manager.scheduler.scheduler import QUEUE_TICK
+from swarmlab.manager.wiring import ManagerWiring
 from swarmlab.metrics.catalogue import CATALOGUE
 from swarmlab.metrics.registry import Distribution, Labels, MetricsSnapshot
 from swarmlab.node.plugin_admin import PluginAdmin
@@ -98,7 +93,7 @@ class ManagerConfig(api.Value, frozen=True, kw_only=True):
     connected_grace: api.Duration = api.Duration(0)
 
 
-class DecisionCore(ABC):
+class DecisionCore(ManagerWiring, ABC):
     """Scheduler, rebalancer, meter and recorder with their store, driven by commits, timers and requests.
 
     Subclasses add the components that carry out the decisions.
@@ -130,6 +125,7 @@ class DecisionCore(ABC):
         self._config = config
         self._clock = ports.clock
         self._record = ports.record
+        self._on_proposal = ports.proposing
         self._ids = rng("requests") if ids is None else ids
         host.real_time = config.real_time
         #: Inputs of all decisions, for recordings and shadow schedulers.
@@ -144,7 +140,7 @@ class DecisionCore(ABC):
         )
         #: Handles requests about strategies and plugins.
         self.plugin_admin = PluginAdmin(
-            host, self._scheduler, ports.record, ports.clock, lambda: self._post(Scheduler.name, TimerFired(QUEUE_TICK))
+            host, self._scheduler, ports.record, ports.clock, lambda: self._on_timer(Scheduler.name, QUEUE_TICK)
         )
         self._rebalancer = Rebalancer(
             host, settle=config.settle, on_plan=self.recorder.on_moves_planned, mover=config.mover
@@ -161,31 +157,15 @@ class DecisionCore(ABC):
         self._snapshots: list[Callable[[], MetricsSnapshot]] = [
             component.metrics_snapshot for component in components if hasattr(component, "metrics_snapshot")
         ]
-        timers = ports.timers(self._fire)
-
-        def propose(source: str, effect: Propose) -> None:
-            def done(result: ProposalResult) -> None:
-                self._post(source, Proposed(effect.tag, result.version, result.refused, result.error))
-
-            if ports.proposing is not None:
-                ports.proposing(source, effect.changes, self.store.view)
-            self.store.propose(effect.changes, done)
-
-        self.runner = ComponentRunner(
-            components,
-            dict(
-                [
-                    *self._effect_handlers(),
-                    effect_handler(Propose, propose),
-                    effect_handler(SetTimer, lambda source, effect: timers.set(source, effect.name, effect.at)),
-                    effect_handler(CancelTimer, lambda source, effect: timers.cancel(source, effect.name)),
-                    effect_handler(Record, self._record_event),
-                ]
-            ),
-            ports.clock,
-        )
         timed = TimedProposer(proposer, ports.clock, self._meter.record_proposal)
-        self.store = Store(timed, ports.clock, snapshot, on_commit=self._committed)
+        super().__init__(
+            components,
+            ports.clock,
+            ports.timers(self._on_timer),
+            self._record_event,
+            lambda on_commit: Store(timed, ports.clock, snapshot, on_commit),
+            self._effect_handlers(),
+        )
         #: Whether its components act on the store.
         self.is_leader = False
 
@@ -199,10 +179,6 @@ class DecisionCore(ABC):
     @abstractmethod
     def _effect_handlers(self) -> Sequence[tuple[type[Effect], EffectHandler]]:
         """Return the handlers of further effects."""
-
-    @property
-    def view(self) -> Snapshot:
-        return self.store.view
 
     def become_leader(self) -> None:
         """Start the components' work on the store."""
@@ -327,16 +303,18 @@ class DecisionCore(ABC):
         After the term, a component receives no commits. It would repeat its last decision on an old view.
         """
         if self.is_leader:
-            self.runner.post(component, event)
+            super()._post(component, event)
 
     def _record_event(self, source: str, effect: Record) -> None:
         self._meter.record(effect.name, effect.fields)
         self._record(source, effect.name, effect.fields)
 
-    def _fire(self, component: str, timer: str) -> None:
-        self._post(component, TimerFired(timer))
+    def _propose(self, source: str, effect: Propose) -> None:
+        if self._on_proposal is not None:
+            self._on_proposal(source, effect.changes, self.store.view)
+        super()._propose(source, effect)
 
-    def _committed(self, event: Committed) -> None:
+    def _on_commit(self, event: Committed) -> None:
         if not self.is_leader:
             return
         # A commit during another event has to be delivered in order, to the recorder too.
@@ -344,4 +322,4 @@ class DecisionCore(ABC):
             self.recorder.step(event, self._clock())
             self.runner.post_deferred(Committed(event.view, ()))
         else:
-            self.runner.broadcast(event)
+            super()._on_commit(event)

@@ -6,19 +6,10 @@ from typing import Any, NamedTuple, Protocol
 
 from swarmlab import api
 from swarmlab.ca import MakeRoot, RootMade, Sign, Signed
+from swarmlab.component import TimerPort
 from swarmlab.node.raft_snapshot import RaftSnapshot
 from swarmlab.raft import HardState, LogEntry, Message, RaftId
 from swarmlab.store import Snapshot
-
-
-class TimerPort(Protocol):
-    """Named timers. Each sends `TimerFired` to the component that set it."""
-
-    def set(self, owner: str, name: str, at: api.Instant) -> None:
-        """Set the timer to `at`, or to now if that has passed. Replaces a timer of the same owner and name."""
-
-    def cancel(self, owner: str, name: str) -> None:
-        """Cancel the timer, if it is set."""
 
 
 class Ports(NamedTuple):

@@ -74,7 +74,7 @@ class SchedulerHarness(VirtualManager):
     def lead(self) -> "SchedulerHarness":
         self._leads = True
         self.columns.reset(self.store.view)
-        self._runner.broadcast(BecameLeader(self.store.view))
+        self.runner.broadcast(BecameLeader(self.store.view))
         return self
 
     @property
@@ -89,7 +89,7 @@ class SchedulerHarness(VirtualManager):
     @property
     def assembly(self) -> ComponentRunner:
         """The runner of the scheduler."""
-        return self._runner
+        return self.runner
 
     @property
     def timers(self) -> dict[str, api.Instant]:
