@@ -5,11 +5,12 @@ import logging
 import multiprocessing
 import os
 import signal
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ProcessPoolExecutor, as_completed
 from concurrent.futures.process import BrokenProcessPool
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from swarmlab import api
 from swarmlab.experiment.runs import FailedRun, Run, RunResult
@@ -87,7 +88,7 @@ class RunJob(api.Value, frozen=True, kw_only=True):
 JobResult = RunResult | FailedRun
 
 
-def reached_limit(result: JobResult) -> bool:
+def reached_limit(result: object) -> bool:
     """Return whether the strategy was too slow or too large. Then it is at other seeds, too."""
     return isinstance(result, FailedRun) and result.status in ("too-slow", "too-large")
 
@@ -114,53 +115,69 @@ def run_job(job: RunJob, watch: "Watcher | None" = None) -> JobResult:
         return FailedRun(error=api.summarize_exception(error))
 
 
-class Backend:
-    """Executes runs, one after the other in this process. Subclasses execute them elsewhere."""
+class Backend(ABC, Generic[R]):
+    """Executes runs. `R` is the result of a successful one."""
 
-    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, JobResult]]:
+    @abstractmethod
+    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, R | FailedRun]]:
         """Yield each job with its result, in the order of completion.
 
         Jobs of an arm that has reached a limit may be left out.
         """
-        ended = set[str]()
-        for job in jobs:
-            if job.arm not in ended:
-                result = run_job(job)
-                yield job, result
-                if reached_limit(result):
-                    ended.add(job.arm)
 
     def close(self) -> None:
         """Release all resources. Unfinished runs are stopped."""
 
 
-class ProcessPoolBackend(Backend):
-    """Backend with a pool of processes on this machine."""
+class SerialBackend(Backend[R]):
+    """Calls `execute` with one job after the other, in this process."""
 
-    def __init__(self, count: int) -> None:
-        self._processes = ProcessPool(count)
+    def __init__(self, execute: Callable[[RunJob], R | FailedRun]) -> None:
+        self._execute = execute
 
-    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, JobResult]]:
+    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, R | FailedRun]]:
         ended = set[str]()
-        for job, future in self._processes.map_unordered(run_job, jobs, lambda job: job.arm not in ended):
-            try:
-                result = future.result()
+        for job in jobs:
+            if job.arm not in ended:
+                result = self._execute(job)
+                yield job, result
                 if reached_limit(result):
                     ended.add(job.arm)
-                yield job, result
+
+
+class ProcessPoolBackend(Backend[R]):
+    """Backend with a pool of processes on this machine.
+
+    Args:
+        execute: Executes a job in one of the processes.
+        count: Number of processes.
+        fork: As for `ProcessPool`.
+        advice: End of the error of a run whose process was killed.
+    """
+
+    def __init__(
+        self, execute: Callable[[RunJob], R | FailedRun], count: int, *, fork: bool = False, advice: str = ""
+    ) -> None:
+        self._execute = execute
+        self._processes = ProcessPool(count, fork=fork)
+        self._killed = FailedRun(error=f"the process of the run was killed, possibly because memory ran out{advice}")
+
+    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, R | FailedRun]]:
+        ended = set[str]()
+        for job, future in self._processes.map_unordered(self._execute, jobs, lambda job: job.arm not in ended):
+            try:
+                result = future.result()
             except BrokenProcessPool:
-                yield (
-                    job,
-                    FailedRun(
-                        error="the process of the run was killed, possibly because memory ran out; try fewer --jobs"
-                    ),
-                )
+                result = self._killed
+            if reached_limit(result):
+                ended.add(job.arm)
+            yield job, result
 
     def close(self) -> None:
         self._processes.close()
 
 
-class RayBackend(Backend):
+class RayBackend(Backend[RunResult]):
     """Executes each run as a task of a Ray cluster: that at `RAY_ADDRESS`, otherwise a new one on this machine.
 
     Each machine needs the same version of swarmlab, and the working directory with all input files at the same path.
@@ -212,9 +229,9 @@ def _run_in(folder: str, job: RunJob) -> JobResult:
     return run_job(job)
 
 
-def create_backend(name: str, jobs: int | None) -> Backend:
+def create_backend(name: str, jobs: int | None) -> Backend[RunResult]:
     """Create the backend "local" or "ray". `jobs` is its number of processes; None: one per processor."""
     if name == "ray":
         return RayBackend(jobs)
     count = jobs or os.cpu_count() or 1
-    return Backend() if count == 1 else ProcessPoolBackend(count)
+    return SerialBackend(run_job) if count == 1 else ProcessPoolBackend(run_job, count, advice="; try fewer --jobs")

@@ -1,8 +1,7 @@
 """Evaluates a strategy in stages: its contract, a few seeds, all seeds."""
 
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures.process import BrokenProcessPool
-from contextlib import nullcontext
+from contextlib import closing
 from importlib import import_module
 from pathlib import Path
 from typing import Literal
@@ -11,9 +10,10 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.backends import ProcessPool, RunJob
+from swarmlab.experiment.backends import Backend, ProcessPoolBackend, RunJob, SerialBackend
 from swarmlab.experiment.candidate_process import fork_server, open_catalog
 from swarmlab.experiment.measures import Measure
+from swarmlab.experiment.paired_runs import PairedRuns
 from swarmlab.experiment.runs import NO_COST, Arm, CandidateLimits, FailedRun, Run, RunResult, name_arms
 from swarmlab.plugin.circuit_breaker import LimitExceeded
 from swarmlab.plugin.loading import is_file, queue_specs, split_spec
@@ -114,13 +114,15 @@ def evaluate(
         what = "ends all jobs" if candidate.queue else "places tasks validly"
         return Evaluation(feedback=notes or (f"It {what} on small clusters.",))
     import_module("swarmlab.experiment.simulate")  # The processes of the runs share it.
-    with ProcessPool(min(jobs, 2 * task.seeds), fork=True) if jobs > 1 else nullcontext() as pool:
-        found = judge.run_stage(FEW, min(FEW_SEEDS, task.seeds), pool, progress)
+    count = min(jobs, 2 * task.seeds)
+    backend = ProcessPoolBackend(run_judged, count, fork=True) if jobs > 1 else SerialBackend(run_judged)
+    with closing(backend):
+        found = judge.run_stage(FEW, min(FEW_SEEDS, task.seeds), backend, progress)
         if found.score is not None and last == ALL and task.seeds > FEW_SEEDS:
             if found.score.combined < HOPELESS:
                 notes = (f"It was far behind after {FEW_SEEDS} runs, so the others were left out.", *notes)
             else:
-                found = judge.run_stage(ALL, task.seeds, pool, progress)
+                found = judge.run_stage(ALL, task.seeds, backend, progress)
     return replace(found, feedback=(*found.feedback, *notes))
 
 
@@ -154,8 +156,7 @@ class Judge:
         self._same_tasks = is_recorded(workload)
         self._seeds = secret_seeds(task.seeds) if held_out else list(range(1, task.seeds + 1))
         self._cache = BaselineCache([*contents, *_read_strategy(task.baseline)])
-        #: {arm: {seed: result}}
-        self._results: dict[str, dict[int, JudgedRun]] = {_BASELINE: {}, _CANDIDATE: {}}
+        self._runs = PairedRuns[JudgedRun]((_BASELINE, _CANDIDATE), self._create_job)
 
     def check_contract(self) -> FailedRun | tuple[str, ...]:
         """Check that the candidate loads, and places tasks validly on a few small clusters. Return warnings."""
@@ -182,23 +183,22 @@ class Judge:
         return tuple(f"{warnings[result.check]}: {result.broken}." for result in broken)
 
     def run_stage(
-        self, stage: int, seeds: int, pool: ProcessPool | None, progress: Callable[[float], None] | None
+        self, stage: int, seeds: int, backend: Backend[JudgedRun], progress: Callable[[float], None] | None
     ) -> Evaluation:
-        """Run the first `seeds` seeds, except those that have results, and score all of them.
-
-        `pool` has the processes for the runs; None: this process.
-        """
-        for job, result in _run_jobs(list(self._jobs(self._seeds[:seeds])), pool):
+        """Run the first `seeds` seeds, except those that have results, and score all of them."""
+        chosen = self._seeds[:seeds]
+        self._load_baseline(chosen)
+        for job, result in self._runs.run(chosen, backend):
             if isinstance(result, FailedRun):
                 if job.arm == _BASELINE or result.hopeless:
                     raise api.InvalidSpec(result.error)
                 return failed(result, stage)
-            self._results[job.arm][job.run.seed] = result
             if job.arm == _BASELINE:
                 self._cache.store(job.run, result)
             if progress is not None:
-                progress(len(self._results[_CANDIDATE]) / len(self._seeds))
-        old, new = ([runs[seed] for seed in self._seeds[:seeds]] for runs in self._results.values())
+                progress(len(self._runs.results[_CANDIDATE]) / len(self._seeds))
+        pairs = self._runs.pairs(_BASELINE, _CANDIDATE)
+        old, new = [pairs[seed][0] for seed in chosen], [pairs[seed][1] for seed in chosen]
         for one, other in zip(old, new, strict=True):
             if why := _describe_abandoned_jobs(one.result, other.result):
                 return failed(FailedRun(error=why), stage)
@@ -207,17 +207,16 @@ class Judge:
         feedback = describe_runs(score.parts, old, new, name_arms([self._task.baseline, self._candidate])[0].name)
         return Evaluation(score=score, feedback=feedback, stage=stage, same_tasks=self._same_tasks)
 
-    def _jobs(self, seeds: Sequence[int]) -> Iterator[RunJob]:
+    def _load_baseline(self, seeds: Sequence[int]) -> None:
+        """Add the baseline's results that the cache has, so that these seeds run only for the candidate."""
+        results = self._runs.results[_BASELINE]
         for seed in seeds:
-            baseline = self._task.baseline.run(self._setting, seed)
-            if seed not in self._results[_BASELINE]:
-                stored = self._cache.load(baseline)
-                if stored is None:
-                    yield RunJob(arm=_BASELINE, run=baseline)
-                else:
-                    self._results[_BASELINE][seed] = stored
-            if seed not in self._results[_CANDIDATE]:
-                yield RunJob(arm=_CANDIDATE, run=self._candidate.run(self._setting, seed))
+            if seed not in results and (stored := self._cache.load(self._create_job(_BASELINE, seed).run)) is not None:
+                results[seed] = stored
+
+    def _create_job(self, arm: str, seed: int) -> RunJob:
+        settings = self._task.baseline if arm == _BASELINE else self._candidate
+        return RunJob(arm=arm, run=settings.run(self._setting, seed))
 
 
 def _describe_abandoned_jobs(baseline: RunResult, candidate: RunResult) -> str:
@@ -227,19 +226,6 @@ def _describe_abandoned_jobs(baseline: RunResult, candidate: RunResult) -> str:
     if not left:
         return ""
     return f"Jobs that end only under the baseline: {len(left):,}, such as job {left[0]}; wanted: each job ends"
-
-
-def _run_jobs(jobs: Sequence[RunJob], pool: ProcessPool | None) -> Iterator[tuple[RunJob, JudgedRun | FailedRun]]:
-    """Yield each job with its result, in the order of completion."""
-    if pool is None:
-        for job in jobs:
-            yield job, run_judged(job)
-        return
-    for job, future in pool.map_unordered(run_judged, jobs):
-        try:
-            yield job, future.result()
-        except BrokenProcessPool:
-            yield job, FailedRun(error="the process of the run was killed, possibly because memory ran out")
 
 
 def failed(run: FailedRun, stage: int) -> Evaluation:

@@ -16,6 +16,7 @@ from swarmlab.experiment.ab.comparison import BETTER, WORSE
 from swarmlab.experiment.ab.trial import Trial, TrialPlan
 from swarmlab.experiment.backends import Backend, JobResult, RunJob
 from swarmlab.experiment.measures import measure_of
+from swarmlab.experiment.paired_runs import PairedRuns
 from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult
 
 Pair = tuple[RunResult, RunResult]
@@ -40,7 +41,7 @@ class Calibration(api.Value, frozen=True, kw_only=True):
     seeds_taken: float
 
 
-class _RecordedBackend(Backend):
+class _RecordedBackend(Backend[RunResult]):
     """Backend that returns recorded results: seed n is the n-th pair."""
 
     def __init__(self, pairs: Sequence[Pair], worsened: str = "", factor: float = 1.0) -> None:
@@ -59,26 +60,23 @@ class _RecordedBackend(Backend):
 
 
 def run_pairs(
-    setting: Run, backend: Backend, count: int, progress: Callable[[float], None] | None = None
+    setting: Run, backend: Backend[RunResult], count: int, progress: Callable[[float], None] | None = None
 ) -> list[Pair]:
     """Run each of `count` seeds twice, with different random choices.
 
     Raises:
         InvalidSpec: A run failed.
     """
-    jobs = [
-        RunJob(arm=str(luck), run=replace(setting, seed=seed, luck=luck))
-        for seed in range(1, count + 1)
-        for luck in (0, 1)
-    ]
-    found: dict[tuple[int, int], RunResult] = {}
-    for job, result in backend.results(jobs):
+    lucks = ("0", "1")
+    runs = PairedRuns[RunResult](
+        lucks, lambda arm, seed: RunJob(arm=arm, run=replace(setting, seed=seed, luck=int(arm)))
+    )
+    for done, (job, result) in enumerate(runs.run(range(1, count + 1), backend), 1):
         if isinstance(result, FailedRun):
             raise api.InvalidSpec(f"seed {job.run.seed}: {result.error}")
-        found[job.run.seed, job.run.luck] = result
         if progress is not None:
-            progress(len(found) / len(jobs))
-    return [(found[seed, 0], found[seed, 1]) for seed in range(1, count + 1)]
+            progress(done / (len(lucks) * count))
+    return list(runs.pairs(*lucks).values())
 
 
 def calibrate(pairs: Sequence[Pair], *, seeds: int, comparisons: int, change: float, trials: int) -> Calibration:

@@ -17,8 +17,9 @@ from swarmlab.experiment.ab.comparison import (
     compare_arms,
     interim_looks,
 )
-from swarmlab.experiment.backends import Backend, RunJob, reached_limit
+from swarmlab.experiment.backends import Backend, RunJob
 from swarmlab.experiment.measures import ADVISORY, find_metric, metric_info
+from swarmlab.experiment.paired_runs import PairedRuns
 from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult
 
 if TYPE_CHECKING:
@@ -106,15 +107,15 @@ class Trial:
         """Create a trial. `versions` is {arm: version} for arms that run other code."""
         self.plan = plan
         self._versions = dict(versions or {})
+        self._arms = {arm.name: arm for arm in plan.arms}
+        self._runs = PairedRuns(self._arms, self._create_job, self._without_unused_rows)
         #: {arm: {seed: result}}
-        self.results: dict[str, dict[int, RunResult | FailedRun]] = {arm.name: {} for arm in plan.arms}
+        self.results = self._runs.results
         self._analyses: list[int] = []
         self._interrupted = False
 
-    def run(self, backend: Backend, progress: Callable[[float], None] | None = None) -> TrialReport:
+    def run(self, backend: Backend[RunResult], progress: Callable[[float], None] | None = None) -> TrialReport:
         """Run seeds until all verdicts are clear, or all seeds are done. After Ctrl-C, return a partial report.
-
-        The arms take turns, so that other load on the machine affects them equally.
 
         Args:
             backend: Executes the runs.
@@ -126,27 +127,20 @@ class Trial:
         plan = self.plan
         total = plan.seeds * len(plan.arms)
         done = 0
-        #: Arms that are too slow or too large, and so have no further runs.
-        ended = set[str]()
         try:
             for count in interim_looks(plan.seeds, early=plan.early):
                 before = self._analyses[-1] if self._analyses else 0
-                seeds = range(plan.first_seed + before, plan.first_seed + count)
-                jobs = [self._job(arm, seed) for seed in seeds for arm in plan.arms if arm.name not in ended]
-                for job, result in backend.results(jobs):
+                for _, result in self._runs.run(range(plan.first_seed + before, plan.first_seed + count), backend):
                     self._check(result)
-                    self.results[job.arm][job.run.seed] = self._without_unused_rows(result)
                     done += 1
                     if progress is not None:
                         progress(done / total)
-                    if reached_limit(result):
-                        ended.add(job.arm)
-                    if not self._can_compare(ended):
+                    if not self._can_compare():
                         break
                 self._analyses.append(count)
                 report = self.report()
                 # An arm without any result until now will not get one from more seeds.
-                if not self._can_compare(ended) or all(
+                if not self._can_compare() or all(
                     each.verdict != INCONCLUSIVE or not each.seeds for each in report.comparisons
                 ):
                     break
@@ -155,20 +149,20 @@ class Trial:
             return self.report()
         return report
 
-    def _without_unused_rows(self, result: RunResult | FailedRun) -> RunResult | FailedRun:
+    def _without_unused_rows(self, result: RunResult) -> RunResult:
         """Drop the rows that no report shows. Those of a long log would take gigabytes for all seeds."""
-        if isinstance(result, FailedRun) or result.run.seed == self.plan.first_seed:
+        if result.run.seed == self.plan.first_seed:
             return result
         return replace(result, periods=(), jobs=() if self.plan.same_tasks else result.jobs)
 
-    def _can_compare(self, ended: Collection[str]) -> bool:
+    def _can_compare(self) -> bool:
         """Return whether the baseline and a candidate still run."""
-        baseline, *candidates = self.plan.arms
-        return baseline.name not in ended and any(arm.name not in ended for arm in candidates)
+        baseline, *candidates = (arm not in self._runs.ended for arm in self._arms)
+        return baseline and any(candidates)
 
-    def _job(self, arm: Arm, seed: int) -> RunJob:
-        run, version = arm.run(self.plan.setting_at(seed), seed), self._versions.get(arm.name)
-        return RunJob(arm=arm.name, run=version.run(run) if version else run, python=version.python if version else "")
+    def _create_job(self, arm: str, seed: int) -> RunJob:
+        run, version = self._arms[arm].run(self.plan.setting_at(seed), seed), self._versions.get(arm)
+        return RunJob(arm=arm, run=version.run(run) if version else run, python=version.python if version else "")
 
     def _check(self, result: RunResult | FailedRun) -> None:
         """Raise `InvalidSpec` at the first run if a metric does not exist, or if the run fails at every seed."""
@@ -217,23 +211,22 @@ class Trial:
 
     def outcomes(self, arm: str) -> dict[int, RunResult]:
         """Return {seed: result} for the successful runs of an arm, sorted by seed."""
-        return {seed: result for seed, result in sorted(self.results[arm].items()) if isinstance(result, RunResult)}
+        return self._runs.successes(arm)
 
     def _compare(self, baseline: Arm, candidate: Arm, candidates: int) -> Comparison:
-        one, other = self.outcomes(baseline.name), self.outcomes(candidate.name)
-        seeds = [seed for seed in one if seed in other]
+        pairs = self._runs.pairs(baseline.name, candidate.name)
         comparison = compare_arms(
             candidate.name,
-            [(one[seed].metrics, other[seed].metrics) for seed in seeds],
-            seen=self._analysed_pairs(seeds),
+            [(one.metrics, other.metrics) for one, other in pairs.values()],
+            seen=self._analysed_pairs(pairs),
             planned=self.plan.seeds,
             rules=self.plan.rules,
             candidates=candidates,
-            identical=bool(seeds) and all(one[seed].log_sha256 == other[seed].log_sha256 for seed in seeds),
+            identical=bool(pairs) and all(one.log_sha256 == other.log_sha256 for one, other in pairs.values()),
         )
         return replace(comparison, summary=verdict_sentence(comparison, baseline.name))
 
-    def _analysed_pairs(self, seeds: Sequence[int]) -> list[int]:
+    def _analysed_pairs(self, seeds: Collection[int]) -> list[int]:
         """Return the number of pairs at each analysis, without failed seeds. The last one is the current number."""
         found = [sum(seed < self.plan.first_seed + count for seed in seeds) for count in self._analyses]
         return sorted({*found, len(seeds)} - {0})

@@ -1,0 +1,62 @@
+"""Runs several arms with the same seeds, and pairs their results.
+
+Two runs of one seed have the same workload and the same faults. So their difference shows the effect of the arms with
+much less noise than two independent runs would.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Generic, TypeVar
+
+from swarmlab.experiment.backends import Backend, RunJob, reached_limit
+from swarmlab.experiment.runs import FailedRun
+
+R = TypeVar("R")
+
+
+class PairedRuns(Generic[R]):
+    """The runs of an experiment, by arm and seed. The caller decides which seeds follow, and what a failure means.
+
+    Args:
+        arms: Names of the arms.
+        create_job: Returns the job of an arm at a seed.
+        trim: Returns the part of a result that is stored.
+    """
+
+    def __init__(
+        self,
+        arms: Iterable[str],
+        create_job: Callable[[str, int], RunJob],
+        trim: Callable[[R], R] = lambda whole: whole,
+    ) -> None:
+        self._create_job = create_job
+        self._trim = trim
+        #: {arm: {seed: result}}. A result that the caller adds, for example from a cache, replaces its run.
+        self.results: dict[str, dict[int, R | FailedRun]] = {arm: {} for arm in arms}
+        #: Arms that are too slow or too large, and so have no further runs.
+        self.ended = set[str]()
+
+    def run(self, seeds: Iterable[int], backend: Backend[R]) -> Iterator[tuple[RunJob, R | FailedRun]]:
+        """Execute the missing runs of these seeds. Store each result and yield it, in the order of completion.
+
+        The arms take turns, so that other load on the machine affects them equally.
+        """
+        jobs = [
+            self._create_job(arm, seed)
+            for seed in seeds
+            for arm, results in self.results.items()
+            if arm not in self.ended and seed not in results
+        ]
+        for job, result in backend.results(jobs):
+            self.results[job.arm][job.run.seed] = result if isinstance(result, FailedRun) else self._trim(result)
+            if reached_limit(result):
+                self.ended.add(job.arm)
+            yield job, result
+
+    def successes(self, arm: str) -> dict[int, R]:
+        """Return {seed: result} for the successful runs of an arm, sorted by seed."""
+        return {seed: result for seed, result in sorted(self.results[arm].items()) if not isinstance(result, FailedRun)}
+
+    def pairs(self, baseline: str, candidate: str) -> dict[int, tuple[R, R]]:
+        """Return {seed: results of the two arms} for the seeds at which both succeeded, sorted by seed."""
+        others = self.successes(candidate)
+        return {seed: (result, others[seed]) for seed, result in self.successes(baseline).items() if seed in others}
