@@ -6,6 +6,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
 
@@ -43,6 +44,17 @@ class RequestBench(api.Value, frozen=True, kw_only=True):
     replicas: int = 8
     workers: int = 4
     events: tuple[str, ...] = EVENTS
+
+
+def require_uvloop() -> None:
+    """Raise `Unsupported` if the clients and servers cannot start, before a cluster starts for them.
+
+    They run on uvloop. On asyncio's own loop they would take more processor time than the relay that they measure.
+    """
+    if find_spec("uvloop") is None:
+        raise api.Unsupported(
+            "this benchmark needs uvloop, which is not installed: pip install '.[bench]' in the clone"
+        )
 
 
 async def request_bench(bench: RequestBench, progress: ProgressCallback) -> dict[str, Any]:

@@ -85,7 +85,9 @@ async def pages(options: argparse.Namespace) -> None:
 async def decisions(options: argparse.Namespace) -> None:
     """Measure decisions while clients use a published port, and while others use Docker's API."""
     from swarmlab.bench.decisions import DecisionsBench, decisions_bench
+    from swarmlab.bench.ports.request_bench import require_uvloop
 
+    require_uvloop()
     result = await decisions_bench(_call(DecisionsBench, options), _progress(options))
     show_result({"bench": "decisions", **result}, options.output)
 
@@ -139,9 +141,10 @@ async def requests(options: argparse.Namespace) -> None:
             raise UsageError(f"--events: {event!r}, wanted: some of {','.join(known)}{more}")
     if options.earlier and events[0] != hosts_bench.UPGRADE:
         raise UsageError(f"--events: {options.events!r}, wanted with --earlier: {hosts_bench.UPGRADE} as the first one")
+    if options.hosts and options.workers is not None:
+        raise UsageError("--workers: there are three with --hosts")
+    request_bench.require_uvloop()
     if options.hosts:
-        if options.workers is not None:
-            raise UsageError("--workers: there are three with --hosts")
         bench = _call(hosts_bench.HostsBench, options, events=events)
         result = await hosts_bench.hosts_bench(bench, _progress(options))
     else:
