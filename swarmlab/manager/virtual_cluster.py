@@ -7,7 +7,7 @@ The components that decide, and so the decisions, are the same.
 import random
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -22,6 +22,9 @@ from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.wiring import ManagerWiring
 from swarmlab.plugin import Host
 from swarmlab.store import BecameLeader, Committed, ImmediateProposer, Snapshot, Store
+
+if TYPE_CHECKING:
+    from swarmlab.manager.rebalancer import PlanningMemory
 
 #: Takes a log event: virtual time since the start, component, event, fields.
 Recorder = Callable[[api.Duration, str, str, Mapping[str, Any]], None]
@@ -49,6 +52,8 @@ class DecisionState(NamedTuple):
     debounce: api.Duration = api.seconds(0.05)
     latency: api.Duration = api.SECOND
     settle: api.Duration = api.SECOND
+    #: None if it is unknown when the rebalancer has planned.
+    planning: "PlanningMemory | None" = None
 
     def rng(self, name: str) -> random.Random:
         """Return the random generator of a component."""
@@ -153,9 +158,10 @@ class VirtualCluster(VirtualManager):
         )
         self.rebalancer = None
         if moves:
-            from swarmlab.manager.rebalancer import Rebalancer  # Most short simulations can save this import.
+            from swarmlab.manager import rebalancer  # Most short simulations can save this import.
 
-            self.rebalancer = Rebalancer(host, settle=state.settle, goes_on=not afresh)
+            memory = None if afresh else state.planning or rebalancer.PlanningMemory()
+            self.rebalancer = rebalancer.Rebalancer(host, settle=state.settle, continues=memory)
         self._pace = pace
         self._predict_end = ends
         self._subscribers = [*subscribers]

@@ -244,6 +244,7 @@ class DecisionCore(ManagerWiring, ABC):
             debounce=config.debounce,
             latency=config.latency,
             settle=config.settle,
+            planning=self._rebalancer.memory,
         )
 
     def rebalance_plan(self, order: api.RebalanceOrder) -> api.RebalancePlan:

@@ -32,6 +32,10 @@ class DisruptionTracker:
         self._down: dict[api.ServiceId, api.Instant] = {}
         #: {service: longest time in which none of its tasks ran, though some did before and after}
         self._outages: dict[api.ServiceId, api.Duration] = {}
+        #: Nodes on which tasks have stopped in the last commit with a stop.
+        self._freed_nodes: set[api.NodeId] = set()
+        #: Services of which a waiting task was placed after tasks had stopped on several nodes at once.
+        self._racing: set[str] = set()
         for task in cluster.view.tasks():
             self._running[task.service_id] += _runs(task)
         cluster.subscribe(self._on_commit)
@@ -44,8 +48,14 @@ class DisruptionTracker:
             if service is not None and span >= LONG_WAIT:
                 yield f"{service.spec.annotations.name}: for {span / api.SECOND:g} s, none of its tasks runs"
 
+    def races(self) -> Iterator[str]:
+        """Return a note for each service whose nodes depend on the order of stops. Real ones never coincide."""
+        for name in sorted(self._racing):
+            yield f"{name}: a waiting task takes the room that is free first, which may be on another node"
+
     def _on_commit(self, event: Committed) -> None:
         now = self._cluster.heap.now
+        freed_nodes = set[api.NodeId]()
         for change in event.changes:
             old = change.old if isinstance(change.old, api.Task) else None
             new = change.object if isinstance(change.object, api.Task) else None
@@ -56,12 +66,18 @@ class DisruptionTracker:
             self._count_running(
                 task.service_id, (new is not None and _runs(new)) - (old is not None and _runs(old)), now
             )
+            if old is not None and new is not None:
+                if _runs(old) and not _runs(new):
+                    freed_nodes.add(old.node_id)
+                elif _waits(old) and new.node_id != old.node_id and len(self._freed_nodes) > 1:
+                    self._racing.add(new.service_annotations.name)
             waiting = self._waiting.setdefault(task.service_id, {})
             if new is not None and _waits(new):
                 waiting.setdefault(new.id, now)
             elif task.id in waiting:
                 self._record(task, now)
                 del waiting[task.id]
+        self._freed_nodes = freed_nodes or self._freed_nodes
 
     def _count_running(self, service_id: api.ServiceId, difference: int, now: api.Instant) -> None:
         if not difference or not service_id:
@@ -165,7 +181,7 @@ def _run_forecast(what: api.WhatIf, state: DecisionState, host: Host, *, afresh:
         unplaced=tuple(_unplaced(before, cluster, tracker)),
         settled=settled,
         seconds=round(api.between(state.now, cluster.last_change) / api.SECOND, 3),
-        notes=(*notes, *_failed_updates(before, cluster.view), *tracker.outages(), *sorted(faults)),
+        notes=(*notes, *_failed_updates(before, cluster.view), *tracker.outages(), *tracker.races(), *sorted(faults)),
     )
 
 

@@ -13,7 +13,7 @@ Records: `rebalance-plan` (also for plans that are not begun), `rebalance-move` 
 """
 
 from swarmlab.manager.rebalancer.manual_plans import ManualPlans, to_api_plan
-from swarmlab.manager.rebalancer.rebalancer import PlanRequested, PlanWithContext, Rebalancer
+from swarmlab.manager.rebalancer.rebalancer import PlanningMemory, PlanRequested, PlanWithContext, Rebalancer
 from swarmlab.manager.rebalancer.settings import KEYS
 from swarmlab.manager.rebalancer.state import RebalancerState, configure, load_state, pause, resume
 
@@ -22,6 +22,7 @@ __all__ = [
     "ManualPlans",
     "PlanRequested",
     "PlanWithContext",
+    "PlanningMemory",
     "Rebalancer",
     "RebalancerState",
     "configure",

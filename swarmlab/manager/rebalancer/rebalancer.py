@@ -61,6 +61,16 @@ class PlanWithContext(NamedTuple):
     plan: VettedPlan
 
 
+class PlanningMemory(NamedTuple):
+    """What decides when the rebalancer plans next, and is not in the store. A forecast continues from it."""
+
+    planned_at: api.Instant | None = None
+    #: Nodes and services that blocked moves of the last plan.
+    blocking: frozenset[api.NodeId | api.ServiceId] = frozenset()
+    #: When moves of the last plan become allowed.
+    postponed_until: api.Instant | None = None
+
+
 class Rebalancer:
     """Requests moves from the rebalance strategy, and has them made a few at a time.
 
@@ -73,7 +83,8 @@ class Rebalancer:
     Args:
         host: The strategies in use.
         settle: A plan is made once no trigger came for this long.
-        goes_on: Continue the term of an earlier rebalancer: do not plan because the term starts.
+        continues: The memory of an earlier rebalancer whose term this one continues. Without it, a term begins with a
+            plan.
         on_plan: Called with each automatic plan.
         mover: Name of the component that makes the moves.
     """
@@ -85,14 +96,14 @@ class Rebalancer:
         host: Host,
         *,
         settle: api.Duration = api.SECOND,
-        goes_on: bool = False,
+        continues: PlanningMemory | None = None,
         on_plan: Callable[[PlanWithContext], None] | None = None,
         mover: str = ORCHESTRATOR,
     ) -> None:
         self._host = host
         self._mover = mover
         self._on_plan = on_plan
-        self._goes_on = goes_on
+        self._continues = continues
         self._settle = settle
         self._term = 0
         self._reset(EMPTY, api.Instant(0))
@@ -115,8 +126,8 @@ class Rebalancer:
         #: Whether to plan without a trigger; and whether the only reason is the end of the last plan.
         self._replan = False
         self._chained = False
-        #: Moves of the last plan are not allowed yet. Plan again once they are.
-        self._postponed = False
+        #: When to plan again, since moves of the last plan were not allowed yet.
+        self._postponed_until: api.Instant | None = None
         #: The trigger of a plan that the strategy is still computing.
         self._deferred_trigger: Trigger | None = None
         #: The time of the first pending trigger.
@@ -166,12 +177,17 @@ class Rebalancer:
         return self._triggers.arrivals.released_at(node)
 
     @property
+    def memory(self) -> PlanningMemory:
+        """What another rebalancer needs to plan at the same times as this one."""
+        return PlanningMemory(self._planned_at, self._blocking, self._postponed_until)
+
+    @property
     def has_pending_plan(self) -> bool:
         """Whether a plan is due soon. Drift does not count, because it waits for its own timer."""
         return (
             self.is_automatic
             and not self.state.blocking_reason
-            and (self._triggers.has_pending or self._replan or self._postponed)
+            and (self._triggers.has_pending or self._replan or self._postponed_until is not None)
         )
 
     def vetting_context(self, trigger: Trigger, now: api.Instant) -> VettingContext:
@@ -214,9 +230,13 @@ class Rebalancer:
         if self._executor is not None:
             yield from self._executor.abandon(self.state)
         if self.is_automatic:
-            if not self._goes_on:
+            if self._continues is None:
                 self._replan = True
                 yield SetTimer(_SETTLE, api.after(now, self._settle))
+            else:
+                self._planned_at, self._blocking, self._postponed_until = self._continues
+                if self._postponed_until is not None:
+                    yield SetTimer(_LATER, max(now, self._postponed_until))
             yield from self._set_schedule_timer(now)
         if self.flapping or self._triggers.arrivals.arrived:
             yield from self._set_stable_timer()
@@ -487,7 +507,7 @@ class Rebalancer:
         self._deferred_trigger = None
         self._triggers.drifted = self._drift_timer_set = False
         self._replan, self._chained, self._first_trigger_at, self._planned_at = False, False, None, now
-        self._postponed = False
+        self._postponed_until = None
         try:
             strategy = self._host.registry.find_rebalance_strategy()
         except PluginError as error:
@@ -573,8 +593,8 @@ class Rebalancer:
     def _set_later_timer(self, plan: VettedPlan, now: api.Instant) -> Iterator[Effect]:
         """Set a timer for the first move that needs nothing but time."""
         if plan.next_movable is not None:
-            self._postponed = True
-            yield SetTimer(_LATER, max(plan.next_movable, api.after(now, MAX_SETTLE_PERIODS * self._settle)))
+            self._postponed_until = max(plan.next_movable, api.after(now, MAX_SETTLE_PERIODS * self._settle))
+            yield SetTimer(_LATER, self._postponed_until)
 
     def _blocking_objects(self, plan: VettedPlan, trigger: Trigger) -> frozenset[api.NodeId | api.ServiceId]:
         rules = SlotRules(self.vetting_context(trigger, api.Instant(0)))

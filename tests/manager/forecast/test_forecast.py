@@ -286,3 +286,15 @@ def test_an_update_that_succeeds_has_no_notes() -> None:
     spec = harness.view.service(ServiceId("web")).spec  # type: ignore[union-attr]
     found = forecast_of(harness, WhatIf(specs=(replace(spec, task=replace(spec.task, force_update=1)),)))
     assert (found.unplaced, found.notes) == ((), ())
+
+
+@pytest.mark.parametrize(("replicas", "notes"), [(1, 0), (0, 1)])
+def test_a_note_says_if_the_order_of_stops_decides_the_node(replicas: int, notes: int) -> None:
+    harness = idle_cluster([a_node("n0", cpus=1), a_node("n1", cpus=1)], web(2, cpus=1))
+    late = a_service("late", 1, cpus=1)
+    harness.create(late, *tasks_of(late, 1))
+    found = forecast_of(harness, WhatIf(replicas={"web": replicas}))
+    assert [shift.tasks for shift in found.shifts if shift.service_name == "late"] == [1]
+    assert (
+        found.notes == ("late: a waiting task takes the room that is free first, which may be on another node",) * notes
+    )

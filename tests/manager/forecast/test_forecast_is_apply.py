@@ -215,7 +215,7 @@ def test_a_forecast_comes_true(seed: int) -> None:
         cluster.apply(forecast.seconds)
         recipe = f"seed {seed}, change {number}, {cluster.host.strategy.name}: {forecast.about}; {forecast.notes}"
         if forecast.notes:
-            # The cluster was not idle, so the result also depends on the speed of earlier changes.
+            # The result also depends on the speed of earlier changes, or on which task stops first.
             continue
         assert forecast.settled, recipe
         renamed = {"new1": cluster.joined} if cluster.kind == "add" else {}
