@@ -204,7 +204,7 @@ class LastingMoves(Lasting):
         in_use = int(np.count_nonzero(counts))
         seconds = expected_seconds(1 - forecast.empty) / np.maximum(counts, 1)
         sources = np.flatnonzero((counts > 0) & (counts <= MOST_MOVES) & (seconds >= self._gain))
-        targets, has_received = (counts > 0) & ~view.nodes.suspect, np.zeros(len(counts), np.bool_)
+        targets, has_received = (counts > 0) & ~view.nodes.on_hold, np.zeros(len(counts), np.bool_)
         moves: list[Move] = []
         branch, emptied = view, 0
         for source in sources[np.argsort(-seconds[sources].round(3), kind="stable")].tolist():

@@ -250,5 +250,5 @@ def _movable_services(view: ClusterView, trigger: Trigger) -> Iterator[MovableSe
         movable = {at: found for at in places if (found := tasks.movable(nodes.ids[at]))}
         if movable:
             group = view.group_of(service.id, int(own.sum()))
-            room = np.where(nodes.ready & ~nodes.suspect, view.capacity(group), 0).astype(np.int64)
+            room = np.where(nodes.ready & ~nodes.on_hold, view.capacity(group), 0).astype(np.int64)
             yield MovableService(service, group, movable, room)

@@ -114,7 +114,7 @@ class RoomProblem:
             room = np.where(fixed_refusals(self._view, group), 0, self._counts[row]).astype(np.int64)
             staying = nodes.tasks_of(group.service).astype(np.int64)
             if moving:
-                room[nodes.suspect] = 0
+                room[nodes.on_hold] = 0
                 staying -= self._here[row]
             if group.max_replicas:
                 room = np.minimum(room, np.maximum(group.max_replicas - staying, 0))

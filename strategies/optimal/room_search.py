@@ -228,7 +228,7 @@ class RoomSearch:
                 others = waiting.moved | {move.task for move in moves} | {each.id for each in leaving}
                 next_task = WaitingTask(branch, own, others, closed, depth - 1)
                 further = self._clear_best(next_task, spare) if depth and spare else None
-                if further is None or branch.nodes.suspect[further.place]:
+                if further is None or branch.nodes.on_hold[further.place]:
                     return None
                 moves, branch, target = (*moves, *further.moves), further.branch, further.place
             reason = room_reason(branch.nodes.hostnames[place], group.service_name)

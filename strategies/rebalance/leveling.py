@@ -473,15 +473,15 @@ class ServicePlan:
         for refusal in refusals:
             (short if refusal.plugin in ROOM_FILTERS else unsuitable)[refusal.mask] = True
         room = max_tasks(final, self.group, self.tiers)
-        suited = nodes.ready & ((self.numbers > 0) | (room > 0) | ((short | nodes.suspect) & ~unsuitable))
+        suited = nodes.ready & ((self.numbers > 0) | (room > 0) | ((short | nodes.on_hold) & ~unsuitable))
         if self._skew_over(suited).widest_gap(self.numbers) <= 1:
             return ""
         full = suited & (self.numbers >= room) & (self.numbers < self.numbers[suited].max())
         texts = [text for text in (shortage(refusal, full, nodes) for refusal in refusals) if text]
-        suspects = np.flatnonzero(full & nodes.suspect).tolist()
-        if suspects:
-            were = "was" if len(suspects) == 1 else "were"
-            texts.append(f"{format_names(nodes.hostnames[at] for at in suspects)} {were} lost several times lately")
+        held = np.flatnonzero(full & nodes.on_hold).tolist()
+        if held:
+            were = "was" if len(held) == 1 else "were"
+            texts.append(f"{format_names(nodes.hostnames[at] for at in held)} {were} lost several times lately")
         if self.tasks.pending:
             texts.append(f"{format_count(self.tasks.pending, 'task')} without a node yet")
         if not texts and self._least_gain:
@@ -494,12 +494,12 @@ class ServicePlan:
 
 
 def capacity_for(branch: ClusterView, group: Group, tiers: Ints) -> Ints:
-    """Return how many more tasks of the group each node accepts by moves; 0 for suspect and unavailable nodes.
+    """Return how many more tasks of the group each node accepts by moves; 0 for flapping and unavailable nodes.
 
     A worse choice accepts none while a better one has room for a single task.
     """
     nodes = branch.nodes
-    room = np.where(nodes.ready & ~nodes.suspect, branch.capacity(group), 0)
+    room = np.where(nodes.ready & ~nodes.on_hold, branch.capacity(group), 0)
     if tiers.any():
         room = np.where(branch.capacity(branch.group_of(group.service)) > 0, room, 0)
     return room

@@ -282,7 +282,7 @@ class _BalancePlan:
     def _open(self) -> Flags:
         """Nodes that accept tasks of a replicated service if they have room, whether or not its tasks may move."""
         view = self._view
-        usable = view.nodes.ready & ~view.nodes.suspect
+        usable = view.nodes.ready & ~view.nodes.on_hold
         found: Flags = np.zeros(len(usable), np.bool_)
         for service in view.services.values():
             if (found == usable).all():
@@ -432,7 +432,7 @@ def _wanted_moves(plan: ServicePlan, branch: ClusterView) -> Iterator[tuple[int,
         return
     held = plan.numbers
     full = capacity_for(branch, plan.group, plan.tiers) == 0
-    targets = np.flatnonzero(plan.suited & ~branch.nodes.suspect & full)
+    targets = np.flatnonzero(plan.suited & ~branch.nodes.on_hold & full)
     targets = targets[np.argsort(held[targets], kind="stable")][:FEW]
     sources = [at for at in np.argsort(-held, kind="stable").tolist() if held[at] and plan.may_leave(at, int(held[at]))]
     for source in sources[:FEW]:

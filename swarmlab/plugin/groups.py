@@ -54,7 +54,8 @@ class Group(api.Value, frozen=True, kw_only=True):
     host_ports: tuple[tuple[str, int], ...] = ()
     #: (type, name) pairs of drivers that the node needs: ("Network", "weave").
     drivers: tuple[tuple[str, str], ...] = ()
-    #: Higher priorities are placed first.
+    #: Higher priorities are placed first. It is the label `swarmlab.priority` of the service, or the priority of the
+    #: job of tasks without a service; 0 if there is none.
     priority: int = 0
     #: Name of the job of the tasks; empty if they have none. The groups of a job are placed whole or not at all.
     job: str = ""

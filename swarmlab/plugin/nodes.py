@@ -160,7 +160,18 @@ class NodeTable(ABC):
     @property
     @abstractmethod
     def suspect(self) -> Flags:
-        """The node was lost three times or more within the last ten minutes."""
+        """The node was lost three times or more within the last ten minutes, as far as the present leader has seen.
+
+        In `rebalance`, it is the older name of `on_hold` instead.
+        """
+
+    @property
+    def on_hold(self) -> Flags:
+        """The rebalancer refuses moves to the node because it is flapping. Only moves are held: False in placement.
+
+        A node is flapping from its third loss within five minutes until it has been ready for the setting `stable`.
+        """
+        return np.zeros(len(self), np.bool_)
 
     @abstractmethod
     def tasks_of(self, service: api.ServiceId) -> Counts:

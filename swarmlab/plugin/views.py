@@ -116,7 +116,7 @@ class ClusterView(RenamedMembers, ABC):
     def movable_tasks(self, service: api.ServiceId, trigger: Trigger) -> tuple[TaskView, ...]:
         """Return the tasks of the service that may move now, the newest first; see `move_rules` for the reasons.
 
-        Nodes take moves if they are `ready` and not `suspect`. Provisional.
+        Nodes take moves if they are `ready` and not `on_hold`. Provisional.
         """
         found, rules = self.services[service], self.move_rules
         if rules.check_service(found, trigger):

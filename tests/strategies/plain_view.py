@@ -30,7 +30,7 @@ class PlainNode:
     cpus: int = 10**6
     labels: Mapping[str, str] = field(default_factory=dict)
     ready: bool = True
-    suspect: bool = False
+    on_hold: bool = False
 
 
 @dataclass(frozen=True)
@@ -49,7 +49,7 @@ class PlainService:
 
 class PlainTable(NodeTable):
     #: Set for each table; declared here to replace the abstract properties.
-    ids = hostnames = ready = suspect = tasks = ()
+    ids = hostnames = ready = suspect = on_hold = tasks = ()
     cpu_total = cpu_free = memory_total = memory_free = generic_kinds = ()
 
     def __init__(self, view: "PlainView") -> None:
@@ -58,7 +58,8 @@ class PlainTable(NodeTable):
         self.ids = [NodeId(node.name) for node in self.own]
         self.hostnames = [node.name.upper() for node in self.own]
         self.ready = np.array([node.ready for node in self.own], np.bool_)
-        self.suspect = np.array([node.suspect for node in self.own], np.bool_)
+        self.suspect = np.zeros(len(self.own), np.bool_)
+        self.on_hold = np.array([node.on_hold for node in self.own], np.bool_)
         self.cpu_total = np.array([node.cpus for node in self.own], np.int64)
         self.cpu_free = self.cpu_total - np.array(
             [sum(view.cost(service) * n for service, n in view.booked[node.name].items()) for node in self.own],

@@ -74,7 +74,7 @@ _PLAIN_TYPES = (str, int, float)
 _SHARED = frozenset(
     (
         *("version", "now", "options", "real_time", "services", "ids", "hostnames", "cpu_total", "memory_total"),
-        *("ready", "suspect", "label", "domain", "generic_kinds", "generic_total", "device_families"),
+        *("ready", "suspect", "on_hold", "label", "domain", "generic_kinds", "generic_total", "device_families"),
         *("devices_total", "family_total", "run_times"),
     )
 )

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.moves import STOP_FIRST, TASK_GONE, max_unavailable
+from swarmlab.manager.node_losses import REPEATED_LOSSES, NodeLosses
 from swarmlab.manager.orchestrator.slot_reconciler import blocking_reason
 from swarmlab.manager.orchestrator.slots import ServiceContexts, SlotKey, created_at, tasks_at
 from swarmlab.manager.rebalancer.notes import write_notes, write_shared_note, write_usage_note
 from swarmlab.manager.rebalancer.rules import ExcludedTasks, SlotRules, VettingContext
 from swarmlab.manager.rebalancer.settings import with_settings
 from swarmlab.manager.rebalancer.state import MoveBudget
-from swarmlab.manager.scheduler.node_columns import LOSSES
 from swarmlab.manager.scheduler.scheduler import SchedulerColumns
 from swarmlab.manager.scheduler.view import SchedulerView, to_service_view, to_task_view
 from swarmlab.plugin import (
@@ -190,12 +190,12 @@ def plan_moves(
 
 
 def _strategy_view(context: VettingContext, host: Host, scope: PlanScope, rules: SlotRules) -> SchedulerView:
-    """Return the cluster with what may move: flapping nodes are `suspect`, and `move_rules` has all rules."""
+    """Return the cluster with what may move: flapping nodes are `on_hold`, and `move_rules` has all rules."""
     columns = SchedulerColumns()
     columns.reset(context.snapshot)
-    for node in context.flapping:
-        if node in columns.rows:
-            columns.losses.writable()[columns.rows[node]] = LOSSES
+    columns.on_hold = context.flapping
+    # Strategies that were written before `on_hold` read `suspect` for it.
+    columns.losses = NodeLosses([(context.now, node) for node in context.flapping] * REPEATED_LOSSES)
     # The version of the view is the seed: a plan that was shown is made again when it is requested.
     rng = random.Random(context.snapshot.version)
     view = columns.cluster_view(context.snapshot, context.now, rng, host, scope.services or None)
@@ -338,7 +338,7 @@ class _Vetting:
         for move in waiting:
             room = done.capacity(done.group_of(move.service)) > 0
             target = _index(done, move.to)
-            for third in np.flatnonzero(room & nodes.ready & ~nodes.suspect).tolist():
+            for third in np.flatnonzero(room & nodes.ready & ~nodes.on_hold).tolist():
                 if self._detours == DETOURS or nodes.ids[third] in (move.source, move.to):
                     continue
                 self._detours += 1

@@ -19,6 +19,7 @@ from swarmlab.manager.moves import (
     load_promise,
     promise_id,
 )
+from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES
 from swarmlab.manager.orchestrator.slots import has_stopped
 from swarmlab.manager.rebalancer.oscillation import OscillationDetector
 from swarmlab.manager.rebalancer.plan_execution import MOVED, UNDER_WAY
@@ -28,7 +29,7 @@ from swarmlab.manager.rebalancer.room import MAKE_ROOM, plan_room
 from swarmlab.manager.rebalancer.rules import SlotRules, VettingContext
 from swarmlab.manager.rebalancer.settings import AUTO, PLAN, TRIAL, RebalancerSettings, format_settings
 from swarmlab.manager.rebalancer.state import RESOURCE_ID, RebalancerState, load_state
-from swarmlab.manager.rebalancer.triggers import FLAP_MEMORY, FLAPS, PendingTriggers, RoomQueue, waits_for_room
+from swarmlab.manager.rebalancer.triggers import PendingTriggers, RoomQueue, waits_for_room
 from swarmlab.manager.scheduler.scheduler import fault_records
 from swarmlab.manager.scheduler.view import to_service_view
 from swarmlab.plugin import Host, PluginError, Trigger
@@ -329,8 +330,8 @@ class Rebalancer:
             for node in self.flapping:
                 if node not in flapping:
                     why = (
-                        f"it was lost {FLAPS} times within {format_duration(FLAP_MEMORY)}; no task moves to it until "
-                        f"it has been ready for {format_duration(self.state.settings.stable)}"
+                        f"it was lost {REPEATED_LOSSES} times within {format_duration(FLAPPING_WINDOW)}; no task moves "
+                        f"to it until it has been ready for {format_duration(self.state.settings.stable)}"
                     )
                     yield Record("node-flapping", {"node": node, "reason": why})
             self._save_flapping(flapping)

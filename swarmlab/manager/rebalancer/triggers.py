@@ -3,20 +3,17 @@
 Triggers that come while a plan is pending are merged into one. It has the kind of the strongest and the nodes of all.
 """
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, NodeLosses
 from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.manager.rebalancer.settings import RebalancerSettings
 from swarmlab.manager.scheduler.demand import group_of_service, is_active, occupies_node
 from swarmlab.plugin import Host, Trigger
 from swarmlab.store import Snapshot
-
-#: A node that was lost so many times within this window is flapping. Stops by a user and drains do not count.
-FLAPS = 3
-FLAP_MEMORY = api.Duration(5 * api.MINUTE)
 
 
 class NodeArrivals:
@@ -27,28 +24,28 @@ class NodeArrivals:
 
     Args:
         view: The view at the start of the term.
-        suspects: The flapping nodes at that time.
+        flapping: The flapping nodes at that time.
         settings: `stable` and `return_wait` count.
         now: The start of the term.
     """
 
     def __init__(
-        self, view: Snapshot, suspects: Iterable[api.NodeId], settings: RebalancerSettings, now: api.Instant
+        self, view: Snapshot, flapping: Iterable[api.NodeId], settings: RebalancerSettings, now: api.Instant
     ) -> None:
         #: An operator may change them.
         self.settings = settings
         #: Nodes that were ever schedulable, or existed when the term began.
         self._known = {node.id for node in view.nodes()}
         self._schedulable = {node.id for node in view.nodes() if api.node_takes_tasks(node)}
-        #: {node: when it was lost, oldest first}, within `FLAP_MEMORY`. Of a node that is lost now, the store has the
-        #: time of its last loss.
-        self._losses = {node.id: deque([node.meta.updated_at or now]) for node in view.nodes() if api.is_lost(node)}
+        self.losses = NodeLosses()
+        #: {node that was lost when the term began: since when}. The store has the time of this one earlier loss.
+        self._lost_before = {node.id: node.meta.updated_at or now for node in view.nodes() if api.is_lost(node)}
         #: {node: "join" or "return"}
         self._pending: dict[api.NodeId, str] = {}
         #: {flapping node: when it is released, None while it is away}
         self._flapping: dict[api.NodeId, api.Instant | None] = {
             node: api.after(now, settings.stable) if node in self._schedulable else None
-            for node in suspects
+            for node in flapping
             if node in self._known
         }
         #: {node whose `return_wait` is not over: (when it arrived, "join" or "return")}. The last change of a node
@@ -63,8 +60,8 @@ class NodeArrivals:
         """Track one change of a node."""
         node = change.object
         assert isinstance(node, api.Node)
-        if isinstance(change.old, api.Node) and api.is_loss(change.old, node):
-            self._on_loss(node.id, now)
+        if (lost_at := self.losses.apply_change(change)) is not None:
+            self._on_loss(node.id, lost_at)
         there = change.kind != api.ChangeKind.REMOVED and api.node_takes_tasks(node)
         if there and node.id not in self._schedulable:
             self._on_schedulable(node.id, now)
@@ -75,16 +72,14 @@ class NodeArrivals:
             if node.id in self._flapping:
                 self._flapping[node.id] = None
         if change.kind == api.ChangeKind.REMOVED:
-            for known in (self._losses, self._flapping):
+            for known in (self._lost_before, self._flapping):
                 known.pop(node.id, None)
             self._known.discard(node.id)
 
-    def _on_loss(self, node: api.NodeId, now: api.Instant) -> None:
-        losses = self._losses.setdefault(node, deque())
-        losses.append(now)
-        while losses[0] <= now - FLAP_MEMORY:
-            losses.popleft()
-        if len(losses) >= FLAPS:
+    def _on_loss(self, node: api.NodeId, at: api.Instant) -> None:
+        since = api.Instant(at - FLAPPING_WINDOW)
+        has_earlier_loss = self._lost_before.get(node, since) > since
+        if self.losses.count(node, since) + has_earlier_loss >= REPEATED_LOSSES:
             self._flapping[node] = None
 
     def _on_schedulable(self, node: api.NodeId, now: api.Instant) -> None:
@@ -151,9 +146,9 @@ class PendingTriggers:
     """
 
     def __init__(
-        self, view: Snapshot, suspects: Iterable[api.NodeId], settings: RebalancerSettings, now: api.Instant
+        self, view: Snapshot, flapping: Iterable[api.NodeId], settings: RebalancerSettings, now: api.Instant
     ) -> None:
-        self.arrivals = NodeArrivals(view, suspects, settings, now)
+        self.arrivals = NodeArrivals(view, flapping, settings, now)
         #: {kind: its nodes}, of all triggers except arrivals.
         self._pending: dict[str, set[api.NodeId]] = {}
         #: Tasks started or ended since the last plan, outside of its moves.

@@ -1,7 +1,7 @@
 """Node columns: the nodes and their load as arrays, updated with each commit."""
 
 from collections import Counter, deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import chain
 from operator import sub
 from typing import Any, Generic, NamedTuple, TypeVar
@@ -10,9 +10,10 @@ import numpy as np
 import numpy.typing as npt
 
 from swarmlab import api
-from swarmlab.api import is_loss, node_takes_tasks
+from swarmlab.api import node_takes_tasks
 from swarmlab.manager.constraint import attribute_text, attribute_texts
 from swarmlab.manager.moves import MOVE_FROM
+from swarmlab.manager.node_losses import LossTimes, NodeLosses
 from swarmlab.manager.orchestrator.slots import SlotKey, tasks_at
 from swarmlab.manager.scheduler.demand import (
     GenericSupply,
@@ -79,13 +80,10 @@ class CopyOnWriteCounters(Generic[K]):
             self._writable.discard(key)
 
 
-#: How long failures of tasks and losses of nodes count. Source of the first: SwarmKit `nodeinfo.go`, monitorFailures.
+#: How long failures of tasks count. Source: SwarmKit `nodeinfo.go`, monitorFailures.
 FAILURE_MEMORY = api.Duration(5 * api.MINUTE)
-LOSS_MEMORY = api.Duration(10 * api.MINUTE)
 #: From this number of failures on, a node is the last choice and an event is recorded. Source: SwarmKit, maxFailures.
 FAILURES = 5
-#: From this number of losses on, a node is suspect.
-LOSSES = 3
 #: Most values that one version of the store takes over from the earlier ones; see `NodeColumns.node_cache`.
 MAX_CACHED = 64
 
@@ -182,8 +180,7 @@ class FailureHistory(NamedTuple):
 
     #: (time, service and spec version, node), oldest first.
     failed: tuple[tuple[api.Instant, Kind, api.NodeId], ...] = ()
-    #: (time, node), oldest first.
-    lost: tuple[tuple[api.Instant, api.NodeId], ...] = ()
+    lost: LossTimes = ()
 
 
 class NodeColumns:
@@ -206,11 +203,10 @@ class NodeColumns:
         self._node_rows: NodeRows | None = None
         self.cpu_total, self.memory_total = CopyOnWriteArray(np.int64), CopyOnWriteArray(np.int64)
         self.cpu_used, self.memory_used = CopyOnWriteArray(np.int64), CopyOnWriteArray(np.int64)
-        self.tasks, self.ready, self.losses = (
-            CopyOnWriteArray(np.int32),
-            CopyOnWriteArray(np.bool_),
-            CopyOnWriteArray(np.int32),
-        )
+        self.tasks, self.ready = CopyOnWriteArray(np.int32), CopyOnWriteArray(np.bool_)
+        self.losses = NodeLosses()
+        #: Nodes that are `NodeTable.on_hold`. The rebalancer sets them on the columns of a plan.
+        self.on_hold: Collection[api.NodeId] = ()
         #: {kind: reported units, and free units, by row}
         self.generic_total: dict[str, CopyOnWriteArray] = {}
         self.generic_free: dict[str, CopyOnWriteArray] = {}
@@ -224,7 +220,6 @@ class NodeColumns:
         self.ports: CopyOnWriteCounters[tuple[str, int]] = CopyOnWriteCounters()
         self.failures: CopyOnWriteCounters[Kind] = CopyOnWriteCounters()
         self._failed: deque[tuple[api.Instant, Kind, int]] = deque()
-        self._lost: deque[tuple[api.Instant, int]] = deque()
         #: Slots that may have several live tasks: another task was there when one was created.
         self._shared_slots: set[SlotKey] = set()
 
@@ -326,6 +321,7 @@ class NodeColumns:
         for change in changes:
             node = change.object
             assert isinstance(node, api.Node)
+            self.losses.apply_change(change)
             if change.kind is api.ChangeKind.REMOVED:
                 # Tasks that are still on the node are released with the row; those of this commit are not counted yet.
                 self._count_tasks([task for task in self._tasks_on(view, node.id) if task.id not in added_ids], -1)
@@ -346,7 +342,7 @@ class NodeColumns:
         nodes = {row: node for node, row in self.rows.items()}
         return FailureHistory(
             tuple((at, kind, nodes[row]) for at, kind, row in self._failed),
-            tuple((at, nodes[row]) for at, row in self._lost),
+            self.losses.times,
         )
 
     def restore_failure_history(self, history: FailureHistory) -> None:
@@ -355,19 +351,13 @@ class NodeColumns:
             if node in self.rows:
                 self._failed.append((at, kind, self.rows[node]))
                 self.failures.add(kind, self.rows[node], 1)
-        for at, node in history.lost:
-            if node in self.rows:
-                self._lost.append((at, self.rows[node]))
-                self.losses.writable()[self.rows[node]] += 1
+        self.losses = NodeLosses((at, node) for at, node in history.lost if node in self.rows)
 
     def expire_failures(self, now: api.Instant) -> None:
-        """Remove failures and losses that are too old at `now`."""
+        """Remove failures of tasks that are too old at `now`."""
         while self._failed and self._failed[0][0] < now - FAILURE_MEMORY:
             _, kind, row = self._failed.popleft()
             self.failures.add(kind, row, -1)
-        while self._lost and self._lost[0][0] < now - LOSS_MEMORY:
-            _, row = self._lost.popleft()
-            self.losses.writable()[row] -= 1
 
     # Nodes
 
@@ -421,14 +411,10 @@ class NodeColumns:
             if at == row:
                 self.failures.add(kind, row, -1)
         self._failed = deque(entry for entry in self._failed if entry[2] != row)
-        self._lost = deque(entry for entry in self._lost if entry[1] != row)
 
     def _update_node(self, node: api.Node, old: api.Node | None) -> None:
         """Write the values of `node` that differ from `old`."""
         row = self.rows[node.id]
-        if old is not None and is_loss(old, node):
-            self._lost.append((node.meta.updated_at or api.Instant(0), row))
-            self.losses.writable()[row] += 1
         if old is None or old.description != node.description:
             self._write_rows(row, (node,))
         else:
@@ -475,7 +461,6 @@ class NodeColumns:
             self.memory_used,
             self.tasks,
             self.ready,
-            self.losses,
             *self.generic_total.values(),
             *self.generic_free.values(),
             *self.attributes.values(),

@@ -13,7 +13,7 @@ from swarmlab.api import node_takes_tasks
 from swarmlab.manager.constraint import attribute_texts, canonical_key
 from swarmlab.manager.scheduler.demand import held_units, to_group
 from swarmlab.manager.scheduler.devices import SUM, DeviceChoice, DeviceTable
-from swarmlab.manager.scheduler.node_columns import LOSSES, CategoricalColumn, CopyOnWriteArray, NodeColumns
+from swarmlab.manager.scheduler.node_columns import CategoricalColumn, CopyOnWriteArray, NodeColumns
 from swarmlab.plugin import (
     Counts,
     Flags,
@@ -59,7 +59,8 @@ class BaseColumns:
         self.memory_free: Ints = read_only(self.memory_total - self.ordered(columns.memory_used))
         self.tasks: Counts = self.ordered(columns.tasks)
         self.ready: Flags = self.ordered(columns.ready)
-        self.suspect: Flags = read_only(self.ordered(columns.losses) >= LOSSES)
+        self.suspect = self._to_flags(columns.losses.find_suspects(now))
+        self.on_hold = self._to_flags(columns.on_hold)
         #: Masks and other values that are computed once for all groups; see `cached`.
         self._cache = columns.node_cache()
         totals = columns.generic_total
@@ -82,6 +83,14 @@ class BaseColumns:
         self.zeros: Counts = read_only(np.zeros(self.n, np.int32))
         #: {service: (tasks that a branch has added, its number of tasks by node)}, of the last branch that read them.
         self.tasks_of: dict[api.ServiceId, tuple[AddedTasks, Counts]] = {}
+
+    def _to_flags(self, nodes: Iterable[api.NodeId]) -> Flags:
+        """Return the column that is True for those of the nodes that exist."""
+        flags = np.zeros(self.n, np.bool_)
+        for node in nodes:
+            if node in self.node_rows.index:
+                flags[self.node_rows.index[node]] = True
+        return read_only(flags)
 
     def _uncount(self, tasks: Iterable[api.Task], rows: Mapping[api.NodeId, int]) -> None:
         """Subtract the tasks from the numbers of tasks, not from the used resources."""
@@ -257,6 +266,10 @@ class BranchNodeTable(NodeTable):
     @property
     def suspect(self) -> Flags:
         return self.base.suspect
+
+    @property
+    def on_hold(self) -> Flags:
+        return self.base.on_hold
 
     def tasks_of(self, service: api.ServiceId) -> Counts:
         if not service:

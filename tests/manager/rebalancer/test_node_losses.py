@@ -9,7 +9,7 @@ from rebalancer_harness import RebalancerHarness, all_on_one_node, move, node
 from swarmlab.api import SECOND, Availability, Instant, NodeId, NodeSpec, NodeState, NodeStatus
 from swarmlab.manager.controlapi.nodes import stop_by_user
 from swarmlab.manager.rebalancer.state import load_state
-from swarmlab.plugin import Moves, Trigger
+from swarmlab.plugin import ClusterView, Moves, Trigger
 
 N2 = NodeId("n2")
 
@@ -116,3 +116,38 @@ def test_a_node_that_was_never_lost_is_not_flapping_after_many_joins() -> None:
         harness.state("n2", NodeState.READY)
         harness.drop(harness.view.node(N2))
     assert harness.rebalancer.flapping == ()
+
+
+def _plan_and_read_n2(harness: RebalancerHarness, joining: str) -> tuple[bool, bool]:
+    """Return `suspect` and `on_hold` of n2 in the plan that a joining node triggers."""
+    seen = []
+
+    def read(view: ClusterView) -> Moves:
+        nodes = view.after(Moves()).nodes
+        seen.append((bool(nodes.suspect[1]), bool(nodes.on_hold[1])))
+        return Moves()
+
+    harness.strategy.answers = [read]
+    harness.put(node(joining))
+    harness.wait(2)
+    return seen[0]
+
+
+def test_in_a_plan_a_node_is_on_hold_and_suspect_until_it_is_stable(harness: RebalancerHarness) -> None:
+    for _ in range(3):
+        _lose(harness)
+    assert _plan_and_read_n2(harness, "n3") == (True, True)
+    harness.wait(70)
+    assert _plan_and_read_n2(harness, "n4") == (False, False)
+
+
+def test_the_loss_before_a_new_leader_counts_for_flapping() -> None:
+    harness = RebalancerHarness()
+    harness.put(node("n1"), node("n2"))
+    harness.state("n2", NodeState.DOWN)
+    harness.become_leader()
+    harness.state("n2", NodeState.READY)
+    for _ in range(2):
+        assert harness.rebalancer.flapping == ()
+        _lose(harness)
+    assert harness.rebalancer.flapping == (N2,)

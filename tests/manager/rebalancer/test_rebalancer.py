@@ -415,11 +415,11 @@ def test_cockroach_66818_a_flapping_node_gets_no_moves_until_it_is_stable(harnes
     """A node that restarts 20 times in ten minutes triggers two plans, and a third one after a stable minute."""
     seen: list[list[bool]] = []
 
-    def plan_for_suspects(view: ClusterView) -> Moves:
-        seen.append(view.nodes.suspect.tolist())
-        return Moves(moves=(move("web1"),) if view.nodes.suspect[1] else ())
+    def plan_for_held_nodes(view: ClusterView) -> Moves:
+        seen.append(view.nodes.on_hold.tolist())
+        return Moves(moves=(move("web1"),) if view.nodes.on_hold[1] else ())
 
-    harness.strategy.answers = [plan_for_suspects] * 50
+    harness.strategy.answers = [plan_for_held_nodes] * 50
     for _ in range(20):
         harness.bounce("n2")
         harness.wait(30)

@@ -136,8 +136,8 @@ def test_a_node_that_takes_no_new_tasks_keeps_what_it_has() -> None:
     assert len(moves.moves) == 1
 
 
-def test_a_suspect_node_gets_nothing_and_is_named() -> None:
-    flapping = [PlainNode("n1"), PlainNode("n2", suspect=True)]
+def test_a_flapping_node_gets_nothing_and_is_named() -> None:
+    flapping = [PlainNode("n1"), PlainNode("n2", on_hold=True)]
     moves, _ = rebalanced(cluster(flapping, (web(2), [2, 0])))
     assert moves.moves == ()
     assert why(moves) == "N2 was lost several times lately"
@@ -246,7 +246,7 @@ def test_it_places_tasks_as_spread() -> None:
 
 def test_many_names_are_cut_and_words_have_their_number() -> None:
     """A reason stays one line, however many nodes it is about."""
-    full = [PlainNode("n0"), *(PlainNode(f"n{n}", suspect=True) for n in range(1, 6))]
+    full = [PlainNode("n0"), *(PlainNode(f"n{n}", on_hold=True) for n in range(1, 6))]
     moves, _ = rebalanced(cluster(full, (web(10), [10, 0, 0, 0, 0, 0])))
     assert why(moves) == "N1, N2, N3 and 2 more were lost several times lately"
     assert moves.kept == (UnmovedService(ServiceId("web"), why(moves)),)

@@ -94,8 +94,8 @@ def test_constraints_and_limits_are_kept() -> None:
     assert rebalanced(cluster(disks, *services))[0] == Moves()
 
 
-def test_a_suspect_node_gets_nothing() -> None:
-    nodes = [PlainNode("n1"), PlainNode("n2"), PlainNode("n3", suspect=True)]
+def test_a_flapping_node_gets_nothing() -> None:
+    nodes = [PlainNode("n1"), PlainNode("n2"), PlainNode("n3", on_hold=True)]
     assert rebalanced(cluster(nodes, *twos(6)))[0].moves == ()
 
 
