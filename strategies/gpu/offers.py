@@ -1,11 +1,42 @@
 """Strategy `offers`: a place costs what its room could still have offered to the typical tasks.
 
-All amounts are thousandths of a device. The constants were chosen on openb's lists `default` and `cpu*` and on
-variations of `default`, with other seeds than those of `swarmlab reproduce`.
+**The problem.** Tasks need a share of one device or several whole ones, and also CPU, memory and certain nodes. They
+arrive one at a time and stay where they are placed. A cluster is full long before its devices are: gaps are too small
+for any share, no node has enough idle devices for a wide task, or idle devices have no CPU or memory beside them.
+
+**The idea.** Future tasks are unknown, but resemble the typical ones. So room is worth what typical tasks could still
+fill of it, and a task goes where it destroys the least worth:
+
+    cost = worth of the gap that a share takes - worth of the gap that it leaves      (`price_gaps`)
+         + sum over shapes of price * (offer of the node before - offer after)        (`find_offers`)
+         + STRANDED_WEIGHT * (stranded worth after - stranded worth before)           (`find_stranded`)
+
+| term | meaning |
+|---|---|
+| width, depth | the number of devices of a task, and its thousandths of each; narrow: one device, wide: several |
+| gap | the free thousandths of one device |
+| worth | the part of a gap that the best packing of all typical shares would use (`price_room`) |
+| shape | typical tasks with one width and similar needs of CPU and memory, merged into their mean |
+| offer | the worth that tasks of one shape could fill on one node, until its devices, CPU or memory run out |
+| price | the share of a shape in the demand, times a power of its scarcity: all worth / the sum of its offers |
+
+`TypicalDemand` has the tables that depend only on the typical tasks. `NodeOffers` has those of the nodes.
+
+**Why it works.** The first term packs shares as their best packing does. The second keeps the last node that fits a
+wide or constrained task free for it, since the price rises as the offers shrink. The third sends tasks that need much
+CPU or memory to nodes that can spare it. It is a heuristic without a bound; `swarmlab reproduce openb` measures it.
+
+**Invariants.** Only changed nodes are computed again. The supply is a sum of rounded offers, which floats add exactly,
+so it does not depend on the order of the updates. Costs are rounded before they are compared, so equal nodes tie and
+the lower id wins. Costs only rank nodes: no task stays pending in order to keep room for another.
+
+All amounts are thousandths of a device. The weights, powers and `HORIZON` were chosen on openb's lists `default` and
+`cpu*` and on variations of `default`, with other seeds than those of `swarmlab reproduce`.
 """
 
 from collections.abc import Sequence
 from operator import is_not
+from typing import NamedTuple
 
 import numpy as np
 
@@ -46,6 +77,43 @@ SAMPLED_NODES = 64
 DIGITS, SCORE_STEPS = 2, 10**9
 #: Every amount of room on a device.
 GAPS = np.arange(WHOLE + 1)
+#: A share is worth at least this part of its size: one that is free in the best packing still needs CPU and memory.
+LEAST_WORTH = 0.5
+#: Shapes for each doubling of a need of CPU or memory. Wide tasks fit on few nodes, so their steps are finer.
+NARROW_STEPS, WIDE_STEPS = 1, 4
+#: Width and both steps form one key of 64 bits. A need is below 2**64, so a step is below `WIDE_STEPS` * 64.
+_MOST_WIDTH, _STEP_RANGE = 1 << 20, 256
+#: Slightly more than 1, so that rounding errors do not take a task from a node that it fits exactly.
+ROUNDING_MARGIN = 1 + 1e-12
+#: Smallest divisor. It turns 0 / 0 into 0, for a node without worth and for a gap without takers.
+_TINY = 1e-9
+
+
+class _TaskColumns(NamedTuple):
+    """The typical tasks that use devices; every array has one entry per task."""
+
+    weight: Floats
+    cpu: Floats
+    memory: Floats
+    width: Ints
+    depth: Ints
+    #: Index of its set of constraints.
+    constraint_set: Ints
+
+
+class _ShapeColumns(NamedTuple):
+    """The shapes of the typical tasks; the last axis of every array has one entry per shape."""
+
+    #: Weighted means of its tasks.
+    cpu: Floats
+    memory: Floats
+    worth: Floats
+    width: Floats
+    is_wide: Flags
+    #: [CPU or memory, shape]: the smallest need of its tasks.
+    least: Floats
+    #: [set of constraints, shape]: share of the worth that all typical tasks need.
+    demand: Floats
 
 
 class TypicalDemand:
@@ -58,44 +126,40 @@ class TypicalDemand:
     """
 
     def __init__(self, weights: Weights, constraints: Sequence[tuple[str, ...]], met: Flags) -> None:
-        tasks = sorted(task for task in weights if task.amount) or [TypicalTask(0, WHOLE)]
-        count = np.array([weights.get(task, 1.0) for task in tasks])
-        cpu, memory = np.array([(task.nano_cpus, task.memory_bytes) for task in tasks], np.float64).T
-        width, depth = np.array([split_device_request(task.amount) for task in tasks]).T
-        by_depth = np.bincount(depth, count, WHOLE + 1)
+        tasks = _to_columns(weights, constraints)
+        by_depth = np.bincount(tasks.depth, tasks.weight, WHOLE + 1)
         #: Worth of each amount of room on a device.
         self.worth = price_room({int(share): by_depth[share] for share in np.flatnonzero(by_depth[:WHOLE])})
         #: For each amount of room, how many of the next `HORIZON` tasks would fit.
-        self.takers = HORIZON * np.cumsum(by_depth) / count.sum()
-        # A share that is free in the best packing still needs CPU and memory.
-        price = width * np.maximum(self.worth[depth], depth / 2)
-        shape = _merge(cpu / price, memory / price, width)
-        rows = {each: row for row, each in enumerate(constraints)}
-        total = int(shape.max()) + 1
-        cells = np.array([rows[task.constraints] for task in tasks]) * total + shape
-        demand = np.bincount(cells, count * price / (count * price).sum(), len(rows) * total).reshape(-1, total)
-        least = np.full((2, total), np.inf)
-        np.minimum.at(least[0], shape, cpu)
-        np.minimum.at(least[1], shape, memory)
-        cpu, memory, price, width = (
-            np.bincount(shape, count * column) / np.bincount(shape, count) for column in (cpu, memory, price, width)
-        )
-        narrow, wide = (_find_largest(demand.sum(axis=0) * part, MOST_SHAPES) for part in (width < 1.5, width > 1.5))
-        shapes, sets = np.concatenate([narrow, wide]), _find_largest(demand.sum(axis=1), MOST_CONSTRAINTS)
-        self._narrow = len(narrow)
-        #: [CPU or memory, shape]: the smallest need of its tasks.
-        self._least = least[:, shapes, None]
-        # 1 byte or nano-CPU for tasks that need none, and a little less than the need against rounding errors.
-        self._per_cpu, self._per_memory = ((1 + 1e-12) / np.maximum(need[shapes, None], 1) for need in (cpu, memory))
-        self._price, self._width = price[shapes, None], np.round(width[wide, None])
+        self.takers = HORIZON * np.cumsum(by_depth) / tasks.weight.sum()
+        shapes = _merge_into_shapes(tasks, self.worth, len(constraints))
+        narrow, wide, sets = _choose_most_demanded(shapes)
+        self._store_needs(shapes, narrow, wide)
+        self._store_weights(shapes, narrow, wide, sets)
         #: [set of constraints, node]: 1 if the node meets them.
         self.met = met[sets].astype(np.float64)
         #: The different columns of `met`, and which one each node has.
         self.patterns, self.kinds = find_patterns(met[sets])
+
+    def _store_needs(self, shapes: _ShapeColumns, narrow: Ints, wide: Ints) -> None:
+        """Store what `find_offers` reads: a row for each chosen shape, the narrow ones first."""
+        chosen = np.concatenate([narrow, wide])
+        self._narrow = len(narrow)
+        #: [CPU or memory, shape]: the smallest need of its tasks.
+        self._least = shapes.least[:, chosen, None]
+        #: Tasks that fit into one nano-CPU, and into one byte. Those that need none count as if they needed one.
+        self._per_cpu = ROUNDING_MARGIN / np.maximum(shapes.cpu[chosen, None], 1)
+        self._per_memory = ROUNDING_MARGIN / np.maximum(shapes.memory[chosen, None], 1)
+        self._task_worth, self._width = shapes.worth[chosen, None], np.round(shapes.width[wide, None])
+
+    def _store_weights(self, shapes: _ShapeColumns, narrow: Ints, wide: Ints, sets: Ints) -> None:
+        """Store how much each chosen shape counts."""
+        chosen = np.concatenate([narrow, wide])
         #: [set of constraints, shape]: share of all demand, times the weight of the shape.
-        self.weight = demand[sets][:, shapes] * np.where(width[shapes] > 1.5, WIDE_WEIGHT, NARROW_WEIGHT)
-        usual = demand.sum(axis=0)[narrow]
-        self._usual = usual / usual.sum() if len(narrow) else usual
+        self.weight = shapes.demand[sets][:, chosen] * np.where(shapes.is_wide[chosen], WIDE_WEIGHT, NARROW_WEIGHT)
+        narrow_demand = shapes.demand.sum(axis=0)[narrow]
+        #: Share of each narrow shape in the demand of all narrow ones.
+        self._narrow_mix = narrow_demand / narrow_demand.sum() if len(narrow) else narrow_demand
 
     def find_offers(self, cpu: Ints, memory: Ints, worth: Floats, idle: Ints) -> Floats:
         """Return [shape, node]: what tasks of one shape could fill, on nodes with this free CPU, memory and devices."""
@@ -104,7 +168,7 @@ class TypicalDemand:
         offers: Floats = self._per_cpu * cpus
         np.minimum(offers, self._per_memory * size, out=offers)
         offers *= (cpus >= self._least[0]) & (size >= self._least[1])
-        offers *= self._price
+        offers *= self._task_worth
         narrow, wide = offers[: self._narrow], offers[self._narrow :]
         np.minimum(narrow, worth, out=narrow)
         np.minimum(wide, np.floor(whole / self._width) * (WHOLE * self._width), out=wide)
@@ -112,19 +176,58 @@ class TypicalDemand:
 
     def find_stranded(self, offers: Floats, worth: Floats) -> Floats:
         """Return the stranded worth of each node. It is near 0 until most tasks lack CPU or memory there."""
-        lacking = self._usual.sum() - self._usual @ offers[: self._narrow] / np.maximum(worth, 1e-9)
+        lacking = self._narrow_mix.sum() - self._narrow_mix @ offers[: self._narrow] / np.maximum(worth, _TINY)
+        # The eighth power: if half of the worth cannot be filled, 0.4 % counts as stranded; if nine tenths, 43 %.
         stranded: Floats = worth * np.square(np.square(np.square(lacking)))
         return stranded
 
 
-def _merge(cpu: Floats, memory: Floats, width: Ints) -> Ints:
-    """Return the shape of each task, from its needs for a thousandth of a device.
+def _to_columns(weights: Weights, constraints: Sequence[tuple[str, ...]]) -> _TaskColumns:
+    """Return the typical tasks that use devices. If there is none, one that needs a whole device stands in."""
+    tasks = sorted(task for task in weights if task.amount) or [TypicalTask(0, WHOLE)]
+    cpu, memory = np.array([(task.nano_cpus, task.memory_bytes) for task in tasks], np.float64).T
+    width, depth = np.array([split_device_request(task.amount) for task in tasks]).T
+    rows = {each: row for row, each in enumerate(constraints)}
+    sets = np.array([rows[task.constraints] for task in tasks])
+    return _TaskColumns(np.array([weights.get(task, 1.0) for task in tasks]), cpu, memory, width, depth, sets)
 
-    Tasks with one device have one shape within a factor of 2. Wider ones fit on few nodes, so their steps are finer.
-    """
-    steps = np.where(width > 1, 4, 1)
+
+def _merge_into_shapes(tasks: _TaskColumns, gap_worth: Floats, set_count: int) -> _ShapeColumns:
+    """Return the shapes of the tasks. `gap_worth`: the worth of each amount of room on a device."""
+    worth = tasks.width * np.maximum(gap_worth[tasks.depth], tasks.depth * LEAST_WORTH)
+    shape = _number_shapes(tasks.cpu / worth, tasks.memory / worth, tasks.width)
+    shape_count = int(shape.max()) + 1
+    part = tasks.weight * worth / (tasks.weight * worth).sum()
+    cells = tasks.constraint_set * shape_count + shape
+    demand = np.bincount(cells, part, set_count * shape_count).astype(np.float64).reshape(set_count, shape_count)
+    least = np.full((2, shape_count), np.inf)
+    np.minimum.at(least[0], shape, tasks.cpu)
+    np.minimum.at(least[1], shape, tasks.memory)
+
+    def mean(column: Floats | Ints) -> Floats:
+        return np.bincount(shape, tasks.weight * column) / np.bincount(shape, tasks.weight)
+
+    width = mean(tasks.width)
+    is_wide = np.round(width) > 1
+    return _ShapeColumns(mean(tasks.cpu), mean(tasks.memory), mean(worth), width, is_wide, least, demand)
+
+
+def _number_shapes(cpu: Floats, memory: Floats, width: Ints) -> Ints:
+    """Return the number of each task's shape, from its width and its needs for a thousandth of worth."""
+    steps = np.where(width > 1, WIDE_STEPS, NARROW_STEPS)
     cpu_step, memory_step = ((steps * np.log2(1 + need)).astype(np.int64) for need in (cpu, memory))
-    return np.unique((np.minimum(width, 1 << 20) * 256 + cpu_step) * 256 + memory_step, return_inverse=True)[1]
+    keys = (np.minimum(width, _MOST_WIDTH) * _STEP_RANGE + cpu_step) * _STEP_RANGE + memory_step
+    return np.unique(keys, return_inverse=True)[1]
+
+
+def _choose_most_demanded(shapes: _ShapeColumns) -> tuple[Ints, Ints, Ints]:
+    """Return the narrow shapes, the wide shapes and the sets of constraints that have the most demand."""
+    by_shape = shapes.demand.sum(axis=0)
+    return (
+        _find_largest(by_shape * ~shapes.is_wide, MOST_SHAPES),
+        _find_largest(by_shape * shapes.is_wide, MOST_SHAPES),
+        _find_largest(shapes.demand.sum(axis=1), MOST_CONSTRAINTS),
+    )
 
 
 def _find_largest(values: Floats, count: int) -> Ints:
@@ -153,22 +256,26 @@ class NodeOffers:
     def update(self, cpu: Ints, memory: Ints, free: Ints) -> None:
         """Take the free amounts of all nodes; those of devices are between 0 and 1000."""
         changed = ((cpu != self._cpu) | (memory != self._memory) | (free != self.free).any(axis=0)).nonzero()[0]
-        now = free[:, changed]
-        self._gaps += np.bincount(now.ravel(), minlength=WHOLE + 1)
+        gaps = free[:, changed]
+        self._gaps += np.bincount(gaps.ravel(), minlength=WHOLE + 1)
         self._gaps -= np.bincount(self.free[:, changed].ravel(), minlength=WHOLE + 1)
         self._cpu, self._memory, self.free = cpu, memory, free
-        worth = self._worth[changed] = self.demand.worth[now].sum(axis=0)
-        idle = self._idle[changed] = (now == WHOLE).sum(axis=0)
+        worth = self._worth[changed] = self.demand.worth[gaps].sum(axis=0)
+        idle = self._idle[changed] = (gaps == WHOLE).sum(axis=0)
         offers = self.demand.find_offers(cpu[changed], memory[changed], worth, idle)
         self._supply += self.demand.met[:, changed] @ (offers.round() - self._offers[:, changed].round()).T
         self._offers[:, changed] = offers
         self._stranded[changed] = self.demand.find_stranded(offers, worth)
         self._class[changed] = changed
-        if 2 * len(changed) > len(cpu):
-            keys = np.vstack([cpu, memory, self.demand.kinds, free])
-            order = np.lexsort(keys)
-            differs = np.diff(keys[:, order], prepend=-1).any(axis=0)
-            self._class[order] = len(cpu) + differs.cumsum()
+        if 2 * len(changed) > len(cpu):  # A sort of all nodes pays only if most of them were computed anyway.
+            self._classify_nodes()
+
+    def _classify_nodes(self) -> None:
+        """Give equal nodes one class. These numbers lie above the indices, which are the classes of changed nodes."""
+        keys = np.vstack([self._cpu, self._memory, self.demand.kinds, self.free])
+        order = np.lexsort(keys)
+        differs = np.diff(keys[:, order], prepend=-1).any(axis=0)
+        self._class[order] = len(self._cpu) + differs.cumsum()
 
     def price_gaps(self, share: int) -> Floats:
         """Return the cost of a share on a device with each amount of room; infinite if it does not fit.
@@ -177,7 +284,7 @@ class NodeOffers:
         many equal ones wait for the same tasks.
         """
         worth, takers = self.demand.worth, self.demand.takers
-        taken = worth * takers / np.maximum(takers + self._gaps, 1e-9)
+        taken = worth * takers / np.maximum(takers + self._gaps, _TINY)
         taken[WHOLE] = WHOLE
         left = worth * takers / (takers + self._gaps + 1)
         cost = np.full(WHOLE + 1, np.inf)
@@ -194,12 +301,8 @@ class NodeOffers:
             nodes, same = self._choose_distinct(fitting)
             cost, worth, idle = np.zeros(len(nodes)), self._worth[nodes] - width * WHOLE, self._idle[nodes] - width
         else:
-            # One minimum finds the cheapest device of each node, and of equal ones the tightest.
             costs = self.price_gaps(depth)
-            order = np.append(np.argsort(costs, kind="stable"), 0)
-            rank = np.empty(WHOLE + 1, np.int64)
-            rank[order[:-1]] = GAPS
-            gap = order[rank[self.free].min(axis=0, initial=WHOLE + 1)]
+            gap = self._find_cheapest_gaps(costs)
             fitting = (fits & (gap >= depth)).nonzero()[0]
             nodes, same = self._choose_distinct(fitting)
             gap = gap[nodes]
@@ -213,6 +316,15 @@ class NodeOffers:
         price = (demand.weight * scarcity**SCARCITY_POWER).T @ demand.patterns
         cost += np.einsum("ij,ij->j", price.take(demand.kinds[nodes], 1), self._offers.take(nodes, 1) - after)
         return fitting, cost.round(DIGITS)[same]
+
+    def _find_cheapest_gaps(self, costs: Floats) -> Ints:
+        """Return the cheapest gap of each node, and of equal ones the tightest; 0 if the cluster has no devices."""
+        # With the rank of each gap by cost, one minimum does this for all nodes.
+        order = np.append(np.argsort(costs, kind="stable"), 0)
+        rank = np.empty(WHOLE + 1, np.int64)
+        rank[order[:-1]] = GAPS
+        gaps: Ints = order[rank[self.free].min(axis=0, initial=WHOLE + 1)]
+        return gaps
 
     def _choose_distinct(self, nodes: Ints) -> tuple[Ints, Ints]:
         """Return one of the nodes for each class, and for each node the place of its class among them."""
@@ -282,11 +394,11 @@ class OffersStrategy(TypicalTaskStrategy):
             for task in view.tasks_on(nodes.ids[node], ServiceId(""))
             if task.active
         ]
-        found = dict(weights)
+        with_others = dict(weights)
         for wanted in sample:
             task = SizedTask(wanted.nano_cpus, wanted.devices.get(self._family, 0), (), wanted.memory_bytes)
-            found[task] = found.get(task, 0.0) + others / len(sample)
-        return found
+            with_others[task] = with_others.get(task, 0.0) + others / len(sample)
+        return with_others
 
     def _on_typical(self, weights: Weights, constraints: Sequence[tuple[str, ...]], met: Flags) -> None:
         self._offers, self._columns = NodeOffers(TypicalDemand(weights, constraints, met), len(self._offers.free)), ()
