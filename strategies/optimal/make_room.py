@@ -7,7 +7,7 @@ import numpy as np
 
 from swarmlab.plugin import SECOND, ClusterView, Duration, Group, Move, Moves, Trigger, UnmovedService
 
-from ..rebalance.leveling import format_count, format_names, shortage
+from ..rebalance.refusal_texts import format_count, format_names, shortage
 from ..rebalance.strategy import constrained_services
 from ..score_columns import resource_columns
 from ..spread import Spread

@@ -1,17 +1,30 @@
-"""Balanced numbers of tasks per node with the fewest moves, computed on arrays.
+"""Levels the tasks of one service over the nodes, with the fewest moves.
 
-The numbers are those that spreading produces: as level as the nodes' room allows, first over a tree of domains if the
-service has spread preferences. The total fixes almost all of them; the only choice is which of several equal nodes gets
-one task more. A node that already has that task saves a move. So the minimum number of moves is the sum of the tasks
-above each node's number, minimised over this choice. For nodes, counting gives the exact minimum. For domains, the
-costs of one task more and one task less are compared; this is exact because the choice for one domain does not change
-the cost of another.
+**The problem.** After a node has joined or returned, a service is uneven. Placing all its tasks again would level it,
+but each move restarts a task. Nodes also have limited room, some tasks must not move, and services compete for room.
+
+**The idea.** The tasks of a service are equal, so a plan is only the number of tasks that each node ends with.
+`ServicePlan` finds these numbers first, and names tasks last:
+
+1. Each node gets bounds. `high` is its tasks plus those that it has room for; `low` is its tasks that must stay.
+2. `level_counts` returns the most level numbers within the bounds that need the fewest moves.
+3. `balancing_steps` turns the difference into steps from the fullest node to the emptiest. The plan ends before the
+   first step that lowers the excess (`ServiceSkew`) by too little to be worth a move.
+4. Each step takes the newest task that may leave its source.
+
+**Why it is correct.** To know `low` exactly, the rules for moves would have to check every task. So `low` begins at 0
+on ready nodes, and only the nodes that would lose tasks are checked. If one has too few that may leave, its `low`
+rises and steps 2 and 3 run again. Then that node cannot fail again, so the loop ends; and the last numbers respect all
+true bounds, although they were computed from fewer.
+
+**Invariants.** The numbers are always computed from those at the start, however often `update` runs with the room that
+other services have freed. So each node only gives or only takes tasks of the service, and no task moves twice. A node
+that is not ready or is flapping takes none. Ranked choices of nodes (tiers) are levelled separately: no task changes
+its tier here.
 """
 
-import heapq
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
-from typing import NamedTuple
 
 import numpy as np
 
@@ -23,124 +36,17 @@ from swarmlab.plugin import (
     Ints,
     NodeId,
     NodeTable,
-    Refusals,
     ServiceView,
     TaskView,
-    level,
     spread_keys,
 )
 
+from .level_counts import ServiceDistribution, balancing_steps, level_counts, moves_between
+from .refusal_texts import format_count, format_names, shortage
+from .skew import ServiceSkew, codes_of_pairs
+
 #: Filters that refuse a node for lack of room, or refuse moves to it for a time.
 ROOM_FILTERS = frozenset({"resources", "host-ports", "max-replicas", "moves"})
-#: {unit of refusals: (divisor, unit in messages)}
-UNITS = {"nano-CPUs": (10**9, "CPUs"), "bytes": (2**20, "MiB")}
-
-
-class ServiceDistribution(NamedTuple):
-    """Tasks of one service; every array has one entry per node."""
-
-    have: Ints
-    #: Minimum number of tasks: those that cannot move, which on excluded nodes are all.
-    low: Ints
-    #: Maximum number of tasks, >= `have`.
-    high: Ints
-    #: Tasks of all other services. The node with fewer of them wins a tie.
-    others: Ints
-    #: Codes of the domains to spread over, outermost first.
-    levels: tuple[Counts, ...] = ()
-
-
-def level_counts(tasks: ServiceDistribution, further: int = 0) -> Ints:
-    """Return the balanced number of tasks for each node, with the fewest moves.
-
-    The sum is that of `have` plus `further` tasks, as far as these have room. `further` are pending tasks of the
-    service: they will go to the lowest nodes, so no running task need move there.
-    """
-    if not len(tasks.have):
-        return tasks.have
-    total = min(int(tasks.have.sum()) + further, int(tasks.high.sum()))
-    return _solve(tasks, np.arange(len(tasks.have)), total, 0).numbers
-
-
-def moves_between(have: Ints, numbers: Ints) -> int:
-    """Return how many tasks must leave their node to get from `have` to `numbers`."""
-    return int(np.maximum(have - numbers, 0).sum())
-
-
-class _Solution(NamedTuple):
-    numbers: Ints
-    moves: int
-
-
-def _solve(tasks: ServiceDistribution, nodes: Ints, total: int, depth: int) -> _Solution:
-    """Return the best numbers for `nodes` with `total` tasks, within `low` and `high`."""
-    if len(nodes) == 1:
-        return _Solution(np.array([total]), max(0, int(tasks.have[nodes[0]]) - total))
-    while depth < len(tasks.levels):
-        codes = tasks.levels[depth][nodes]
-        if (codes != codes[0]).any():
-            return _solve_domains(tasks, nodes, codes, total, depth)
-        depth += 1
-    have, low, high = tasks.have[nodes], tasks.low[nodes], tasks.high[nodes]
-    numbers, top, open_ = _levels(low, high, total)
-    order = np.lexsort((nodes, -have, tasks.others[nodes], have < top))
-    numbers = _with_remainder(numbers, top, open_, order)
-    return _Solution(numbers, moves_between(have, numbers))
-
-
-def _solve_domains(tasks: ServiceDistribution, nodes: Ints, codes: Counts, total: int, depth: int) -> _Solution:
-    order = np.argsort(codes, kind="stable")
-    domains = np.split(nodes[order], np.flatnonzero(np.diff(codes[order])) + 1)
-    low = np.array([tasks.low[domain].sum() for domain in domains])
-    high = np.array([tasks.high[domain].sum() for domain in domains])
-    others = np.array([tasks.others[domain].sum() for domain in domains])
-    numbers, top, open_ = _levels(low, high, total)
-    saved = np.zeros(len(domains), np.int64)
-    solutions: dict[tuple[int, int], _Solution] = {}
-    for at in np.flatnonzero(open_).tolist():
-        for number in (top - 1, top):
-            solutions[at, number] = _solve(tasks, domains[at], number, depth + 1)
-        saved[at] = solutions[at, top - 1].moves - solutions[at, top].moves
-    order = np.lexsort((np.arange(len(domains)), others, -saved))
-    numbers = _with_remainder(numbers, top, open_, order)
-    result = np.zeros(len(nodes), np.int64)
-    moves = 0
-    for at, domain in enumerate(domains):
-        number = int(numbers[at])
-        solution = solutions.get((at, number)) or _solve(tasks, domain, number, depth + 1)
-        result[np.searchsorted(nodes, domain)] = solution.numbers
-        moves += solution.moves
-    return _Solution(result, moves)
-
-
-def _levels(low: Ints, high: Ints, total: int) -> tuple[Ints, int, Flags]:
-    """Return the most level numbers within `low` and `high`. The first nodes get the remainder.
-
-    Returns:
-        The numbers; the highest level that any was raised to; and the entries that may be at that level or one below.
-    """
-    numbers = low + level(low, high - low, total - int(low.sum()), np.zeros(len(low), np.int64))
-    raised = numbers[numbers > low]
-    top = int(raised.max()) if len(raised) else 0
-    open_ = (low < top) & (high >= top) & (numbers >= top - 1)
-    return numbers, top, open_
-
-
-def _with_remainder(numbers: Ints, top: int, open_: Flags, order: Ints) -> Ints:
-    """Return the numbers with the open entries at the top level chosen in `order`."""
-    count = int((numbers[open_] == top).sum())
-    chosen = order[open_[order]]
-    numbers = numbers.copy()
-    numbers[chosen[:count]] = top
-    numbers[chosen[count:]] = top - 1
-    return numbers
-
-
-def codes_of_pairs(parents: Ints, codes: Counts) -> Ints:
-    """Return a code for each pair of parent and code, in ascending order of the pairs."""
-    pairs = parents * (int(codes.max(initial=0)) + 1) + codes
-    found: Ints = np.unique(pairs, return_inverse=True)[1].astype(np.int64)
-    return found
 
 
 def spread_branches(group: Group, nodes: NodeTable) -> Iterator[Ints]:
@@ -149,104 +55,6 @@ def spread_branches(group: Group, nodes: NodeTable) -> Iterator[Ints]:
     for key in spread_keys(group.preferences):
         parents = codes_of_pairs(parents, nodes.domain(key)[0])
         yield parents
-
-
-class TreeLevel(NamedTuple):
-    """One level of the tree."""
-
-    #: Child that each node belongs to, and the parent of that child.
-    child: Ints
-    parent: Ints
-    #: Parent of each child.
-    above: Ints
-    #: Whether the child has a usable node.
-    counts: Flags
-    #: Number of children with usable nodes, for each parent.
-    size: Ints
-
-
-class ServiceSkew:
-    """Skew of one service.
-
-    Args:
-        usable: Nodes that count. The tasks of other nodes count only in a domain that has a usable node.
-        levels: Codes of the domains to spread over, outermost first.
-        tiers: Codes of sets of nodes that are levelled separately.
-    """
-
-    def __init__(self, usable: Flags, levels: Sequence[Counts], tiers: Ints | None = None) -> None:
-        n = len(usable)
-        parents: Ints = np.zeros(n, np.int64) if tiers is None else np.unique(tiers, return_inverse=True)[1]
-        self._levels: list[TreeLevel] = []
-        for codes in levels:
-            children = codes_of_pairs(parents, codes)
-            self._levels.append(_siblings(children, parents, usable))
-            parents = children
-        self._levels.append(_siblings(np.arange(n, dtype=np.int64), parents, usable))
-
-    def excess(self, numbers: Ints) -> int:
-        """Return the excess of `numbers`, one for each node; 0 if they are each."""
-        total = 0
-        for each in self._levels:
-            held = _held(each, numbers)
-            sums = np.bincount(each.above, held, len(each.size)).astype(np.int64)
-            floor, more = np.divmod(sums, np.maximum(each.size, 1))
-            least = each.size * floor * floor + more * (2 * floor + 1)
-            total += int((held * held).sum() - least.sum())
-        return total
-
-    def widest_gap(self, numbers: Ints) -> int:
-        """Return the largest difference between two siblings: domains, or nodes of one domain."""
-        widest = 0
-        for each in self._levels:
-            held, above = _held(each, numbers)[each.counts], each.above[each.counts]
-            most = np.zeros(len(each.size), np.int64)
-            np.maximum.at(most, above, held)
-            least = most.copy()
-            np.minimum.at(least, above, held)
-            widest = max(widest, int((most - least).max(initial=0)))
-        return widest
-
-    def changes(self, numbers: Ints, source: int) -> tuple[Ints, Flags]:
-        """Return the change of the excess if a task moves from `source` to each node, and if no level gets worse."""
-        total = np.zeros(len(numbers), np.int64)
-        not_worse = np.ones(len(numbers), np.bool_)
-        for each in self._levels:
-            held = _held(each, numbers)
-            sums = np.bincount(each.above, held, len(each.size)).astype(np.int64)
-            size = np.maximum(each.size, 1)
-            child, parent = int(each.child[source]), int(each.parent[source])
-            # Change of the child's square, minus the change of the least possible sum for the parent's new total.
-            leaving = 2 * int((sums[parent] - 1) // size[parent]) - 2 * int(held[child]) + 2
-            entering = 2 * held[each.child] - 2 * (sums[each.parent] // size[each.parent])
-            change = np.where(each.counts[each.child], entering, 0)
-            if each.counts[child]:
-                change += leaving
-                same = (each.parent == parent) & each.counts[each.child]
-                change[same] = 2 * (held[each.child[same]] - held[child] + 1)
-            change[each.child == child] = 0
-            total += change
-            not_worse &= change <= 0
-        return total, not_worse
-
-    def change(self, numbers: Ints, source: int, target: int) -> int:
-        """Return the change of the excess if a task moves from `source` to `target`."""
-        return int(self.changes(numbers, source)[0][target])
-
-
-def _siblings(child: Ints, parent: Ints, usable: Flags) -> TreeLevel:
-    counts = np.zeros(int(child.max(initial=-1)) + 1, np.bool_)
-    counts[child[usable]] = True
-    above = np.zeros(len(counts), np.int64)
-    above[child] = parent
-    size = np.bincount(above[counts], minlength=int(parent.max(initial=-1)) + 1).astype(np.int64)
-    return TreeLevel(child, parent, above, counts, size)
-
-
-def _held(level: TreeLevel, numbers: Ints) -> Ints:
-    """Return the tasks of each child with a usable node, 0 for the others."""
-    held = np.bincount(level.child, numbers, len(level.counts)).astype(np.int64)
-    return np.where(level.counts, held, 0)
 
 
 class ServiceTasks:
@@ -273,12 +81,12 @@ class ServiceTasks:
 
     def movable(self, node: NodeId) -> list[TaskView]:
         """Return the tasks that may leave the node, the newest first: they lose least."""
-        found = self._movable.get(node)
-        if found is None:
+        movable_tasks = self._movable.get(node)
+        if movable_tasks is None:
             here = self._view.tasks_on(node, self._service.id)
             tasks = (task for task in here if task.active and not self._check(task))
-            found = self._movable[node] = sorted(tasks, key=lambda task: (task.age, task.id))
-        return found
+            movable_tasks = self._movable[node] = sorted(tasks, key=lambda task: (task.age, task.id))
+        return movable_tasks
 
     def why_staying(self, nodes: Iterable[NodeId]) -> str:
         """Return why the first task on these nodes that may not move stays; empty if there is none."""
@@ -396,6 +204,7 @@ class ServicePlan:
     def change(self, numbers: Ints, source: int, target: int) -> int:
         """Return the change of the excess if a task moves from `source` to `target`."""
         if self.is_flat and self.suited[source] and self.suited[target]:
+            # (t + 1)² + (s - 1)² - t² - s², without the tree.
             return 2 * int(numbers[target] - numbers[source] + 1)
         return self.skew.change(numbers, source, target)
 
@@ -414,12 +223,12 @@ class ServicePlan:
         low, ids = distribution.low, self._state.nodes.ids
         while True:
             numbers = self._drop_low_gains(self.start, self._solve(distribution))
-            fixed = False
+            has_raised_low = False
             for at in np.flatnonzero(numbers < self.start).tolist():
                 staying = int(self.start[at]) - len(self.tasks.movable(ids[at]))
                 if staying > numbers[at]:
-                    low[at], fixed = staying, True
-            if not fixed:
+                    low[at], has_raised_low = staying, True
+            if not has_raised_low:
                 return numbers
 
     def _solve(self, distribution: ServiceDistribution) -> Ints:
@@ -456,11 +265,11 @@ class ServicePlan:
     def _match_steps(self, have: Ints, numbers: Ints) -> list[tuple[int, int]]:
         if not self.tiers.any():
             return balancing_steps(have, numbers)
-        found = []
+        steps = []
         for tier in np.unique(self.tiers).tolist():
             inside = self.tiers == tier
-            found += balancing_steps(np.where(inside, have, 0), np.where(inside, numbers, 0))
-        return found
+            steps += balancing_steps(np.where(inside, have, 0), np.where(inside, numbers, 0))
+        return steps
 
     def reason(self, final: ClusterView) -> str:
         """Return why the service is not balanced in `final`, after all moves; empty if it is balanced."""
@@ -517,51 +326,3 @@ def unsuitable_nodes(view: ClusterView, group: Group) -> Flags:
         if refusal.plugin not in ROOM_FILTERS:
             mask |= refusal.mask
     return mask
-
-
-def balancing_steps(have: Ints, numbers: Ints) -> list[tuple[int, int]]:
-    """Return steps of one task from the fullest node above its number to the emptiest below; lower indices win ties."""
-    sources = [(-int(have[at]), at) for at in np.flatnonzero(have > numbers).tolist()]
-    targets = [(int(have[at]), at) for at in np.flatnonzero(have < numbers).tolist()]
-    heapq.heapify(sources)
-    heapq.heapify(targets)
-    steps = []
-    while sources and targets:
-        most, source = sources[0]
-        least, target = targets[0]
-        steps.append((source, target))
-        if -most - 1 > numbers[source]:
-            heapq.heapreplace(sources, (most + 1, source))
-        else:
-            heapq.heappop(sources)
-        if least + 1 < numbers[target]:
-            heapq.heapreplace(targets, (least + 1, target))
-        else:
-            heapq.heappop(targets)
-    return steps
-
-
-def shortage(refusal: Refusals, among: Flags, nodes: NodeTable) -> str:
-    """Return why nodes `among` accept no more tasks, with the first one as an example; empty if none is refused."""
-    refused = np.flatnonzero(refusal.mask & among)
-    if not len(refused):
-        return ""
-    text = f"{refusal.reason} on {format_count(len(refused), 'node')}"
-    if refusal.need is None or refusal.have is None:
-        return text
-    at = int(refused[0])
-    have, need = (max(0, int(amounts[at])) for amounts in (refusal.have, refusal.need))
-    divisor, unit = UNITS.get(refusal.unit, (1, refusal.unit))
-    return f"{text} ({nodes.hostnames[at]} has {have / divisor:g} of {need / divisor:g} {unit})"
-
-
-def format_count(count: int, noun: str) -> str:
-    """Return the number with the noun in singular or plural."""
-    return f"{count} {noun}{'' if count == 1 else 's'}"
-
-
-def format_names(names: Iterable[str]) -> str:
-    """Return at most three names, and the number of the others."""
-    every = list(names)
-    more = len(every) - 3
-    return ", ".join(every[:3]) + (f" and {more} more" if more > 0 else "")

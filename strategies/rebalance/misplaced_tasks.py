@@ -24,7 +24,9 @@ from swarmlab.plugin import (
     spread_over,
 )
 
-from .leveling import ServiceTasks, balancing_steps, capacity_for, format_count, shortage
+from .level_counts import balancing_steps
+from .leveling import ServiceTasks, capacity_for
+from .refusal_texts import format_count, shortage
 
 #: Service label that controls whether tasks return to a better ranked choice: `true` or `false`.
 RETURN = "swarmlab.rebalance.return"

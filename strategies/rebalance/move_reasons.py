@@ -4,9 +4,10 @@ from collections.abc import Sequence
 
 from swarmlab.plugin import ClusterView, Floats
 
-from .leveling import ServicePlan, format_count
+from .leveling import ServicePlan
 from .memory_load import MemoryLoad
 from .node_load import total_resources
+from .refusal_texts import format_count
 
 
 class MoveReasons:

@@ -27,11 +27,13 @@ from swarmlab.plugin import (
 )
 
 from ..spread import Spread
-from .leveling import ServicePlan, capacity_for, moves_between, shortage, unsuitable_nodes
+from .level_counts import moves_between
+from .leveling import ServicePlan, capacity_for, unsuitable_nodes
 from .memory_load import MemoryLoad
 from .misplaced_tasks import RestoringPlan, find_returns, find_violations
 from .move_reasons import MoveReasons
 from .node_load import NOTHING, LoadRelief, NodeLoadModel
+from .refusal_texts import shortage
 from .single_replicas import MOST_NODES, MOST_TASKS, EvenSearch, SingleReplica
 
 #: Maximum number of passes over services that make room for each other.

@@ -5,7 +5,8 @@ import random
 
 import numpy as np
 import pytest
-from swarmlab_strategies.rebalance.leveling import ServiceDistribution, ServiceSkew, level_counts, moves_between
+from swarmlab_strategies.rebalance.level_counts import ServiceDistribution, level_counts, moves_between
+from swarmlab_strategies.rebalance.skew import ServiceSkew
 
 from swarmlab.plugin import Ints
 

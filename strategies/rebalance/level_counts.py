@@ -1,0 +1,146 @@
+"""Balanced numbers of tasks per node with the fewest moves, computed on arrays.
+
+The numbers are those that spreading produces: as level as the bounds of the nodes allow, first over a tree of domains
+if the service has spread preferences. Think of water that is poured over the nodes: each one fills up to a common
+level `top`, unless its bounds keep it above or below.
+
+Tasks are whole, so the total fixes all numbers but for one choice: which of the undecided nodes are at `top`, and which
+at `top - 1`. The moves are the tasks above each node's number. So `top` saves one move on a node that has at least that
+many tasks, and none elsewhere; giving it to these nodes first is the exact minimum.
+
+    have      4 4 4 0 0     12 tasks on 5 nodes: top is 3, and two nodes get it
+    numbers   3 3 2 2 2     4 moves; 2 2 2 3 3 is as level, but needs 6
+
+Domains are levelled in the same way, outermost first. Each undecided domain is solved for both `top` and `top - 1`, and
+those that save the most moves get `top`. This is exact, too: the choice for one domain does not change the cost of
+another.
+"""
+
+import heapq
+from typing import NamedTuple
+
+import numpy as np
+
+from swarmlab.plugin import Counts, Flags, Ints, level
+
+
+class ServiceDistribution(NamedTuple):
+    """Tasks of one service; every array has one entry per node."""
+
+    have: Ints
+    #: Minimum number of tasks: those that cannot move, which on excluded nodes are all.
+    low: Ints
+    #: Maximum number of tasks, >= `have`.
+    high: Ints
+    #: Tasks of all other services. The node with fewer of them wins a tie.
+    others: Ints
+    #: Codes of the domains to spread over, outermost first.
+    levels: tuple[Counts, ...] = ()
+
+
+def level_counts(tasks: ServiceDistribution, further: int = 0) -> Ints:
+    """Return the balanced number of tasks for each node, with the fewest moves.
+
+    The sum is that of `have` plus `further` tasks, as far as these have room. `further` are pending tasks of the
+    service: they will go to the lowest nodes, so no running task need move there.
+    """
+    if not len(tasks.have):
+        return tasks.have
+    total = min(int(tasks.have.sum()) + further, int(tasks.high.sum()))
+    return _solve(tasks, np.arange(len(tasks.have)), total, 0).numbers
+
+
+def moves_between(have: Ints, numbers: Ints) -> int:
+    """Return how many tasks must leave their node to get from `have` to `numbers`."""
+    return int(np.maximum(have - numbers, 0).sum())
+
+
+class _Solution(NamedTuple):
+    numbers: Ints
+    moves: int
+
+
+def _solve(tasks: ServiceDistribution, nodes: Ints, total: int, depth: int) -> _Solution:
+    """Return the best numbers for `nodes` with `total` tasks, within `low` and `high`."""
+    if len(nodes) == 1:
+        return _Solution(np.array([total]), max(0, int(tasks.have[nodes[0]]) - total))
+    while depth < len(tasks.levels):
+        codes = tasks.levels[depth][nodes]
+        if (codes != codes[0]).any():
+            return _solve_domains(tasks, nodes, codes, total, depth)
+        depth += 1
+    have, low, high = tasks.have[nodes], tasks.low[nodes], tasks.high[nodes]
+    numbers, top, undecided = _levels(low, high, total)
+    order = np.lexsort((nodes, -have, tasks.others[nodes], have < top))
+    numbers = _with_remainder(numbers, top, undecided, order)
+    return _Solution(numbers, moves_between(have, numbers))
+
+
+def _solve_domains(tasks: ServiceDistribution, nodes: Ints, codes: Counts, total: int, depth: int) -> _Solution:
+    order = np.argsort(codes, kind="stable")
+    domains = np.split(nodes[order], np.flatnonzero(np.diff(codes[order])) + 1)
+    low = np.array([tasks.low[domain].sum() for domain in domains])
+    high = np.array([tasks.high[domain].sum() for domain in domains])
+    others = np.array([tasks.others[domain].sum() for domain in domains])
+    numbers, top, undecided = _levels(low, high, total)
+    saved = np.zeros(len(domains), np.int64)
+    solutions: dict[tuple[int, int], _Solution] = {}
+    for at in np.flatnonzero(undecided).tolist():
+        for number in (top - 1, top):
+            solutions[at, number] = _solve(tasks, domains[at], number, depth + 1)
+        saved[at] = solutions[at, top - 1].moves - solutions[at, top].moves
+    order = np.lexsort((np.arange(len(domains)), others, -saved))
+    numbers = _with_remainder(numbers, top, undecided, order)
+    result = np.zeros(len(nodes), np.int64)
+    moves = 0
+    for at, domain in enumerate(domains):
+        number = int(numbers[at])
+        solution = solutions.get((at, number)) or _solve(tasks, domain, number, depth + 1)
+        result[np.searchsorted(nodes, domain)] = solution.numbers
+        moves += solution.moves
+    return _Solution(result, moves)
+
+
+def _levels(low: Ints, high: Ints, total: int) -> tuple[Ints, int, Flags]:
+    """Return the most level numbers within `low` and `high`. The first nodes get the remainder.
+
+    Returns:
+        The numbers; the highest level that any was raised to; and the entries that may be at that level or one below.
+    """
+    numbers = low + level(low, high - low, total - int(low.sum()), np.zeros(len(low), np.int64))
+    raised = numbers[numbers > low]
+    top = int(raised.max()) if len(raised) else 0
+    undecided = (low < top) & (high >= top) & (numbers >= top - 1)
+    return numbers, top, undecided
+
+
+def _with_remainder(numbers: Ints, top: int, undecided: Flags, order: Ints) -> Ints:
+    """Return the numbers with the undecided entries at the top level chosen in `order`."""
+    count = int((numbers[undecided] == top).sum())
+    chosen = order[undecided[order]]
+    numbers = numbers.copy()
+    numbers[chosen[:count]] = top
+    numbers[chosen[count:]] = top - 1
+    return numbers
+
+
+def balancing_steps(have: Ints, numbers: Ints) -> list[tuple[int, int]]:
+    """Return steps of one task from the fullest node above its number to the emptiest below; lower indices win ties."""
+    sources = [(-int(have[at]), at) for at in np.flatnonzero(have > numbers).tolist()]
+    targets = [(int(have[at]), at) for at in np.flatnonzero(have < numbers).tolist()]
+    heapq.heapify(sources)
+    heapq.heapify(targets)
+    steps = []
+    while sources and targets:
+        most, source = sources[0]
+        least, target = targets[0]
+        steps.append((source, target))
+        if -most - 1 > numbers[source]:
+            heapq.heapreplace(sources, (most + 1, source))
+        else:
+            heapq.heappop(sources)
+        if least + 1 < numbers[target]:
+            heapq.heapreplace(targets, (least + 1, target))
+        else:
+            heapq.heappop(targets)
+    return steps

@@ -1,0 +1,38 @@
+"""Words for the reasons why tasks stay: which nodes lack what, with counts and names."""
+
+from collections.abc import Iterable
+
+import numpy as np
+
+from swarmlab.plugin import Flags, NodeTable, Refusals
+
+#: {unit of refusals: (divisor, unit in messages)}
+UNITS = {"nano-CPUs": (10**9, "CPUs"), "bytes": (2**20, "MiB")}
+#: Names that a reason lists, so that it stays one line in a large cluster.
+MOST_NAMES = 3
+
+
+def shortage(refusal: Refusals, among: Flags, nodes: NodeTable) -> str:
+    """Return why nodes `among` accept no more tasks, with the first one as an example; empty if none is refused."""
+    refused = np.flatnonzero(refusal.mask & among)
+    if not len(refused):
+        return ""
+    text = f"{refusal.reason} on {format_count(len(refused), 'node')}"
+    if refusal.need is None or refusal.have is None:
+        return text
+    at = int(refused[0])
+    have, need = (max(0, int(amounts[at])) for amounts in (refusal.have, refusal.need))
+    divisor, unit = UNITS.get(refusal.unit, (1, refusal.unit))
+    return f"{text} ({nodes.hostnames[at]} has {have / divisor:g} of {need / divisor:g} {unit})"
+
+
+def format_count(count: int, noun: str) -> str:
+    """Return the number with the noun in singular or plural."""
+    return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+def format_names(names: Iterable[str]) -> str:
+    """Return at most `MOST_NAMES` names, and the number of the others."""
+    every = list(names)
+    more = len(every) - MOST_NAMES
+    return ", ".join(every[:MOST_NAMES]) + (f" and {more} more" if more > 0 else "")

@@ -1,0 +1,118 @@
+"""Measures how unevenly the tasks of a service lie over a tree of domains, whose leaves are the nodes.
+
+The excess is the sum of the squared numbers of tasks of all siblings, minus the least sum that their total allows,
+added over all parents. It is 0 exactly if no two siblings differ by more than one task. Unlike the widest gap, the part
+of a parent falls with each move to a sibling with at least two tasks less, so the excess can rank single moves.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from swarmlab.plugin import Counts, Flags, Ints
+
+
+def codes_of_pairs(parents: Ints, codes: Counts) -> Ints:
+    """Return a code for each pair of parent and code, in ascending order of the pairs."""
+    pairs = parents * (int(codes.max(initial=0)) + 1) + codes
+    pair_codes: Ints = np.unique(pairs, return_inverse=True)[1].astype(np.int64)
+    return pair_codes
+
+
+class TreeLevel(NamedTuple):
+    """One level of the tree."""
+
+    #: Child that each node belongs to, and the parent of that child.
+    child: Ints
+    parent: Ints
+    #: Parent of each child.
+    above: Ints
+    #: Whether the child has a usable node.
+    counts: Flags
+    #: Number of children with usable nodes, for each parent.
+    size: Ints
+
+
+class ServiceSkew:
+    """Skew of one service.
+
+    Args:
+        usable: Nodes that count. The tasks of other nodes count only in a domain that has a usable node.
+        levels: Codes of the domains to spread over, outermost first.
+        tiers: Codes of sets of nodes that are levelled separately.
+    """
+
+    def __init__(self, usable: Flags, levels: Sequence[Counts], tiers: Ints | None = None) -> None:
+        n = len(usable)
+        parents: Ints = np.zeros(n, np.int64) if tiers is None else np.unique(tiers, return_inverse=True)[1]
+        self._levels: list[TreeLevel] = []
+        for codes in levels:
+            children = codes_of_pairs(parents, codes)
+            self._levels.append(_siblings(children, parents, usable))
+            parents = children
+        self._levels.append(_siblings(np.arange(n, dtype=np.int64), parents, usable))
+
+    def excess(self, numbers: Ints) -> int:
+        """Return the excess of `numbers`, one for each node; 0 if they are as level as possible."""
+        total = 0
+        for each in self._levels:
+            held = _held(each, numbers)
+            sums = np.bincount(each.above, held, len(each.size)).astype(np.int64)
+            floor, more = np.divmod(sums, np.maximum(each.size, 1))
+            least = each.size * floor * floor + more * (2 * floor + 1)
+            total += int((held * held).sum() - least.sum())
+        return total
+
+    def widest_gap(self, numbers: Ints) -> int:
+        """Return the largest difference between two siblings: domains, or nodes of one domain."""
+        widest = 0
+        for each in self._levels:
+            held, above = _held(each, numbers)[each.counts], each.above[each.counts]
+            most = np.zeros(len(each.size), np.int64)
+            np.maximum.at(most, above, held)
+            least = most.copy()
+            np.minimum.at(least, above, held)
+            widest = max(widest, int((most - least).max(initial=0)))
+        return widest
+
+    def changes(self, numbers: Ints, source: int) -> tuple[Ints, Flags]:
+        """Return the change of the excess if a task moves from `source` to each node, and if no level gets worse."""
+        total = np.zeros(len(numbers), np.int64)
+        not_worse = np.ones(len(numbers), np.bool_)
+        for each in self._levels:
+            held = _held(each, numbers)
+            sums = np.bincount(each.above, held, len(each.size)).astype(np.int64)
+            size = np.maximum(each.size, 1)
+            child, parent = int(each.child[source]), int(each.parent[source])
+            # Change of the child's square, minus the change of the least possible sum for the parent's new total.
+            leaving = 2 * int((sums[parent] - 1) // size[parent]) - 2 * int(held[child]) + 2
+            entering = 2 * held[each.child] - 2 * (sums[each.parent] // size[each.parent])
+            change = np.where(each.counts[each.child], entering, 0)
+            if each.counts[child]:
+                change += leaving
+                same = (each.parent == parent) & each.counts[each.child]
+                change[same] = 2 * (held[each.child[same]] - held[child] + 1)
+            change[each.child == child] = 0
+            total += change
+            not_worse &= change <= 0
+        return total, not_worse
+
+    def change(self, numbers: Ints, source: int, target: int) -> int:
+        """Return the change of the excess if a task moves from `source` to `target`."""
+        return int(self.changes(numbers, source)[0][target])
+
+
+def _siblings(child: Ints, parent: Ints, usable: Flags) -> TreeLevel:
+    counts = np.zeros(int(child.max(initial=-1)) + 1, np.bool_)
+    counts[child[usable]] = True
+    above = np.zeros(len(counts), np.int64)
+    above[child] = parent
+    size = np.bincount(above[counts], minlength=int(parent.max(initial=-1)) + 1).astype(np.int64)
+    return TreeLevel(child, parent, above, counts, size)
+
+
+def _held(level: TreeLevel, numbers: Ints) -> Ints:
+    """Return the tasks of each child with a usable node, 0 for the others."""
+    held = np.bincount(level.child, numbers, len(level.counts)).astype(np.int64)
+    return np.where(level.counts, held, 0)
