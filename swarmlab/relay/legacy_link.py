@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Callable
 
-from swarmlab.relay.link import MAX_FRAME_BYTES, FrameKind, LinkStream, RelayLink
+from swarmlab.relay.link import LENGTH_BITS, MAX_FRAME_BYTES, FrameKind, LinkStream, RelayLink
 from swarmlab.relay.poller import READ
 
 _HEADER_BYTES = 4
@@ -26,7 +26,7 @@ class LegacyLink(RelayLink):
             self.close()
         elif kind < FrameKind.RESET:
             frames = self._frames or self._begin_round()
-            frames += (kind << 24 | len(content)).to_bytes(_HEADER_BYTES, "big"), content
+            frames += (kind << LENGTH_BITS | len(content)).to_bytes(_HEADER_BYTES, "big"), content
 
     def _read_frames(self, data: bytes) -> bytes:
         start = 0
@@ -35,6 +35,6 @@ class LegacyLink(RelayLink):
             end = start + _HEADER_BYTES + (word & MAX_FRAME_BYTES)
             if end > len(data):
                 break
-            self.process(_NUMBER, word >> 24, data[start + _HEADER_BYTES : end])
+            self.process(_NUMBER, word >> LENGTH_BITS, data[start + _HEADER_BYTES : end])
             start = end
         return data[start:]

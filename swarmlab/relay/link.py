@@ -1,8 +1,50 @@
-"""TLS connections between relays. Each carries many streams.
+"""TLS connections between relays. Each link carries many streams, one for each client.
 
-A frame begins with the number of its stream, its kind and its length. The relay that has opened the link opens the
-streams.
-Each direction of a stream may have `WINDOW` bytes under way, so a slow reader stops only its own stream.
+**The problem.** A client may reach a node whose task runs elsewhere. A TLS connection for each client would cost a
+handshake, which takes far longer than a short request. On one shared connection, however, a client that reads slowly
+would stop all others, or its bytes would pile up in the relay.
+
+**The idea** is that of HTTP/2 and SSH. Bytes travel in frames that name their stream, and each direction of a stream
+has a window: credit that the sender spends, and that the receiver returns once it has passed the bytes on.
+
+    | number of the stream: 4 bytes | `FrameKind`: 1 byte | length: 3 bytes | content |      big-endian
+
+Only the relay that has opened the link opens streams. One end of a stream is in one of these states:
+
+| state | event | the stream | next state |
+|---|---|---|---|
+| (none) | `RelayLink.open` | sends OPEN | requested |
+| | OPEN arrives | is passed to `on_open` | offered |
+| requested | OPENED arrives | calls `on_answer(True)` | open |
+| | REFUSED or RESET arrives, or the link closes | calls `on_answer(False)` | over |
+| offered | `answer` | sends OPENED, or REFUSED | open, or over |
+| open | `write`; DATA arrives | sends DATA; passes it on | open |
+| | `write_eof`; END arrives | sends END; passes it on | half-closed |
+| half-closed | the other direction ends, too | sends END, or passes it on; closes | over |
+| offered, open, half-closed | RESET arrives, or the link closes | aborts the connection joined to it | over |
+| any but over | `abort` | sends RESET | over |
+| over | a frame arrives | drops it | over |
+
+The state has no field: a stream is requested while it has `on_answer`, open once it is joined to `other`, and over
+once it has left `RelayLink.streams`. The link itself is open, full or closed:
+
+| state | event | next state |
+|---|---|---|
+| open | more than `_FULL_BYTES` are unsent | full: each stream that writes is blocked |
+| full | less than `_DRAINED_BYTES` are unsent | open: blocked streams that have credit go on |
+| open, full | `close`, an error or the end of the connection, a frame that breaks the protocol | closed |
+
+FINISH changes no state. It requests that the other relay open its next streams on another link.
+
+**Why it is correct.** A link is always read, even if a client does not read: the stream of that client returns no
+credit, so its sender pauses the connection that feeds it. A sender stops only with a whole window under way, and a
+receiver that is not paused returns credit from half a window on, so the two never wait for each other.
+
+**Invariants.** A stream of TCP has at most `WINDOW` bytes and one write under way in each direction; the sender keeps
+this limit, and the receiver does not check it. Numbers are not used twice on a link, so a late frame cannot reach a
+newer stream. A stream that breaks is reset, never ended, so no client takes a part of an answer for the whole.
+
+`legacy_link` has the links to relays of version 0.2, which carry one stream at a time and have no windows.
 """
 
 import logging
@@ -19,12 +61,15 @@ from swarmlab.relay.stream import StreamEnd
 
 _log = logging.getLogger(__name__)
 
-#: Bytes of a stream that may be under way.
+#: Bytes of a stream that may be under way: what one stream moves in a round trip, and what a slow client may cost in
+#: memory. It is part of the protocol, since relays do not exchange it.
 WINDOW = 256 * 1024
+#: Credit is returned from this amount on: in few frames, and before the sender has run out.
 _HALF_WINDOW = WINDOW // 2
-#: Unsent bytes of a link from which its streams wait, until a part is sent.
-_FULL, _DRAINED = 1024 * 1024, 256 * 1024
-#: Bytes of a TLS record, the most that is received at once.
+#: Unsent bytes of a link above which its streams wait, and below which they go on. Windows alone would let the bytes
+#: grow with the number of streams. The distance keeps streams from pausing and resuming with each write.
+_FULL_BYTES, _DRAINED_BYTES = 1024 * 1024, 256 * 1024
+#: Bytes of a TLS record, the most that is received at once. Source: RFC 8446, section 5.1.
 _RECORD_BYTES = 16 * 1024
 #: Records that are read before other connections get a turn.
 _RECORDS_AT_ONCE = 16
@@ -56,11 +101,16 @@ class FrameKind(IntEnum):
     FINISH = 7
 
 
+# Read for every frame: a plain number in the module is faster than a member of the class.
 _OPEN, _OPENED, _REFUSED, _DATA, _END, _RESET, _WINDOW, _FINISH = map(int, FrameKind)
 _HEADER = struct.Struct(">II")
 _HEADER_BYTES = _HEADER.size
+#: The second word of a header has the length in its low bits, and the kind above them.
+LENGTH_BITS = 24
 #: Largest content of a frame.
-MAX_FRAME_BYTES = 0xFFFFFF
+MAX_FRAME_BYTES = (1 << LENGTH_BITS) - 1
+#: Number in a frame that is about the link. Streams are numbered from 1.
+_NO_STREAM = 0
 _WINDOW_CONTENT = struct.Struct(">I")
 
 
@@ -178,8 +228,9 @@ class RelayLink:
         on_idle: Callable[["RelayLink"], None] = lambda _: None,
         on_lost: Callable[["RelayLink"], None] = lambda _: None,
     ) -> None:
-        #: Streams that were opened, and rounds in which something was received.
-        self.opened = self.rounds = 0
+        #: Rounds of the poller in which something was received. While it stays the same, the other relay is silent.
+        self.rounds = 0
+        self._last_number = _NO_STREAM
         self.streams: dict[int, LinkStream] = {}
         #: Streams that must not send now.
         self.blocked: dict[int, LinkStream] = {}
@@ -192,15 +243,15 @@ class RelayLink:
         #: Frames of this round, and bytes that the connection did not take.
         self._frames: list[bytes] = []
         self._unsent = b""
-        #: Begin of a frame.
+        #: The beginning of a frame whose rest has not arrived.
         self._received = b""
         self._events = READ
         poller.add(connection.fileno(), self)
 
     def open(self, address: TaskAddress, on_answer: Callable[[bool], None]) -> LinkStream:
         """Request a stream to a task. `on_answer` is called once, unless the stream is aborted before."""
-        self.opened += 1
-        stream = self.add_stream(self.opened, on_answer)
+        self._last_number += 1
+        stream = self.add_stream(self._last_number, on_answer)
         self.send(stream.number, _OPEN, msgspec.msgpack.encode(address))
         return stream
 
@@ -211,7 +262,7 @@ class RelayLink:
 
     def finish(self) -> None:
         """Let the other relay open its next streams on another link."""
-        self.send(0, _FINISH)
+        self.send(_NO_STREAM, _FINISH)
 
     def close(self) -> None:
         """Close the link. Its streams are reset."""
@@ -239,7 +290,7 @@ class RelayLink:
     def send(self, number: int, kind: int, content: bytes = b"") -> None:
         """Send a frame. Those of one round go together."""
         frames = self._frames or self._begin_round()
-        frames += _HEADER.pack(number, kind << 24 | len(content)), content
+        frames += _HEADER.pack(number, kind << LENGTH_BITS | len(content)), content
 
     def _begin_round(self) -> list[bytes]:
         """Return the list for the frames of this round."""
@@ -275,9 +326,9 @@ class RelayLink:
             return
         self._unsent = bytes(rest)
         self._poll_for(self._events | WRITE if rest else self._events & ~WRITE)
-        if len(rest) > _FULL:
+        if len(rest) > _FULL_BYTES:
             self.is_full = True
-        elif self.is_full and len(rest) < _DRAINED:
+        elif self.is_full and len(rest) < _DRAINED_BYTES:
             self.is_full = False
             for stream in tuple(self.blocked.values()):
                 stream.unblock()
@@ -331,12 +382,12 @@ class RelayLink:
         """Process all complete frames. Return the rest."""
         start, size, streams = 0, len(data), self.streams
         while start + _HEADER_BYTES <= size:
-            number, word = _HEADER.unpack_from(data, start)
+            number, kind_and_length = _HEADER.unpack_from(data, start)
             begin = start + _HEADER_BYTES
-            end = begin + (word & MAX_FRAME_BYTES)
+            end = begin + (kind_and_length & MAX_FRAME_BYTES)
             if end > size:
                 break
-            kind, stream = word >> 24, streams.get(number)
+            kind, stream = kind_and_length >> LENGTH_BITS, streams.get(number)
             try:
                 if kind == _DATA and stream is not None:
                     stream.receive(data[begin:end])
