@@ -1,4 +1,18 @@
-"""Follows what SwarmKit does after one write of the mover, from Docker's JSON of the service and its tasks."""
+"""Follows what SwarmKit does after one write of the mover, from Docker's JSON of the service and its tasks.
+
+SwarmKit does not report which task a write has caused. An attempt therefore stores the ids of the tasks before the
+write, and takes a task that appears later in a fitting slot for the new one. It only reads: the mover makes all writes.
+
+| attempt | follows | succeeds when |
+|---|---|---|
+| `TaskEviction` | the spec `EVICT` | the new task runs on another node, and the old one is no longer to run |
+| `TaskRemoval` | the removal of a task | the same holds |
+| `LoginProbe` | the spec `PROBE` | no new task has appeared for `PROBE_TIME` |
+| `ReplicaReturn` | the spec `RETURN` | each replica has a task on an allowed node; it never reports a failure |
+
+Each attempt has a timeout, so it ends as long as the service can be read. `to_attempt` needs only the temporary spec
+and the tasks, so any instance can follow a write of another one.
+"""
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
@@ -54,7 +68,7 @@ class MoveAttempt(ABC):
         self.ended_at: api.Instant | None = None
         self.why: api.Reason | None = None
         self.scope: FailureScope = ""
-        self._earlier = {task["ID"] for task in tasks}
+        self._earlier_tasks = {task["ID"] for task in tasks}
 
     @abstractmethod
     def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
@@ -110,12 +124,12 @@ class TaskEviction(MoveAttempt):
             leaving = [*stopped, *leaving]
         #: {slot: its task on the source}
         self._leaving = {task.get("Slot"): api.TaskId(task["ID"]) for task in leaving}
-        self._earlier -= {
+        self._earlier_tasks -= {
             task["ID"] for task in live if task.get("Slot") in self._leaving and task.get("NodeID") != self.source
         }
         #: The temporary spec, as it was first read, and when the new task first ran beside the old one.
         self._spec: Json | None = None
-        self._both_since: api.Instant | None = None
+        self._both_run_since: api.Instant | None = None
 
     def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
         if not self.new:
@@ -130,8 +144,8 @@ class TaskEviction(MoveAttempt):
         elif any(task["ID"] != self.new and _finds_no_node(task) and task.get("Slot") != self.slot for task in live):
             self.end(now, api.Reason("other", "another task of the service needed a node meanwhile"))
         elif new is not None and is_running(new) and new in live:
-            self._both_since = self._both_since or now
-            if api.between(self._both_since, now) > BEGIN_TIMEOUT:
+            self._both_run_since = self._both_run_since or now
+            if api.between(self._both_run_since, now) > BEGIN_TIMEOUT:
                 self.end(now, api.Reason("other", "Docker's managers keep the old task"))
         else:
             self._end_if_failed(new, now, waits_for_room=self._waits_for_room)
@@ -142,7 +156,7 @@ class TaskEviction(MoveAttempt):
         """Find the task that the update has created. One that follows a failure is a restart."""
         failed = {task["ID"] for task in tasks if task["Status"]["State"] in _FAILURES}
         slots = {slot for slot, old in self._leaving.items() if old not in failed}
-        added = [task for task in tasks if task["ID"] not in self._earlier and task.get("Slot") in slots]
+        added = [task for task in tasks if task["ID"] not in self._earlier_tasks and task.get("Slot") in slots]
         if added:
             first = min(added, key=lambda task: (not has_stopped(task), task["ID"]))
             self.old, self.new = self._leaving[first.get("Slot")], api.TaskId(first["ID"])
@@ -172,7 +186,9 @@ class TaskRemoval(MoveAttempt):
 
     def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:  # noqa: ARG002
         added = [
-            task for task in tasks if task["ID"] not in self._earlier and task.get("Slot") not in self._other_slots
+            task
+            for task in tasks
+            if task["ID"] not in self._earlier_tasks and task.get("Slot") not in self._other_slots
         ]
         if added and not self.new:
             self.new = api.TaskId(min(added, key=lambda task: (task["Slot"], not has_stopped(task), task["ID"]))["ID"])
@@ -206,11 +222,11 @@ class ReplicaReturn(MoveAttempt):
     def __init__(self, spec: Json, tasks: Sequence[Json], now: api.Instant) -> None:
         super().__init__(find_label(spec), STOP_FIRST, tasks, now)
         parts = read_label(spec)
-        self._left = {"", parts.source if parts else ""}
+        self._wrong_nodes = {"", parts.source if parts else ""}
 
     def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
         live = find_live(tasks)
-        is_done = all((task.get("NodeID") or "") not in self._left for task in live)
+        is_done = all((task.get("NodeID") or "") not in self._wrong_nodes for task in live)
         is_done = is_done and len(live) >= service["Spec"]["Mode"]["Replicated"]["Replicas"]
         if is_done or find_label(service["Spec"]) != self.label or api.between(self.begun_at, now) > BEGIN_TIMEOUT:
             self.end(now)

@@ -2,15 +2,19 @@
 
 import copy
 import random
+import re
 from collections.abc import Callable
 
 import pytest
 from attached_swarm.mover_harness import MoverHarness
+from attached_swarm.small_swarms import SmallSwarm
 from attached_swarm.swarmkit_model import Json, SwarmKitModel
 
 from swarmlab import api
+from swarmlab.attached_swarm import mover as mover_module
 from swarmlab.attached_swarm.mover import NOT_ALONE
 from swarmlab.attached_swarm.mover_messages import ServiceRead, ServiceWritten, WriteService
+from swarmlab.attached_swarm.service_move import ServiceMove
 from swarmlab.attached_swarm.spec_edits import DEFAULT_UPDATE, find_label, has_remains
 from swarmlab.component import TimerFired
 from swarmlab.manager.moves import ORDER, TASKS_CHANGED
@@ -447,3 +451,28 @@ def test_whatever_happens_no_running_task_is_lost(seed: int) -> None:
         assert not has_remains(service)
         assert service["Spec"]["TaskTemplate"]["Placement"] == placements[name]
         assert owner.spec in (None, service["Spec"])
+
+
+def _read_transitions(text: str) -> set[tuple[str, str]]:
+    """Return the changes of state that the table in the text lists, without those of its row for any state."""
+    transitions, state = set(), ""
+    for first, last in re.findall(r"^\| ?(\S*) \|.*\| `(\w+)` \|$", text, re.MULTILINE):
+        state = first.strip("`") or state
+        transitions.add((state, last))
+    return {(old, new) for old, new in transitions if old not in ("any", new)}
+
+
+def test_the_table_of_the_mover_has_the_transitions_that_happen(monkeypatch: pytest.MonkeyPatch) -> None:
+    transitions = set()
+
+    class WatchedMove(ServiceMove):
+        def __setattr__(self, name: str, value: object) -> None:
+            if name == "state" and value != self.state:
+                transitions.add((self.state.name, value.name))
+            super().__setattr__(name, value)
+
+    monkeypatch.setattr(mover_module, "ServiceMove", WatchedMove)
+    for seed in (0, 9):  # The second one gives up a move whose source is marked.
+        SmallSwarm(seed).run()
+    test_after_an_error_the_state_is_read_again(is_written=False)
+    assert transitions == _read_transitions(mover_module.__doc__)

@@ -1,0 +1,155 @@
+"""What the mover stores about the move of one service, and its reports of that move to the rebalancer and the log.
+
+SwarmKit chooses the task and the node, so a report says what the tasks show, not what was requested.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from enum import Enum, auto
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.attached_swarm import side_effects
+from swarmlab.attached_swarm.move_attempt import (
+    NOTHING_REPLACED,
+    MoveAttempt,
+    TaskEviction,
+)
+from swarmlab.attached_swarm.spec_edits import (
+    Json,
+    find_live,
+    is_running,
+)
+from swarmlab.component import Effect, PostEvent, Record
+from swarmlab.manager.moves import (
+    MOVE_BEGUN,
+    MOVE_FAILED,
+    MOVED,
+    REBALANCER,
+    MoveBegun,
+    MoveEnded,
+    move_record,
+)
+from swarmlab.plugin import Move
+from swarmlab.store import Snapshot
+
+
+class MoveState(Enum):
+    """State of a service's move; `mover` has the table of transitions."""
+
+    WAITING = auto()
+    MARKING = auto()
+    FOLLOWING = auto()
+    RESTORING = auto()
+    SETTLING = auto()
+
+
+class ServiceMove(Struct):
+    """The move of one service."""
+
+    id: api.ServiceId
+    state: MoveState = MoveState.WAITING
+    #: The move whose end is not reported yet, and the live tasks at the time of its request.
+    request: Move | None = None
+    planned_tasks: set[str] = field(default_factory=set)
+    tries: int = 0
+    #: A failed move whose replica is to return.
+    failed: Move | None = None
+    #: What follows the last write, from `FOLLOWING` to `SETTLING`; and whether it is that of `request`.
+    attempt: MoveAttempt | None = None
+    is_own: bool = False
+    #: The mark of the source, in `MARKING`.
+    mark: str = ""
+    #: A reading or a write is under way; the error of a write that may have happened.
+    is_busy: bool = False
+    error: str = ""
+    #: The request waits for the marks of others.
+    needs_turn: bool = False
+    #: No task has an earlier registry login.
+    is_probed: bool = False
+    #: This instance has written a temporary spec.
+    has_written: bool = False
+    #: Until then, the rebalancer monitors the new task. Docker has no events for it, so it is read often.
+    monitored_until: api.Instant = api.Instant(0)
+    #: Another task that Docker has stopped because of the move.
+    side_effect: str = ""
+    #: The node that the move of an earlier release needs paused.
+    paused: api.NodeId = api.NodeId("")
+
+
+def report_begin(view: Snapshot, moving: ServiceMove, attempt: MoveAttempt) -> Iterator[Effect]:
+    """Report the task that SwarmKit has replaced and the node that it has chosen. Both may differ from the request."""
+    assert moving.request is not None, "the attempt is that of the request"
+    actual = _to_actual(moving.request, attempt)
+    yield PostEvent(REBALANCER, MoveBegun(moving.request.task, actual, attempt.new))
+    yield _record(view, MOVE_BEGUN, actual, attempt)
+
+
+def report_end(
+    view: Snapshot, moving: ServiceMove, attempt: MoveAttempt, tasks: Sequence[Json], now: api.Instant
+) -> Iterator[Effect]:
+    """Report what has happened, and clear the request. A move that was given up too late has happened."""
+    move, had_target = moving.request, attempt.target
+    assert move is not None, "the attempt is that of the request"
+    attempt.take_new(tasks)
+    if attempt.new and (not had_target or attempt.target != had_target):
+        yield from report_begin(view, moving, attempt)
+    why, scope = attempt.why, attempt.scope
+    if attempt.has_arrived(tasks) and attempt.target != move.source:
+        why, scope = None, ""
+    elif why is not None and attempt.old and not any(is_running(task) for task in _of_slot(attempt, tasks)):
+        why = api.Reason(why.code, "{}; the replica is missing until it has started again", (why,))
+    if moving.side_effect:
+        result = "" if why == NOTHING_REPLACED else f"{why or 'the task has moved'}, and "
+        why, scope = api.Reason("other", "{}{}", (result, moving.side_effect)), "service"
+    moving.request, service = None, view.service(moving.id)
+    if why is None and service is not None:
+        moving.monitored_until = api.after(now, api.update_config(service.spec).monitor or api.Duration(0))
+    seconds = api.between(attempt.begun_at, now) / api.SECOND
+    actual = _to_actual(move, attempt)
+    yield _record(view, MOVE_FAILED if why else MOVED, actual, attempt, why=str(why or ""), seconds=seconds)
+    yield PostEvent(REBALANCER, MoveEnded(move.task, why or "", scope))
+
+
+def _record(view: Snapshot, name: str, move: Move, attempt: MoveAttempt, **more: str | float) -> Effect:
+    origin = {"from": move.source}  # A removed task is not in the view.
+    return move_record(name, move, view.task(attempt.new), view.task(move.task), **origin, **more)
+
+
+def report_side_effects(
+    view: Snapshot, services: Mapping[api.ServiceId, ServiceMove], changes: Iterable[api.Change], now: api.Instant
+) -> Iterator[Effect]:
+    """Report the tasks that Docker stops because of a move, beside the one that moves.
+
+    They are added to the result of that move, which ends if it has no new task yet.
+    """
+    for change in changes:
+        task = change.object
+        if not isinstance(task, api.Task):
+            continue
+        moving = services.get(task.service_id)
+        attempt = moving.attempt if moving is not None else None
+        cause = side_effects.find_cause(change, view, is_moving=attempt is not None)
+        is_leaving = isinstance(attempt, TaskEviction) and task.node_id == attempt.source
+        if not cause or (attempt is not None and task.id == attempt.new):
+            continue
+        if not is_leaving or cause == side_effects.NODE_CHANGED:
+            fields = {"service": task.service_id, "slot": task.slot, "task": task.id, "node": task.node_id}
+            yield Record("task-replaced", {**fields, "why": cause})
+            if moving is not None and attempt is not None:
+                node = view.node(task.node_id)
+                name = api.node_name(node) if node is not None else task.node_id
+                which = f"of slot {task.slot} on {name}"
+                first = f"Docker has stopped the task {which}: {cause}"
+                moving.side_effect = f"{moving.side_effect}; also that {which}" if moving.side_effect else first
+                if attempt.ended_at is None and not attempt.new:
+                    attempt.end(now, NOTHING_REPLACED)
+
+
+def _to_actual(move: Move, attempt: MoveAttempt) -> Move:
+    return replace(move, task=attempt.old or move.task, slot=attempt.slot or move.slot, to=attempt.target or move.to)
+
+
+def _of_slot(attempt: MoveAttempt, tasks: Sequence[Json]) -> list[Json]:
+    return [task for task in find_live(tasks) if task.get("Slot") == attempt.slot]
