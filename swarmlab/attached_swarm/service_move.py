@@ -11,26 +11,10 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm import side_effects
-from swarmlab.attached_swarm.move_attempt import (
-    NOTHING_REPLACED,
-    MoveAttempt,
-    TaskEviction,
-)
-from swarmlab.attached_swarm.spec_edits import (
-    Json,
-    find_live,
-    is_running,
-)
+from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, TaskEviction
+from swarmlab.attached_swarm.spec_edits import Json, find_live, is_running
 from swarmlab.component import Effect, PostEvent, Record
-from swarmlab.manager.moves import (
-    MOVE_BEGUN,
-    MOVE_FAILED,
-    MOVED,
-    REBALANCER,
-    MoveBegun,
-    MoveEnded,
-    move_record,
-)
+from swarmlab.manager.moves import MOVE_BEGUN, MOVE_FAILED, MOVED, REBALANCER, MoveBegun, MoveEnded, move_record
 from swarmlab.plugin import Move
 from swarmlab.store import Snapshot
 

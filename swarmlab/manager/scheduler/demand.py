@@ -1,35 +1,38 @@
-"""Demand: what tasks need from a node, which affinity terms services have, and the pending tasks, grouped by both.
+"""Demand: what a task needs from a node, and which tasks need the same.
 
-For generic resources also what nodes report, what tasks hold, and which units the next task gets.
+**The problem.** A task states its needs in SwarmKit's nested, optional messages. Filters and strategies want flat
+values, and a round may have 100,000 tasks: too many to call plugins for each.
+
+**The idea.** Most tasks are copies of each other. Tasks with the same `group_key` form a group, `to_group` reads the
+needs of its first task, and plugins are called once for the group. `pending_tasks` sorts the tasks of a round by it.
+
+**Why it is correct.** A task's spec never changes, and the tasks of one spec version of a service are made from the
+same spec; so service and version are enough as a key. Source: SwarmKit `scheduler/scheduler.go`, commonSpecKey. Other
+tasks have no version, so their key contains their encoded needs and their job.
+
+**Invariants.** A task holds its reservations from ASSIGNED to RUNNING, whatever its desired state (`occupies_node`): a
+task that is stopping still uses its node. Generic resources are units of a kind, which a node reports as a number or
+by names. A task gets the first free ones (`choose_units`) and stores them, so the free units of a node always follow
+from its report and its tasks, and a new leader needs no other record.
 """
 
-from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence, Set
-from operator import attrgetter, itemgetter
-from typing import NamedTuple, TypeVar
+from collections.abc import Iterable, Mapping, Sequence
+from operator import attrgetter
 
 import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.job_labels import JOB_LABEL, PRIORITY_LABEL, QUEUE_LABEL, USER_LABEL, priority_of
-from swarmlab.manager.moves import MOVE_TO
-from swarmlab.manager.orchestrator.slots import age_key
 from swarmlab.plugin import (
-    OWN,
-    ClusterView,
     Group,
-    Host,
     Reservation,
-    ResolvedTerm,
-    Term,
     family_asked,
 )
-from swarmlab.store import Snapshot
 
 _NO_RESOURCES = api.Resources()
 _ANYWHERE = api.Placement()
-_ID, _PLATFORM_PAIR = attrgetter("id"), attrgetter("os", "architecture")
+_PLATFORM_PAIR = attrgetter("os", "architecture")
 # Read for every task of every commit: a name of the module is faster than one of the class.
 _ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, api.TaskState.COMPLETE
 
@@ -100,16 +103,16 @@ def generic_supplies(node: api.Node) -> dict[str, GenericSupply]:
 
 def held_units(assigned: Iterable[api.GenericResource]) -> dict[str, dict[str, int]]:
     """Return {kind: {name: times}}, of what a task was given or a node reports."""
-    found: dict[str, dict[str, int]] = {}
+    by_kind: dict[str, dict[str, int]] = {}
     for item in assigned:
         if item.discrete_resource_spec is not None:
             counted = item.discrete_resource_spec
-            held = found.setdefault(counted.kind, {})
+            held = by_kind.setdefault(counted.kind, {})
             held[COUNTED] = held.get(COUNTED, 0) + counted.value
         elif item.named_resource_spec is not None:
-            held = found.setdefault(item.named_resource_spec.kind, {})
+            held = by_kind.setdefault(item.named_resource_spec.kind, {})
             held[item.named_resource_spec.value] = held.get(item.named_resource_spec.value, 0) + 1
-    return found
+    return by_kind
 
 
 def merge_holdings(first: Held, second: Held) -> dict[str, int]:
@@ -124,19 +127,19 @@ def choose_units(
     needs: Mapping[str, int], reported: Mapping[str, GenericSupply], held: Mapping[str, Held]
 ) -> Sequence[api.GenericResource] | None:
     """Return units for one task that needs `needs`, {kind: units}; None if a kind has too few."""
-    found: list[api.GenericResource] = []
+    chosen: list[api.GenericResource] = []
     for kind in sorted(needs):
         units = reported.get(kind, GenericSupply()).claim(kind, needs[kind], held.get(kind, {}))
         if units is None:
             return None
-        found += units
-    return found
+        chosen += units
+    return chosen
 
 
 def generic_units(generic: Iterable[api.GenericResource]) -> dict[str, int]:
     """Return {kind: units} of discrete and named resources, sorted by kind."""
-    found = {kind: sum(units.values()) for kind, units in sorted(held_units(generic).items())}
-    return {kind: count for kind, count in found.items() if count > 0}
+    totals = {kind: sum(units.values()) for kind, units in sorted(held_units(generic).items())}
+    return {kind: count for kind, count in totals.items() if count > 0}
 
 
 def reservation_of(spec: api.TaskSpec) -> Reservation:
@@ -176,21 +179,21 @@ def required_drivers(spec: api.TaskSpec, networks: Iterable[api.NetworkAttachmen
 
     Source: SwarmKit `scheduler/filter.go`, PluginFilter.
     """
-    found = []
+    drivers = []
     for mount in spec.container.mounts if spec.container is not None else ():
         options = mount.volume_options
         driver = options.driver_config.name if options is not None and options.driver_config is not None else ""
         if mount.type == api.MountType.VOLUME and driver not in ("", "local"):
-            found.append(("Volume", driver))
+            drivers.append(("Volume", driver))
     for attachment in networks:
         network = attachment.network
         if network is None or network.spec.ingress:
             continue  # Nodes without the driver of the ingress network serve published ports through their relay.
         if network.driver_state is not None and network.driver_state.name:
-            found.append(("Network", network.driver_state.name))
+            drivers.append(("Network", network.driver_state.name))
     if spec.log_driver is not None and spec.log_driver.name not in ("", "none"):
-        found.append(("Log", spec.log_driver.name))
-    return tuple(sorted(set(found))) if found else ()
+        drivers.append(("Log", spec.log_driver.name))
+    return tuple(sorted(set(drivers))) if drivers else ()
 
 
 def to_group(group_id: str, first: api.Task, service: api.Service | None, count: int) -> Group:
@@ -261,131 +264,10 @@ def _preferences(placement: api.Placement) -> tuple[str, ...]:
     )
 
 
-#: Key of equal tasks: service and spec version. Without a version (-1), all that the filters read and the job.
+#: Key of equal tasks: service and spec version. Without a version, all that the filters read and the job.
 Key = tuple[api.ServiceId, int, bytes]
-_PENDING, _REMOVE = api.TaskState.PENDING, api.TaskState.REMOVE
-
-
-class TaskBatch(api.Value, frozen=True):
-    """Equal tasks, oldest first."""
-
-    id: str
-    tasks: tuple[api.Task, ...]
-    #: Their ids, read while the tasks are in the cache of the processor. Later, in a large round, it takes much longer.
-    names: tuple[api.TaskId, ...]
-
-    def split(self, count: int) -> tuple["TaskBatch", "TaskBatch"]:
-        """Return the oldest `count` tasks, and the others."""
-        return (
-            TaskBatch(self.id, self.tasks[:count], self.names[:count]),
-            TaskBatch(self.id, self.tasks[count:], self.names[count:]),
-        )
-
-
-class PendingTasks:
-    """All pending tasks, updated with each change. So a round costs what is pending, not what runs."""
-
-    def __init__(self, tasks: Iterable[api.Task] = ()) -> None:
-        #: {id: present version of the task}
-        self.tasks = {task.id: task for task in tasks if task.status.state == _PENDING and task.desired_state < _REMOVE}
-        #: {id: why the last round left the task pending}, also of tasks that have a node since.
-        self._codes: dict[api.TaskId, api.ReasonCode] = {}
-
-    def __len__(self) -> int:
-        return len(self.tasks)
-
-    def add(self, task: api.Task) -> None:
-        """Add or update a PENDING task."""
-        if task.desired_state < _REMOVE:
-            self.tasks[task.id] = task
-        else:
-            # It needs neither a node nor an end: it is deleted as it is.
-            self.remove(task.id)
-
-    def remove(self, task: api.TaskId) -> None:
-        """Remove a task that is no longer pending."""
-        self.tasks.pop(task, None)
-
-    def set_codes(self, codes: Iterable[tuple[api.TaskId, api.ReasonCode]]) -> None:
-        """Store why a round left these tasks pending."""
-        self._codes.update(codes)
-
-    def count_codes(self) -> Counter[api.ReasonCode]:
-        """Return the number of tasks by the reason why they are pending."""
-        return Counter(self._codes.get(task, "queued") for task in self.tasks)
-
-    def for_round(self) -> "RoundTasks":
-        """Return the tasks as one round decides about them."""
-        if self._codes:
-            self._codes = {task: code for task, code in self._codes.items() if task in self.tasks}
-        unassigned: defaultdict[Key, list[api.Task]] = defaultdict(list)
-        preassigned: defaultdict[Key, list[api.Task]] = defaultdict(list)
-        moving: list[api.Task] = []
-        ending: list[api.Task] = []
-        spec, annotations, spec_key = None, None, (api.ServiceId(""), -1, b"")
-        first = next(iter(self.tasks.values())).meta.created_at if self.tasks else None
-        has_one_age = True
-        #: {service: (spec version, tasks) of its latest unassigned one}, which is faster to find than a key
-        latest: dict[api.ServiceId, tuple[api.Version | None, list[api.Task]]] = {}
-        for task in map(self.tasks.__getitem__, sorted(self.tasks)):
-            if task.meta.created_at != first:
-                has_one_age = False
-            if task.desired_state is not _RUNNING and task.desired_state > _COMPLETE:  # Identity is faster.
-                ending.append(task)
-                continue
-            if task.annotations.labels and not task.node_id and MOVE_TO in task.annotations.labels:
-                moving.append(task)
-                continue
-            version = task.spec_version
-            same = latest.get(task.service_id)
-            if same is not None and same[0] is version and not task.node_id:
-                same[1].append(task)
-                continue
-            if version is not None and task.service_id:
-                key = (task.service_id, version.index, b"")
-            elif (
-                task.spec is spec
-                and task.annotations is annotations
-                and not task.service_id
-                and task.endpoint is None
-                and not task.networks
-            ):
-                key = spec_key  # Encoding is slow, and tasks without a service often share their spec.
-            else:
-                key = group_key(task)
-                if not task.service_id and task.endpoint is None and not task.networks:
-                    spec, annotations, spec_key = task.spec, task.annotations, key
-            tasks = (preassigned if task.node_id else unassigned)[key]
-            tasks.append(task)
-            if not task.node_id and task.service_id and version is not None:
-                latest[task.service_id] = version, tasks
-        if not has_one_age:
-            for tasks in (*unassigned.values(), *preassigned.values()):
-                tasks.sort(key=age_key)
-        return RoundTasks(to_batches(unassigned), to_batches(preassigned), moving, ending)
-
-
-class RoundTasks(NamedTuple):
-    """Pending tasks by what a round does with them."""
-
-    #: They may go to any node.
-    unassigned: list[TaskBatch]
-    #: Their node is fixed and must be checked.
-    preassigned: list[TaskBatch]
-    #: New tasks of moves. Their label `MOVE_TO` names the target node.
-    moving: list[api.Task]
-    #: They were stopped before they had a node.
-    ending: list[api.Task]
-
-
-def to_batches(groups: Mapping[Key, list[api.Task]]) -> list[TaskBatch]:
-    """Return the groups as batches, the one with the oldest task first. Their tasks are sorted by age."""
-    found = []
-    for (service, version, _), tasks in groups.items():
-        name = group_id(service, version) if version >= 0 else f"one-off:{tasks[0].id}"
-        found.append((age_key(tasks[0]), TaskBatch(name, tuple(tasks), tuple(map(_ID, tasks)))))
-    found.sort(key=itemgetter(0))  # The key has the id of a task, so no two are equal.
-    return [batch for _, batch in found]
+#: The version in the key of tasks that have none.
+NO_VERSION = -1
 
 
 def group_key(task: api.Task) -> Key:
@@ -393,162 +275,4 @@ def group_key(task: api.Task) -> Key:
     if task.service_id and task.spec_version is not None:
         return task.service_id, task.spec_version.index, b""
     content = (task.spec, task.endpoint, required_drivers(task.spec, task.networks), job_of(task))
-    return task.service_id, -1, msgspec.msgpack.encode(content)
-
-
-#: Target of a term: the name or id of a service, or the key and value of a service label.
-_Target = str | tuple[str, str]
-#: (plugin, term)
-PluginTerm = tuple[str, Term]
-_K = TypeVar("_K")
-_V = TypeVar("_V")
-
-
-class AffinityIndex:
-    """Affinity terms of all services, updated with each change of a service.
-
-    A plugin's terms depend only on the group and the plugin's options, so plugins are called once for each change of a
-    service.
-    """
-
-    def __init__(self) -> None:
-        self.clear()
-
-    def clear(self) -> None:
-        """Clear the index. The next `refresh` reads every service."""
-        self._host: Host | None = None
-        self._generation = 0
-        #: Services that have changed since the last `refresh`.
-        self._changed: set[api.ServiceId] = set()
-        self._names: dict[str, api.ServiceId] = {}
-        self._indexed: dict[api.ServiceId, api.Service] = {}
-        #: {(label key, value): services}; dictionaries keep the order.
-        self._labelled: dict[tuple[str, str], dict[api.ServiceId, None]] = {}
-        self._terms: dict[api.ServiceId, tuple[PluginTerm, ...]] = {}
-        #: {target: {service: its terms about the target}}
-        self._by_target: dict[_Target, dict[api.ServiceId, list[PluginTerm]]] = {}
-        #: A pending task may need to be near a task of another service.
-        self.has_attraction = False
-
-    def apply_commit(self, changes: Iterable[api.Change]) -> None:
-        """Mark the services that have changed."""
-        for change in changes:
-            if type(change.object) is api.Service:
-                self._changed.add(change.object.id)
-                if change.kind is api.ChangeKind.REMOVED:
-                    self._remove(change.object.id)
-
-    def refresh(self, snapshot: Snapshot, host: Host, view: ClusterView) -> None:
-        """Call the plugins of `host` for the services that have changed."""
-        if host is not self._host or host.registry.generation != self._generation:
-            self.clear()
-            self._host, self._generation = host, host.registry.generation
-            self._changed = {service.id for service in snapshot.services()}
-        if not host.hooks.affinities or not self._changed:
-            return
-        for service_id in sorted(self._changed):
-            self._remove(service_id)
-            service = snapshot.service(service_id)
-            if service is not None:
-                self._add(service, host.affinity(group_of_service(service, 1), view))
-        # While a circuit breaker is open, terms are missing: call the plugins again next time.
-        if not host.caller.has_blocked_plugin("swarmlab_affinity"):
-            self._changed = set()
-        self.has_attraction = any(
-            not choice.avoid and choice.is_about_tasks
-            for terms in self._terms.values()
-            for _, term in terms
-            for choice in (term, *term.otherwise)
-        )
-
-    @property
-    def services_with_terms(self) -> Set[api.ServiceId]:
-        return self._terms.keys()
-
-    def terms_of(self, service: api.ServiceId) -> tuple[PluginTerm, ...]:
-        """Return the terms of one service."""
-        return self._terms.get(service, ())
-
-    def matching_services(self, term: Term, owner: api.ServiceId) -> tuple[api.ServiceId, ...]:
-        """Return the ids of the services that the term refers to; empty if there is none."""
-        if term.label[0]:
-            return tuple(sorted(self._labelled.get(term.label, ())))
-        if not term.service:
-            return ()
-        if term.service == OWN:
-            return (owner,) if owner else ()
-        service_id = api.ServiceId(term.service)
-        found = service_id if service_id in self._indexed else self._names.get(term.service)
-        return () if found is None else (found,)
-
-    def resolve_term(self, plugin: str, term: Term, owner: api.ServiceId) -> ResolvedTerm:
-        """Return the term with the services that it refers to now."""
-        chain = (term, *term.otherwise) if term.otherwise else ()
-        choices = tuple(ResolvedTerm(plugin, choice, owner, self.matching_services(choice, owner)) for choice in chain)
-        return ResolvedTerm(plugin, term, owner, self.matching_services(term, owner), choices)
-
-    def own_terms(self, service: api.ServiceId) -> tuple[ResolvedTerm, ...]:
-        """Return the terms of one service, in the order of their plugins."""
-        return tuple(self.resolve_term(plugin, term, service) for plugin, term in self.terms_of(service))
-
-    def binding_terms(self, group: Group, own: Sequence[PluginTerm]) -> tuple[ResolvedTerm, ...]:
-        """Return the terms of the group itself, and the symmetric terms of other services about it."""
-        if not own and not self._by_target:
-            return ()
-        found = [self.resolve_term(plugin, term, group.service) for plugin, term in own]
-        if self._by_target and group.service:
-            by_owner: dict[api.ServiceId, list[PluginTerm]] = {}
-            targets: list[_Target] = [*dict.fromkeys((group.service, group.service_name)), *group.labels.items()]
-            for target in targets:
-                for owner, terms in self._by_target.get(target, {}).items():
-                    by_owner.setdefault(owner, []).extend(terms)
-            for owner in sorted(by_owner):
-                if owner != group.service:
-                    # The group's labels may be older than the service's, so the term is matched again.
-                    found += [
-                        ResolvedTerm(plugin, term, owner, aims)
-                        for plugin, term in by_owner[owner]
-                        if group.service in (aims := self.matching_services(term, owner))
-                    ]
-        return tuple(found)
-
-    def _add(self, service: api.Service, terms: tuple[PluginTerm, ...]) -> None:
-        annotations = service.spec.annotations
-        self._indexed[service.id] = service
-        self._names[annotations.name] = service.id
-        for item in annotations.labels.items():
-            self._labelled.setdefault(item, {})[service.id] = None
-        if not terms:
-            return
-        self._terms[service.id] = terms
-        for plugin, term in terms:
-            if term.symmetric and not term.otherwise:
-                for target in _targets_of_term(term):
-                    self._by_target.setdefault(target, {}).setdefault(service.id, []).append((plugin, term))
-
-    def _remove(self, service_id: api.ServiceId) -> None:
-        service = self._indexed.pop(service_id, None)
-        if service is None:
-            return
-        annotations = service.spec.annotations
-        if self._names.get(annotations.name) == service_id:
-            del self._names[annotations.name]
-        for item in annotations.labels.items():
-            _drop(self._labelled, item, service_id)
-        for _, term in self._terms.pop(service_id, ()):
-            for target in _targets_of_term(term):
-                _drop(self._by_target, target, service_id)
-
-
-def _targets_of_term(term: Term) -> tuple[_Target, ...]:
-    if term.label[0]:
-        return (term.label,)
-    return (term.service,) if term.service and term.service != OWN else ()
-
-
-def _drop(index: dict[_K, dict[api.ServiceId, _V]], key: _K, service: api.ServiceId) -> None:
-    entries = index.get(key)
-    if entries is not None and service in entries:
-        del entries[service]
-        if not entries:
-            del index[key]
+    return task.service_id, NO_VERSION, msgspec.msgpack.encode(content)

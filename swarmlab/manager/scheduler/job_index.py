@@ -24,7 +24,8 @@ from swarmlab.manager.job_labels import (
     read_number,
 )
 from swarmlab.manager.orchestrator.slots import created_at, has_stopped, is_live
-from swarmlab.manager.scheduler.demand import TaskBatch, group_key, job_of, occupies_node, reservation_of, to_batches
+from swarmlab.manager.scheduler.demand import group_key, job_of, occupies_node, reservation_of
+from swarmlab.manager.scheduler.pending_tasks import TaskBatch, to_batches
 from swarmlab.plugin import declared_run_time, parse_switch
 from swarmlab.plugin.jobs import JobState
 from swarmlab.store import Snapshot

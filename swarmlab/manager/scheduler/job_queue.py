@@ -23,8 +23,8 @@ from swarmlab.manager.job_labels import (
     successor_labels,
 )
 from swarmlab.manager.orchestrator.slots import node_is_lost
-from swarmlab.manager.scheduler.demand import PendingTasks, TaskBatch
 from swarmlab.manager.scheduler.job_index import GPU, JobIndex
+from swarmlab.manager.scheduler.pending_tasks import PendingTasks, TaskBatch
 from swarmlab.manager.scheduler.queue_places import describe_places
 from swarmlab.manager.scheduler.round import SchedulingRound
 from swarmlab.manager.scheduler.turn_draft import (

@@ -22,8 +22,6 @@ from swarmlab.manager.scheduler.decision_history import (
     refused_rows,
 )
 from swarmlab.manager.scheduler.demand import (
-    PendingTasks,
-    TaskBatch,
     choose_units,
     held_units,
     is_active,
@@ -36,6 +34,7 @@ from swarmlab.manager.scheduler.devices import DeviceChoice
 from swarmlab.manager.scheduler.filters import count_shortages, pending_code, pending_reason
 from swarmlab.manager.scheduler.gangs import GANG, job_shortage, plan_with_gangs
 from swarmlab.manager.scheduler.node_columns import NodeColumns
+from swarmlab.manager.scheduler.pending_tasks import PendingTasks, TaskBatch
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import (
     Decision,

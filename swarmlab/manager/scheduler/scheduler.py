@@ -8,12 +8,14 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.component import CancelTimer, Effect, Event, ProposalQueue, Proposed, Record, SetTimer, TimerFired
+from swarmlab.manager.scheduler.affinity_index import AffinityIndex
 from swarmlab.manager.scheduler.decision_history import DecisionHistory, DecisionRecord
-from swarmlab.manager.scheduler.demand import AffinityIndex, PendingTasks, is_active, occupies_node, to_group
+from swarmlab.manager.scheduler.demand import is_active, occupies_node, to_group
 from swarmlab.manager.scheduler.explain import explain_observed_task, explain_service, explain_task
 from swarmlab.manager.scheduler.job_queue import JobQueue, TurnRecord
 from swarmlab.manager.scheduler.node_columns import FailureHistory, NodeColumns, RepeatedFailure
 from swarmlab.manager.scheduler.node_table import BaseColumns
+from swarmlab.manager.scheduler.pending_tasks import PendingTasks
 from swarmlab.manager.scheduler.round import SchedulingRound
 from swarmlab.manager.scheduler.turn_draft import reserved_nodes
 from swarmlab.manager.scheduler.view import SchedulerView, SharedViewState

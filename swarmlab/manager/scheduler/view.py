@@ -13,8 +13,9 @@ from swarmlab import api
 from swarmlab.manager.allocator import future_networks
 from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.scheduler import affinity, filters
+from swarmlab.manager.scheduler.affinity_index import AffinityIndex
 from swarmlab.manager.scheduler.decision_history import LazyDecisionRecord
-from swarmlab.manager.scheduler.demand import AffinityIndex, group_of_service, occupies_node, reservation_of
+from swarmlab.manager.scheduler.demand import group_of_service, occupies_node, reservation_of
 from swarmlab.manager.scheduler.node_table import BaseColumns, BranchNodeTable, with_task_moved
 from swarmlab.manager.scheduler.run_times import load_run_times, run_time
 from swarmlab.manager.scheduler.usage import MeasuredUsage, branch_usage, measure_usage, stale_nodes

@@ -1,10 +1,17 @@
 """The queue of pending tasks."""
 
+import random
+from collections import defaultdict
+
+import pytest
 from msgspec.structs import replace
 
-from swarmlab.api import Annotations, Instant, Meta, NodeId, Task, TaskState
+from swarmlab.api import Annotations, Endpoint, Instant, Meta, NodeId, PortConfig, Task, TaskId, TaskState, Version
+from swarmlab.manager.job_labels import JOB_LABEL
 from swarmlab.manager.moves import MOVE_TO
-from swarmlab.manager.scheduler.demand import PendingTasks
+from swarmlab.manager.orchestrator.slots import age_key
+from swarmlab.manager.scheduler.demand import group_key
+from swarmlab.manager.scheduler.pending_tasks import PendingTasks, group_tasks
 from swarmlab.testing import a_service, a_task
 
 
@@ -37,3 +44,31 @@ def test_adding_many_tasks_at_once_equals_adding_them_one_by_one() -> None:
     for task in (*tasks, late):
         at_once.remove(task.id)
     assert not len(at_once)
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_the_tuned_grouping_equals_the_plain_one(seed: int) -> None:
+    rng = random.Random(seed)
+    of_web, alone = a_task("t", of=a_service("web")), a_task("t", cpus=1)
+    endpoint = Endpoint(ports=(PortConfig(published_port=80),))
+    kinds = [
+        of_web,
+        replace(of_web, spec_version=Version(of_web.spec_version.index)),
+        replace(of_web, spec_version=Version(99)),
+        replace(of_web, spec_version=None),
+        replace(of_web, service_id=a_service("db").id),
+        alone,
+        a_task("t", cpus=1),
+        replace(alone, spec=a_task("t", cpus=2).spec),
+        replace(alone, annotations=Annotations(labels={JOB_LABEL: "job"})),
+        replace(alone, endpoint=endpoint),
+    ]
+    ages = 1 + seed % 3
+    tasks = [
+        replace(rng.choice(kinds), id=TaskId(f"t{number:02}"), meta=Meta(created_at=Instant(rng.randrange(ages))))
+        for number in range(60)
+    ]
+    plain = defaultdict(list)
+    for task in sorted(tasks, key=age_key):
+        plain[group_key(task)].append(task)
+    assert group_tasks(tasks) == plain

@@ -1,0 +1,173 @@
+"""Affinity index: the terms that plugins give each service, and the services that these terms refer to."""
+
+from collections.abc import Iterable, Sequence, Set
+from typing import TypeVar
+
+from swarmlab import api
+from swarmlab.manager.scheduler.demand import group_of_service
+from swarmlab.plugin import (
+    OWN,
+    ClusterView,
+    Group,
+    Host,
+    ResolvedTerm,
+    Term,
+)
+from swarmlab.store import Snapshot
+
+#: Target of a term: the name or id of a service, or the key and value of a service label.
+_Target = str | tuple[str, str]
+#: (plugin, term)
+PluginTerm = tuple[str, Term]
+_K = TypeVar("_K")
+_V = TypeVar("_V")
+
+
+class AffinityIndex:
+    """Affinity terms of all services, updated with each change of a service.
+
+    A plugin's terms depend only on the group and the plugin's options, so plugins are called once for each change of a
+    service.
+    """
+
+    def __init__(self) -> None:
+        self.clear()
+
+    def clear(self) -> None:
+        """Clear the index. The next `refresh` reads every service."""
+        self._host: Host | None = None
+        self._generation = 0
+        #: Services that have changed since the last `refresh`.
+        self._changed: set[api.ServiceId] = set()
+        self._names: dict[str, api.ServiceId] = {}
+        self._indexed: dict[api.ServiceId, api.Service] = {}
+        #: {(label key, value): services}; dictionaries keep the order.
+        self._labelled: dict[tuple[str, str], dict[api.ServiceId, None]] = {}
+        self._terms: dict[api.ServiceId, tuple[PluginTerm, ...]] = {}
+        #: {target: {service: its terms about the target}}
+        self._by_target: dict[_Target, dict[api.ServiceId, list[PluginTerm]]] = {}
+        #: A pending task may need to be near a task of another service.
+        self.has_attraction = False
+
+    def apply_commit(self, changes: Iterable[api.Change]) -> None:
+        """Mark the services that have changed."""
+        for change in changes:
+            if type(change.object) is api.Service:
+                self._changed.add(change.object.id)
+                if change.kind is api.ChangeKind.REMOVED:
+                    self._remove(change.object.id)
+
+    def refresh(self, snapshot: Snapshot, host: Host, view: ClusterView) -> None:
+        """Call the plugins of `host` for the services that have changed."""
+        if host is not self._host or host.registry.generation != self._generation:
+            self.clear()
+            self._host, self._generation = host, host.registry.generation
+            self._changed = {service.id for service in snapshot.services()}
+        if not host.hooks.affinities or not self._changed:
+            return
+        for service_id in sorted(self._changed):
+            self._remove(service_id)
+            service = snapshot.service(service_id)
+            if service is not None:
+                self._add(service, host.affinity(group_of_service(service, 1), view))
+        # While a circuit breaker is open, terms are missing: call the plugins again next time.
+        if not host.caller.has_blocked_plugin("swarmlab_affinity"):
+            self._changed = set()
+        self.has_attraction = any(
+            not choice.avoid and choice.is_about_tasks
+            for terms in self._terms.values()
+            for _, term in terms
+            for choice in (term, *term.otherwise)
+        )
+
+    @property
+    def services_with_terms(self) -> Set[api.ServiceId]:
+        return self._terms.keys()
+
+    def terms_of(self, service: api.ServiceId) -> tuple[PluginTerm, ...]:
+        """Return the terms of one service."""
+        return self._terms.get(service, ())
+
+    def matching_services(self, term: Term, owner: api.ServiceId) -> tuple[api.ServiceId, ...]:
+        """Return the ids of the services that the term refers to; empty if there is none."""
+        if term.label[0]:
+            return tuple(sorted(self._labelled.get(term.label, ())))
+        if not term.service:
+            return ()
+        if term.service == OWN:
+            return (owner,) if owner else ()
+        service_id = api.ServiceId(term.service)
+        match = service_id if service_id in self._indexed else self._names.get(term.service)
+        return () if match is None else (match,)
+
+    def resolve_term(self, plugin: str, term: Term, owner: api.ServiceId) -> ResolvedTerm:
+        """Return the term with the services that it refers to now."""
+        chain = (term, *term.otherwise) if term.otherwise else ()
+        choices = tuple(ResolvedTerm(plugin, choice, owner, self.matching_services(choice, owner)) for choice in chain)
+        return ResolvedTerm(plugin, term, owner, self.matching_services(term, owner), choices)
+
+    def own_terms(self, service: api.ServiceId) -> tuple[ResolvedTerm, ...]:
+        """Return the terms of one service, in the order of their plugins."""
+        return tuple(self.resolve_term(plugin, term, service) for plugin, term in self.terms_of(service))
+
+    def binding_terms(self, group: Group, own: Sequence[PluginTerm]) -> tuple[ResolvedTerm, ...]:
+        """Return the terms of the group itself, and the symmetric terms of other services about it."""
+        if not own and not self._by_target:
+            return ()
+        binding = [self.resolve_term(plugin, term, group.service) for plugin, term in own]
+        if self._by_target and group.service:
+            by_owner: dict[api.ServiceId, list[PluginTerm]] = {}
+            targets: list[_Target] = [*dict.fromkeys((group.service, group.service_name)), *group.labels.items()]
+            for target in targets:
+                for owner, terms in self._by_target.get(target, {}).items():
+                    by_owner.setdefault(owner, []).extend(terms)
+            for owner in sorted(by_owner):
+                if owner != group.service:
+                    # The group's labels may be older than the service's, so the term is matched again.
+                    binding += [
+                        ResolvedTerm(plugin, term, owner, aims)
+                        for plugin, term in by_owner[owner]
+                        if group.service in (aims := self.matching_services(term, owner))
+                    ]
+        return tuple(binding)
+
+    def _add(self, service: api.Service, terms: tuple[PluginTerm, ...]) -> None:
+        annotations = service.spec.annotations
+        self._indexed[service.id] = service
+        self._names[annotations.name] = service.id
+        for item in annotations.labels.items():
+            self._labelled.setdefault(item, {})[service.id] = None
+        if not terms:
+            return
+        self._terms[service.id] = terms
+        for plugin, term in terms:
+            if term.symmetric and not term.otherwise:
+                for target in _targets_of_term(term):
+                    self._by_target.setdefault(target, {}).setdefault(service.id, []).append((plugin, term))
+
+    def _remove(self, service_id: api.ServiceId) -> None:
+        service = self._indexed.pop(service_id, None)
+        if service is None:
+            return
+        annotations = service.spec.annotations
+        if self._names.get(annotations.name) == service_id:
+            del self._names[annotations.name]
+        for item in annotations.labels.items():
+            _drop(self._labelled, item, service_id)
+        for _, term in self._terms.pop(service_id, ()):
+            for target in _targets_of_term(term):
+                _drop(self._by_target, target, service_id)
+
+
+def _targets_of_term(term: Term) -> tuple[_Target, ...]:
+    if term.label[0]:
+        return (term.label,)
+    return (term.service,) if term.service and term.service != OWN else ()
+
+
+def _drop(index: dict[_K, dict[api.ServiceId, _V]], key: _K, service: api.ServiceId) -> None:
+    entries = index.get(key)
+    if entries is not None and service in entries:
+        del entries[service]
+        if not entries:
+            del index[key]

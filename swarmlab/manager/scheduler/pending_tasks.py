@@ -1,0 +1,156 @@
+"""Pending tasks: an index that follows the commits, and the batches of equal tasks that a round decides about.
+
+The index has exactly the tasks that are PENDING and not to be removed. Batches and their tasks are ordered by age and
+then by id, never by the order of the commits, so a new leader and a replay form the same batches.
+
+Only `group_tasks` is tuned for speed; its docstring has the plain code that it equals.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from operator import itemgetter
+from typing import NamedTuple
+
+from swarmlab import api
+from swarmlab.manager.moves import MOVE_TO
+from swarmlab.manager.orchestrator.slots import age_key
+from swarmlab.manager.scheduler.demand import NO_VERSION, Key, group_id, group_key
+
+# Read for every pending task: a name of the module is faster than one of the class.
+_PENDING, _REMOVE = api.TaskState.PENDING, api.TaskState.REMOVE
+#: Desired states of tasks that are not to run.
+_STOPPED = frozenset(state for state in api.TaskState if state > api.TaskState.COMPLETE)
+
+
+class TaskBatch(api.Value, frozen=True):
+    """Equal tasks, oldest first."""
+
+    id: str
+    tasks: tuple[api.Task, ...]
+    #: Their ids, read while the tasks are in the cache of the processor. Later, in a large round, it takes much longer.
+    names: tuple[api.TaskId, ...]
+
+    def split(self, count: int) -> tuple["TaskBatch", "TaskBatch"]:
+        """Return the oldest `count` tasks, and the others."""
+        return (
+            TaskBatch(self.id, self.tasks[:count], self.names[:count]),
+            TaskBatch(self.id, self.tasks[count:], self.names[count:]),
+        )
+
+
+class PendingTasks:
+    """All pending tasks, updated with each change. So a round costs what is pending, not what runs."""
+
+    def __init__(self, tasks: Iterable[api.Task] = ()) -> None:
+        #: {id: present version of the task}
+        self.tasks = {task.id: task for task in tasks if task.status.state == _PENDING and task.desired_state < _REMOVE}
+        #: {id: why the last round left the task pending}, also of tasks that have a node since.
+        self._codes: dict[api.TaskId, api.ReasonCode] = {}
+
+    def __len__(self) -> int:
+        return len(self.tasks)
+
+    def add(self, task: api.Task) -> None:
+        """Add or update a PENDING task."""
+        if task.desired_state < _REMOVE:
+            self.tasks[task.id] = task
+        else:
+            # It needs neither a node nor an end: it is deleted as it is.
+            self.remove(task.id)
+
+    def remove(self, task: api.TaskId) -> None:
+        """Remove a task that is no longer pending."""
+        self.tasks.pop(task, None)
+
+    def set_codes(self, codes: Iterable[tuple[api.TaskId, api.ReasonCode]]) -> None:
+        """Store why a round left these tasks pending."""
+        self._codes.update(codes)
+
+    def count_codes(self) -> Counter[api.ReasonCode]:
+        """Return the number of tasks by the reason why they are pending."""
+        return Counter(self._codes.get(task, "queued") for task in self.tasks)
+
+    def for_round(self) -> "RoundTasks":
+        """Return the tasks as one round decides about them."""
+        if self._codes:
+            self._codes = {task: code for task, code in self._codes.items() if task in self.tasks}
+        unassigned: list[api.Task] = []
+        preassigned: list[api.Task] = []
+        moving: list[api.Task] = []
+        ending: list[api.Task] = []
+        for task_id in sorted(self.tasks):
+            task = self.tasks[task_id]
+            if task.desired_state in _STOPPED:
+                ending.append(task)
+            elif task.node_id:
+                preassigned.append(task)
+            elif task.annotations.labels and MOVE_TO in task.annotations.labels:
+                moving.append(task)
+            else:
+                unassigned.append(task)
+        return RoundTasks(to_batches(group_tasks(unassigned)), to_batches(group_tasks(preassigned)), moving, ending)
+
+
+class RoundTasks(NamedTuple):
+    """Pending tasks by what a round does with them."""
+
+    #: They may go to any node.
+    unassigned: list[TaskBatch]
+    #: Their node is fixed and must be checked.
+    preassigned: list[TaskBatch]
+    #: New tasks of moves. Their label `MOVE_TO` names the target node.
+    moving: list[api.Task]
+    #: They were stopped before they had a node.
+    ending: list[api.Task]
+
+
+def to_batches(groups: Mapping[Key, list[api.Task]]) -> list[TaskBatch]:
+    """Return the groups as batches, the one with the oldest task first. Their tasks are sorted by age."""
+    aged_batches = []
+    for (service, version, _), tasks in groups.items():
+        name = group_id(service, version) if version != NO_VERSION else f"one-off:{tasks[0].id}"
+        aged_batches.append((age_key(tasks[0]), TaskBatch(name, tuple(tasks), tuple([task.id for task in tasks]))))
+    aged_batches.sort(key=itemgetter(0))  # The key has the id of a task, so no two are equal.
+    return [batch for _, batch in aged_batches]
+
+
+def group_tasks(tasks: Sequence[api.Task]) -> Mapping[Key, list[api.Task]]:
+    """Return the tasks, which are sorted by id, in groups of equal ones, each oldest first.
+
+    The result is that of this loop, without its two calls for each task (`swarmlab bench scheduler`):
+
+        for task in sorted(tasks, key=age_key):
+            groups[group_key(task)].append(task)
+
+    Tasks that were created together share their objects and their time. So a test of identity finds the group of most
+    tasks, and the order by id is often that by age.
+    """
+    if not tasks:
+        return {}
+    groups: defaultdict[Key, list[api.Task]] = defaultdict(list)
+    #: {service: (spec version, group) of its last task}
+    last_of_service: dict[api.ServiceId, tuple[api.Version, list[api.Task]]] = {}
+    #: Of the last task without a service, an endpoint and networks. Its key follows from the first two.
+    last_spec = last_annotations = None
+    last_group: list[api.Task] = []
+    first_meta, has_one_age = tasks[0].meta, True
+    for task in tasks:
+        if task.meta is not first_meta and task.meta.created_at != first_meta.created_at:
+            has_one_age = False
+        last = last_of_service.get(task.service_id)
+        if last is not None and last[0] is task.spec_version:
+            last[1].append(task)
+        elif task.service_id and (version := task.spec_version) is not None:
+            group = groups[task.service_id, version.index, b""]
+            group.append(task)
+            last_of_service[task.service_id] = version, group
+        elif task.service_id or task.endpoint is not None or task.networks:
+            groups[group_key(task)].append(task)
+        else:
+            if task.spec is not last_spec or task.annotations is not last_annotations:
+                last_spec, last_annotations, last_group = task.spec, task.annotations, groups[group_key(task)]
+            last_group.append(task)
+    if not has_one_age:
+        for group in groups.values():
+            group.sort(key=age_key)
+    return groups
