@@ -19,6 +19,8 @@ QUIET = (
     "--no-first-run",
 )
 
+#: An expression for the `Page` of page.js.
+PAGE_OBJECT = '(await (await import("page/main.js")).started)'
 #: In the page, since each question to the browser takes much longer than its answer.
 _NODE_OF_SQUARE = """square => {
     const place = square.getBoundingClientRect()
@@ -53,9 +55,15 @@ def start_browser() -> Iterator["object"]:
 
 
 @contextmanager
-def open_page(browser, width: int = 1400, height: int = 900, reduced_motion: str = "reduce") -> Iterator["object"]:
-    """Yield a new page. The test fails if a script of the page fails."""
-    page = browser.new_page(viewport={"width": width, "height": height}, reduced_motion=reduced_motion)
+def open_page(
+    browser, width: int = 1400, height: int = 900, reduced_motion: str = "reduce", *, imports: bool = False
+) -> Iterator["object"]:
+    """Yield a new page. The test fails if a script of the page fails.
+
+    With `imports`, the test may import modules of a page from a server. Its content policy is then not applied.
+    """
+    viewport = {"width": width, "height": height}
+    page = browser.new_page(viewport=viewport, reduced_motion=reduced_motion, bypass_csp=imports)
     errors: list[str] = []
     page.on("pageerror", lambda error: errors.append(str(error)))
     page.on("console", lambda message: errors.append(message.text) if message.type == "error" else None)

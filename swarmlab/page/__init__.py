@@ -7,7 +7,7 @@ Gives: values that the page reads as JSON, and the page as text.
 Never: changes a cluster, or shows secrets, configs, environments, commands, mounts or addresses.
 """
 
-from swarmlab.page.document import content_policy, page_html
+from swarmlab.page.document import content_policy, page_html, with_nonce
 from swarmlab.page.live_scene import CommitWatch, Detail, LiveScene, PageSource
 from swarmlab.page.packed_scene import encode_scene
 from swarmlab.page.placement_history import NodeChange, PlacementChange, PlacementHistory
@@ -37,4 +37,5 @@ __all__ = [
     "page_html",
     "recorded_scene",
     "strategy_rule",
+    "with_nonce",
 ]

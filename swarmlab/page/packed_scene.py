@@ -1,4 +1,4 @@
-"""A scene as JSON in less than a quarter of the bytes. `unpack` in `scene.js` restores it."""
+"""A scene as JSON in less than a quarter of the bytes. `browser/scene/unpack.js` restores it."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -40,7 +40,7 @@ _PLACES = """() => {
     return [...document.querySelectorAll(".task:not([hidden], .dim), .ghost.new")].map(square => {
         const box = square.getBoundingClientRect(), x = box.x + box.width / 2, y = box.y + box.height / 2
         const crate = crates.find(([, { left, right, top, bottom }]) => left < x && x < right && top < y && y < bottom)
-        return [serviceOf(square.dataset.task ?? "+1."), crate?.[0] ?? ""]
+        return [(square.dataset.task ?? "+1.").replace(/[.][^.]*$/, ""), crate?.[0] ?? ""]
     })
 }"""
 

@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 sys.path.insert(0, str(Path(__file__).parents[1]))
-from browser import open_browser
+from browser import PAGE_OBJECT, open_browser
 
 from swarmlab.bench.pages import serve_page
 from swarmlab.bench.scrape import SteadyDecisions
@@ -27,7 +27,8 @@ STRATEGIES = ("spread", "rebalance")
 
 #: Plays the story, or gives the page a change each quarter of a second; returns the times between frames.
 PLAY = """
-async ([seconds, changes]) => {
+async ([page, seconds, changes]) => {
+  const { scene } = page.view;
   const between = [];
   let before = 0, next = 0;
   const watch = time => {
@@ -36,24 +37,29 @@ async ([seconds, changes]) => {
     if (next >= 0) requestAnimationFrame(watch);
   };
   requestAnimationFrame(watch);
-  const timer = setInterval(() => { if (changes.length) receive(changes[next++ % changes.length]) }, 250);
-  if (!changes.length) { goTo(0); play(true) }
+  const timer = setInterval(() => {
+    if (changes.length) page.onNews(scene, scene.addNews(changes[next++ % changes.length]));
+  }, 250);
+  if (!changes.length) { page.goTo(0); page.togglePlay() }
   await new Promise(resolve => setTimeout(resolve, 1000 * seconds));
   clearInterval(timer); next = -1;
   return between;
 }
 """
 #: Milliseconds from the start of the page, or from now, until the frame after a search has been painted.
-PAINTED = """async text => {
+PAINTED = f"""async text => {{
   const start = text === null ? 0 : performance.now();
-  while (!scene?.arms[0].cells) await new Promise(requestAnimationFrame);
-  if (text !== null) { $("#find").focus(); find(text) }
+  const page = {PAGE_OBJECT};
+  if (text !== null) {{ document.querySelector("#find").focus(); page.find(text) }}
   await new Promise(resolve => requestAnimationFrame(() => setTimeout(resolve)));
   return performance.now() - start;
-}"""
+}}"""
 SEARCHES = ("s", "se", "service-1", "service-17.3", "host-99", "zone=z3", "registry", "starts", "nothing", "")
 #: Makes the story the start of a live cluster.
-GO_LIVE = "() => { scenes.set('live', readScene(JSON.parse($('#scene').textContent), true)); begin('live') }"
+GO_LIVE = f"""async () => {{
+  const page = {PAGE_OBJECT}, {{ readScene }} = await import("page/scene/scene.js");
+  page.show(readScene(JSON.parse(document.querySelector("#scene").text), true));
+}}"""
 
 
 def map_scene() -> Scene:
@@ -99,7 +105,7 @@ def measure(page: Any, name: str, changes: list[object]) -> None:
     """Print the processor time of the page's script for each frame or change, and the time between frames."""
     browser = page.context.browser
     browser.start_tracing(page=page)
-    between = page.evaluate(PLAY, [8, changes])
+    between = page.evaluate(PLAY, [page.evaluate_handle(f"async () => {PAGE_OBJECT}"), 8, changes])
     events = json.loads(browser.stop_tracing())["traceEvents"]
     script = [
         event["tdur"] / 1000
@@ -113,7 +119,7 @@ def measure(page: Any, name: str, changes: list[object]) -> None:
 
 def measure_answers(url: str) -> None:
     """Print the time until the first picture of a live cluster, and until that of a search."""
-    with open_browser() as page:
+    with open_browser(imports=True) as page:
         firsts = []
         for _ in range(3):
             page.goto(url)

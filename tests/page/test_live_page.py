@@ -1,13 +1,13 @@
 """The page of a live cluster in a real browser, while a node is stopped and started."""
 
+import gzip
 import re
 from collections.abc import Iterator
-from pathlib import Path
 from socket import gethostname
 from urllib.request import Request, urlopen
 
 import pytest
-from browser import node_of, open_browser
+from browser import node_of, open_browser, start_browser
 from live_cluster import LiveCluster, live_cluster
 from waiting import PATIENCE_SECONDS, wait_until
 
@@ -23,6 +23,13 @@ FLAGS = (
     "--metrics",
     "127.0.0.1:0",
 )
+#: Adds a script element with the given properties, and returns whether it ran or the content policy refused it.
+ADD_SCRIPT = """properties => new Promise(resolve => {
+    const script = Object.assign(document.createElement("script"), properties)
+    document.onsecuritypolicyviolation = () => resolve("refused")
+    new MutationObserver(() => resolve("ran")).observe(document.body, { attributeFilter: ["data-ran"] })
+    document.body.append(script)
+})"""
 
 
 @pytest.fixture(scope="module")
@@ -95,10 +102,26 @@ def test_what_the_page_refuses(url: str) -> None:
 
 
 def test_page_has_a_strict_policy(url: str) -> None:
-    answer = urlopen(Request(url, headers={"Accept": "text/html"}), timeout=PATIENCE_SECONDS)
-    policy = answer.headers["Content-Security-Policy"]
-    assert policy.startswith("default-src 'none'; style-src 'sha256-")
-    assert "unsafe" not in policy
+    request = Request(url, headers={"Accept": "text/html"})
+    first, second = (urlopen(request, timeout=PATIENCE_SECONDS).headers["Content-Security-Policy"] for _ in range(2))
+    assert first.startswith("default-src 'none'; style-src 'sha256-")
+    assert "unsafe" not in first
+    assert first != second  # Each response has a nonce of its own.
+
+
+def test_only_the_scripts_of_the_page_run(url: str) -> None:
+    """The page's modules come from `data:` URLs, but a script that is added to the document does not run from one."""
+    with start_browser() as browser:
+        code = "document.body.dataset.ran = true"
+        for properties in (
+            {"text": code},
+            {"src": f"data:text/javascript,{code}"},
+            {"src": f"data:text/javascript,{code}", "type": "module"},
+        ):
+            page = browser.new_page()
+            page.goto(url)
+            page.wait_for_selector(".arm", timeout=1000 * PATIENCE_SECONDS)
+            assert page.evaluate(ADD_SCRIPT, properties) == "refused", properties
 
 
 def test_text_for_other_clients(url: str) -> None:
@@ -106,7 +129,8 @@ def test_text_for_other_clients(url: str) -> None:
 
 
 def test_page_stays_small(url: str) -> None:
-    """The first load has less than 500 KB."""
-    page = urlopen(Request(url, headers={"Accept": "text/html"}), timeout=PATIENCE_SECONDS).read()
-    assert len(page) < 100_000
-    assert Path("swarmlab/page/page.js").stat().st_size < 60_000
+    """A browser receives the document, with all modules and the style sheet, in less than 80 KB."""
+    headers = {"Accept": "text/html", "Accept-Encoding": "gzip"}
+    compressed = urlopen(Request(url, headers=headers), timeout=PATIENCE_SECONDS).read()
+    assert b'"page/main.js": "data:' in gzip.decompress(compressed)
+    assert len(compressed) < 80_000

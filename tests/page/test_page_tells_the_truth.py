@@ -4,7 +4,7 @@ import re
 from pathlib import Path
 from typing import Any
 
-from browser import start_browser
+from browser import PAGE_OBJECT, start_browser
 from live_cluster import LiveCluster, live_cluster
 from live_page import ask, open_live_page, section, wanted_tasks
 from waiting import PATIENCE_SECONDS, wait_until
@@ -15,20 +15,24 @@ FLAGS = ("--workers", "3", "--executor", "process", "--metrics", "127.0.0.1:0")
 #: What the page shows.
 SHOWN = """() => {
     const all = query => [...document.querySelectorAll(query)]
+    const text = (query, root = document) => root.querySelector(query).textContent
     return {
         tasks: all(".task:not([hidden])").map(task => task.ariaLabel).sort(),
         services: all("#services button").map(button => button.ariaLabel.replace(", in trouble", "")).sort(),
-        nodes: Object.fromEntries(all(".node").map(node => [node.dataset.node, $("em", node).textContent])),
-        sentences: [$("h1").textContent, ...$("#also").textContent.split(" · ")],
+        nodes: Object.fromEntries(all(".node").map(node => [node.dataset.node, text("em", node)])),
+        sentences: [text("h1"), ...text("#also").split(" · ")],
     }
 }"""
 #: All events on the line of time.
-MARKS = "allEvents().map(event => event.mark)"
+MARKS = f"async () => {PAGE_OBJECT}.view.scene.markedEvents().map(event => event.mark)"
 #: All that the page has of the past.
-HISTORY = """[
-    allEvents().map(({ at, say }) => [at, say]), scene.arms[0].says.map(({ say }) => say),
-    [...scene.arms[0].tracks.values()].flat().filter(one => !one.slide).map(one => [one.slot, one.at, one.node]).sort(),
-]"""
+HISTORY = f"""async () => {{
+    const scene = {PAGE_OBJECT}.view.scene, [arm] = scene.arms
+    return [
+        scene.markedEvents().map(event => [event.at, event.say]), arm.verdicts.map(verdict => verdict.say),
+        [...arm.tracks.values()].flat().filter(one => !one.isDrop).map(one => [one.slot, one.at, one.node]).sort(),
+    ]
+}}"""
 
 
 def differences(page: Any, cluster: LiveCluster) -> list[tuple[object, object]]:
@@ -73,7 +77,7 @@ def test_a_day(tmp_path: Path) -> None:
         def create(name: str, *words: str) -> None:
             cluster.ok("service", "create", "--name", name, "--restart-delay", "1s", *words)
 
-        with open_live_page(browser, cluster) as early:
+        with open_live_page(browser, cluster, imports=True) as early:
 
             def check(headline: str, task: str) -> None:
                 early.wait_for_selector(f"h1:has-text('{headline}')")
@@ -104,7 +108,7 @@ def test_a_day(tmp_path: Path) -> None:
             cluster.ok("service", "rm", "broken", "huge")
             wait_until(lambda: "broken was removed" in early.evaluate(MARKS), lambda: early.evaluate(MARKS))
             check("Node w3 is drained.", "web.3")
-            with open_live_page(browser, cluster) as late:
+            with open_live_page(browser, cluster, imports=True) as late:
                 wait_until(lambda: late.evaluate(HISTORY) == early.evaluate(HISTORY), lambda: late.evaluate(HISTORY))
                 assert late.evaluate(SHOWN) == early.evaluate(SHOWN)
                 marks = ["broken fails", "w2 stopped", "w2 back", "w3 drained", "broken was removed"]
@@ -150,7 +154,7 @@ def test_a_new_leader_shows_the_same(tmp_path: Path) -> None:
     with (
         live_cluster(tmp_path, *flags) as cluster,
         start_browser() as browser,
-        open_live_page(browser, cluster) as page,
+        open_live_page(browser, cluster, imports=True) as page,
     ):
         cluster.ok("service", "create", "--wait", "--name", "web", "any", "x")
         cluster.ok("node", "update", "--availability", "drain", "w1")

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from browser import open_page, start_browser
+from browser import PAGE_OBJECT, open_page, start_browser
 from live_page import FAULTS
 
 from swarmlab.experiment.reports.run_scenes import record_scenario
@@ -16,6 +16,11 @@ from swarmlab.page.service_troubles import ServiceTrouble
 from swarmlab.sim.scenes import STORY, STORY_SEED
 
 WIDTHS = (1400, 820, 390)
+#: The sentence that a live page has below a trouble.
+COUNTS = f"""async () => {{
+    const sentences = await import("page/scene/sentences.js"), view = {PAGE_OBJECT}.view
+    return sentences.describeCounts(view, sentences.groupNodesByState(view))
+}}"""
 
 
 @pytest.fixture(scope="module")
@@ -52,7 +57,7 @@ def faults_at_each_width(page: Any) -> list[str]:
     found = []
     for width in WIDTHS:
         page.set_viewport_size({"width": width, "height": 900})
-        page.evaluate("layOut()")
+        page.evaluate("dispatchEvent(new Event('resize'))")  # The browser's own comes only with the next frame.
         found += [f"{width}: {fault}" for fault in page.evaluate(FAULTS)]
     return found
 
@@ -99,9 +104,7 @@ def test_a_crash_loop_is_the_headline(browser: Any, tmp_path: Path) -> None:
         page.goto(f"file://{tmp_path}/page.html")
         assert page.inner_text("h1") == "loop fails"
         assert page.inner_text(".note") == "1 task of once waits: no room"
-        assert page.evaluate("countText(scene.arms[0], nodesByState())") == (
-            "1 task runs on 1 of 2 nodes, 1 fails, 1 waits."
-        )
+        assert page.evaluate(COUNTS) == "1 task runs on 1 of 2 nodes, 1 fails, 1 waits."
 
 
 def test_a_square_has_the_name_of_its_stack_if_two_would_look_alike(browser: Any, tmp_path: Path) -> None:
@@ -152,7 +155,7 @@ def test_foreign_text_stays_text(browser: Any, tmp_path: Path) -> None:
         for opener, title in ((".task", f"{shown}.1"), ("#services button", shown), (".node", shown)):
             page.locator(opener).first.click()
             assert page.text_content("#details h3") == title
-            assert page.evaluate("$('#details').scrollWidth <= innerWidth")
+            assert page.evaluate("document.querySelector('#details').scrollWidth <= innerWidth")
             assert page.locator("h1 b, h2 b, .name b, .note b, #services b b, #details b, #time b").count() == 0
             page.keyboard.press("Escape")
         assert page.title() == "swarmlab"

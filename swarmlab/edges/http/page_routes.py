@@ -1,6 +1,7 @@
 """HTTP handlers of the page that shows where tasks run."""
 
 import asyncio
+import secrets
 import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -13,7 +14,7 @@ from swarmlab.edges.http.access import is_address, is_loopback, is_own_name, may
 from swarmlab.edges.http.page_feed import PageFeed
 from swarmlab.edges.http.server import serve_http
 from swarmlab.edges.loop_driver import cancel_and_wait
-from swarmlab.page import PageSource, content_policy, encode_scene, page_html
+from swarmlab.page import PageSource, content_policy, encode_scene, page_html, with_nonce
 from swarmlab.process.message_stream import exchange_messages
 from swarmlab.process.owned_process import Program
 from swarmlab.store import Snapshot
@@ -164,12 +165,13 @@ def _what_if(change: str, name: str, view: Snapshot) -> api.WhatIf:
 
 def _document(text: str) -> web.Response:
     """Return a page with the policy that only its own style and script have an effect."""
+    nonce = secrets.token_urlsafe()
     headers = {
-        "Content-Security-Policy": content_policy(),
+        "Content-Security-Policy": content_policy(nonce),
         "X-Content-Type-Options": "nosniff",
         "Cache-Control": "no-cache",
     }
-    return web.Response(text=text, content_type="text/html", headers=headers)
+    return web.Response(text=with_nonce(text, nonce), content_type="text/html", headers=headers)
 
 
 async def _play_story() -> bytes:

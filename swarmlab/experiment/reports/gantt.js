@@ -1,169 +1,421 @@
-// Draws the charts of `gantt.py` into the element around this script. Names from the workload are only set as text.
-// A job is [name, user, size, arrival, end or null]; a box is [job, start, end, bottom, height]. Times are seconds.
-(root => {
-  const { resource, arms } = JSON.parse(root.firstElementChild.textContent)
-  const LEFT = 56, HEIGHT = 220, GAP = 14, STRIP = 44, AXIS = 20
-  const UNITS = [[86400, "d"], [3600, "h"], [60, "min"], [1, "s"]]
-  const WAITS = [[1, "none", "#9db7cf"], [60, "below 1 min", "#4f9bc4"], [3600, "below 1 h", "#e3c14b"],
-    [86400, "below 1 d", "#e0801f"], [Infinity, "longer", "#b8323c"]]
-  const add = (parent, tag, members = {}) => parent.appendChild(Object.assign(document.createElement(tag), members))
-  const highest = (items, value) => items.reduce((most, item) => Math.max(most, value(item)), 0)
+// Draws the Gantt charts of gantt.py: one for each arm, all on one time axis that can be zoomed.
+//
+// A chart has a box for each period in which a job ran, and below the boxes a strip with the number of waiting jobs.
+// Times are seconds. Names come from the workload, so they are only ever set as text.
 
-  function duration(seconds, parts = 2) {
-    const words = []
-    let rest = Math.round(seconds)
-    for (const [size, word] of UNITS) {
-      if (rest >= size) words.push(`${Math.floor(rest / size)} ${word}`)
-      rest %= size
+/** @typedef {[name: string, user: string, size: number, arrival: number, end: number | null]} JobRow */
+/** @typedef {[job: number, start: number, end: number, bottom: number, height: number]} BoxRow */
+/** @typedef {{name: string, jobs: JobRow[], boxes: BoxRow[]}} ArmRows */
+/**
+ * @typedef {object} Job
+ * @property {string} name
+ * @property {string} user
+ * @property {number} size
+ * @property {number} arrival
+ * @property {number | null} end
+ * @property {Map<number, number>} periods The end for each start.
+ * @property {number} wait Infinite if the job has no start.
+ */
+/** @typedef {{job: Job, start: number, end: number, bottom: number, height: number}} Box */
+/** @typedef {ReturnType<typeof readArm>} Arm */
+/** @typedef {[x: number, y: number, width: number, height: number]} Rectangle */
+
+// Pixels: the labels at the left, and from the top the boxes, a gap, the strip and the axis.
+const LABELS_WIDTH = 56;
+const BOXES_HEIGHT = 220;
+const STRIP_HEIGHT = 44;
+const AXIS_Y = BOXES_HEIGHT + 14 + STRIP_HEIGHT;
+const CHART_HEIGHT = AXIS_Y + 20;
+const LEAST_TICK_DISTANCE = 90;
+/** A shorter drag is a click. */
+const LEAST_DRAG = 4;
+
+const LEAST_SHOWN_SECONDS = 10;
+const DAY = 86_400;
+const UNIT_SECONDS = { d: DAY, h: 3600, min: 60, s: 1 };
+const TICK_SECONDS = [1, 5, 15, 60, 300, 900, 3600, 10_800, 21_600].concat(
+  [1, 2, 5, 10, 30, 100, 365].map((days) => days * DAY),
+);
+const LONGEST_WAITS = { below: Infinity, label: "longer", colour: "#b8323c" };
+const WAIT_CLASSES = [
+  { below: 1, label: "none", colour: "#9db7cf" },
+  { below: 60, label: "below 1 min", colour: "#4f9bc4" },
+  { below: 3600, label: "below 1 h", colour: "#e3c14b" },
+  { below: DAY, label: "below 1 d", colour: "#e0801f" },
+  LONGEST_WAITS,
+];
+/** Hues at multiples of this angle stay far from each other. */
+const GOLDEN_ANGLE = 137.5;
+/** Each button shifts the middle by a share of the shown time, and multiplies that time. */
+const ZOOM_BUTTONS = [
+  { label: "Zoom in", shift: 0, factor: 1 / 3 },
+  { label: "Zoom out", shift: 0, factor: 3 },
+  { label: "Earlier", shift: -0.5, factor: 1 },
+  { label: "Later", shift: 0.5, factor: 1 },
+  { label: "All", shift: 0, factor: Infinity },
+];
+
+/**
+ * @template {keyof HTMLElementTagNameMap} Tag
+ * @param {Element} parent
+ * @param {Tag} tag
+ * @param {Partial<HTMLElementTagNameMap[Tag]>} properties
+ * @returns {HTMLElementTagNameMap[Tag]}
+ */
+function appendElement(parent, tag, properties = {}) {
+  return parent.appendChild(Object.assign(document.createElement(tag), properties));
+}
+
+/** @param {HTMLCanvasElement} canvas */
+function penOf(canvas) {
+  const pen = canvas.getContext("2d");
+  if (!pen) throw new Error("the browser cannot draw on a canvas");
+  return pen;
+}
+
+/**
+ * Return the highest value, at least 0. There may be more items than `Math.max` takes arguments.
+ * @template Item
+ * @param {Item[]} items
+ * @param {(item: Item) => number} toValue
+ */
+const highest = (items, toValue) => items.reduce((most, item) => Math.max(most, toValue(item)), 0);
+
+/** @param {number} seconds */
+function formatDuration(seconds, mostUnits = 2) {
+  const parts = [];
+  let rest = Math.round(seconds);
+  for (const [unit, size] of Object.entries(UNIT_SECONDS)) {
+    if (rest >= size) parts.push(`${Math.floor(rest / size)} ${unit}`);
+    rest %= size;
+  }
+  return parts.slice(0, mostUnits).join(" ") || "0 s";
+}
+
+/** @param {ArmRows} rows */
+function readArm(rows) {
+  /** @type {Job[]} */
+  const jobs = rows.jobs.map(([name, user, size, arrival, end]) => {
+    return { name, user, size, arrival, end, periods: new Map(), wait: Infinity };
+  });
+  /** @type {Box[]} */
+  const boxes = rows.boxes.map(([index, start, end, bottom, height]) => {
+    const job = jobs[index];
+    if (!job) throw new Error(`a box belongs to job ${index} of ${jobs.length}`);
+    if (!job.periods.size) job.wait = start - job.arrival;
+    job.periods.set(start, end);
+    return { job, start, end, bottom, height };
+  });
+  const lastEnd = highest(boxes, (box) => box.end);
+  return {
+    name: rows.name,
+    jobs,
+    boxes,
+    jobsByName: new Map(jobs.map((job) => [job.name, job])),
+    queue: countWaitingJobs(jobs).filter(({ at }) => at < lastEnd),
+    end: Math.max(
+      lastEnd,
+      highest(jobs, (job) => job.arrival),
+    ),
+  };
+}
+
+/**
+ * Return the number of waiting jobs after each change. A job waits again after a period that is not its last.
+ * @param {Job[]} jobs
+ */
+function countWaitingJobs(jobs) {
+  const changes = [];
+  for (const job of jobs) {
+    if (!job.size || (job.end !== null && !job.periods.size)) continue;
+    changes.push({ at: job.arrival, step: 1 });
+    for (const [start, end] of job.periods) {
+      changes.push({ at: start, step: -1 }, { at: end, step: end === job.end ? 0 : 1 });
     }
-    return words.slice(0, parts).join(" ") || "0 s"
+  }
+  changes.sort((a, b) => a.at - b.at || a.step - b.step);
+  let count = 0;
+  return changes.map(({ at, step }) => {
+    count += step;
+    return { at, count };
+  });
+}
+
+/**
+ * @param {Job} job
+ * @param {string} resource
+ */
+function describeJob({ name, user, size, end, periods, wait }, resource) {
+  const subject = `job ${name}${user && ` of user ${user}`}, ${size} ${resource}`;
+  if (!periods.size) return `${subject}: has no start here`;
+  const ran = formatDuration([...periods].reduce((total, [start, stop]) => total + stop - start, 0));
+  const parts = periods.size > 1 ? ` in ${periods.size} periods` : "";
+  return `${subject}: waited ${formatDuration(wait)}, ran ${ran}${parts}${end === null ? ", has not ended" : ""}`;
+}
+
+/** What the charts of all arms share: their scales, the time that is shown, and the pointer. */
+class GanttView {
+  from = 0;
+  coloursByUser = false;
+  /** @type {string | undefined} The name of the job under the pointer. */
+  pointedJob;
+  /** @type {{from: number, to: number} | null} */
+  drag = null;
+
+  /**
+   * @param {string} resource
+   * @param {Arm[]} arms
+   */
+  constructor(resource, arms) {
+    this.resource = resource;
+    this.end = highest(arms, (arm) => arm.end) || 1;
+    this.until = this.end;
+    this.mostUsed = highest(arms, (arm) => highest(arm.boxes, (box) => box.bottom + box.height)) || 1;
+    this.mostWaiting = highest(arms, (arm) => highest(arm.queue, (step) => step.count)) || 1;
+    const users = [...new Set(arms[0]?.jobs.map((job) => job.user))];
+    this.userHues = new Map(users.map((user, index) => [user, index * GOLDEN_ANGLE]));
   }
 
-  // Adds the periods and the wait of each job, and the number of waiting jobs after each change.
-  function prepare(arm) {
-    arm.byName = new Map(arm.jobs.map((job, place) => [job[0], place]))
-    arm.periods = arm.jobs.map(() => new Map())
-    for (const [job, start, end] of arm.boxes) arm.periods[job].set(start, end)
-    arm.waits = arm.jobs.map((job, place) => (arm.periods[place].keys().next().value ?? Infinity) - job[3])
-    const changes = []
-    arm.jobs.forEach(([, , size, arrival, last], place) => {
-      if (!size || (last !== null && !arm.periods[place].size)) return
-      changes.push([arrival, 1])
-      for (const [start, end] of arm.periods[place]) changes.push([start, -1], [end, end === last ? 0 : 1])
-    })
-    changes.sort((one, other) => one[0] - other[0] || one[1] - other[1])
-    let count = 0
-    const stop = highest(arm.boxes, box => box[2])
-    arm.waiting = changes.map(([at, change]) => [at, count += change]).filter(([at]) => at < stop)
+  get shownSeconds() {
+    return this.until - this.from;
   }
 
-  arms.forEach(prepare)
-  const span = highest(arms, arm => Math.max(highest(arm.boxes, box => box[2]), highest(arm.jobs, job => job[3]))) || 1
-  const top = highest(arms, arm => highest(arm.boxes, box => box[3] + box[4])) || 1
-  const mostWaiting = highest(arms, arm => highest(arm.waiting, step => step[1])) || 1
-  const users = new Map([...new Set(arms[0].jobs.map(job => job[1]))].map((user, place) => [user, place]))
-  let from = 0, until = span, chosen = null, drag = null
-
-  function show(middle, width) {
-    width = Math.min(Math.max(width, 10), span)
-    from = Math.min(Math.max(middle - width / 2, 0), span - width)
-    until = from + width
-    arms.forEach(drawChart)
+  /**
+   * @param {number} middle
+   * @param {number} seconds
+   */
+  zoomTo(middle, seconds) {
+    const shown = Math.min(Math.max(seconds, LEAST_SHOWN_SECONDS), this.end);
+    this.from = Math.min(Math.max(middle - shown / 2, 0), this.end - shown);
+    this.until = this.from + shown;
   }
 
-  const bar = add(root, "div", { className: "bar" })
-  for (const [textContent, shift, factor] of [["Zoom in", 0, 1 / 3], ["Zoom out", 0, 3], ["Earlier", -0.5, 1],
-    ["Later", 0.5, 1], ["All", 0, Infinity]]) {
-    const onclick = () => show((from + until) / 2 + shift * (until - from), factor * (until - from))
-    add(bar, "button", { textContent, onclick })
-  }
-  const colours = add(bar, "select", { ariaLabel: "colours", hidden: users.size < 2 })
-  for (const textContent of ["Colour by wait", "Colour by user"]) add(colours, "option", { textContent })
-  const legend = add(bar, "span", { textContent: "Wait:" })
-  for (const [, textContent, colour] of WAITS) add(legend, "span", { textContent }).style.borderColor = colour
-  colours.onchange = () => {
-    legend.hidden = colours.selectedIndex > 0
-    arms.forEach(drawChart)
+  /** @param {Box} box */
+  isShown(box) {
+    return box.end >= this.from && box.start <= this.until;
   }
 
-  const toX = (arm, at) => LEFT + (at - from) / (until - from) * (arm.canvas.clientWidth - LEFT)
-  const toTime = (arm, x) => from + (x - LEFT) / (arm.canvas.clientWidth - LEFT) * (until - from)
+  /** @param {Job} job */
+  colourOf(job) {
+    if (this.coloursByUser) return `hsl(${this.userHues.get(job.user) ?? 0} 50% 58%)`;
+    return (WAIT_CLASSES.find(({ below }) => job.wait < below) ?? LONGEST_WAITS).colour;
+  }
+}
 
-  function rectangle(arm, [, start, end, bottom, height]) {
-    const left = toX(arm, Math.max(start, from))
-    return [left, HEIGHT * (1 - (bottom + height) / top), toX(arm, Math.min(end, until)) - left, HEIGHT * height / top]
+/** The chart of one arm. Its boxes are drawn on a hidden canvas, so that a move of the pointer only copies them. */
+class GanttChart {
+  #hiddenCanvas = document.createElement("canvas");
+  #width = 0;
+  #root;
+  #arm;
+  #view;
+  #jobText;
+  #canvas;
+
+  /**
+   * @param {Element} root
+   * @param {Arm} arm
+   * @param {GanttView} view
+   * @param {{onPoint: () => void, onZoom: () => void}} callbacks Called after the chart has changed the view.
+   */
+  constructor(root, arm, view, { onPoint, onZoom }) {
+    this.#root = root;
+    this.#arm = arm;
+    this.#view = view;
+    const title = appendElement(root, "div", { className: "title" });
+    appendElement(title, "b", { textContent: arm.name });
+    this.#jobText = appendElement(title, "output");
+    const canvas = appendElement(root, "canvas", { role: "img", ariaLabel: `jobs of ${arm.name} over time` });
+    this.#canvas = canvas;
+    canvas.style.height = `${CHART_HEIGHT}px`;
+    canvas.onpointerdown = (event) => {
+      const at = this.#toTime(event.offsetX);
+      view.drag = { from: at, to: at };
+      canvas.setPointerCapture(event.pointerId);
+    };
+    canvas.onpointermove = (event) => {
+      view.pointedJob = this.#boxAt(event)?.job.name;
+      if (view.drag) view.drag.to = this.#toTime(event.offsetX);
+      onPoint();
+    };
+    canvas.onpointerup = () => {
+      const { drag } = view;
+      view.drag = null;
+      if (!drag || Math.abs(this.#toX(drag.from) - this.#toX(drag.to)) <= LEAST_DRAG) return;
+      view.zoomTo((drag.from + drag.to) / 2, Math.abs(drag.from - drag.to));
+      onZoom();
+    };
+    new ResizeObserver(() => this.draw()).observe(canvas);
   }
 
-  // Draws into a hidden canvas, so that the pointer need not draw all boxes again.
-  function drawChart(arm) {
-    const width = arm.canvas.clientWidth, style = getComputedStyle(root), base = HEIGHT + GAP + STRIP
-    if (!width) return
-    for (const canvas of [arm.canvas, arm.chart]) {
-      Object.assign(canvas, { width: width * devicePixelRatio, height: (base + AXIS) * devicePixelRatio })
-      canvas.getContext("2d").scale(devicePixelRatio, devicePixelRatio)
+  draw() {
+    this.#width = this.#canvas.clientWidth;
+    if (!this.#width) return;
+    for (const canvas of [this.#canvas, this.#hiddenCanvas]) {
+      canvas.width = this.#width * devicePixelRatio;
+      canvas.height = CHART_HEIGHT * devicePixelRatio;
+      penOf(canvas).scale(devicePixelRatio, devicePixelRatio);
     }
-    const pen = arm.chart.getContext("2d"), perSecond = (width - LEFT) / (until - from)
-    pen.strokeStyle = style.getPropertyValue("--paper")
-    for (const box of arm.boxes) {
-      if (box[2] < from || box[1] > until) continue
-      const left = Math.max(box[1], from), across = (Math.min(box[2], until) - left) * perSecond
-      const shape = [LEFT + (left - from) * perSecond, HEIGHT * (1 - (box[3] + box[4]) / top), across, HEIGHT * box[4] / top]
-      pen.fillStyle = colours.selectedIndex ? `hsl(${users.get(arm.jobs[box[0]][1]) * 137.5} 50% 58%)`
-        : WAITS.find(([limit]) => arm.waits[box[0]] < limit)[2]
-      pen.fillRect(...shape)
-      if (across > 4 && shape[3] > 2) pen.strokeRect(...shape)
+    const pen = penOf(this.#hiddenCanvas);
+    const style = getComputedStyle(this.#root);
+    pen.strokeStyle = style.getPropertyValue("--paper");
+    this.#drawBoxes(pen);
+    pen.fillStyle = style.getPropertyValue("--same");
+    this.#drawQueue(pen);
+    pen.fillStyle = style.color;
+    this.#drawAxes(pen);
+    this.drawMarks();
+  }
+
+  /** Mark the time that is being dragged, and the job under the pointer with a line from its arrival. */
+  drawMarks() {
+    const view = this.#view;
+    const pen = penOf(this.#canvas);
+    pen.clearRect(0, 0, this.#width, CHART_HEIGHT);
+    pen.drawImage(this.#hiddenCanvas, 0, 0, this.#width, CHART_HEIGHT);
+    pen.strokeStyle = getComputedStyle(this.#root).color;
+    pen.fillStyle = "#8885";
+    pen.lineWidth = 1.5;
+    if (view.drag) {
+      const left = this.#toX(view.drag.from);
+      pen.fillRect(left, 0, this.#toX(view.drag.to) - left, BOXES_HEIGHT);
     }
-    pen.fillStyle = style.getPropertyValue("--same")
-    arm.waiting.forEach(([at, count], place) => {
-      const left = Math.max(at, from), right = Math.min(arm.waiting[place + 1]?.[0] ?? at, until)
-      const across = Math.max((right - left) * perSecond, 1)
-      if (right > left) pen.fillRect(LEFT + (left - from) * perSecond, base, across, -STRIP * count / mostWaiting)
-    })
-    Object.assign(pen, { fillStyle: style.color, font: "11px system-ui, sans-serif", textAlign: "right" })
-    for (const [text, y] of [[+top.toFixed(3), 10], [resource, 24], [0, HEIGHT], [mostWaiting, base - STRIP + 10],
-      ["waiting", base - STRIP + 24]]) pen.fillText(text.toLocaleString("en"), LEFT - 6, y)
-    pen.fillRect(LEFT, base, width - LEFT, 0.5)
-    const steps = [1, 5, 15, 60, 300, 900, 3600, 10800, 21600, ...[1, 2, 5, 10, 30, 100, 365].map(days => days * 86400)]
-    const step = steps.find(one => one * perSecond > 90) ?? until - from
-    pen.textAlign = "left"
+    const job = view.pointedJob === undefined ? undefined : this.#arm.jobsByName.get(view.pointedJob);
+    this.#jobText.textContent = job ? describeJob(job, view.resource) : "";
+    for (const [index, box] of this.#arm.boxes.filter((each) => each.job === job).entries()) {
+      if (!view.isShown(box)) continue;
+      const [x, y, width, height] = this.#toRectangle(box);
+      const arrivalX = this.#toX(Math.max(box.job.arrival, view.from));
+      pen.strokeRect(x, y, width, height);
+      if (index === 0) pen.strokeRect(arrivalX, y + height / 2, x - arrivalX, 0.01);
+    }
+  }
+
+  get #pixelsPerSecond() {
+    return (this.#width - LABELS_WIDTH) / this.#view.shownSeconds;
+  }
+
+  /** @param {number} at */
+  #toX(at) {
+    return LABELS_WIDTH + (at - this.#view.from) * this.#pixelsPerSecond;
+  }
+
+  /** @param {number} x */
+  #toTime(x) {
+    return this.#view.from + (x - LABELS_WIDTH) / this.#pixelsPerSecond;
+  }
+
+  /**
+   * @param {Box} box
+   * @returns {Rectangle}
+   */
+  #toRectangle({ start, end, bottom, height }) {
+    const { from, until, mostUsed } = this.#view;
+    const shownStart = Math.max(start, from);
+    const width = (Math.min(end, until) - shownStart) * this.#pixelsPerSecond;
+    const y = BOXES_HEIGHT * (1 - (bottom + height) / mostUsed);
+    return [this.#toX(shownStart), y, width, (BOXES_HEIGHT * height) / mostUsed];
+  }
+
+  /** @param {PointerEvent} event */
+  #boxAt({ offsetX, offsetY }) {
+    const at = this.#toTime(offsetX);
+    const level = (1 - offsetY / BOXES_HEIGHT) * this.#view.mostUsed;
+    if (at < this.#view.from) return undefined;
+    return this.#arm.boxes.find(
+      ({ start, end, bottom, height }) => start <= at && at < end && bottom <= level && level < bottom + height,
+    );
+  }
+
+  /** @param {CanvasRenderingContext2D} pen */
+  #drawBoxes(pen) {
+    for (const box of this.#arm.boxes) {
+      if (!this.#view.isShown(box)) continue;
+      const [x, y, width, height] = this.#toRectangle(box);
+      pen.fillStyle = this.#view.colourOf(box.job);
+      pen.fillRect(x, y, width, height);
+      // An outline would cover a smaller box.
+      if (width > 4 && height > 2) pen.strokeRect(x, y, width, height);
+    }
+  }
+
+  /** @param {CanvasRenderingContext2D} pen */
+  #drawQueue(pen) {
+    const { from, until, mostWaiting } = this.#view;
+    const { queue } = this.#arm;
+    queue.forEach(({ at, count }, index) => {
+      const start = Math.max(at, from);
+      const end = Math.min(queue[index + 1]?.at ?? at, until);
+      const width = Math.max((end - start) * this.#pixelsPerSecond, 1);
+      if (end > start) pen.fillRect(this.#toX(start), AXIS_Y, width, (-STRIP_HEIGHT * count) / mostWaiting);
+    });
+  }
+
+  /** @param {CanvasRenderingContext2D} pen */
+  #drawAxes(pen) {
+    const { from, until, shownSeconds, resource, mostUsed, mostWaiting } = this.#view;
+    const labelX = LABELS_WIDTH - 6;
+    const stripY = AXIS_Y - STRIP_HEIGHT;
+    pen.font = "11px system-ui, sans-serif";
+    pen.textAlign = "right";
+    pen.fillText(Number(mostUsed.toFixed(3)).toLocaleString("en"), labelX, 10);
+    pen.fillText(resource, labelX, 24);
+    pen.fillText("0", labelX, BOXES_HEIGHT);
+    pen.fillText(mostWaiting.toLocaleString("en"), labelX, stripY + 10);
+    pen.fillText("waiting", labelX, stripY + 24);
+    pen.fillRect(LABELS_WIDTH, AXIS_Y, this.#width - LABELS_WIDTH, 0.5);
+    const step = TICK_SECONDS.find((seconds) => seconds * this.#pixelsPerSecond > LEAST_TICK_DISTANCE) ?? shownSeconds;
+    pen.textAlign = "left";
     for (let at = Math.ceil(from / step) * step; at <= until; at += step) {
-      pen.fillRect(toX(arm, at), base, 1, 5)
-      pen.fillText(duration(at, 4), toX(arm, at) + 3, base + 15)
+      pen.fillRect(this.#toX(at), AXIS_Y, 1, 5);
+      pen.fillText(formatDuration(at, 4), this.#toX(at) + 3, AXIS_Y + 15);
     }
-    drawMarks(arm)
   }
+}
 
-  // Marks the job under the pointer in each chart, with a line from its arrival, and the time that is being dragged.
-  function drawMarks(arm) {
-    const pen = arm.canvas.getContext("2d"), size = [0, 0, arm.canvas.clientWidth, arm.canvas.clientHeight]
-    pen.clearRect(...size)
-    pen.drawImage(arm.chart, ...size)
-    Object.assign(pen, { strokeStyle: getComputedStyle(root).color, fillStyle: "#8885", lineWidth: 1.5 })
-    if (drag) pen.fillRect(toX(arm, drag[0]), 0, toX(arm, drag[1]) - toX(arm, drag[0]), HEIGHT)
-    const place = arm.byName.get(chosen)
-    arm.detail.textContent = place === undefined ? "" : describe(arm, place)
-    arm.boxes.filter(box => box[0] === place).forEach((box, number) => {
-      if (box[2] < from || box[1] > until) return
-      const [x, y, width, height] = rectangle(arm, box), arrival = toX(arm, Math.max(arm.jobs[place][3], from))
-      pen.strokeRect(x, y, width, height)
-      if (!number) pen.strokeRect(arrival, y + height / 2, x - arrival, 0.01)
-    })
+/**
+ * Add the buttons that zoom, the choice of colours, and the legend.
+ * @param {Element} root
+ * @param {GanttView} view
+ * @param {() => void} onChange
+ */
+function appendToolbar(root, view, onChange) {
+  const bar = appendElement(root, "div", { className: "bar" });
+  for (const { label, shift, factor } of ZOOM_BUTTONS) {
+    appendElement(bar, "button", { textContent: label }).onclick = () => {
+      view.zoomTo((view.from + view.until) / 2 + shift * view.shownSeconds, factor * view.shownSeconds);
+      onChange();
+    };
   }
+  const choice = appendElement(bar, "select", { ariaLabel: "colours", hidden: view.userHues.size < 2 });
+  for (const textContent of ["Colour by wait", "Colour by user"]) appendElement(choice, "option", { textContent });
+  const legend = appendElement(bar, "span", { textContent: "Wait:" });
+  for (const { label, colour } of WAIT_CLASSES) {
+    appendElement(legend, "span", { textContent: label }).style.borderColor = colour;
+  }
+  choice.onchange = () => {
+    view.coloursByUser = choice.selectedIndex > 0;
+    legend.hidden = view.coloursByUser;
+    onChange();
+  };
+}
 
-  function describe(arm, place) {
-    const [name, user, size, , end] = arm.jobs[place], periods = [...arm.periods[place]]
-    const who = `job ${name}${user && ` of user ${user}`}, ${size} ${resource}`
-    if (!periods.length) return `${who}: has no start here`
-    const ran = duration(periods.reduce((sum, [start, stop]) => sum + stop - start, 0))
-    const parts = periods.length > 1 ? ` in ${periods.length} periods` : ""
-    return `${who}: waited ${duration(arm.waits[place])}, ran ${ran}${parts}${end === null ? ", has not ended" : ""}`
-  }
+/** @param {Element} root Its first child has the JSON of gantt.py. */
+function appendCharts(root) {
+  /** @type {{resource: string, arms: ArmRows[]}} */
+  const data = JSON.parse(root.firstElementChild?.textContent ?? "");
+  const arms = data.arms.map(readArm);
+  const view = new GanttView(data.resource, arms);
+  const drawAll = () => {
+    for (const chart of charts) chart.draw();
+  };
+  const markAll = () => {
+    for (const chart of charts) chart.drawMarks();
+  };
+  appendToolbar(root, view, drawAll);
+  const charts = arms.map((arm) => new GanttChart(root, arm, view, { onPoint: markAll, onZoom: drawAll }));
+  matchMedia("(prefers-color-scheme: dark)").onchange = drawAll;
+}
 
-  for (const arm of arms) {
-    const title = add(root, "div", { className: "title" })
-    add(title, "b", { textContent: arm.name })
-    arm.detail = add(title, "output")
-    arm.canvas = add(root, "canvas", { role: "img", ariaLabel: `jobs of ${arm.name} over time` })
-    arm.canvas.style.height = `${HEIGHT + GAP + STRIP + AXIS}px`
-    arm.chart = document.createElement("canvas")
-    arm.canvas.onpointerdown = event => {
-      drag = Array(2).fill(toTime(arm, event.offsetX))
-      arm.canvas.setPointerCapture(event.pointerId)
-    }
-    arm.canvas.onpointermove = event => {
-      const at = toTime(arm, event.offsetX), level = (1 - event.offsetY / HEIGHT) * top
-      const box = arm.boxes.find(([, start, end, bottom, height]) =>
-        start <= at && at < end && bottom <= level && level < bottom + height)
-      chosen = box && at >= from ? arm.jobs[box[0]][0] : null
-      if (drag) drag[1] = at
-      arms.forEach(drawMarks)
-    }
-    arm.canvas.onpointerup = () => {
-      const [one, other] = drag ?? [0, 0]
-      drag = null
-      if (Math.abs(toX(arm, one) - toX(arm, other)) > 4) show((one + other) / 2, Math.abs(one - other))
-    }
-    new ResizeObserver(() => drawChart(arm)).observe(arm.canvas)
-  }
-  matchMedia("(prefers-color-scheme: dark)").onchange = () => arms.forEach(drawChart)
-})(document.currentScript.parentElement)
+// A report with several workloads has a copy of this module for each. The first copy draws all charts.
+for (const root of document.querySelectorAll(".gantt:not(:has(canvas))")) appendCharts(root);

@@ -86,7 +86,7 @@ def gantt_html(runs: Mapping[str, RunResult]) -> str:
     script = Path(__file__).with_suffix(".js").read_text("utf-8")
     return (
         f"<p class=note>{escape(' '.join(notes))}</p>\n"
-        f'<div class=gantt><script type="application/json">{text}</script><script>{script}</script></div>'
+        f'<div class=gantt><script type="application/json">{text}</script><script type="module">{script}</script></div>'
     )
 
 

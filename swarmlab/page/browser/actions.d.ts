@@ -1,0 +1,21 @@
+// What the parts of the page may request when the user acts. `Page` implements it, so no part imports its owner.
+
+import type { Census } from "page/scene/census.js";
+import type { Selected } from "page/scene/scene_view.js";
+
+export interface PageActions {
+  /** Pause at a position. */
+  goTo(position: number): void;
+  togglePlay(): void;
+  /** Search for a text; "" ends the search. */
+  find(text: string): void;
+  /** Open the details of an object. `opener` gets the focus when they close. */
+  open(selected: Selected, opener: HTMLElement): void;
+  /** Open the details of an object in the first arm, if there is one of this kind and name. */
+  openNamed(kind: string, name: string, opener: HTMLElement): void;
+  closeDetails(): void;
+  /** Keep the forecast of a change to the selected object in the picture; null: none. */
+  showForecast(change: string | null): void;
+  /** Report the node under the pointer or with the focus; null: there is none any more. */
+  pointAt(census: Census, node: string | null): void;
+}

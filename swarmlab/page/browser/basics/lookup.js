@@ -1,0 +1,29 @@
+// Look-ups whose result is never missing.
+
+/**
+ * Return the value of a key. If the map has none, store the result of `create` first.
+ * @template Key, Value
+ * @param {Map<Key, Value>} map
+ * @param {Key} key
+ * @param {() => NoInfer<Value>} create
+ * @returns {Value}
+ */
+export function getOrCreate(map, key, create) {
+  let value = map.get(key);
+  if (value === undefined) {
+    value = create();
+    map.set(key, value);
+  }
+  return value;
+}
+
+/**
+ * Return a value that can be missing only through a bug of the page, and throw if it is.
+ * @template Value
+ * @param {Value | null | undefined} value
+ * @returns {Value}
+ */
+export function required(value) {
+  if (value === undefined || value === null) throw new Error("a required value is missing");
+  return value;
+}

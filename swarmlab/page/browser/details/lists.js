@@ -1,0 +1,57 @@
+// The lists that the details can show: all services, the history, and the moves that wait for approval.
+
+import { countOf } from "page/basics/text.js";
+import { commandsSection, rowsSection, textSection, truncateRows } from "page/details/sections.js";
+import { rebalanceCommand, waitingMoves } from "page/forecast/waiting_moves.js";
+import { listServices } from "page/scene/sentences.js";
+
+/** @import { Row, Section } from "page/details/sections.js" */
+/** @import { Census } from "page/scene/census.js" */
+/** @import { SceneView } from "page/scene/scene_view.js" */
+
+/** @typedef {(view: SceneView, census: Census) => Section[]} DescribeList */
+
+const MOST_SERVICES = 500;
+const MOST_EVENTS = 200;
+
+/** @type {DescribeList} */
+const describeServices = (view) => {
+  /** @type {Row[]} */
+  const rows = listServices(view).map(({ name, running, tasks, isTroubled }) => [
+    [{ kind: "service", name }],
+    `${running} of ${tasks} run${isTroubled ? ", in trouble" : ""}`,
+  ]);
+  return [rowsSection("", truncateRows(rows, MOST_SERVICES))];
+};
+
+/** @type {DescribeList} */
+const describeHistory = ({ scene }) => {
+  const events = scene.markedEvents().slice(-MOST_EVENTS).reverse();
+  const body = events.map(({ position, at, say }) => ({ position, clock: scene.toClock(at), say }));
+  return [
+    { heading: "", form: "events", body },
+    textSection("Start", `The history begins at ${scene.toClock(scene.time.first.at)}.`),
+  ];
+};
+
+/** @type {DescribeList} */
+const describeMoves = (view, census) => {
+  const { scene } = view;
+  /** @type {Row[]} */
+  const rows = waitingMoves(view, census).map(({ slot, source, target, why }) => [
+    [{ kind: "task", name: slot }],
+    `${scene.nodeName(source)} → ${scene.nodeName(target)}, because ${why}`,
+  ]);
+  if (!rows.length) return [textSection("", "None does.")];
+  return [
+    commandsSection("Commands", [rebalanceCommand(scene, "plan"), rebalanceCommand(scene, "apply")]),
+    rowsSection(countOf(scene.waiting.count ?? 0, "move"), rows),
+  ];
+};
+
+/** @type {ReadonlyMap<string, {title: string, describe: DescribeList}>} By their names in the address. */
+export const LISTS = new Map([
+  ["services", { title: "Services", describe: describeServices }],
+  ["history", { title: "History", describe: describeHistory }],
+  ["moves", { title: "Moves that wait", describe: describeMoves }],
+]);

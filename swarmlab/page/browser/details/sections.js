@@ -1,0 +1,129 @@
+// The forms that a section of the details can have, and their elements.
+// A section is plain data, so that the panel can compare it with the one that it shows.
+
+import { createCommand, createElement, createLink } from "page/basics/elements.js";
+import { capitalize, formatNumber } from "page/basics/text.js";
+import { FLIGHT_SECONDS } from "page/scene/time_scale.js";
+
+/** @import { PageActions } from "page/actions.js" */
+/** @import { Detail } from "page/scene/messages.js" */
+
+/** @typedef {(string | {kind: "task" | "node" | "service", name: string})[]} Links Texts, and links to objects. */
+/** @typedef {(string | Links)[]} Row */
+/** @typedef {{change: string, isShown: boolean, sentence: string, rows: Row[], notes: string[]}} ForecastBody */
+/**
+ * @typedef {{heading: string} & (
+ *   | {form: "text" | "code", body: string}
+ *   | {form: "commands", body: string[]}
+ *   | {form: "links", body: Links}
+ *   | {form: "rows", body: Row[]}
+ *   | {form: "events", body: {position: number, clock: string, say: string}[]}
+ *   | {form: "forecast", body: ForecastBody}
+ * )} Section
+ */
+
+/** @type {(heading: string, body: string) => Section} */
+export const textSection = (heading, body) => ({ heading, form: "text", body });
+
+/** @type {(heading: string, body: string[]) => Section} */
+export const commandsSection = (heading, body) => ({ heading, form: "commands", body });
+
+/** @type {(heading: string, body: Links) => Section} */
+export const linksSection = (heading, body) => ({ heading, form: "links", body });
+
+/** @type {(heading: string, body: Row[]) => Section} */
+export const rowsSection = (heading, body) => ({ heading, form: "rows", body });
+
+/**
+ * @param {Detail} detail
+ * @returns {Section}
+ */
+export function toSection([heading, body, form]) {
+  if (typeof body !== "string") return rowsSection(heading, body);
+  return { heading, form: form === "code" ? "code" : "text", body };
+}
+
+/** @param {Section} section */
+export const hasContent = (section) => section.form === "forecast" || section.body.length > 0;
+
+/**
+ * Return the first items, and then a text that counts the others.
+ * @template Item
+ * @param {Item[]} items
+ * @param {number} limit
+ */
+export function truncate(items, limit) {
+  return items.length > limit ? [...items.slice(0, limit), `and ${formatNumber(items.length - limit)} more`] : items;
+}
+
+/** @type {(rows: Row[], limit: number) => Row[]} */
+export const truncateRows = (rows, limit) =>
+  truncate(rows, limit).map((row) => (typeof row === "string" ? [row, ""] : row));
+
+/**
+ * @param {Section} section
+ * @param {PageActions} actions
+ * @returns {HTMLElement[]}
+ */
+export function createSectionBody({ form, body }, actions) {
+  switch (form) {
+    case "text":
+      return [createElement("p", {}, body)];
+    case "code":
+      return [createElement("pre", {}, body)];
+    case "commands":
+      return body.map(createCommand);
+    case "links":
+      return [createLinks(body, actions)];
+    case "rows":
+      return [createRows(body, actions)];
+    case "events": {
+      const items = body.map(({ position, clock, say }) => {
+        const link = createLink(clock, () => actions.goTo(position + FLIGHT_SECONDS));
+        return createElement("li", {}, link, createElement("span", {}, say));
+      });
+      return [createElement("ol", {}, ...items)];
+    }
+    case "forecast":
+      return createForecast(body, actions);
+  }
+}
+
+/**
+ * @param {Links} links
+ * @param {PageActions} actions
+ */
+function createLinks(links, actions) {
+  const items = links.map((link) =>
+    typeof link === "string"
+      ? createElement("span", {}, link)
+      : createLink(link.name, (button) => actions.openNamed(link.kind, link.name, button)),
+  );
+  return createElement("div", { className: "links" }, ...items);
+}
+
+/**
+ * @param {Row[]} rows
+ * @param {PageActions} actions
+ */
+function createRows(rows, actions) {
+  /** @param {Row[number]} cell */
+  const createCell = (cell) =>
+    typeof cell === "string" ? createElement("span", {}, cell) : createLinks(cell, actions);
+  return createElement("ol", {}, ...rows.map((row) => createElement("li", {}, ...row.map(createCell))));
+}
+
+/**
+ * @param {ForecastBody} forecast
+ * @param {PageActions} actions
+ */
+function createForecast({ change, isShown, sentence, rows, notes }, actions) {
+  const onclick = () => actions.showForecast(isShown ? null : change);
+  const properties = { className: "show", ariaPressed: String(isShown), onclick };
+  return [
+    createElement("p", {}, sentence),
+    ...(rows.length ? [createRows(rows, actions)] : []),
+    ...notes.map((note) => createElement("p", { className: "aside" }, `${capitalize(note)}.`)),
+    createElement("button", properties, `Show the ${change} in the picture`),
+  ];
+}

@@ -1,0 +1,219 @@
+// The sections of the details about a task, a node and a service. A section without content is not shown.
+
+import { getOrCreate, required } from "page/basics/lookup.js";
+import { capitalize, compareNaturally, countOf, formatNumber, quoteForShell } from "page/basics/text.js";
+import {
+  commandsSection,
+  linksSection,
+  rowsSection,
+  textSection,
+  truncate,
+  truncateRows,
+} from "page/details/sections.js";
+import { rebalanceCommand, waitingMoves } from "page/forecast/waiting_moves.js";
+import { TASK_VERBS } from "page/scene/census.js";
+import { isAway } from "page/scene/scene_view.js";
+
+/** @import { Links, Row, Section } from "page/details/sections.js" */
+/** @import { Census, Task } from "page/scene/census.js" */
+/** @import { Scene } from "page/scene/scene.js" */
+/** @import { SceneView, Selected } from "page/scene/scene_view.js" */
+
+const MOST_TASK_LINKS = 60;
+const MOST_STOPS = 8;
+const MOST_NODE_ROWS = 12;
+/** @type {Readonly<Record<string, string>>} Other tags of a node are shown as they are. */
+const TAG_WORDS = { "": "Ready", silent: "Does not answer", back: "Ready again", full: "Ready, but full" };
+
+/**
+ * @param {Census} census
+ * @param {Iterable<string>} slots
+ * @returns {Links}
+ */
+function taskLinks(census, slots) {
+  /** @type {Links} */
+  const links = [...slots].sort(compareNaturally).map((name) => (census.isShadow ? name : { kind: "task", name }));
+  return truncate(links, MOST_TASK_LINKS);
+}
+
+/**
+ * Return a node as a word of a command: its name if that is plain and unique, else its id.
+ * @param {Scene} scene
+ * @param {string} id
+ */
+function nodeArgument(scene, id) {
+  const name = scene.nodeName(id);
+  const isUnique = scene.nodes.filter((node) => node.name === name).length === 1;
+  return /^\w[\w.-]*$/.test(name) && isUnique ? name : quoteForShell(id);
+}
+
+/**
+ * Return a task as a word of a command. That of a global service is named after its node.
+ * @param {Scene} scene
+ * @param {Task} task
+ */
+function taskArgument(scene, { slot, stop, service }) {
+  if (/\.\d+$/.test(slot) || !stop.node) return quoteForShell(slot);
+  const node = nodeArgument(scene, stop.node);
+  return quoteForShell(`${service.name}.${node.includes(".") ? stop.node : node}`);
+}
+
+/**
+ * @param {SceneView} view
+ * @param {Selected} selected
+ */
+function pastOfTask({ scene, isPast }, { census, name }) {
+  const stops = required(census.arm.tracks.get(name)).filter((stop) => isPast(stop) && !stop.isDrop && !stop.gone);
+  // Less than a second without a node does not count as waiting.
+  const lasting = stops.filter((stop, index) => stop.node || (stops[index + 1]?.at ?? Infinity) - stop.at >= 1);
+  const rows = lasting
+    .slice(-MOST_STOPS)
+    .map(({ at, node, why }) => [scene.toClock(at), node ? scene.nodeName(node) : `waited: ${why}`]);
+  return rowsSection("Where it was", rows);
+}
+
+/**
+ * @param {SceneView} view
+ * @param {Selected} selected
+ * @param {Section[]} serverSections
+ * @returns {Section[]}
+ */
+export function describeTask(view, selected, serverSections) {
+  const { scene } = view;
+  const { census } = selected;
+  const task = census.tasks.get(selected.name);
+  const past = pastOfTask(view, selected);
+  if (!task) return [textSection("State", "It does not exist at this time."), past];
+  const { stop, kind, service } = task;
+  const node = stop.node ? scene.nodeName(stop.node) : "no node";
+  const reason = stop.why && !serverSections.length ? `Because ${stop.why}.` : "";
+  const why = textSection(stop.node ? `Why on ${node}` : "Why it waits", reason);
+  if (census.isShadow) {
+    const state = `${census.arm.strategy} would have it on ${node}. The task itself is in the other picture.`;
+    return [textSection("State", state), why, past];
+  }
+  let state = "Waits for a node";
+  /** @type {Links} */
+  const links = [{ kind: "service", name: service.name }];
+  if (stop.node) {
+    const isSilent = view.stateOf(stop.node) === "silent";
+    state = isSilent ? `Unknown: ${node} does not answer` : `${capitalize(TASK_VERBS[kind])} on ${node}`;
+    links.push({ kind: "node", name: node });
+  }
+  const commands = [
+    `swarmlab explain ${taskArgument(scene, task)}`,
+    `swarmlab service logs ${quoteForShell(service.name)}`,
+  ];
+  return [
+    textSection("State", state),
+    linksSection("Its service and node", links),
+    why,
+    ...serverSections,
+    past,
+    commandsSection("Commands", scene.isLive ? commands : []),
+  ];
+}
+
+/**
+ * @param {string} state
+ * @param {string} node As a word of a command.
+ */
+function nodeCommands(state, node) {
+  if (state === "gone") return [];
+  let verbs = ["plan fail-node", "plan drain", "node drain"];
+  if (state === "drained" || state === "paused") verbs = ["node update --availability active"];
+  else if (isAway(state)) verbs = [];
+  return [...verbs, "node ps"].map((verb) => `swarmlab ${verb} ${node}`);
+}
+
+/**
+ * @param {SceneView} view
+ * @param {Selected} selected
+ * @param {Section[]} forecasts
+ * @returns {Section[]}
+ */
+export function describeNode(view, { census, name: id }, forecasts) {
+  const { scene } = view;
+  const node = required(scene.nodesById.get(id));
+  const state = view.stateOf(id);
+  const tag = view.tagOf(census, node);
+  const used = census.onNode(id);
+  const isReal = scene.isLive && !census.isShadow;
+  const coming = waitingMoves(view, census).filter((move) => move.target === id).length;
+  const canGetTasks = isReal && (coming > 0 || state === "back");
+  /** @param {number} nanoCpus */
+  const toCores = (nanoCpus) => Number((nanoCpus / 1e9).toFixed(2));
+  /** @param {number} bytes */
+  const toMebibytes = (bytes) => formatNumber(Math.round(bytes / 2 ** 20));
+  const tasksHeading = census.isShadow ? `Tasks that ${census.arm.strategy} would have there` : "Tasks";
+  return [
+    textSection("State", `${TAG_WORDS[tag] ?? capitalize(tag)}, ${countOf(used.slots.size, "task")}`),
+    linksSection(tasksHeading, taskLinks(census, used.slots)),
+    textSection("What the strategy does", state === "back" ? census.arm.rule : ""),
+    commandsSection(
+      coming ? `To move ${countOf(coming, "task")} here` : "To move tasks here",
+      canGetTasks ? [rebalanceCommand(scene, "plan"), rebalanceCommand(scene, "apply")] : [],
+    ),
+    ...forecasts,
+    rowsSection("Reserved", [
+      ["CPU", `${toCores(used.cpus)} of ${toCores(node.cpus)}`],
+      ["mem", `${toMebibytes(used.memory)} of ${toMebibytes(node.memory)} MiB`],
+    ]),
+    rowsSection("Labels", Object.entries(node.labels)),
+    commandsSection("Commands", isReal ? nodeCommands(state, nodeArgument(scene, id)) : []),
+  ];
+}
+
+/**
+ * @param {Scene} scene
+ * @param {Census} census
+ * @param {string} service
+ */
+function placesOfService(scene, census, service) {
+  /** @type {Map<string | null, string[]>} */
+  const slotsByNode = new Map();
+  for (const slot of census.ofService(service).slots) {
+    getOrCreate(slotsByNode, required(census.tasks.get(slot)).stop.node, () => []).push(slot);
+  }
+  /** @type {Row[]} */
+  const rows = [];
+  for (const node of [null, ...scene.nodes]) {
+    const slots = slotsByNode.get(node?.id ?? null);
+    if (slots) rows.push([node ? [{ kind: "node", name: node.name }] : "no node", taskLinks(census, slots)]);
+  }
+  const { strategy } = census.arm;
+  const heading = census.isShadow ? `With the shadow strategy ${strategy}` : `Tasks on each node, ${strategy}`;
+  return rowsSection(heading, truncateRows(rows, MOST_NODE_ROWS));
+}
+
+/**
+ * @param {SceneView} view
+ * @param {string} name
+ * @param {Section[]} serverSections
+ * @param {Section[]} forecasts
+ * @returns {Section[]}
+ */
+export function describeService(view, name, serverSections, forecasts) {
+  const { scene } = view;
+  const { image = "", replicas } = scene.service(name);
+  const trouble = view.troubles().find((each) => each.service === name);
+  const failures = trouble?.failures ? `; ${countOf(trouble.failures, "failure")} so far` : "";
+  const log = serverSections.filter((section) => section.heading.endsWith(" log"));
+  const explanations = serverSections.filter((section) => !log.includes(section));
+  // If tasks fail, their log is the best explanation, so it comes first.
+  const isFailing = Boolean(trouble?.slots.length);
+  const word = quoteForShell(name);
+  const commands = ["explain", "service ps", "service logs"].map((verb) => `swarmlab ${verb} ${word}`);
+  if (replicas !== undefined) {
+    commands.push(`swarmlab plan scale ${word}=${replicas + 1}`, `swarmlab service scale ${word}=${replicas + 1}`);
+  }
+  return [
+    textSection("Trouble", trouble ? trouble.say.slice(`${name}: `.length) + failures : ""),
+    ...(isFailing ? log : explanations),
+    textSection("Image", image),
+    ...view.censuses.map((census) => placesOfService(scene, census, name)),
+    ...forecasts,
+    ...(isFailing ? [] : log),
+    commandsSection("Commands", scene.isLive ? commands : []),
+  ];
+}

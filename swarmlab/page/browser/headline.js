@@ -1,0 +1,90 @@
+// The text above the pictures: the headline, remarks and the list of services. It also sets the title of the tab.
+
+import { Container, createElement, createLink, findElement, setText } from "page/basics/elements.js";
+import { countOf, formatNumber } from "page/basics/text.js";
+import { groupNodesByState, listServices, summarize } from "page/scene/sentences.js";
+
+/** @import { PageActions } from "page/actions.js" */
+/** @import { Scene } from "page/scene/scene.js" */
+/** @import { SceneView } from "page/scene/scene_view.js" */
+/** @import { NodesByState, Summary } from "page/scene/sentences.js" */
+
+/** A headline with more letters is set smaller. */
+const LONG_HEADLINE = 60;
+/** The width up to which page.css has the layout for phones. */
+const PHONE_WIDTH = 700;
+
+export class Headline {
+  #heading = findElement("h1", HTMLElement);
+  #remarks = findElement("#also", HTMLElement);
+  #firstStep = findElement("#first", HTMLElement);
+  #tabTitle = findElement("title", HTMLElement);
+  #services = new Container(findElement("#services", HTMLElement));
+  /** @type {{scene: Scene, key: string, states: NodesByState} | null} Saves a pass over all nodes in most frames. */
+  #cache = null;
+  #view;
+  #actions;
+
+  /**
+   * @param {SceneView} view
+   * @param {PageActions} actions
+   */
+  constructor(view, actions) {
+    this.#view = view;
+    this.#actions = actions;
+  }
+
+  /** Write all texts, and return what they say. */
+  draw() {
+    const { scene, nodeStatesKey: key } = this.#view;
+    if (this.#cache?.scene !== scene || this.#cache.key !== key) {
+      this.#cache = { scene, key, states: groupNodesByState(this.#view) };
+    }
+    const summary = summarize(this.#view, this.#cache.states);
+    const { headline, remarks, trouble, isEmpty } = summary;
+    setText(this.#heading, headline);
+    this.#heading.classList.toggle("long", headline.length > LONG_HEADLINE || Boolean(trouble));
+    this.#heading.classList.toggle("trouble", Boolean(trouble));
+    setText(this.#remarks, remarks.join(" · "));
+    this.#firstStep.hidden = !isEmpty;
+    this.#drawServices();
+    setText(this.#tabTitle, this.#titleOf(summary));
+    return summary;
+  }
+
+  /** @param {Summary} summary */
+  #titleOf({ severeTroubles }) {
+    const [first] = severeTroubles;
+    if (this.#view.isDisconnected) return "No answer · swarmlab";
+    if (!first || !this.#view.isFollowing) return "swarmlab";
+    return `${severeTroubles.length > 1 ? `${severeTroubles.length} services` : first.service} in trouble · swarmlab`;
+  }
+
+  #drawServices() {
+    const all = listServices(this.#view);
+    const room = innerWidth > PHONE_WIDTH ? 12 : 6;
+    const shown = all.length > room ? all.slice(0, room - 1) : all;
+    const others = all.length - shown.length;
+    this.#services.update([shown, others], () => {
+      const buttons = shown.map((service) => this.#createServiceButton(service));
+      if (!others) return buttons;
+      const label = `${formatNumber(others)} more`;
+      return [...buttons, createLink(label, (link) => this.#actions.openNamed("list", "services", link))];
+    });
+  }
+
+  /** @param {ReturnType<typeof listServices>[number]} service */
+  #createServiceButton({ name, running, tasks, isTroubled }) {
+    const counts = `${formatNumber(running)} of ${countOf(tasks, "task")} run`;
+    const label = `service ${name}, ${counts}${isTroubled ? ", in trouble" : ""}`;
+    const button = createElement(
+      "button",
+      { className: isTroubled ? "trouble" : "", ariaLabel: label, title: label },
+      createElement("i", { className: "dot", style: this.#view.scene.styleOf(name) }),
+      createElement("b", {}, name),
+      createElement("span", {}, `${running < tasks ? `${formatNumber(running)}/` : "×"}${formatNumber(tasks)}`),
+    );
+    button.onclick = () => this.#actions.openNamed("service", name, button);
+    return button;
+  }
+}

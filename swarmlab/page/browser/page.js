@@ -1,0 +1,301 @@
+// Owns the parts of the page, carries out what the user requests through them, and decides when they are drawn.
+//
+// There are three levels of work, and each includes the next. `#build` creates the panels, for another scene or new
+// nodes. `#layOut` computes sizes. `#draw` shows the view as it is now, and is cheap enough for every frame.
+
+import { findElement } from "page/basics/elements.js";
+import { DetailsPanel } from "page/details/details_panel.js";
+import { LISTS } from "page/details/lists.js";
+import { ForecastClient } from "page/forecast/forecast_client.js";
+import { Headline } from "page/headline.js";
+import { ArmPanel } from "page/pictures/arm_panel.js";
+import { SceneView } from "page/scene/scene_view.js";
+import { SearchBox } from "page/search_box.js";
+import { installShortcuts } from "page/shortcuts.js";
+import { Playback } from "page/time_line/playback.js";
+import { TimeLine } from "page/time_line/time_line.js";
+
+/** @import { PageActions } from "page/actions.js" */
+/** @import { Address } from "page/address.js" */
+/** @import { FeedSubscriber } from "page/live_feed.js" */
+/** @import { Census } from "page/scene/census.js" */
+/** @import { Scene, SceneGrowth } from "page/scene/scene.js" */
+/** @import { Selected } from "page/scene/scene_view.js" */
+/** @import { Theme } from "page/theme.js" */
+
+/**
+ * @param {Scene} scene
+ * @param {Selected} selected
+ */
+function exists(scene, { census, kind, name }) {
+  const objects = { task: census.arm.tracks, node: scene.nodesById, service: scene.services, list: LISTS };
+  return objects[kind].has(name);
+}
+
+/**
+ * @implements {PageActions}
+ * @implements {FeedSubscriber}
+ */
+export class Page {
+  #panelsElement = findElement("#arms", HTMLElement);
+  /** @type {ArmPanel[]} */
+  #panels = [];
+  #resizeObserver = new ResizeObserver(() => requestAnimationFrame(() => this.#layOutIfResized()));
+  /** The sizes of the last layout, and all that the sentences were last written from. */
+  #sizesKey = "";
+  #sentencesKey = "";
+  #headlineText = "";
+  #address;
+  #theme;
+  #playback;
+  #forecasts;
+  #headline;
+  #timeLine;
+  #search;
+  #details;
+
+  /**
+   * @param {Scene} scene
+   * @param {Address} address
+   * @param {Theme} theme
+   */
+  constructor(scene, address, theme) {
+    const view = new SceneView(scene);
+    this.view = view;
+    this.#address = address;
+    this.#theme = theme;
+    this.#playback = new Playback(view, () => this.#draw());
+    this.#forecasts = new ForecastClient(view, () => this.#draw());
+    this.#headline = new Headline(view, this);
+    this.#timeLine = new TimeLine(view, this.#playback);
+    this.#search = new SearchBox(view, this);
+    this.#details = new DetailsPanel(view, this.#forecasts, this);
+  }
+
+  /** Show the first scene as the address describes it, and begin to react to the user. */
+  start() {
+    this.#playback.begin();
+    this.#build();
+    if (this.#address.position !== null) this.goTo(this.#address.position);
+    this.#followAddress();
+    const historyButton = findElement("#history", HTMLElement);
+    historyButton.onclick = () => this.openNamed("list", "history", historyButton);
+    this.#theme.button.onclick = () => {
+      this.#theme.set(this.#theme.isDark ? "light" : "dark");
+      this.#draw();
+    };
+    window.onhashchange = () => this.#followAddress();
+    window.onresize = () => this.#layOut();
+    window.onbeforeprint = () => this.#preparePrint();
+    matchMedia("print").onchange = () => this.#layOut();
+    installShortcuts(this.view, this.#search, this);
+  }
+
+  /**
+   * Show another scene. If a live scene replaces a live one, a pause and the open details stay.
+   * @param {Scene} scene
+   */
+  show(scene) {
+    const { view } = this;
+    const isSameCluster = view.scene.isLive && scene.isLive;
+    const selected = isSameCluster ? view.selected : null;
+    const armIndex = selected ? view.censuses.indexOf(selected.census) : -1;
+    const isPaused = isSameCluster && !view.isFollowing;
+    const pausedAt = isPaused ? scene.time.toPosition(view.scene.began + view.second - scene.began) : undefined;
+    view.setScene(scene);
+    view.setFilter(this.#search.createFilter());
+    this.#forecasts.clearPointer();
+    this.#playback.begin(pausedAt);
+    this.#build();
+    const census = view.censuses[armIndex];
+    const again = selected && census ? { ...selected, census } : null;
+    this.#select(again && exists(scene, again) ? again : null, true);
+  }
+
+  /** @param {Scene} scene */
+  onLiveScene(scene) {
+    if (this.view.scene.isLive) this.show(scene);
+  }
+
+  /**
+   * @param {Scene} scene
+   * @param {SceneGrowth} growth
+   */
+  onNews(scene, { firstPosition, hasNewNodes, hasChangedNodes }) {
+    if (scene !== this.view.scene) return;
+    this.#playback.followNews(firstPosition);
+    if (hasNewNodes) {
+      this.#build();
+    } else if (scene.isMap && !hasChangedNodes) {
+      this.#timeLine.rebuildLanes();
+      this.#draw();
+    } else {
+      this.#layOut();
+    }
+  }
+
+  /** @param {boolean} isDisconnected */
+  onConnection(isDisconnected) {
+    this.view.isDisconnected = isDisconnected;
+    this.#draw();
+  }
+
+  /** @param {number} position */
+  goTo(position) {
+    this.#playback.goTo(position);
+  }
+
+  togglePlay() {
+    this.#playback.toggle();
+  }
+
+  /** @param {string} text */
+  find(text) {
+    this.#search.setText(text);
+    this.view.setFilter(this.#search.createFilter());
+    this.#writeAddress();
+    this.#draw();
+  }
+
+  /**
+   * @param {Selected} selected
+   * @param {HTMLElement} opener
+   */
+  open(selected, opener) {
+    this.#details.setOpener(opener);
+    this.#select(selected);
+    this.#details.takeFocus();
+    this.#panels.find((panel) => panel.census === selected.census)?.stage.scrollIntoView({ block: "nearest" });
+  }
+
+  /**
+   * @param {string} kind
+   * @param {string} name
+   * @param {HTMLElement} opener
+   * @param {string | null} change
+   */
+  openNamed(kind, name, opener, change = null) {
+    const { scene, censuses } = this.view;
+    const [census] = censuses;
+    if (!census || (kind !== "task" && kind !== "node" && kind !== "service" && kind !== "list")) return;
+    const key = kind === "node" ? scene.nodes.find((node) => node.name === name)?.id : name;
+    if (key === undefined) return;
+    /** @type {Selected} */
+    const selected = { census, kind, name: key, change };
+    if (exists(scene, selected)) this.open(selected, opener);
+  }
+
+  closeDetails() {
+    this.#select(null);
+    this.#details.returnFocus();
+  }
+
+  /** @param {string | null} change */
+  showForecast(change) {
+    if (this.view.selected) this.view.selected.change = change;
+    this.#writeAddress();
+    this.#draw();
+  }
+
+  /**
+   * @param {Census} census
+   * @param {string | null} node
+   */
+  pointAt(census, node) {
+    void this.#forecasts.pointAt(census, node);
+  }
+
+  /** @param {Selected | null} selected */
+  #select(selected, isSameObject = false) {
+    this.view.selected = selected;
+    this.view.setFilter(this.#search.createFilter());
+    this.#forecasts.clearPointer();
+    this.#details.onSelect(isSameObject);
+    this.#writeAddress();
+    this.#layOut();
+  }
+
+  #writeAddress() {
+    this.#address.write(this.view, this.#search.field.value);
+  }
+
+  #followAddress() {
+    const { open, searchText } = this.#address.read();
+    if (this.view.selected) this.closeDetails();
+    this.find(searchText);
+    if (open) this.openNamed(open.kind, open.name, this.#search.field, open.change);
+  }
+
+  /** Paper shows the end of the scene, in light colours. */
+  #preparePrint() {
+    const { view } = this;
+    const { position } = view;
+    const themeName = this.#theme.name;
+    this.#theme.set("light");
+    this.goTo(view.scene.length);
+    window.onafterprint = () => {
+      this.#theme.set(themeName);
+      this.goTo(view.scene.isLive ? view.scene.length : position);
+      this.#layOut();
+    };
+  }
+
+  #build() {
+    this.#panels = this.view.censuses.map((census) => new ArmPanel(this.view, census, this, this.#theme));
+    this.#sentencesKey = "";
+    this.#panelsElement.replaceChildren(...this.#panels.map((panel) => panel.element));
+    this.#layOut();
+    this.#resizeObserver.disconnect();
+    for (const element of [this.#panelsElement, ...this.#panels.flatMap((panel) => panel.texts)]) {
+      this.#resizeObserver.observe(element);
+    }
+  }
+
+  /** The pictures get the room that the sentences and the line of time leave, so those come first. */
+  #layOut() {
+    this.#timeLine.layOut();
+    this.#drawTexts();
+    for (const panel of this.#panels) panel.layOut();
+    this.#sizesKey = this.#measureSizes();
+    this.#draw();
+  }
+
+  #layOutIfResized() {
+    if (this.#sizesKey !== this.#measureSizes()) this.#layOut();
+  }
+
+  #measureSizes() {
+    return [innerWidth, innerHeight, this.#panels.map(({ stage }) => [stage.clientWidth, stage.clientHeight])].join();
+  }
+
+  #draw() {
+    this.#drawTexts();
+    this.#forecasts.refresh();
+    const preview = this.#forecasts.shownPreview();
+    for (const [index, panel] of this.#panels.entries()) panel.drawPicture(index === 0 ? preview : undefined);
+    this.#details.draw(this.#sentencesKey);
+  }
+
+  #drawTexts() {
+    const { view } = this;
+    for (const census of view.censuses) census.countAt(view.position);
+    // Sentences change with counts and events, not with each frame.
+    const key = [
+      [view.nodeStatesKey, view.isFollowing, view.isDisconnected, innerWidth],
+      view.troubles().map((trouble) => trouble.at),
+      view.censuses.map(({ revision, arm }) => [
+        revision,
+        arm.verdicts.findLastIndex(view.isPast),
+        arm.since > view.second,
+      ]),
+    ].join();
+    if (this.#sentencesKey !== key) {
+      this.#sentencesKey = key;
+      const summary = this.#headline.draw();
+      this.#headlineText = summary.headline;
+      for (const panel of this.#panels) panel.drawTexts(summary);
+    }
+    this.#timeLine.draw(this.#headlineText);
+    this.#search.draw();
+  }
+}

@@ -1,0 +1,32 @@
+// How far a task has come on its way, and which ways get a path in the picture.
+
+import { prefersReducedMotion } from "page/basics/elements.js";
+import { clamp } from "page/basics/numbers.js";
+
+/** @import { Stop } from "page/scene/arm.js" */
+
+/** Up to this number, each task has a path of its own. */
+const MOST_SINGLE_PATHS = 4;
+/** More paths of one kind cannot be distinguished. The squares keep their rings. */
+const MOST_PATHS = 16;
+
+/**
+ * Return a function that gives the share of a stop's duration that has passed at a position.
+ * @param {number} position
+ * @returns {(stop: Stop) => number}
+ */
+export function progressAt(position) {
+  if (prefersReducedMotion()) return () => 1;
+  return (stop) => (position >= stop.position + stop.duration ? 1 : clamp((position - stop.position) / stop.duration));
+}
+
+/**
+ * Return the paths to draw. If there are many, all tasks between the same two nodes share one.
+ * @template {{from: string, to: string}} Path
+ * @param {Path[]} paths
+ */
+export function thinPaths(paths) {
+  if (paths.length <= MOST_SINGLE_PATHS) return paths;
+  const byPair = new Map(paths.map((path) => [`${path.from} ${path.to}`, path]));
+  return byPair.size > MOST_PATHS ? [] : [...byPair.values()];
+}

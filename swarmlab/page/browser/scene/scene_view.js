@@ -1,0 +1,159 @@
+// What the user looks at: a scene at one position, the selected object, and the filter.
+// All parts of the page draw from a view, and it answers their questions about the cluster at that position.
+
+import { percent } from "page/basics/numbers.js";
+import { countOf } from "page/basics/text.js";
+import { Census } from "page/scene/census.js";
+import { POSITION_TOLERANCE } from "page/scene/time_scale.js";
+
+/** @import { Trouble } from "page/scene/arm.js" */
+/** @import { Task } from "page/scene/census.js" */
+/** @import { Scene, SceneNode } from "page/scene/scene.js" */
+
+/** @typedef {"task" | "node" | "service" | "list"} SelectionKind */
+/**
+ * @typedef {object} Selected The object whose details are open.
+ * @property {Census} census That of the arm in which it was selected.
+ * @property {SelectionKind} kind
+ * @property {string} name A slot, the id of a node, or the name of a service or list.
+ * @property {string | null} [change] The change whose forecast stays in the picture.
+ */
+/**
+ * @typedef {object} Filter What does not match it fades.
+ * @property {string} key Equal for equal filters.
+ * @property {(task: Task) => boolean} matchesTask
+ * @property {(node: SceneNode) => boolean} matchesNode
+ */
+
+/** @param {string} state */
+export const isAway = (state) => ["silent", "lost", "stopped", "gone"].includes(state);
+
+/**
+ * Return whether a node in this state has lost its tasks.
+ * @param {string} state
+ */
+export const isDown = (state) => state === "lost" || state === "stopped";
+
+/**
+ * Return a rank from 3 to 0: crash loops, other failures, missing tasks, everything else.
+ * @param {Trouble} trouble
+ */
+export function gravityOf({ severe, slots, failures }) {
+  return Number(severe) + Number(slots.length > 0) + Number(failures > slots.length);
+}
+
+export class SceneView {
+  /** Seconds of playback. */
+  position = 0;
+  /** Whether a live scene shows the present, and moves on with it. */
+  isFollowing = false;
+  /** Whether the server of a live scene does not answer. */
+  isDisconnected = false;
+  /** @type {Selected | null} */
+  selected = null;
+  /** @type {Filter | null} */
+  filter = null;
+  /** @type {Census[]} One for each arm. */
+  censuses = [];
+
+  /** @param {Scene} scene */
+  constructor(scene) {
+    this.scene = scene;
+    this.setScene(scene);
+  }
+
+  /**
+   * Turn to a scene, without a selection and a filter.
+   * @param {Scene} scene
+   */
+  setScene(scene) {
+    this.scene = scene;
+    this.censuses = scene.arms.map((arm) => new Census(scene, arm));
+    this.selected = null;
+    this.filter = null;
+  }
+
+  /** @param {Filter | null} filter */
+  setFilter(filter) {
+    if (filter?.key === this.filter?.key) return;
+    this.filter = filter;
+    for (const census of this.censuses) census.setFilter(filter?.matchesTask);
+  }
+
+  /** The second in the cluster. */
+  get second() {
+    return this.scene.time.toSecond(this.position);
+  }
+
+  /** Changes whenever the state of a node may have changed. */
+  get nodeStatesKey() {
+    return `${this.scene.revision} ${this.scene.nodeEvents.findLastIndex(this.isPast)}`;
+  }
+
+  /** @param {{position: number}} event */
+  isPast = (event) => event.position <= this.position + POSITION_TOLERANCE;
+
+  /**
+   * Return the name of the selected object if it is of this kind.
+   * @param {SelectionKind} kind
+   * @param {Census} [census] Only if it was selected in this arm.
+   */
+  selectedName(kind, census) {
+    const { selected } = this;
+    return selected?.kind === kind && (!census || selected.census === census) ? selected.name : undefined;
+  }
+
+  /** @param {string} node */
+  stateOf(node) {
+    const event = this.scene.eventsByNode.get(node)?.findLast(this.isPast);
+    return event?.state || this.scene.nodesById.get(node)?.state || "ready";
+  }
+
+  /** Return the last event of nodes but a silence. Its moves stay visible until the next one. */
+  lastNodeEvent() {
+    return this.scene.nodeEvents.findLast(
+      (event) => this.isPast(event) && event.nodes.length > 0 && event.state !== "silent",
+    );
+  }
+
+  /** Return the troubles of an arm's services: the gravest first, and of equal ones the latest. */
+  troubles(census = this.censuses[0]) {
+    const current = [...(census?.arm.troubles.values() ?? [])].flatMap((all) => all.findLast(this.isPast) ?? []);
+    return current
+      .filter((trouble) => trouble.say)
+      .sort((a, b) => gravityOf(b) - gravityOf(a) || b.firstPosition - a.firstPosition);
+  }
+
+  /**
+   * Return the state of a node, or "" if it is just ready. It is "full" if it has no room left for the smallest task.
+   * @param {Census} census
+   * @param {SceneNode} node
+   */
+  tagOf(census, node, smallest = census.smallestReservation()) {
+    const state = this.stateOf(node.id);
+    const used = census.onNode(node.id);
+    /** @param {"cpus" | "memory"} field */
+    const lacks = (field) => smallest[field] <= node[field] && node[field] - used[field] < smallest[field];
+    if ((state === "ready" || state === "back") && (lacks("cpus") || lacks("memory"))) return "full";
+    return state === "ready" ? "" : state;
+  }
+
+  /**
+   * @param {Census} census
+   * @param {SceneNode} node
+   */
+  describeNode(census, node, smallest = census.smallestReservation()) {
+    const { slots, cpus, memory, failed } = census.onNode(node.id);
+    const tasks = countOf(slots.size, "task") + (failed ? `, ${failed} failing` : "");
+    const reserved = `CPU ${percent(cpus, node.cpus)} %, memory ${percent(memory, node.memory)} %`;
+    return `node ${node.name}, ${this.tagOf(census, node, smallest) || "ready"}, ${tasks}, ${reserved}`;
+  }
+
+  /**
+   * @param {Census} census
+   * @param {SceneNode} node
+   */
+  isFilteredOut(census, node) {
+    return this.filter !== null && !census.onNode(node.id).matching && !this.filter.matchesNode(node);
+  }
+}

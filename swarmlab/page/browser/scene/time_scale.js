@@ -1,0 +1,122 @@
+// Converts between the two times of a scene.
+//
+// `at` is a second in the cluster. A `position` is a second of playback, in which quiet times are shortened so that
+// every event can be seen. Events within one second form a moment. Positions follow from the events alone, not from
+// when the page received them, so all pages of a cluster show the same history.
+
+import { required } from "page/basics/lookup.js";
+import { clamp } from "page/basics/numbers.js";
+
+/** Seconds of playback in which a task flies to a node, rises to those that wait, and drops into a gap. */
+export const FLIGHT_SECONDS = 0.9;
+export const RISE_SECONDS = 0.6;
+export const DROP_SECONDS = 0.3;
+/** Positions that differ by less are equal. */
+export const POSITION_TOLERANCE = 1e-6;
+/** A recorded scene goes on for this long after its last moment. */
+const TAIL_SECONDS = 3;
+/** The next moment begins at least this long after the last task has set out, and later still in a live scene. */
+const GAP_SECONDS = 0.3;
+const LIVE_GAP_SECONDS = 0.6;
+
+/**
+ * @typedef {object} Moment
+ * @property {number} at
+ * @property {number} position
+ * @property {Map<number, number>} arrivals For the index of each arm, how many tasks get a node.
+ * @property {Map<number, number>} departures How many of these have been given their position.
+ */
+
+/**
+ * Return the seconds between the first task of a moment setting out and a later one.
+ * @param {number} rank
+ */
+export const stagger = (rank) => 0.36 * Math.log1p(rank);
+
+/** @param {Moment} moment */
+const durationOf = (moment) => stagger(Math.max(1, ...moment.arrivals.values()) - 1) + GAP_SECONDS;
+
+/** @param {number} seconds A quiet time in the cluster. */
+const compress = (seconds) => (seconds < 1 ? seconds : 1 + 0.1 * Math.log2(seconds));
+
+/** @param {number} seconds A quiet time in playback. */
+const expand = (seconds) => (seconds < 1 ? seconds : 2 ** ((seconds - 1) / 0.1));
+
+/** @type {(at: number, position: number) => Moment} */
+const createMoment = (at, position) => ({ at, position, arrivals: new Map(), departures: new Map() });
+
+export class TimeScale {
+  #isLive;
+
+  /**
+   * @param {number} start The first second of the scene.
+   * @param {number} end Its last second.
+   * @param {boolean} isLive
+   */
+  constructor(start, end, isLive) {
+    this.#isLive = isLive;
+    this.first = createMoment(start, 0);
+    this.last = this.first;
+    this.moments = [this.first];
+    this.end = { at: end, position: 0 };
+  }
+
+  /** The position at which the last task has landed. */
+  get restPosition() {
+    return this.last.position + durationOf(this.last) - GAP_SECONDS + FLIGHT_SECONDS;
+  }
+
+  /**
+   * Add a moment for each event that comes more than a second after the last moment.
+   * @param {{at: number, arrivesIn?: number | undefined}[]} events `arrivesIn` is the arm in which a task gets a node.
+   */
+  addMoments(events) {
+    for (const { at, arrivesIn } of events.toSorted((a, b) => a.at - b.at)) {
+      const { last } = this;
+      if (at - last.at > 1) {
+        const least = durationOf(last) + (this.#isLive ? LIVE_GAP_SECONDS : 0);
+        this.last = createMoment(at, last.position + Math.max(compress(at - last.at), least));
+        this.moments.push(this.last);
+      }
+      const { arrivals } = this.momentAt(at);
+      if (arrivesIn !== undefined) arrivals.set(arrivesIn, (arrivals.get(arrivesIn) ?? 0) + 1);
+    }
+    this.extendTo(this.last.at + (this.#isLive ? 0 : TAIL_SECONDS));
+    this.end.position = this.last.position + durationOf(this.last) + TAIL_SECONDS;
+  }
+
+  /** @param {number} at */
+  extendTo(at) {
+    this.end.at = Math.max(this.end.at, at);
+  }
+
+  /** @param {number} at */
+  momentAt(at) {
+    return this.moments.findLast((moment) => moment.at <= at) ?? this.first;
+  }
+
+  /**
+   * Time passes evenly between two moments. In a live scene the next moment is unknown, so it passes ever faster.
+   * @param {number} at
+   */
+  toPosition(at) {
+    const { before, after } = this.#neighbours((moment) => moment.at <= at);
+    const elapsed = Math.max(0, at - before.at);
+    if (this.#isLive) return before.position + compress(elapsed);
+    return before.position + clamp(elapsed / (after.at - before.at)) * (after.position - before.position);
+  }
+
+  /** @param {number} position */
+  toSecond(position) {
+    const { before, after } = this.#neighbours((moment) => moment.position <= position + POSITION_TOLERANCE);
+    const elapsed = Math.max(0, position - before.position);
+    if (this.#isLive) return Math.min(before.at + expand(elapsed), after.at);
+    return before.at + clamp(elapsed / (after.position - before.position)) * (after.at - before.at);
+  }
+
+  /** @param {(moment: Moment) => boolean} isPast */
+  #neighbours(isPast) {
+    const index = Math.max(0, this.moments.findLastIndex(isPast));
+    return { before: required(this.moments[index]), after: this.moments[index + 1] ?? this.end };
+  }
+}

@@ -1,0 +1,149 @@
+// The lanes of the line of time: events at the top, the arrivals of tasks for each strategy, and the clock.
+
+import { createElement } from "page/basics/elements.js";
+import { clamp } from "page/basics/numbers.js";
+import { formatNumber } from "page/basics/text.js";
+import { serviceOf } from "page/scene/arm.js";
+import { isDown } from "page/scene/scene_view.js";
+
+/** @import { Arm, Stop } from "page/scene/arm.js" */
+/** @import { Scene } from "page/scene/scene.js" */
+/** @import { TimeAxis } from "page/time_line/axis.js" */
+
+/** Only the latest events and outages are drawn. */
+const MOST_EVENTS = 60;
+const MOST_OUTAGES = 50;
+/** Arrivals that are fewer pixels apart share a mark. */
+const LEAST_MARK_DISTANCE = 24;
+/** Up to this many tasks of a mark get a square each, of this width with its gap. */
+const MOST_SQUARES = 12;
+const SQUARE_WIDTH = 15;
+
+/** @type {(className: string, name: string, items: HTMLElement[]) => HTMLElement} */
+const createLane = (className, name, items) =>
+  createElement("div", { className }, createElement("span", {}, name), createElement("span", {}, ...items));
+
+/** @type {(className: string, x: number, ...children: (Node | string)[]) => HTMLElement} */
+const createItem = (className, x, ...children) =>
+  createElement("span", { className, style: `left:${x}px` }, ...children);
+
+/** @param {string} text */
+const shortenInMiddle = (text) => (text.length > 28 ? `${text.slice(0, 14)}…${text.slice(-13)}` : text);
+
+/**
+ * Return the lanes above the charts, the lane of the clock, and the labels of the clock with their middles.
+ * @param {Scene} scene
+ * @param {TimeAxis} axis
+ */
+export function createLanes(scene, axis) {
+  const events = scene.markedEvents().slice(-MOST_EVENTS);
+  const labels = axis.thinLabels(
+    events.map((event) => {
+      const text = shortenInMiddle(event.mark);
+      return { x: axis.toX(event.position), width: axis.textWidth(text) + 6, text, event };
+    }),
+  );
+  const eventLane = createLane("lane top", "", [
+    ...events.map((event) => createElement("i", { style: `left:${axis.toX(event.position)}px` })),
+    ...labels.map(({ x, text }) => createItem("mark", x, text)),
+  ]);
+  const lastReturn = scene.isLive ? undefined : events.findLast((event) => event.state === "back")?.position;
+  const armLanes = scene.arms.map((arm) => createArmLane(scene, axis, arm, lastReturn));
+  const { first, moments } = scene.time;
+  const times = labels.length > 1 ? [first, ...labels.map((label) => label.event)] : moments.slice(-MOST_EVENTS);
+  const clocks = times.map(({ position, at }) => {
+    const text = scene.toClock(at);
+    return { x: axis.toX(position) - axis.textWidth(text) / 2, width: axis.textWidth(text) + 16, text };
+  });
+  const ticks = axis
+    .thinLabels(clocks)
+    .map(({ x, width, text }) => ({ element: createItem("tick", x, text), middle: x + width / 2 - 8 }));
+  const tickElements = ticks.map((tick) => tick.element);
+  return { lanes: [eventLane, ...armLanes], clockLane: createLane("lane clock", "", tickElements), ticks };
+}
+
+/**
+ * @param {Scene} scene
+ * @param {TimeAxis} axis
+ * @param {Arm} arm
+ * @param {number | undefined} lastReturn The position at which a node last came back. If no task moves then, the lane
+ *   says so.
+ */
+function createArmLane(scene, axis, arm, lastReturn) {
+  const outages = findOutages(scene).map(({ from, to }) =>
+    createElement("span", { className: "outage", style: `left:${axis.toX(from)}px;width:${axis.toX(to - from)}px` }),
+  );
+  if (lastReturn === undefined || [...arm.arrivals.keys()].some((moment) => moment.position >= lastReturn)) {
+    return createLane("lane", arm.strategy, [...outages, ...createArrivalMarks(scene, axis, arm, axis.width)]);
+  }
+  const x = Math.max(axis.toX(lastReturn) + 8, Math.min(axis.toX(lastReturn + 1), axis.width - 100));
+  const text = ["nothing moves", "none"].find((each) => x + axis.textWidth(each) * 0.9 < axis.width) ?? "";
+  const marks = createArrivalMarks(scene, axis, arm, x);
+  return createLane("lane", arm.strategy, [...outages, ...marks, createItem("none", x, text)]);
+}
+
+/**
+ * Return the positions between which at least one node was down.
+ * @param {Scene} scene
+ */
+function findOutages(scene) {
+  /** @type {Set<string>} */
+  const down = new Set();
+  /** @type {{from: number, to: number}[]} */
+  const outages = [];
+  for (const { position, nodes, state } of scene.nodeEvents) {
+    const ongoing = down.size ? outages.at(-1) : undefined;
+    for (const node of nodes) {
+      if (isDown(state)) down.add(node);
+      else down.delete(node);
+    }
+    if (!ongoing && down.size) outages.push({ from: position, to: scene.length });
+    if (ongoing && !down.size) ongoing.to = position;
+  }
+  return outages.slice(-MOST_OUTAGES);
+}
+
+/**
+ * A task that lost its node restarts elsewhere. Only a running one is moved.
+ * @param {Stop[]} stops
+ */
+function verbOf(stops) {
+  if (stops.every((stop) => stop.isFirst)) return "started";
+  if (stops.some((stop) => stop.moved)) return "moved";
+  return stops.some((stop) => stop.isFirst) ? "placed" : "restarted";
+}
+
+/**
+ * Return marks for the tasks that got a node. Depending on the room before the next mark, one has squares and a
+ * word, a bar and a number, or the bar alone.
+ * @param {Scene} scene
+ * @param {TimeAxis} axis
+ * @param {Arm} arm
+ * @param {number} endX
+ */
+function createArrivalMarks(scene, axis, arm, endX) {
+  /** @type {{x: number, parts: Stop[][]}[]} */
+  const groups = [];
+  for (const moment of scene.time.moments) {
+    const stops = arm.arrivals.get(moment);
+    if (!stops) continue;
+    const x = axis.toX(moment.position);
+    const previous = groups.at(-1);
+    if (previous && x - previous.x < LEAST_MARK_DISTANCE) previous.parts.push(stops);
+    else groups.push({ x, parts: [stops] });
+  }
+  return groups.map(({ x, parts }, index) => {
+    const stops = parts.flat();
+    const room = (groups[index + 1]?.x ?? endX) - x - 6;
+    const count = formatNumber(stops.length);
+    const squaresWidth = SQUARE_WIDTH * stops.length;
+    const hasSquares = stops.length <= MOST_SQUARES && squaresWidth + axis.textWidth(count) + 5 < room;
+    const width = hasSquares ? squaresWidth : clamp(stops.length / 8, 6, clamp(room, 6, 60));
+    const text = [`${count} ${verbOf(stops)}`, count].find((each) => width + axis.textWidth(each) + 7 < room);
+    const barClass = stops.some((stop) => stop.travels) ? "many moved" : "many";
+    const shapes = hasSquares
+      ? stops.map((stop) => createElement("i", { style: scene.styleOf(serviceOf(stop.slot)) }))
+      : [createElement("i", { className: barClass, style: `width:${width}px` })];
+    return createItem("went", x, ...shapes, text ? createElement("span", {}, text) : "");
+  });
+}

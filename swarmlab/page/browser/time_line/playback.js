@@ -1,0 +1,100 @@
+// Moves the position of a view: with the frames of the browser, by a jump, or behind the news of a live cluster.
+
+import { prefersReducedMotion } from "page/basics/elements.js";
+import { clamp } from "page/basics/numbers.js";
+
+/** @import { SceneView } from "page/scene/scene_view.js" */
+
+/** A view that follows a live cluster is at most this many seconds of playback behind. */
+const MOST_LAG_SECONDS = 4;
+/** The step of the slider. A position that near to the end counts as the end. */
+export const POSITION_STEP = 0.01;
+
+export class Playback {
+  #isPlaying = false;
+  #lastFrameTime = 0;
+  #frameRequest = 0;
+  #view;
+  #onMove;
+
+  /**
+   * @param {SceneView} view
+   * @param {() => void} onMove
+   */
+  constructor(view, onMove) {
+    this.#view = view;
+    this.#onMove = onMove;
+  }
+
+  /** Whether the view moves on by itself. */
+  get isRunning() {
+    return this.#isPlaying || this.#view.isFollowing;
+  }
+
+  /**
+   * Begin with the view's scene: a live one at its end, another one from its start.
+   * @param {number} [pausedAt] A position of a live scene at which to stay instead.
+   */
+  begin(pausedAt) {
+    const view = this.#view;
+    const isStill = view.scene.isLive || prefersReducedMotion();
+    view.position = isStill ? Math.min(view.scene.length, pausedAt ?? Infinity) : 0;
+    view.isFollowing = view.scene.isLive && pausedAt === undefined;
+    this.#setPlaying(!isStill);
+  }
+
+  /** @param {number} position */
+  goTo(position) {
+    const view = this.#view;
+    this.#setPlaying(false);
+    view.position = clamp(position, 0, view.scene.length);
+    view.isFollowing = view.scene.isLive && view.position >= view.scene.length - POSITION_STEP;
+    this.#onMove();
+  }
+
+  toggle() {
+    const wasRunning = this.isRunning;
+    this.#view.isFollowing = false;
+    this.#setPlaying(!wasRunning);
+    this.#onMove();
+  }
+
+  /**
+   * Play the news of a live scene, if the view follows it.
+   * @param {number} firstPosition That of their earliest change.
+   */
+  followNews(firstPosition) {
+    const view = this.#view;
+    const { length } = view.scene;
+    if (!view.isFollowing) return;
+    const earliest = this.#isPlaying ? 0 : Math.min(firstPosition, length);
+    const isStill = prefersReducedMotion() || document.hidden;
+    view.position = isStill ? length : Math.max(view.position, length - MOST_LAG_SECONDS, earliest);
+    if (!this.#isPlaying && view.position < length) this.#setPlaying(true);
+  }
+
+  /** @param {boolean} isPlaying */
+  #setPlaying(isPlaying) {
+    const view = this.#view;
+    this.#isPlaying = isPlaying;
+    cancelAnimationFrame(this.#frameRequest);
+    if (!isPlaying) return;
+    if (view.position >= view.scene.length && !view.scene.isLive) view.position = 0;
+    this.#lastFrameTime = performance.now();
+    this.#frameRequest = requestAnimationFrame((time) => this.#onFrame(time));
+  }
+
+  /** @param {number} time */
+  #onFrame(time) {
+    const view = this.#view;
+    view.position = Math.min(view.scene.length, view.position + Math.max(0, time - this.#lastFrameTime) / 1000);
+    this.#lastFrameTime = time;
+    if (view.position < view.scene.length) {
+      this.#frameRequest = requestAnimationFrame((next) => this.#onFrame(next));
+    } else {
+      this.#isPlaying = false;
+      view.isFollowing = view.scene.isLive;
+    }
+    this.#onMove();
+  }
+}
