@@ -1,6 +1,7 @@
 """Rules for the files of the browser that their formatter and linter do not check."""
 
 import re
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
@@ -25,11 +26,26 @@ def test_lines_have_at_most_120_characters() -> None:
     assert [(path.name, line) for path in paths for line in path.read_text().splitlines() if len(line) > 120] == []
 
 
-def test_folders_import_downward() -> None:
-    imports = {
-        (path, folder)
-        for path in FOLDER.glob("*/*.js")
-        for folder in re.findall(r'from "page/(?:(\w+)/)?\w+\.js";', path.read_text())
+def _imports() -> dict[str, list[str]]:
+    """Return {module: the modules that it imports, also for their types}, as paths without a suffix."""
+    return {
+        path.relative_to(FOLDER).as_posix().partition(".")[0]: re.findall(r'from "page/(.+)\.js"', path.read_text())
+        for path in SCRIPTS
+        if path.is_relative_to(FOLDER)
     }
-    assert imports
-    assert [(path, folder) for path, folder in imports if FOLDERS.index(folder) > FOLDERS.index(path.parent.name)] == []
+
+
+def test_no_module_imports_itself_through_others() -> None:
+    """The order raises an error that names the circle."""
+    order = list(TopologicalSorter(_imports()).static_order())
+    assert order[-1] == "main"
+
+
+def test_folders_import_downward() -> None:
+    """The parts get a theme and the actions of the page as arguments, so they may name these types."""
+
+    def rank(module: str) -> int:
+        return FOLDERS.index(module.rpartition("/")[0])
+
+    upward = {other for module, others in _imports().items() for other in others if rank(other) > rank(module)}
+    assert upward == {"actions", "theme"}

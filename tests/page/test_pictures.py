@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from browser import PAGE_OBJECT, open_page, start_browser
+from browser import PAGE_OBJECT, node_of, open_page, start_browser
 from live_page import FAULTS
 
 from swarmlab.experiment.reports.run_scenes import record_scenario
@@ -20,6 +20,15 @@ WIDTHS = (1400, 820, 390)
 COUNTS = f"""async () => {{
     const sentences = await import("page/scene/sentences.js"), view = {PAGE_OBJECT}.view
     return sentences.describeCounts(view, sentences.groupNodesByState(view))
+}}"""
+#: Gives a saved page its scene, and then news, as the feed of a live cluster does.
+READ_AS_LIVE = f"""async () => {{
+    const page = {PAGE_OBJECT}, {{ readScene }} = await import("page/scene/scene.js")
+    page.show(readScene(JSON.parse(document.querySelector("#scene").text), true))
+}}"""
+ADD_NEWS = f"""async news => {{
+    const page = {PAGE_OBJECT}, {{ scene }} = page.view
+    page.onNews(scene, scene.addNews(news))
 }}"""
 
 
@@ -105,6 +114,23 @@ def test_a_crash_loop_is_the_headline(browser: Any, tmp_path: Path) -> None:
         assert page.inner_text("h1") == "loop fails"
         assert page.inner_text(".note") == "1 task of once waits: no room"
         assert page.evaluate(COUNTS) == "1 task runs on 1 of 2 nodes, 1 fails, 1 waits."
+
+
+def test_open_details_outlast_a_new_node_and_a_new_scene(browser: Any, tmp_path: Path) -> None:
+    """A live page builds its picture again for a new node, and reads its scene again after a lost connection."""
+    panel = StrategyPanel(strategy="spread", start={"n1": ("web.1",)})
+    scene = Scene(nodes=[PageNode(id="n1", name="w1")], services=[PageService(name="web")], panels=[panel])
+    (tmp_path / "page.html").write_text(page_html(scene))
+    news = {"nodes": [{"id": "n2", "name": "w2"}], "panels": [{"changes": [{"at": 5, "slot": "web.1", "to": "n2"}]}]}
+    with open_page(browser) as page:
+        page.goto(f"file://{tmp_path}/page.html")
+        page.evaluate(READ_AS_LIVE)
+        page.click("text=History")
+        page.evaluate(ADD_NEWS, news)
+        assert (node_of(page, "spread", "web.1"), page.inner_text("h1")) == ("w2", "1 task runs on 1 of 2 nodes.")
+        page.evaluate(READ_AS_LIVE)
+        assert (node_of(page, "spread", "web.1"), page.inner_text("h1")) == ("w1", "1 task runs on 1 node.")
+        assert page.locator("#details h3 :text-is('History')").is_visible()
 
 
 def test_a_square_has_the_name_of_its_stack_if_two_would_look_alike(browser: Any, tmp_path: Path) -> None:

@@ -1,6 +1,6 @@
 // Starts the page. A saved page plays the scene in its document. Otherwise the page follows the server that sent it.
 //
-// The modules are sorted into these folders. Each imports only from those above it.
+// The modules are sorted into these folders. Each imports code only from those above it.
 //
 //     basics/      elements, text and numbers
 //     scene/       the history of a cluster, and the view of it at one position; no elements
