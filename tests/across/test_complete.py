@@ -1,5 +1,6 @@
 """Everything that users can set has a scenario in this folder."""
 
+import ast
 import importlib.util
 import re
 from collections.abc import Iterator
@@ -40,10 +41,33 @@ ELSEWHERE = dict.fromkeys(("--socket", "--wait", "--timeout", "--detach", "--qui
 }
 
 
+def texts_in(node: ast.AST) -> Iterator[str]:
+    """Yield the strings that the code uses, and `def NAME(` for its functions. Docstrings and messages do not count."""
+    match node:
+        case ast.Expr(value=ast.Constant()):
+            return
+        case ast.Assert():
+            yield from texts_in(node.test)
+            return
+        case ast.Constant(value=str()):
+            yield node.value
+        case ast.FunctionDef():
+            yield f"def {node.name}("
+    for child in ast.iter_child_nodes(node):
+        yield from texts_in(child)
+
+
 @cache
 def scenarios() -> str:
-    """Return the source of all scenarios."""
-    return "\n".join(path.read_text() for path in sorted(FOLDER.glob("test_*.py")) if path != Path(__file__))
+    """Return the texts that the scenarios use: their commands, files and plugins."""
+    files = (path for path in sorted(FOLDER.glob("test_*.py")) if path != Path(__file__))
+    return "\n".join(text for path in files for text in texts_in(ast.parse(path.read_text())))
+
+
+def is_used(name: str, texts: str) -> bool:
+    """Return whether the name stands in the texts as a whole: `--dns-search` is no use of `--dns`."""
+    end = "" if name.endswith(("=", "(", ".")) else r"(?![\w-]|\.\w)"
+    return re.search(rf"(?<![\w.-]){re.escape(name)}{end}", texts) is not None
 
 
 def labels() -> Iterator[str]:
@@ -57,7 +81,7 @@ def labels() -> Iterator[str]:
 def flags() -> Iterator[str]:
     """Yield the long flags of the commands that set something in the cluster."""
     for words in ("service create", "service update", "node update", "network create", "swarm update"):
-        yield from re.findall(r"^  .*?(--[a-z-]+)", run_command([*words.split(), "--help"]).out, re.MULTILINE)
+        yield from re.findall(r"^  .*?(--[a-z0-9-]+)", run_command([*words.split(), "--help"]).out, re.MULTILINE)
 
 
 def options() -> Iterator[str]:
@@ -75,12 +99,32 @@ def hooks() -> Iterator[str]:
     yield from (f"def {name}(" for name in dir(hookspecs) if name.startswith("swarmlab_"))
 
 
+def has_scenario(name: str) -> bool:
+    """Return whether a scenario uses the name. `--env` also stands for `--env-add` and `--env-rm`."""
+    return is_used(name, scenarios()) or is_used(re.sub("-(add|rm)$", "", name), scenarios())
+
+
 @pytest.mark.parametrize("names", [labels, flags, options, settings, hooks])
 def test_everything_has_a_scenario(names):
     known = [name for name in names() if name not in ELSEWHERE and name.split(".")[0] not in ELSEWHERE]
     assert len(known) > 5
-    assert [name for name in known if re.sub("-(add|rm)$", "", name) not in scenarios()] == []
+    assert [name for name in known if not has_scenario(name)] == []
 
 
 def test_reasons_are_needed():
-    assert [name for name in ELSEWHERE if name in scenarios() and name.startswith("--")] == []
+    assert [name for name in ELSEWHERE if is_used(name, scenarios()) and name.startswith("--")] == []
+
+
+@pytest.mark.parametrize(
+    ("source", "counts"),
+    [
+        ("type('service create --dns 10.0.0.1')", True),
+        ("type(f'service create --dns={address}')", True),
+        ("type('service create')  # --dns", False),
+        ("def test():\n    'With --dns here.'", False),
+        ("assert works, 'with --dns here'", False),
+        ("type('service create --dns-search a')", False),
+    ],
+)
+def test_only_a_whole_name_in_code_counts(source, counts):
+    assert is_used("--dns", "\n".join(texts_in(ast.parse(source)))) is counts

@@ -1,5 +1,6 @@
 """The host: it calls every hook, validates every result, and contains or raises every fault."""
 
+import ast
 import inspect
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -241,7 +242,8 @@ def test_the_reference_names_each_hook_with_its_signature(hook: str) -> None:
 @pytest.mark.parametrize("hook", HOOKS)
 def test_each_hook_has_a_shipped_plugin(hook: str) -> None:
     files = [*(ROOT / "plugins").glob("*.py"), *(ROOT / "strategies").rglob("*.py")]
-    assert any(f"def {hook}(" in file.read_text() for file in files)
+    trees = (ast.parse(text) for text in map(Path.read_text, files) if hook in text)
+    assert hook in {node.name for tree in trees for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)}
 
 
 # Faults in a live host

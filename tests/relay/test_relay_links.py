@@ -136,6 +136,7 @@ async def test_a_slow_reader_stops_only_its_own_stream(tmp_path: Path) -> None:
         await far.apply(1, route(ports[0], file.backend()), route(ports[1], a.backend()))
         relay = far.process.address
         await near.apply(1, route(ports[0], file.backend(relay)), route(ports[1], a.backend(relay)))
+        before = {process.pid: memory_bytes(process.pid) for process in (near.process, far.process)}
         slow, slow_writer = await connect(ports[0])
         assert await slow.readexactly(1000) == content[:1000]
         for _ in range(2):
@@ -143,8 +144,8 @@ async def test_a_slow_reader_stops_only_its_own_stream(tmp_path: Path) -> None:
             reader, writer = await connect(ports[0])
             assert await reader.read() == content
             writer.close()
-        for process in (near.process, far.process):
-            assert memory_bytes(process.pid) < 100 << 20
+        for pid, size in before.items():
+            assert memory_bytes(pid) - size < len(content) // 2, "a relay stores what the slow reader has not read"
         assert await slow.read() == content[1000:]
         slow_writer.close()
 

@@ -110,9 +110,29 @@ def test_a_lock_ends_with_its_process(tmp_path):
     DirectoryLock(tmp_path / "lock").release()
 
 
+#: Ends without a release, and leaves a child that got every inheritable descriptor.
+PARENT = """
+import os, subprocess, sys
+from pathlib import Path
+from swarmlab.edges.disk import DirectoryLock
+lock = DirectoryLock(Path(sys.argv[1]))
+subprocess.Popen([sys.executable, "-c", "import sys; print('runs', flush=True); sys.stdin.read()"], close_fds=False)
+os._exit(0)
+"""
+
+
 def test_child_processes_do_not_inherit_a_lock(tmp_path):
-    claim = DirectoryLock(tmp_path / "lock")
-    with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE, close_fds=False) as child:
-        claim.release()
+    """A task that outlives its killed node must not keep the node from starting again."""
+    words = [sys.executable, "-c", PARENT, str(tmp_path / "lock")]
+    with subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as parent:
+        assert parent.stdout.readline() == b"runs\n"
+        assert parent.wait() == 0
         DirectoryLock(tmp_path / "lock").release()
-        child.communicate(b"\n")
+
+
+def test_a_release_frees_the_lock_while_its_file_is_still_open(tmp_path):
+    """A child process has such a copy of the descriptor between fork and exec."""
+    lock = DirectoryLock(tmp_path / "lock")
+    with os.fdopen(os.dup(lock._file)):
+        lock.release()
+        DirectoryLock(tmp_path / "lock").release()
