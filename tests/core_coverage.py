@@ -1,5 +1,13 @@
-"""Line coverage of the packages without I/O, by their fast tests: a tracer makes simulations much slower."""
+"""Line coverage of the packages without I/O, by their fast tests: a tracer makes simulations much slower.
 
+As a plugin of pytest, this module traces only those tests. As a program, it checks the result of `make test`: each
+package of `CORES` in test_tidy.py, the strategies and the plugins must reach `REQUIRED_PERCENT`, each by itself.
+
+Not counted are the modules with I/O that `NOT_CORES` names, those of `UNTRACED`, and swarmlab/reproduce/roadef, whose
+search numba compiles to machine code.
+"""
+
+import io
 import pkgutil
 import sys
 import threading
@@ -7,11 +15,29 @@ from collections.abc import Generator
 from importlib import import_module
 from pathlib import Path
 
+import coverage
 import pytest
 from durations import function_of, read_durations
+from test_tidy import CORES, NOT_CORES
 
-#: Packages whose line coverage is measured, by their own tests.
-CORES = frozenset({"agent", "api", "component", "manager", "plugin", "raft", "store"})
+REQUIRED_PERCENT = 90
+#: {folder: package that it is installed as}
+PACKAGES = {f"swarmlab/{name}": f"swarmlab.{name}" for name in sorted(CORES)} | {
+    "strategies": "swarmlab_strategies",
+    "plugins": "swarmlab_plugins",
+}
+#: The program of the solver's process, which has no tracer.
+UNTRACED = ("strategies/optimal/cpsat.py",)
+#: Files whose tests are traced whatever their duration, since no faster test reaches the same code.
+ALWAYS_TRACED = (
+    "attached_swarm/test_attached_swarm.py",
+    "experiment/test_job_models.py",
+    "experiment/test_job_queues.py",
+    "strategies/gpu/test_fgd.py",
+    "strategies/optimal/test_make_room.py",
+    "strategies/optimal/test_optimal.py",
+    "strategies/optimal/test_optimal_affinity.py",
+)
 
 
 @pytest.hookimpl(wrapper=True)
@@ -23,7 +49,7 @@ def pytest_collection() -> Generator[None, object, object]:
     tracer = sys.gettrace()
     if tracer is None:
         return (yield)
-    for package in (*(f"swarmlab.{room}" for room in sorted(CORES)), "swarmlab_strategies", "swarmlab_plugins"):
+    for package in PACKAGES.values():
         for module in pkgutil.walk_packages(import_module(package).__path__, f"{package}."):
             import_module(module.name)
     sys.settrace(None)
@@ -49,6 +75,29 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, object, object]:
 
 
 def _is_measured(item: pytest.Item) -> bool:
-    folder = item.path.relative_to(Path(__file__).parent).parts[0]
-    slow = item.get_closest_marker("search") is not None or function_of(item.nodeid) in read_durations()
-    return folder in {*CORES, "strategies"} and not slow
+    if item.get_closest_marker("search") is not None:  # With them, the result would depend on the seeds.
+        return False
+    path = item.path.relative_to(Path(__file__).parent)
+    is_fast = function_of(item.nodeid) not in read_durations()
+    return path.as_posix() in ALWAYS_TRACED or (path.parts[0] in {*CORES, "strategies"} and is_fast)
+
+
+def main() -> int:
+    """Print the coverage of each package, and the files of those with too little. Return the exit code."""
+    measured = coverage.Coverage()
+    measured.load()
+    print(f"Line coverage of the packages without I/O (each needs {REQUIRED_PERCENT} %):")
+    status = 0
+    for folder in PACKAGES:
+        files = io.StringIO()
+        omitted = ["*_pb2.py", *NOT_CORES, *UNTRACED]
+        percent = measured.report(include=[f"{folder}/*"], omit=omitted, skip_covered=True, file=files)
+        print(f"{percent:7.1f} %  {folder}")
+        if percent < REQUIRED_PERCENT:
+            print(f"FAILED: {folder} has too little coverage.\n{files.getvalue()}")
+            status = 1
+    return status
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -102,6 +102,15 @@ def test_its_own_search_works_without_a_solver(monkeypatch):
     test_free_gpus_on_different_nodes((7, 6, 7), 1, 2)
 
 
+def test_the_solver_finds_room_that_its_own_search_misses():
+    """Making room for one task after the other leaves the second one waiting."""
+    running = [RunningService((1, 0, 0)), RunningService((0, 1, 0), "gpu=2"), RunningService((0, 0, 1), "gpu=3")]
+    view = a_cluster(["gpu=3", "gpu=3", "gpu=4"], running, job=(2, "gpu=2"))
+    found = make_room(view, job=2)
+    assert (len(found.moves), found.bound, found.imbalance_after) == (fewest_moves(view, "job", 2, 4), 2, 0)
+    assert fits(view.after(found), "job", 2)
+
+
 @pytest.mark.search(2)
 def test_no_plan_has_fewer_moves(seed):
     """Up to seven tasks of one to three GPUs, and one or two waiting ones."""
