@@ -16,7 +16,8 @@ from swarmlab.executors.task_files import TaskFile, TaskFiles, private_directory
 
 
 @pytest.fixture(params=[0o000, 0o022, 0o077, 0o277], ids=oct, autouse=True)
-def umask(request: pytest.FixtureRequest) -> Iterator[None]:
+def umask(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[None]:
+    """Set the umask after `tmp_path` exists: else only root could write to it."""
     before = os.umask(request.param)
     yield
     os.umask(before)

@@ -125,7 +125,8 @@ def test_an_owner_is_a_number() -> None:
 def test_files_lie_in_memory_and_are_closed_to_others(tmp_path: Path) -> None:
     assert private_directory("docker", "c1", "n1") == Path(f"/dev/shm/swarmlab-{os.getuid()}/docker-c1-n1")
     files = TaskFiles(tmp_path / "a" / "b")
-    task = a_task(secrets=(secret_reference(PASSWORD, mode=0o440),), configs=(config_reference(MOTD),))
+    secret = secret_reference(PASSWORD, mode=0o440, uid=str(os.getuid()), gid=str(os.getgid()))
+    task = a_task(secrets=(secret,), configs=(config_reference(MOTD),))
     paths = files.write(T1, files_of(task, PASSWORD, MOTD))
     assert [path.read_bytes() for path in paths] == [b"hunter2", b"hello"]
     assert [stat.S_IMODE(path.stat().st_mode) for path in paths] == [0o440, 0o444]
