@@ -1,12 +1,8 @@
 """Ports for tests that choose one before the program that listens on it has started."""
 
-import fcntl
 import itertools
-import os
 import socket
-import tempfile
 from functools import cache
-from pathlib import Path
 
 from swarmlab.api import PortProtocol
 from swarmlab.relay.port_holder import used_ports
@@ -19,13 +15,14 @@ _PORTS, _COUNT = range(12_000, 32_000), 1250
 def _candidates() -> "itertools.cycle[int]":
     """Return the ports of this process, again and again."""
     for first in _PORTS[::_COUNT]:
-        claim = os.open(Path(tempfile.gettempdir(), f"swarmlab-test-ports-{first}"), os.O_CREAT | os.O_RDWR, 0o600)
-        try:
-            fcntl.flock(claim, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            os.close(claim)
-        else:  # The file stays open, and the part claimed, until the process ends.
-            return itertools.cycle(range(first, first + _COUNT))
+        # The first port of a part is its lock. A lock file would belong to the first user who ran the tests.
+        with socket.socket() as claim:
+            try:
+                claim.bind(("127.0.0.1", first))
+            except OSError:
+                continue
+            claim.detach()  # It stays open, and the part claimed, until the process ends.
+        return itertools.cycle(range(first + 1, first + _COUNT))
     raise OSError(f"{len(_PORTS) // _COUNT} test processes use all ports from {_PORTS[0]} to {_PORTS[-1]}")
 
 

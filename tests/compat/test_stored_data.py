@@ -25,7 +25,8 @@ OWN_ADDRESS = "--publish-addr=127.0.30.1"
 
 def unpack(archive: Path, folder: Path) -> None:
     with tarfile.open(archive) as files:
-        files.extractall(folder, filter="data")
+        files.extraction_filter = getattr(tarfile, "data_filter", None)  # Filters came with Python 3.11.4.
+        files.extractall(folder)
 
 
 @contextmanager
