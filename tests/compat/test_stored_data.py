@@ -26,6 +26,8 @@ OWN_ADDRESS = "--publish-addr=127.0.30.1"
 def unpack(archive: Path, folder: Path) -> None:
     with tarfile.open(archive) as files:
         files.extraction_filter = getattr(tarfile, "data_filter", None)  # Filters came with Python 3.11.4.
+        for member in files:
+            member.mode |= 0o200  # The files were read-only when they were packed.
         files.extractall(folder)
 
 
