@@ -2,7 +2,7 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
-# Runtime dependencies are installed first, so that `make demo` does not wait for development tools.
+# Runtime dependencies are installed first, so that `make run` does not wait for development tools.
 RUNS := $(VENV)/.runs
 STAMP := $(VENV)/.installed
 
@@ -10,7 +10,7 @@ STAMP := $(VENV)/.installed
 # modules, and without the cache each would compile them again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: demo page quick test soak fleet month operations interop ray check bench install clean
+.PHONY: run demo page quick test soak fleet month operations interop ray check bench install clean
 
 install: $(STAMP)
 
@@ -23,6 +23,10 @@ $(RUNS): pyproject.toml
 $(STAMP): $(RUNS)
 	$(BIN)/python -m pip install --quiet --editable '.[dev]'
 	@touch $(STAMP)
+
+# A cluster with four workers on this machine, until Ctrl-C.
+run: $(RUNS)
+	$(BIN)/swarmlab --strategy=rebalance
 
 # Shows how each strategy handles a node that fails and returns.
 demo: $(RUNS)

@@ -8,16 +8,13 @@ from pathlib import Path
 
 import yaml
 
-from swarmlab.cli.commands import COMMANDS, Command
+from swarmlab.cli.commands import COMMANDS, SECTIONS, Command
 from swarmlab.cli.parser import Parser
 from swarmlab.metrics.catalogue import GROUPS, Label, Series
 from swarmlab.settings import SERVICE_SETTINGS
 
 DOCS = Path(__file__).resolve().parent
 GRAFANA = DOCS.parent / "grafana"
-#: Commands of the laboratory and the benchmarks, by their first word. All others belong to a cluster.
-LABORATORY = ("ab", "demo", "evaluate", "evolve", "plugin", "record", "replay", "shadow", "sim", "strategy", "trace")
-BENCHMARKS = ("bench", "reproduce")
 EXPORTED_BY = {
     "node": "each node",
     "manager": "each manager",
@@ -30,28 +27,23 @@ EXPORTED_BY = {
 
 def commands_page() -> str:
     """Return docs/reference/commands.md."""
-    first = {command: command.words.partition(" ")[0] for command in COMMANDS}
-    cluster = [command for command in COMMANDS if first[command] not in LABORATORY + BENCHMARKS]
-    laboratory = [command for command in COMMANDS if first[command] in LABORATORY]
-    benchmarks = [command for command in COMMANDS if first[command] in BENCHMARKS]
-    return "\n\n".join(
-        (
-            "# All commands",
-            "`swarmlab help COMMAND` lists the flags of a command. "
-            "[The command line](command-line.md) describes what all commands share.",
-            "## Clusters",
-            _command_table(cluster),
-            "## Settings of a service",
-            "`service create` and `service update` have these flags, and a service in a stack file has these keys. If "
-            "a setting has several values, `service update` has `--NAME-add` and `--NAME-rm` instead of `--NAME`. "
-            "`service create` has arguments instead of `--image` and `--args`.",
-            _table(("flag", "key in a stack file", "meaning"), _settings()),
-            "## Laboratory",
-            _command_table(laboratory),
-            "## Benchmarks",
-            _command_table(benchmarks),
-        )
-    )
+    parts = [
+        "# All commands",
+        "This page is for looking up a command or a setting of a service. `swarmlab help COMMAND` lists the flags of a "
+        "command.\n[The command line](command-line.md) describes what all commands share.",
+    ]
+    for section in SECTIONS:
+        words = section.first_words.split()
+        commands = [command for word in words for command in COMMANDS if command.words.partition(" ")[0] == word]
+        parts += [f"## {section.title}", section.about, _command_table(commands)]
+    parts += [
+        "## Settings of a service",
+        "`service create` and `service update` have these flags, and a service in a stack file has these keys. If "
+        "a setting has several values, `service update` has `--NAME-add` and `--NAME-rm` instead of `--NAME`. "
+        "`service create` has arguments instead of `--image` and `--args`.",
+        _table(("flag", "key in a stack file", "meaning"), _settings()),
+    ]
+    return "\n\n".join(parts)
 
 
 def _command_table(commands: Iterable[Command]) -> str:
@@ -75,7 +67,8 @@ def metrics_page() -> str:
     """Return docs/reference/prometheus-metrics.md."""
     parts = [
         "# Metrics, dashboards and alerts",
-        "This page lists all Prometheus series of swarmlab, the Grafana dashboards and the alerts. "
+        "This page is for you if you write queries or receive an alert. It lists all Prometheus series of swarmlab, "
+        "the Grafana dashboards and the alerts.\n"
         "[Monitoring](../own-cluster/monitoring.md) shows how to set them up.",
         "## Dashboards",
         _table(("dashboard", "question that it answers"), _dashboards()),

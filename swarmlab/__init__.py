@@ -1,4 +1,4 @@
-"""swarmlab: a laboratory for cluster scheduling that is also a real cluster."""
+"""swarmlab is a laboratory for cluster scheduling whose strategies also run real clusters."""
 
 import os
 

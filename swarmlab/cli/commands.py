@@ -65,16 +65,16 @@ class Command(NamedTuple):
         return import_module(f"swarmlab.cli.{_FOLDERS.get(first, first)}.{module}")
 
 
-#: Groups in the order of the help text.
+#: {first word of several commands: what they are about}
 GROUPS = {
-    "swarm": "The swarm of this node",
+    "swarm": "Membership of this machine, and settings of the cluster",
     "node": "Nodes",
     "service": "Services and their tasks",
     "stack": "Services of one compose file",
     "network": "Networks",
     "secret": "Secrets",
     "config": "Configs",
-    "plan": "Predicted effects of a change; nothing is changed",
+    "plan": "Predictions of what a change would do",
     "rebalance": "Moves of running tasks to other nodes",
     "strategy": "Placement strategies",
     "shadow": "Strategies that run beside the live one for comparison",
@@ -84,8 +84,39 @@ GROUPS = {
     "trace": "Workloads: recorded, public or synthetic",
     "bench": "Benchmarks",
     "reproduce": "Reproductions of published results",
-    "demo": "Demonstrations",
+    "demo": "A demonstration, and the examples of the manual",
 }
+
+
+class HelpSection(NamedTuple):
+    """A heading of the help text and of the list of commands in the manual."""
+
+    title: str
+    about: str
+    #: First words of its commands, in the order in which a newcomer needs them.
+    first_words: str
+
+
+SECTIONS = (
+    HelpSection(
+        "The laboratory",
+        "Write a strategy, simulate it, and compare it with others.",
+        "demo plugin sim trace ab evaluate evolve shadow record replay",
+    ),
+    HelpSection(
+        "The cluster that you have",
+        "Rebalance and explain a Docker Swarm, or a cluster of swarmlab.",
+        "rebalance attach explain plan status top doctor events violations",
+    ),
+    HelpSection(
+        "A cluster of its own",
+        "Run services with any strategy, on one machine or on several.",
+        "run service stack node strategy network secret config swarm daemon docker-env",
+    ),
+    HelpSection(
+        "Other commands", "Set up your shell, and repeat the figures of the manual.", "completion bench reproduce"
+    ),
+)
 
 COMMANDS: tuple[Command, ...] = (
     Command("run", "Start a cluster on this machine and show it live"),
@@ -137,7 +168,7 @@ COMMANDS: tuple[Command, ...] = (
     Command("config ls", "List configs"),
     Command("config inspect", "Show all details of configs, with their data", "config"),
     Command("config rm", "Remove configs", "config"),
-    Command("top", "Show nodes, tasks and moves live, with keys to drain nodes and rebalance"),
+    Command("top", "Show nodes, tasks and moves live, and drain or rebalance by key"),
     Command("doctor", "Check the cluster for problems and suggest remedies", module="doctor"),
     Command("events", "Show the event log of the cluster", module="events"),
     Command("explain", "Explain why a task is pending, or why it runs on its node", "service", module="explain"),
@@ -150,7 +181,7 @@ COMMANDS: tuple[Command, ...] = (
     Command("plan strategy", "Predict what another placement strategy would change", "strategy"),
     Command("status", "Show a summary of the cluster", module="status"),
     Command("record", "Record state changes and scheduling decisions in a file", module="record"),
-    Command("replay", "Repeat the scheduling decisions of a recording and compare them"),
+    Command("replay", "Repeat the decisions of a recording and compare them"),
     Command("rebalance plan", "Show which running tasks would move, and why"),
     Command("rebalance apply", "Move running tasks to balance the load of nodes"),
     Command("rebalance make-room", "Move the fewest tasks so that waiting ones fit", "service"),
@@ -171,10 +202,8 @@ COMMANDS: tuple[Command, ...] = (
     Command("plugin ls", "List strategies and plugins, with their errors"),
     Command("plugin reload", "Reload strategies and plugins from their files"),
     Command("plugin trace", "Show each call of a hook on a small cluster"),
-    Command("ab", "Compare placement strategies on the same workload, with a verdict"),
-    Command(
-        "evaluate", "Score a strategy against a baseline, for programs that search for better ones", module="evaluate"
-    ),
+    Command("ab", "Compare strategies on the same workload, with a verdict"),
+    Command("evaluate", "Score a strategy, for programs that search for better ones", module="evaluate"),
     Command("evolve new", "Create a folder in which other tools search for strategies"),
     Command("sim run", "Simulate a cluster with a scenario or a workload"),
     Command("sim place", "Show the nodes that strategies choose for a workload", module="place"),
@@ -185,6 +214,7 @@ COMMANDS: tuple[Command, ...] = (
     Command("trace info", "Show statistics of a workload"),
     Command("trace show", "Draw the arrivals, sizes and lifetimes of a workload's tasks"),
     Command("demo rejoin", "Show what each strategy does when a node fails and returns"),
+    Command("demo examples", "Write the examples of the manual into a folder", module="examples"),
     Command("bench scheduler", "Measure the scheduler on a synthetic cluster"),
     Command("bench rebalance", "Measure the planning of moves on a synthetic cluster"),
     Command("bench solving", "Measure decisions with and without a solver at work"),
@@ -300,9 +330,9 @@ def group_help(group: str) -> str:
 
 
 def overview() -> str:
-    """Return the list of all commands, by group."""
-    lines = ["commands:"]
-    for group, title in GROUPS.items():
-        lines.append(f"  {group:<11} {title}: {', '.join(verbs(group))}")
-    lines += [f"  {command.words:<11} {command.summary}" for command in COMMANDS if " " not in command.words]
-    return "\n".join(lines)
+    """Return the first words of all commands with their summaries, under the headings of `SECTIONS`."""
+    lines = []
+    for section in SECTIONS:
+        lines += ["", section.title, f"  {section.about}", ""]
+        lines += [f"  {word:<11} {GROUPS.get(word) or BY_WORDS[word].summary}" for word in section.first_words.split()]
+    return "\n".join(lines[1:])

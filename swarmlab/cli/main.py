@@ -3,22 +3,29 @@
 import gc
 import io
 import os
+import re
 import shlex
 import signal
 import sys
 from argparse import Namespace
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from swarmlab.cli.commands import BY_WORDS, Command, find, group_help, overview
 from swarmlab.cli.exit_codes import MEANING, CommandError, Exit, UsageError, exit_of, exit_table, quote
 from swarmlab.cli.parser import Parser
 
-_ABOUT = """A laboratory for cluster scheduling that is also a real cluster.
+_ABOUT = """\
+swarmlab is a laboratory for cluster scheduling whose strategies also run real clusters.
 
-Without a command, `swarmlab` starts a cluster on this machine and shows it live until Ctrl-C.
-Type the other commands in a second terminal."""
+  swarmlab demo rejoin           see what each strategy does when a node returns
+  swarmlab rebalance plan        see which tasks of your Docker Swarm would move
+  swarmlab --strategy=rebalance  start a cluster on this machine, until Ctrl-C"""
+_HINT = "'swarmlab COMMAND --help' lists the subcommands or the flags of a command."
+#: The folder of the files that the manual uses.
+_EXAMPLES = "examples"
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -63,10 +70,10 @@ def _exit_code(words: list[str], on_loaded: Callable[[], None] | None) -> int:
         print("interrupted", file=sys.stderr)
         return Exit.INTERRUPTED
     except Exception as error:
-        return _complain(error)
+        return _complain(error, words)
 
 
-def _complain(error: Exception) -> int:
+def _complain(error: Exception, words: list[str]) -> int:
     """Print the error on standard error and return its exit code. Any other exception is a bug: it is raised again."""
     from swarmlab import api
     from swarmlab.edges.terminal import printable_lines
@@ -77,6 +84,8 @@ def _complain(error: Exception) -> int:
     print(printable_lines(f"Error: {error}"), file=sys.stderr)
     if isinstance(error, UsageError) and error.see:
         print(f"See '{error.see} --help'.", file=sys.stderr)
+    if not Path(_EXAMPLES).exists() and any(re.search(rf"(^|[=:])(\./)?{_EXAMPLES}/", word) for word in words):
+        print(f"'swarmlab demo examples' writes the folder {_EXAMPLES} of the manual here.", file=sys.stderr)
     return exit_of(error)
 
 
@@ -182,12 +191,11 @@ def _awaited(work: Coroutine[Any, Any, Any]) -> Any:
 
 
 def _help() -> str:
-    codes = exit_table(MEANING)
-    parser = Parser(
-        "swarmlab", _ABOUT, f"{overview()}\n\n{codes}\n\n'swarmlab help plan' lists the exit codes of plan."
-    )
+    """Return the help text: the commands, the flags without a command, and the exit codes."""
+    codes = f"{exit_table(MEANING)}\n\n'swarmlab help plan' lists the exit codes of plan."
+    parser = Parser("swarmlab [COMMAND]", f"{_ABOUT}\n\n{overview()}\n\n{_HINT}", codes)
     BY_WORDS["run"].declare(parser)
-    return parser.format_help()
+    return parser.format_help().replace("\noptions:\n", "\nflags without a command, as for 'run':\n")
 
 
 def version() -> str:

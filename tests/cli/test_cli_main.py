@@ -26,7 +26,7 @@ from swarmlab.api import (
     UnknownPlugin,
     Unsupported,
 )
-from swarmlab.cli.commands import COMMANDS, GROUPS
+from swarmlab.cli.commands import COMMANDS
 from swarmlab.cli.connection.paths import SOCKET_PATH_BYTES
 from swarmlab.cli.exit_codes import MEANING, CommandError, Exit, UsageError, exit_of
 from swarmlab.cli.main import main
@@ -60,15 +60,16 @@ def test_every_command_has_help_with_its_own_exit_codes(command: object, capsys:
     assert ("  10   " in codes) == (command.words == "violations")
 
 
-def test_the_overview_names_every_command(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_overview_names_each_first_word_once_before_the_flags(capsys: pytest.CaptureFixture[str]) -> None:
     for words in (["--help"], ["-h"], ["help"]):
         assert main(words) == 0
         out = capsys.readouterr().out
-        for group in GROUPS:
-            assert re.search(rf"^  {group} ", out, re.MULTILINE)
-        for command in COMMANDS:
-            assert command.words.rpartition(" ")[2] in out
-        assert "exit codes:" in out
+        commands, _, flags = out.partition("\nflags without a command")
+        listed = re.findall(r"^  ([a-z-]+)  +[A-Z]", commands, re.MULTILINE)
+        assert sorted(listed) == sorted({command.words.partition(" ")[0] for command in COMMANDS})
+        assert listed[-2:] == ["bench", "reproduce"]
+        assert "\n  --workers N " in flags
+        assert "\nexit codes:" in flags
 
 
 def test_a_group_alone_shows_its_commands(capsys: pytest.CaptureFixture[str]) -> None:

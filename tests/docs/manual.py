@@ -4,7 +4,6 @@ import json
 import os
 import re
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
@@ -72,8 +71,8 @@ class Reader:
     def __init__(self, folder: Path, patch: pytest.MonkeyPatch) -> None:
         self._folder = folder
         self._cluster: subprocess.Popen[bytes] | None = None
-        shutil.copytree(ROOT / "examples", folder / "examples")
         patch.chdir(folder)
+        assert run_command(["demo", "examples"]).code == 0
         patch.setenv("HOME", str(folder))
         patch.setenv("PATH", f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}")
         patch.setenv("SWARMLAB_SOCKET", str(folder / "s"))
@@ -94,6 +93,11 @@ class Reader:
         """Write the file, or run the command and compare its exit code."""
         if isinstance(step, DocFile):
             (self._folder / step.name).write_text(step.text)
+        elif step.text == "make run":
+            recipe = subprocess.run(["make", "-sn", "run"], cwd=ROOT, capture_output=True, text=True, check=True).stdout
+            program, *flags = shlex.split(recipe.splitlines()[-1])
+            assert program == ".venv/bin/swarmlab"
+            self.start_cluster(flags)
         elif step.text == "swarmlab" or step.text.startswith("swarmlab --"):
             self.start_cluster(shlex.split(step.text)[1:])
         elif step.text.startswith("swarmlab "):

@@ -1,11 +1,12 @@
 """`--grafana`: stores a run where docker-compose.monitoring.yml imports it, and prints the link to its dashboard."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlencode
 
 from swarmlab import api
+from swarmlab.cli.laboratory.shipped_files import read_shipped_files
 from swarmlab.cli.output.formats import print_line
 
 if TYPE_CHECKING:
@@ -39,7 +40,7 @@ def prepare_folder() -> None:
     """
     try:
         home = _find_home()
-        shipped = {home / path: data for path, data in _shipped_files(_SHIPPED)}
+        shipped = {home / path: data for path, data in read_shipped_files(_SHIPPED)}
         if not (home / COMPOSE_FILE).exists():
             for path in sorted(_FOLDER.rglob("*")):
                 if path.is_file() and RUNS not in path.parents and path.read_bytes() != shipped.get(path):
@@ -79,15 +80,6 @@ def print_link(run: "RunSeries", output: str) -> None:
     link = f"{DASHBOARD}?{urlencode({'var-run': run.name, 'from': 1000 * start, 'to': 1000 * end})}"
     for line in (f"Grafana: {link}", f"If it does not run yet: docker compose -f {_find_home() / COMPOSE_FILE} up"):
         print_line(line, error=output not in ("table", "wide"))
-
-
-def _shipped_files(folder: Path) -> Iterator[tuple[Path, bytes]]:
-    """Yield the relative path and the content of each file. In a clone, the folders are symbolic links."""
-    for path in sorted(folder.iterdir()):
-        if path.is_dir():
-            yield from _shipped_files(path)
-        else:
-            yield path.relative_to(_SHIPPED), path.read_bytes()
 
 
 def write_lines(path: Path, lines: Iterable[str], mode: int | None = None) -> None:

@@ -58,7 +58,7 @@ def ab_arguments(parser: Parser) -> None:
     add_preemption_cost(parser)
     parser.value("--baseline-ref", "GITREF", "run the baseline with the code of this commit, tag or branch")
     parser.value("--candidate-ref", "GITREF", "run the candidates with the code of this commit, tag or branch")
-    parser.value("--seeds", "N", "maximum number of seeds, at least 6 for a verdict (default 30)", positive)
+    parser.value("--seeds", "N", "maximum number of seeds (default 30)", positive)
     parser.value(
         "--windows", "N", "cut a recorded workload into N periods, one for each seed: gives intervals", positive
     )

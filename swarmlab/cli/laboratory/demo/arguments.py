@@ -1,4 +1,4 @@
-"""Flags of `demo rejoin`."""
+"""Flags of the `demo` commands."""
 
 from swarmlab.cli.parser import Parser, add_results, count
 from swarmlab.cli.run.arguments import EXECUTOR_TEXT, EXECUTORS
@@ -16,3 +16,8 @@ def rejoin_arguments(parser: Parser) -> None:
     parser.value("--image", "IMAGE", "Docker image that contains `sleep` (default: an image that swarmlab makes)")
     parser.value("--seed", "N", "seed of all random choices (default: a random one)", count)
     add_results(parser)
+
+
+def examples_arguments(parser: Parser) -> None:
+    """A clone of the repository has this folder already. A file that exists is never overwritten."""
+    parser.argument("folder", "DIR", "folder to write (default examples)", "?", "examples")

@@ -1,0 +1,31 @@
+"""`demo examples`: writes the examples of the manual, for users who have no clone of the repository."""
+
+import argparse
+from pathlib import Path
+
+from swarmlab import api
+from swarmlab.cli.laboratory.shipped_files import read_shipped_files
+from swarmlab.cli.output.formats import print_line
+
+#: The folder `examples` of the repository, as part of the package.
+_SHIPPED = Path(__file__).with_name("files")
+
+
+def examples(options: argparse.Namespace) -> None:
+    """Write the examples that are missing, and name those that differ. Raises StateError."""
+    folder = Path(options.folder)
+    written = 0
+    try:
+        for name, data in read_shipped_files(_SHIPPED):
+            path = folder / name
+            if not path.exists():
+                path.parent.mkdir(parents=True, exist_ok=True)
+                path.write_bytes(data)
+                written += 1
+            elif path.read_bytes() != data:
+                print_line(f"Note: {path} differs from the example of this version, and stays", error=True)
+    except OSError as error:
+        raise api.StateError(
+            f"{error.filename or folder}: {error.strerror}, wanted: a folder for the examples"
+        ) from error
+    print_line(f"files written to {folder}: {written}")
