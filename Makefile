@@ -5,6 +5,7 @@ BIN := $(VENV)/bin
 # Runtime dependencies are installed first, so that `make run` does not wait for development tools.
 RUNS := $(VENV)/.runs
 STAMP := $(VENV)/.installed
+JS_TOOLS := $(VENV)/javascript/.installed
 
 # Container images often disable Python's bytecode cache. The tests start thousands of processes that import the same
 # modules, and without the cache each would compile them again.
@@ -76,10 +77,16 @@ $(VENV)/ray/.installed: pyproject.toml
 	$(VENV)/ray/bin/python -m pip install --quiet --editable '.[ray]' 'ray==2.61.*' pytest pytest-asyncio pytest-timeout
 	@touch $@
 
-check: $(STAMP)
+# Node, and the formatter, linter and type check for JavaScript. Only `make check` needs them.
+$(JS_TOOLS): .ci/javascript | $(RUNS)
+	.ci/javascript install
+	@touch $@
+
+check: $(STAMP) $(JS_TOOLS)
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
+	.ci/javascript check
 	$(BIN)/python -m pytest -q tests/test_tidy.py
 
 bench: $(RUNS)
