@@ -11,7 +11,7 @@ JS_TOOLS := $(VENV)/javascript/.installed
 # modules, and without the cache each would compile them again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run demo page quick test soak fleet month operations interop ray check bench install clean
+.PHONY: run demo page quick test long soak fleet month operations interop ray check bench install clean
 
 install: $(STAMP)
 
@@ -41,9 +41,13 @@ page: $(RUNS)
 quick: $(STAMP)
 	$(BIN)/python tests/quick.py $(SINCE)
 
-# All tests, with line coverage. With root, a Docker Engine is installed and started if none answers.
+# All tests but the long ones, with line coverage. With root, a Docker Engine is installed and started if none answers.
 test: $(STAMP)
 	.ci/test $(TESTS)
+
+# The tests with the marker `long`: load tests and long stories. Those of tests/interop are left to `make interop`.
+long: $(STAMP)
+	.ci/test -n 4 --dist loadgroup -m long --ignore tests/interop
 
 # All random searches with new seeds, for a night: make soak MINUTES=480.
 MINUTES ?= 480

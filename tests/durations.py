@@ -1,4 +1,4 @@
-"""The seconds of slow tests: parallel runs start with them, and `make quick` leaves them out."""
+"""The seconds of the slow tests of `make test`: parallel runs start with them, and `make quick` leaves them out."""
 
 from collections import Counter, defaultdict
 from functools import cache
@@ -21,7 +21,7 @@ def read_durations() -> dict[str, float]:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--write-durations", action="store_true", help=f"write {DURATIONS.name} after a run of all tests")
+    parser.addoption("--write-durations", action="store_true", help=f"write {DURATIONS.name} after the run")
 
 
 @pytest.hookimpl(trylast=True)

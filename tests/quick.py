@@ -194,13 +194,13 @@ def main(words: list[str]) -> int:
     checks = [subprocess.Popen([*python, "ruff", *check, *sources]) for check in RUFF if sources]
     status = 0
     if files:
-        options = ["-q", "-m", "not docker", "--seconds", str(SECONDS), "--timeout", "20"]
+        options = ["-q", "-m", "not docker and not long", "--seconds", str(SECONDS), "--timeout", "20"]
         leave = [f"--deselect={test}" for test in without]
         status = subprocess.run([*python, "pytest", *options, *leave, *files], check=False).returncode
         if status == pytest.ExitCode.NO_TESTS_COLLECTED:
             status = 0
     print_files(f"{len(changed)} changed files. The nearest test files", files)
-    print_files("Left to `make test`, with the slow tests of the others", distances.keys() - files)
+    print_files("Left to `make test` and `make long`, with the slow tests of the others", distances.keys() - files)
     return max([status, *(check.wait() for check in checks)])
 
 

@@ -48,6 +48,7 @@ def ignore_progress(_: str) -> None:
     """Ignore the progress."""
 
 
+@pytest.mark.long
 async def test_killing_the_leader_loses_no_write_and_restarts_no_task(temporary: Path) -> None:
     """The benchmark runs three managers and two clients, and kills the leader once."""
     bench = RaftBench(managers=3, clients=2, seconds=0.3, tick_ms=100, kills=1, workers=1, tasks=2)

@@ -116,6 +116,7 @@ async def test_a_manager_that_leaves_by_force_leaves_the_group_too(tmp_path: Pat
         await swarm.until(lambda: len(swarm.manager("m1").replica.members()) == 2, "two managers are left")
 
 
+@pytest.mark.long
 async def test_one_that_lost_its_quorum_goes_on_alone_by_force(tmp_path: Path) -> None:
     """Services stay, and other nodes can join again."""
     async with SwarmHarness(tmp_path) as swarm:

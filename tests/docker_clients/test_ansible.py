@@ -17,6 +17,7 @@ pytestmark = [
 ]
 
 
+@pytest.mark.long
 def test_second_run_changes_nothing(swarm: DockerSite, pytestconfig: pytest.Config) -> None:
     found = install_ansible(pytestconfig.cache.mkdir("docker_clients"))
     variables = ("-e", f"ansible_python_interpreter={sys.executable}")

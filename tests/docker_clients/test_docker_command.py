@@ -21,6 +21,7 @@ def play_commands(site: DockerSite, name: str, command: str, rewrite: bool) -> N
     play(Path(__file__).with_name(name), type_line, rewrite=rewrite)
 
 
+@pytest.mark.long
 def test_introduction(site: DockerSite, newest_docker: str, pytestconfig: pytest.Config) -> None:
     """The introduction of Docker 1.12, from the first command on."""
     site.leave()

@@ -24,6 +24,7 @@ def stack(client: whales.DockerClient) -> whales.Stack:
     return client.stack.deploy("hello", Path(__file__).with_name("stack.yml"), resolve_image="never")
 
 
+@pytest.mark.long
 def test_stack_and_its_services(client: whales.DockerClient, stack: whales.Stack) -> None:
     assert [each.name for each in client.stack.list()] == ["hello"]
     services = {service.spec.name: service for service in stack.services()}

@@ -61,6 +61,7 @@ def running(cluster: LiveCluster) -> dict[str, str]:
     return {task["id"]: task["node"] for task in tasks}
 
 
+@pytest.mark.long
 def test_two_tasks_answer_after_a_move_and_an_update(
     tmp_path: Path, engine_at: str, pytestconfig: pytest.Config
 ) -> None:

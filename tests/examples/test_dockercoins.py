@@ -127,6 +127,7 @@ async def numbers(port: int) -> dict[str, float]:
     return json.loads(body) if b" 200 " in head.partition(b"\r\n")[0] else {}
 
 
+@pytest.mark.long
 async def test_coins_are_mined(node: LiveExecutorHarness) -> None:
     coins = Coins(node)
     for name in ("redis", "rng", "hasher", "worker"):

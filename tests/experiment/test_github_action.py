@@ -190,7 +190,10 @@ def test_artifacts_have_valid_and_different_names(step: ModuleType, tmp_path: Pa
     assert upload["continue-on-error"] is True
 
 
-@pytest.mark.parametrize(("candidate", "code"), [("./mine.py:Packed", 1), ("random", 1), ("./mine.py:Even", 0)])
+@pytest.mark.parametrize(
+    ("candidate", "code"),
+    [("./mine.py:Packed", 1), pytest.param("random", 1, marks=pytest.mark.long), ("./mine.py:Even", 0)],
+)
 def test_example_fails_bad_strategies(
     step: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, candidate: str, code: int
 ) -> None:

@@ -68,7 +68,9 @@ async def none_lost(fleet: FleetHarness, writers: WriteWorkload) -> None:
         assert await writers.lost(client) == []
 
 
-@pytest.mark.parametrize("whole", [True, False], ids=["from everybody", "from the managers"])
+@pytest.mark.parametrize(
+    "whole", [True, pytest.param(False, marks=pytest.mark.long)], ids=["from everybody", "from the managers"]
+)
 async def test_an_isolated_leader_is_replaced(apart: FleetHarness, whole: bool, partition_seconds: float) -> None:
     """It gives up the lead by itself. Tasks are untouched. Workers that still reach it switch to the next leader."""
     marker = f"{6000 + whole}{os.getpid()}"
@@ -98,6 +100,7 @@ async def test_an_isolated_leader_is_replaced(apart: FleetHarness, whole: bool, 
     await none_lost(apart, writers)
 
 
+@pytest.mark.long
 async def test_an_isolated_follower_changes_nothing(apart: FleetHarness, partition_seconds: float) -> None:
     """Tasks and writes continue, also after the follower's return.
 
@@ -124,6 +127,7 @@ async def test_an_isolated_follower_changes_nothing(apart: FleetHarness, partiti
     await none_lost(apart, writers)
 
 
+@pytest.mark.long
 async def test_an_isolated_worker_keeps_its_tasks_until_it_is_back(
     apart: FleetHarness, partition_seconds: float
 ) -> None:

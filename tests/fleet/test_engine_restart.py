@@ -14,6 +14,7 @@ PORT = 1234
 PROGRAM = "echo $SLOT > /tmp/index.html; exec httpd -f -p 80 -h /tmp"
 
 
+@pytest.mark.long
 def test_a_published_port_answers_again_after_a_restart_of_the_engine() -> None:
     """The containers end with their Engine. The port stays open, and waits for their successors."""
     with Hosts("one") as hosts:

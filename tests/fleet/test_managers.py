@@ -81,6 +81,7 @@ async def test_a_leader_without_disk_space_steps_down(apart: FleetHarness) -> No
     await apart.states_agree()
 
 
+@pytest.mark.long
 async def test_the_leader_is_demoted_and_promoted_again(fleet: FleetHarness) -> None:
     """It transfers the lead first. Writes and tasks continue."""
     marker = f"7002{os.getpid()}"

@@ -93,6 +93,7 @@ def has_new_relay(member: FleetNode, earlier: int) -> bool:
     return len(found) == 1 and earlier not in found
 
 
+@pytest.mark.long
 @pytest.mark.skipif(bool(lacks_hosts()), reason=f"hosts of their own need {lacks_hosts()}")
 async def test_published_ports_answer_while_their_nodes_are_replaced(tmp_path: Path) -> None:
     """Relays of both releases forward to each other meanwhile. The tasks on a node end with its process."""

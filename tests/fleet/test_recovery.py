@@ -76,6 +76,7 @@ async def expire(fleet: FleetHarness, root: SigningRoot) -> None:
         files.save(Credentials(present.root, ended, key))
 
 
+@pytest.mark.long
 async def test_expired_certificates(fleet: FleetHarness) -> None:
     """After all certificates have expired, managers recover by themselves, and workers join again."""
     marker = f"8002{os.getpid()}"

@@ -85,6 +85,7 @@ def alerts(server: Prometheus) -> set[str]:
     return {rule["name"] for rule in server.ask("rules")["groups"][0]["rules"] if rule["state"] != "inactive"}
 
 
+@pytest.mark.long
 def test_a_shadow_leaves_the_returned_node_empty_and_an_ended_cluster_is_not_green(tmp_path: Path) -> None:
     start = time.time() - 30
     with (
@@ -178,6 +179,7 @@ def test_no_graph_of_the_home_board_is_green() -> None:
             assert "green" not in json.dumps(panel), panel["title"]
 
 
+@pytest.mark.long
 def test_two_clusters_with_the_same_strategy_stay_apart(tmp_path: Path) -> None:
     start = time.time() - 30
     with (

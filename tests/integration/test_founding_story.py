@@ -67,6 +67,7 @@ def own_image(engine_at: str) -> Iterator[str]:
     client.close()
 
 
+@pytest.mark.long
 @pytest.mark.docker
 def test_rejoin_on_containers(engine_at: str, own_image: str) -> None:
     """The same on a real Engine. It shows the tasks meanwhile, and has none of our containers afterwards."""

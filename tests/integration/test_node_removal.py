@@ -5,6 +5,7 @@ import os
 from collections import Counter
 from pathlib import Path
 
+import pytest
 from live_cluster import LiveCluster, live_cluster
 from waiting import wait_until
 
@@ -46,6 +47,7 @@ def test_a_removed_node_stops_its_tasks_and_may_join_again(tmp_path: Path) -> No
     _until_programs(marker, 0)
 
 
+@pytest.mark.long
 def test_a_dead_node_is_removed_however_large_its_tasks_are(tmp_path: Path) -> None:
     """A commit of three managers takes 1.5 MB, and the tasks of the node have more."""
     with live_cluster(tmp_path, "--executor", "sim", "--workers", "2", "--managers", "3") as cluster:

@@ -195,10 +195,9 @@ def owner_deploys_during_a_move(stage: Stage) -> None:
     stage.swarm.docker("stack", "rm", "shop")
 
 
-#: The chapters of `make test`.
-SHORT: tuple[Callable[[Stage], None], ...] = (moves_lose_no_request, node_changes_during_a_move)
-CHAPTERS = (
-    *SHORT,
+CHAPTERS: tuple[Callable[[Stage], None], ...] = (
+    moves_lose_no_request,
+    node_changes_during_a_move,
     attached_process_moves_the_surplus,
     two_attached_processes_agree,
     owner_scales_during_a_move,

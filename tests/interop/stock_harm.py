@@ -316,12 +316,10 @@ def moves_of_an_earlier_release_are_repaired(stage: Stage) -> None:
     swarm.docker("service", "rm", "web")
 
 
-#: The chapters of `make test`.
-SHORT: tuple[Callable[[Stage], None], ...] = (a_share_has_one_writer,)
-CHAPTERS = (
+CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     volumes_of_images_stay,
     a_slow_move_delays_no_other_service,
-    *SHORT,
+    a_share_has_one_writer,
     a_replica_comes_back_and_its_move_is_not_repeated,
     delay_and_monitor_hold,
     a_renewed_login_replaces_nothing_unreported,

@@ -121,8 +121,8 @@ def update_is_not_disturbed(stage: Stage) -> None:
     stage.swarm.docker("service", "rm", "slow")
 
 
-def failed_moves_are_undone(stage: Stage) -> None:
-    """No running task is lost if the new one finds no room, or never gets healthy."""
+def move_without_room_is_undone(stage: Stage) -> None:
+    """No running task is lost if the new one finds no room."""
     swarm, steps = stage.swarm, stage.steps
     steps.step("a move to a node without room")
     memory = json.loads(swarm.docker("node", "inspect", "worker3"))[0]["Description"]["Resources"]["MemoryBytes"]
@@ -132,6 +132,11 @@ def failed_moves_are_undone(stage: Stage) -> None:
     swarm.wait_spread("big", 0, 0, 1)
     _check_undone(stage, "crowded", crowded, (2, 2, 0), "the new task finds no node: no suitable node")
     swarm.docker("service", "rm", "big", "crowded")
+
+
+def failed_moves_are_undone(stage: Stage) -> None:
+    """No running task is lost if the new one never gets healthy."""
+    swarm, steps = stage.swarm, stage.steps
     steps.step("a move to a node where tasks never get healthy")
     health = ("--health-cmd", "test $(hostname) != worker3", "--health-interval", "1s", "--health-retries", "2")
     picky = stage.create("picky", 6, "--hostname", "{{.Node.Hostname}}", *health)
@@ -246,19 +251,14 @@ def move_is_killed_at_each_step(stage: Stage) -> None:
         swarm.docker("service", "rm", "web")
 
 
-#: The chapters of `make test`.
-SHORT: tuple[Callable[[Stage], None], ...] = (
+CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     returned_node_gets_the_surplus,
     update_is_not_disturbed,
+    move_without_room_is_undone,
     failed_moves_are_undone,
     killed_move_is_finished,
     instances_agree,
     command_moves_the_surplus,
-    *stock_attach.SHORT,
-    *stock_stopping.SHORT,
-    *stock_harm.SHORT,
-)
-_LONG = (
     command_moves_the_surplus_to_a_returned_node,
     move_is_killed_at_each_step,
     *(
@@ -268,4 +268,3 @@ _LONG = (
     ),
     stock_clients.services_of_all_clients,
 )
-CHAPTERS = tuple(dict.fromkeys((*SHORT, *_LONG)))

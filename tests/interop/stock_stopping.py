@@ -131,6 +131,9 @@ def full_nodes_exchange_tasks(stage: Stage) -> None:
     swarm.docker("service", "rm", "a", "b", "c")
 
 
-#: The chapters of `make test`.
-SHORT: tuple[Callable[[Stage], None], ...] = (tasks_are_removed,)
-CHAPTERS = (*SHORT, each_state_of_a_task_arrives, old_tasks_end_before_new_ones_start, full_nodes_exchange_tasks)
+CHAPTERS: tuple[Callable[[Stage], None], ...] = (
+    tasks_are_removed,
+    each_state_of_a_task_arrives,
+    old_tasks_end_before_new_ones_start,
+    full_nodes_exchange_tasks,
+)

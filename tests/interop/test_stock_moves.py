@@ -3,12 +3,24 @@
 from collections.abc import Callable, Iterator
 
 import pytest
+from interop.chapters import parametrize_chapters
 from interop.host_logs import with_host_logs
 from interop.hosts import missing
 from interop.steps import Steps
-from interop.stock_moves import SHORT, Stage, stage
+from interop.stock_moves import CHAPTERS, Stage, stage
 
 pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("engines")]
+
+#: The chapters of `make test`.
+SHORT = (
+    "update_is_not_disturbed",
+    "move_without_room_is_undone",
+    "killed_move_is_finished",
+    "command_moves_the_surplus",
+    "moves_lose_no_request",
+    "tasks_are_removed",
+    "a_share_has_one_writer",
+)
 
 
 @pytest.fixture(scope="module")
@@ -19,7 +31,8 @@ def opened() -> Iterator[Stage]:
         yield made
 
 
-@pytest.mark.parametrize("chapter", SHORT, ids=lambda chapter: chapter.__name__)
+@pytest.mark.timeout(1200)  # One chapter builds an image of swarmlab.
+@parametrize_chapters(CHAPTERS, SHORT)
 def test_chapter(opened: Stage, chapter: Callable[[Stage], None]) -> None:
     """Run the chapter."""
     try:

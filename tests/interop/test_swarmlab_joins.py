@@ -3,12 +3,16 @@
 from collections.abc import Callable, Iterator
 
 import pytest
+from interop.chapters import parametrize_chapters
 from interop.host_logs import with_host_logs
 from interop.hosts import missing
 from interop.steps import Steps
 from interop.swarmlab_joins import CHAPTERS, Stage, stage
 
 pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("joins")]
+
+#: The chapters of `make test`.
+SHORT = ("worker_is_ready", "service_runs", "secrets_configs_and_logs")
 
 
 @pytest.fixture(scope="module")
@@ -19,7 +23,7 @@ def opened() -> Iterator[Stage]:
         yield made
 
 
-@pytest.mark.parametrize("chapter", CHAPTERS, ids=lambda chapter: chapter.__name__)
+@parametrize_chapters(CHAPTERS, SHORT)
 def test_chapter(opened: Stage, chapter: Callable[[Stage], None]) -> None:
     """Run the chapter."""
     with with_host_logs(opened):

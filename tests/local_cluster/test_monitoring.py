@@ -65,6 +65,7 @@ async def until(session: aiohttp.ClientSession, wanted: Mapping[str, float]) -> 
             await asyncio.sleep(0.2)
 
 
+@pytest.mark.long
 async def test_series_of_a_fleet(tmp_path: Path) -> None:
     """A node is lost and returns, and a task moves back. A real Prometheus finds all series, and there are few."""
     config = EmbeddedConfig(

@@ -16,6 +16,7 @@ from swarmlab.sim import running_by_node
 ROUNDS = 4
 
 
+@pytest.mark.long
 async def test_a_node_that_a_user_stops_again_and_again_gets_its_tasks_back() -> None:
     config = EmbeddedConfig(
         workers=3, executor="sim", strategy="rebalance", heartbeat=seconds(0.5), settle=seconds(0.1)

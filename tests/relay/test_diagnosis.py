@@ -97,6 +97,7 @@ async def test_clients_that_wait_for_slow_tasks(tmp_path: Path) -> None:
             await relay.wait_for_failures()
 
 
+@pytest.mark.long
 async def test_new_tasks_have_refused_nobody(tmp_path: Path) -> None:
     """The report that confirms them has no old reason. Until then, the client that was refused counts for a minute."""
     port = free_port()
@@ -111,6 +112,7 @@ async def test_new_tasks_have_refused_nobody(tmp_path: Path) -> None:
         assert relay.failures == ()
 
 
+@pytest.mark.long
 async def test_the_first_process_of_a_service_does_not_listen(tmp_path: Path) -> None:
     """The published port is left to it for 5 s. Commands with `--wait` end earlier."""
     port, task = free_port(), TaskServer("a")

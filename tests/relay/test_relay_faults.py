@@ -176,6 +176,7 @@ async def test_a_client_that_never_reads_does_not_fill_the_memory(tmp_path: Path
         server.close()
 
 
+@pytest.mark.long
 async def test_a_thousand_ports(tmp_path: Path) -> None:
     ports = free_ports(1000)
     async with RelayHarness(tmp_path) as relay, TaskServer("a") as a:

@@ -37,6 +37,7 @@ def share(amount, cpu_milli=1):
 # openb
 
 
+@pytest.mark.long
 def test_offers_holds_the_record_on_the_published_list():
     """One seed. The standard deviations over ten seeds are 0.01 points for ours and 0.04 for the published rule."""
     machines, tasks = read_machines(public("openb") / MACHINES[0])[0], read_tasks(public("openb") / TASKS)[0]

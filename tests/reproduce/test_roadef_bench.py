@@ -179,7 +179,12 @@ def test_signal_ends_the_search_with_the_best_assignment(folder: Path, number: s
 
 @pytest.mark.parametrize(
     ("processes", "seconds", "to_all"),
-    [(1, 3.0, False), (1, 0.3, True), (2, 0.3, False), (2, 3.0, True)],
+    [
+        (1, 3.0, False),
+        pytest.param(1, 0.3, True, marks=pytest.mark.long),
+        pytest.param(2, 0.3, False, marks=pytest.mark.long),
+        (2, 3.0, True),
+    ],
     ids=["a race, later, to one", "a race, at once, to all", "two jobs, at once, to one", "two jobs, later, to all"],
 )
 def test_signal_ends_all_processes(folder: Path, processes: int, seconds: float, to_all: bool) -> None:

@@ -19,6 +19,7 @@ def check(seed: int) -> None:
     assert not result.failures, "\n".join((result.recipe, *result.failures))
 
 
+@pytest.mark.long
 def test_nodes_heal_in_the_first_scenarios() -> None:
     for seed in range(300):
         check(seed)

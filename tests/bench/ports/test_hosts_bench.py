@@ -8,6 +8,7 @@ from swarmlab.bench.ports.hosts import missing_tools
 from swarmlab.bench.ports.hosts_bench import HostsBench, hosts_bench
 
 
+@pytest.mark.long
 async def test_relays_are_killed_and_have_many_clients(temporary, monkeypatch) -> None:
     if missing := missing_tools():
         pytest.skip(f"no hosts of their own without {missing}")

@@ -2,6 +2,7 @@
 
 import asyncio
 
+import pytest
 from leftovers import left_behind
 
 from swarmlab.bench.ports import request_bench
@@ -31,6 +32,7 @@ async def test_clients_count_requests_without_an_answer() -> None:
     assert found["latency_p50_ms"] > 0
 
 
+@pytest.mark.long
 async def test_an_update_under_load(temporary, monkeypatch) -> None:
     monkeypatch.setattr(request_bench, "FULL_SECONDS", 0.5)
     bench = RequestBench(rate=50, seconds=8, replicas=2, workers=2, events=("update",))

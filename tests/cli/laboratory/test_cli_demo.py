@@ -192,6 +192,7 @@ async def test_the_idle_image_is_made_once_and_runs(engine: ContainerEngine) -> 
     assert len(await engine.list_json("/images/json", reference=[IMAGE])) == 1
 
 
+@pytest.mark.long
 @pytest.mark.docker
 def test_rejoin_with_containers(
     engine_at: str, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch

@@ -96,6 +96,7 @@ def test_the_watch_sees_moves_and_stops(run_of_seed: Callable[[int], ScenarioRun
     assert min(run.watch.least_spare for run in runs) == 0
 
 
+@pytest.mark.long
 def test_a_day_of_churn_has_no_ping_pong(tmp_path: Path) -> None:
     """No slot returns within an hour, and later only if one of its two nodes came or went in between."""
     rng = random.Random(24)
