@@ -7,7 +7,7 @@ A loss is a change for which `api.is_loss` holds, at the time of its commit. Two
 | suspect | 10 minutes | fewer than 3 losses are that recent | `NodeTable.suspect`; none unless a plugin reads it |
 | flapping | 5 minutes | it has been ready for the setting `stable` | `NodeTable.on_hold`; no task moves to it |
 
-The rebalancer applies the second rule, in `NodeArrivals`. In its plans, `suspect` is the older name of `on_hold`.
+The rebalancer applies the second rule, in `NodeArrivals`.
 """
 
 from collections import Counter, deque

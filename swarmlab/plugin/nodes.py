@@ -162,7 +162,7 @@ class NodeTable(ABC):
     def suspect(self) -> Flags:
         """The node was lost three times or more within the last ten minutes, as far as the present leader has seen.
 
-        In `rebalance`, it is the older name of `on_hold` instead.
+        It is the same in placement and in `rebalance`, and has no effect unless a plugin or strategy reads it.
         """
 
     @property

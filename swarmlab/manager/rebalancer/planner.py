@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.moves import STOP_FIRST, TASK_GONE, max_unavailable
-from swarmlab.manager.node_losses import REPEATED_LOSSES, NodeLosses
+from swarmlab.manager.node_losses import NodeLosses
 from swarmlab.manager.orchestrator.slot_reconciler import blocking_reason
 from swarmlab.manager.orchestrator.slots import ServiceContexts, SlotKey, created_at, tasks_at
 from swarmlab.manager.rebalancer.notes import write_notes, write_shared_note, write_usage_note
@@ -193,9 +193,7 @@ def _strategy_view(context: VettingContext, host: Host, scope: PlanScope, rules:
     """Return the cluster with what may move: flapping nodes are `on_hold`, and `move_rules` has all rules."""
     columns = SchedulerColumns()
     columns.reset(context.snapshot)
-    columns.on_hold = context.flapping
-    # Strategies that were written before `on_hold` read `suspect` for it.
-    columns.losses = NodeLosses([(context.now, node) for node in context.flapping] * REPEATED_LOSSES)
+    columns.losses, columns.on_hold = NodeLosses(context.losses), context.flapping
     # The version of the view is the seed: a plan that was shown is made again when it is requested.
     rng = random.Random(context.snapshot.version)
     view = columns.cluster_view(context.snapshot, context.now, rng, host, scope.services or None)

@@ -19,7 +19,7 @@ from swarmlab.manager.moves import (
     load_promise,
     promise_id,
 )
-from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES
+from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, LossTimes, NodeLosses
 from swarmlab.manager.orchestrator.slots import has_stopped
 from swarmlab.manager.rebalancer.oscillation import OscillationDetector
 from swarmlab.manager.rebalancer.plan_execution import MOVED, UNDER_WAY
@@ -63,13 +63,15 @@ class PlanWithContext(NamedTuple):
 
 
 class PlanningMemory(NamedTuple):
-    """What decides when the rebalancer plans next, and is not in the store. A forecast continues from it."""
+    """What decides when and how the rebalancer plans next, and is not in the store. A forecast continues from it."""
 
     planned_at: api.Instant | None = None
     #: Nodes and services that blocked moves of the last plan.
     blocking: frozenset[api.NodeId | api.ServiceId] = frozenset()
     #: When moves of the last plan become allowed.
     postponed_until: api.Instant | None = None
+    #: Recent losses of nodes.
+    losses: LossTimes = ()
 
 
 class Rebalancer:
@@ -180,7 +182,8 @@ class Rebalancer:
     @property
     def memory(self) -> PlanningMemory:
         """What another rebalancer needs to plan at the same times as this one."""
-        return PlanningMemory(self._planned_at, self._blocking, self._postponed_until)
+        losses = self._triggers.arrivals.losses.times
+        return PlanningMemory(self._planned_at, self._blocking, self._postponed_until, losses)
 
     @property
     def has_pending_plan(self) -> bool:
@@ -193,7 +196,8 @@ class Rebalancer:
 
     def vetting_context(self, trigger: Trigger, now: api.Instant) -> VettingContext:
         """Return the context in which a plan is vetted now."""
-        return VettingContext(self._view, self.state, trigger, self.flapping, now, self._triggers.arrivals.arrived)
+        nodes = self._triggers.arrivals
+        return VettingContext(self._view, self.state, trigger, nodes.flapping, now, nodes.arrived, nodes.losses.times)
 
     # --- events
 
@@ -228,6 +232,8 @@ class Rebalancer:
 
     def _begin_term(self, view: Snapshot, now: api.Instant) -> Iterator[Effect]:
         self._reset(view, now)
+        if self._continues is not None:
+            self._triggers.arrivals.losses = NodeLosses(self._continues.losses)
         if self._executor is not None:
             yield from self._executor.abandon(self.state)
         if self.is_automatic:
@@ -235,7 +241,7 @@ class Rebalancer:
                 self._replan = True
                 yield SetTimer(_SETTLE, api.after(now, self._settle))
             else:
-                self._planned_at, self._blocking, self._postponed_until = self._continues
+                self._planned_at, self._blocking, self._postponed_until, _ = self._continues
                 if self._postponed_until is not None:
                     yield SetTimer(_LATER, max(now, self._postponed_until))
             yield from self._set_schedule_timer(now)

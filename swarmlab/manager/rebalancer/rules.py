@@ -23,6 +23,7 @@ from swarmlab import api
 from swarmlab.api.quantities import format_duration
 from swarmlab.manager.mounts import find_shared_writes, mounts_engine_socket
 from swarmlab.manager.moves import MAX_UNAVAILABLE, ORDER, START_FIRST, STOP_FIRST, load_promise, update_order
+from swarmlab.manager.node_losses import LossTimes
 from swarmlab.manager.rebalancer.state import MoveRecord, RebalancerState
 from swarmlab.plugin import Group, Move, MoveRules, NodeTable, Refusals, ServiceView, TaskView, Trigger
 from swarmlab.plugin.move_rules import JOBS, ONE_REPLICA, ONLY_REPLICA, UNKNOWN_IMAGE, VOLUMES, split_list
@@ -66,6 +67,8 @@ class VettingContext(NamedTuple):
     now: api.Instant
     #: Nodes that have joined or returned less than `return-wait` ago.
     arrived: Collection[api.NodeId] = ()
+    #: Recent losses of nodes, for `NodeTable.suspect`.
+    losses: LossTimes = ()
 
 
 #: {task that must stay: why}

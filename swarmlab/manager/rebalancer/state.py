@@ -79,7 +79,7 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
     made: tuple[MoveRecord, ...] = ()
     #: The last plans, oldest first.
     plans: tuple[PlanRecord, ...] = ()
-    #: Flapping nodes, by id. Stored states have this name.
+    #: Flapping nodes, by id; not those that are `NodeTable.suspect`. Stored states have this name.
     suspects: tuple[api.NodeId, ...] = ()
     #: Moves that are not repeated, oldest first.
     failures: tuple[api.FailedMove, ...] = ()

@@ -122,7 +122,8 @@ class ShadowScheduler:
     def plan_moves(self, frame: MovesPlanned) -> VettedPlan:
         """Repeat a plan of moves. Raises PluginError if there is no rebalance strategy."""
         trigger = Trigger(frame.trigger, frame.nodes)
-        context = VettingContext(self._view, load_state(self._view), trigger, frame.flapping, frame.at, frame.arrived)
+        state, losses = load_state(self._view), self._columns.losses.times
+        context = VettingContext(self._view, state, trigger, frame.flapping, frame.at, frame.arrived, losses)
         return plan_moves(context, self.host, self.host.registry.find_rebalance_strategy())
 
     def pop_faults(self) -> tuple[PluginError, ...]:

@@ -8,8 +8,10 @@ from rebalancer_harness import RebalancerHarness, all_on_one_node, move, node
 
 from swarmlab.api import SECOND, Availability, Instant, NodeId, NodeSpec, NodeState, NodeStatus
 from swarmlab.manager.controlapi.nodes import stop_by_user
+from swarmlab.manager.rebalancer import Rebalancer
 from swarmlab.manager.rebalancer.state import load_state
-from swarmlab.plugin import ClusterView, Moves, Trigger
+from swarmlab.plugin import ClusterView, Host, Moves, Trigger
+from swarmlab.store import BecameLeader
 
 N2 = NodeId("n2")
 
@@ -133,12 +135,22 @@ def _plan_and_read_n2(harness: RebalancerHarness, joining: str) -> tuple[bool, b
     return seen[0]
 
 
-def test_in_a_plan_a_node_is_on_hold_and_suspect_until_it_is_stable(harness: RebalancerHarness) -> None:
+def test_a_node_is_suspect_in_a_plan_for_ten_minutes_and_on_hold_until_it_is_stable(harness: RebalancerHarness) -> None:
     for _ in range(3):
         _lose(harness)
     assert _plan_and_read_n2(harness, "n3") == (True, True)
     harness.wait(70)
-    assert _plan_and_read_n2(harness, "n4") == (False, False)
+    assert _plan_and_read_n2(harness, "n4") == (True, False)
+    harness.wait(9 * 60)
+    assert _plan_and_read_n2(harness, "n5") == (False, False)
+
+
+def test_three_losses_in_eight_minutes_make_a_node_suspect_but_not_flapping(harness: RebalancerHarness) -> None:
+    _lose(harness)
+    for _ in range(2):
+        harness.wait(4 * 60)
+        _lose(harness)
+    assert _plan_and_read_n2(harness, "n3") == (True, False)
 
 
 def test_the_loss_before_a_new_leader_counts_for_flapping() -> None:
@@ -151,3 +163,12 @@ def test_the_loss_before_a_new_leader_counts_for_flapping() -> None:
         assert harness.rebalancer.flapping == ()
         _lose(harness)
     assert harness.rebalancer.flapping == (N2,)
+
+
+def test_the_rebalancer_of_a_forecast_has_the_same_losses(harness: RebalancerHarness) -> None:
+    for _ in range(3):
+        _lose(harness)
+    forecast = Rebalancer(Host.load("spread"), continues=harness.rebalancer.memory)
+    forecast.step(BecameLeader(harness.view), harness.now)
+    losses = forecast.vetting_context(Trigger("manual"), harness.now).losses
+    assert [lost for _, lost in losses] == [N2] * 3
