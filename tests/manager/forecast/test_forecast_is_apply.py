@@ -32,6 +32,7 @@ from swarmlab.api import (
 from swarmlab.component.virtual_time import RandomDuration
 from swarmlab.manager.controlapi import create_service, update_node, update_service
 from swarmlab.manager.forecast import compute_forecasts
+from swarmlab.manager.rebalancer.settings import RebalancerSettings
 from swarmlab.plugin import Host
 from swarmlab.sim import ExecutorModel, NetworkModel, SimCluster, SimClusterConfig, TaskModel
 from swarmlab.store import Snapshot
@@ -135,7 +136,7 @@ class ChangingCluster:
                 return WhatIf(added=(NodeTemplate(count=1, like=self.node.id),))
 
     def apply(self, span: float) -> None:
-        """Make the change, and let enough time pass: a move may wait for the end of its cool-down."""
+        """Make the change, and let enough time pass: a move may wait for its cool-down, or for the check for drift."""
         cluster = self.cluster
         match self.kind:
             case "deploy":
@@ -160,6 +161,9 @@ class ChangingCluster:
                 cluster.add_worker(name, replace(description, hostname=name))
                 self.joined = name
         cluster.run_for(seconds(90 + span))
+        if self.kind == "lose" and self.host.registry.rebalance_strategy is not None:
+            # A forecast loses the node at once. Until the managers notice it, a plan may restart the timer.
+            cluster.run_for(RebalancerSettings().drift)
 
     def update_service(self, spec: ServiceSpec) -> None:
         if spec != self.target.spec:
