@@ -68,7 +68,7 @@ class PlanningMemory(NamedTuple):
     planned_at: api.Instant | None = None
     #: Nodes and services that blocked moves of the last plan.
     blocking: frozenset[api.NodeId | api.ServiceId] = frozenset()
-    #: When moves of the last plan become allowed.
+    #: When moves become allowed that a plan has postponed.
     postponed_until: api.Instant | None = None
     #: Recent losses of nodes.
     losses: LossTimes = ()
@@ -129,7 +129,9 @@ class Rebalancer:
         #: Whether to plan without a trigger; and whether the only reason is the end of the last plan.
         self._replan = False
         self._chained = False
-        #: When to plan again, since moves of the last plan were not allowed yet.
+        #: Moves of the last plan are not allowed yet. Plan again once they are.
+        self._postponed = False
+        #: The time of that timer, which later plans do not cancel.
         self._postponed_until: api.Instant | None = None
         #: The trigger of a plan that the strategy is still computing.
         self._deferred_trigger: Trigger | None = None
@@ -191,7 +193,7 @@ class Rebalancer:
         return (
             self.is_automatic
             and not self.state.blocking_reason
-            and (self._triggers.has_pending or self._replan or self._postponed_until is not None)
+            and (self._triggers.has_pending or self._replan or self._postponed)
         )
 
     def vetting_context(self, trigger: Trigger, now: api.Instant) -> VettingContext:
@@ -242,8 +244,8 @@ class Rebalancer:
                 yield SetTimer(_SETTLE, api.after(now, self._settle))
             else:
                 self._planned_at, self._blocking, self._postponed_until, _ = self._continues
-                if self._postponed_until is not None:
-                    yield SetTimer(_LATER, max(now, self._postponed_until))
+                if self._postponed_until is not None and self._postponed_until > now:
+                    yield SetTimer(_LATER, self._postponed_until)
             yield from self._set_schedule_timer(now)
         if self.flapping or self._triggers.arrivals.arrived:
             yield from self._set_stable_timer()
@@ -514,7 +516,7 @@ class Rebalancer:
         self._deferred_trigger = None
         self._triggers.drifted = self._drift_timer_set = False
         self._replan, self._chained, self._first_trigger_at, self._planned_at = False, False, None, now
-        self._postponed_until = None
+        self._postponed = False
         try:
             strategy = self._host.registry.find_rebalance_strategy()
         except PluginError as error:
@@ -600,6 +602,7 @@ class Rebalancer:
     def _set_later_timer(self, plan: VettedPlan, now: api.Instant) -> Iterator[Effect]:
         """Set a timer for the first move that needs nothing but time."""
         if plan.next_movable is not None:
+            self._postponed = True
             self._postponed_until = max(plan.next_movable, api.after(now, MAX_SETTLE_PERIODS * self._settle))
             yield SetTimer(_LATER, self._postponed_until)
 

@@ -106,7 +106,8 @@ def explain_service(
     refused = view.refusals(group)
     open_nodes = int((view.capacity(group) > 0).sum())
     parts = [f"{running} of {wanted} run, on {len(there)} node{'' if len(there) == 1 else 's'}"]
-    parts += [f"{sum(one.tasks for one in waiting)} wait"] if waiting else []
+    if count := sum(one.tasks for one in waiting):
+        parts.append("1 task waits" if count == 1 else f"{count} tasks wait")
     parts.append(f"{open_nodes} of {len(view.nodes)} nodes could take one more")
     records = filter(None, (find_record(task.id) for task in tasks))
     others = sorted({record.strategy for record in records if record.placed} - {strategy, ""})
