@@ -201,7 +201,9 @@ def main(words: list[str]) -> int:
             status = 0
     print_files(f"{len(changed)} changed files. The nearest test files", files)
     print_files("Left to `make test` and `make long`, with the slow tests of the others", distances.keys() - files)
-    return max([status, *(check.wait() for check in checks)])
+    status = max([status, *(check.wait() for check in checks)])
+    print(f"\nquick: {'FAILED; the output of pytest and ruff is above the lists' if status else 'passed'}")
+    return status
 
 
 if __name__ == "__main__":

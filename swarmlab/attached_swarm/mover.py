@@ -9,8 +9,15 @@ target, and waits a day between two tasks (`spec_edits`). SwarmKit replaces one 
 (`move_attempt`), and restores the owner's spec. With SwarmKit's control socket, a move that stops first may remove its
 task instead.
 
-Each service is in one `MoveState`. A step begins with a reading of the service and its tasks, or with the result of a
-request. In each state, the first row that applies is taken; if none does, the service is read again later.
+**The words.** A *request* is the rebalancer's order to move one task. An *objection* is a reason not to begin it now,
+such as an update under way. There are three temporary specs: `EVICT` makes the move, `RETURN` brings a replica back
+after a failed one, and `PROBE` finds out whether a changed registry login would restart tasks. Docker keeps the spec
+before the last write for rollbacks, so the mover has to replace a temporary spec there, too.
+
+**The states.** A move without trouble goes from `WAITING` through `MARKING`, `FOLLOWING`, `RESTORING` and `SETTLING`
+back to `WAITING`. Each service is in one `MoveState`. A step begins with a reading of the service and its tasks, or
+with the result of a request. In each state, the first row that applies is taken; if none does, the service is read
+again later.
 
 | state | event, or what the reading shows | the mover | next state |
 |---|---|---|---|
@@ -40,11 +47,12 @@ request. In each state, the first row that applies is taken; if none does, the s
 A request that has not ended when its service returns to `WAITING` begins again: after a probe, after an overtaken
 write, and up to `TRIES` times if SwarmKit has replaced no task.
 
-**Why it is correct.** Each write of a spec names the version that was read, so it never overwrites a change by the
-owner. After an error, the next reading shows whether the write has happened. All that is needed to end a move is in the
-label of the temporary spec. So an instance ends what a killed one has begun, and two instances that follow the same
-move write the same specs. The owner's spec returns only if no running task then stops for one that does not run, or if
-an update by the owner has waited for `UPDATE_TIMEOUT`.
+**Why it is correct.** The other tasks of the source survive, since that node is paused while it has the mark, and the
+mark goes as soon as the new task has a node; `node_marks` has the one exception. Each write of a spec names the version
+that was read, so it never overwrites a change by the owner. After an error, the next reading shows whether the write
+has happened. All that is needed to end a move is in the label of the temporary spec. So an instance ends what a killed
+one has begun, and two instances that follow the same move write the same specs. The owner's spec returns only if no
+running task then stops for one that does not run, or if an update by the owner has waited for `UPDATE_TIMEOUT`.
 
 **Invariants.** A service has at most one request, and one reading or write under way (`is_busy`). It has an `attempt`
 exactly from `FOLLOWING` to `SETTLING`. An instance holds one mark at a time, and gives it up with the first reading

@@ -9,7 +9,8 @@
 | the mover cannot keep the order | the task stays | `check_service` |
 | a failure is repeated | the node takes no further move of the service | `closed_nodes` |
 
-`PlanExecutor` holds the rest: the `delay` and `monitor` of a service, and its running replicas.
+`PlanExecutor` holds the rest: the `delay` and `monitor` of a service, and its running replicas. The budgets, which
+limit the number of moves, are in `state.py` beside the moves that they count.
 """
 
 from collections.abc import Collection, Mapping
