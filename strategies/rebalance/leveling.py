@@ -20,7 +20,8 @@ true bounds, although they were computed from fewer.
 **Invariants.** The numbers are always computed from those at the start, however often `update` runs with the room that
 other services have freed. So each node only gives or only takes tasks of the service, and no task moves twice. A node
 that is not ready, or is on hold after repeated losses, takes none. If a service prefers some nodes to others, each such
-rank (a tier) is levelled separately: no task changes its tier here. """
+rank (a tier) is levelled separately: no task changes its tier here.
+"""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property

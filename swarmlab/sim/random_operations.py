@@ -2,6 +2,30 @@
 
 The nodes may be off meanwhile, and lose their power at any write. In the end all nodes start, and the operator types
 what their messages advise.
+
+The nodes run the daemon's `NodeLifecycle` and `MemberLifecycle`, the replica with its `AddressBook`, the role manager
+and the schedule of renewals. Files, certificates, connections and the sessions of workers are models, and no tasks run.
+The search checks these rules:
+
+* All managers commit the same changes, and each leader has all acknowledged writes.
+* While most voters run and reach each other, a write commits.
+* Each node ends in the role that the cluster has for it, or names the command that an operator has to type.
+* Under autolock, no manager writes a key unsealed. No worker keeps a sealed key or a log.
+* A refused command leaves the node's identity, log and state as they were.
+
+These mechanisms keep the rules:
+
+* A new address: each stream names its sender's address, which replaces that in the receiver's log. Answers to pre-votes
+  pass on such addresses.
+* An old copy: a heartbeat names the last entry that its receiver has acknowledged. A member without it deletes its log.
+* A missing log: a join says that the node has none. The leader removes its former member, and gives it a new Raft id.
+* A recovery: the manager takes a new Raft id. It refuses messages from and to the former ids, and their sender stops
+  until a person decides.
+* A new unlock key: the private key is written under both unlock keys first. Then the file with the keys of the log
+  decides which one counts.
+
+An old copy shows only to a leader that remembers what it had acknowledged. Otherwise it catches up like a slow member,
+and may vote before that. The search therefore puts back a copy only while all other managers have the whole log.
 """
 
 from collections.abc import Callable, Mapping, Sequence
