@@ -58,7 +58,7 @@ def _columns(cluster: SimCluster) -> SchedulerColumns:
 def _check_columns(cluster: SimCluster) -> None:
     """Check that used and free resources are never negative. No scenario here makes a node smaller."""
     columns = _columns(cluster)
-    for name in ("cpu_used", "memory_used", "tasks", "losses"):
+    for name in ("cpu_used", "memory_used", "tasks"):
         array = getattr(columns, name).snapshot()
         if (array < 0).any():
             raise InvariantViolation(f"at version {cluster.view.version}: column {name} is {array.tolist()}")

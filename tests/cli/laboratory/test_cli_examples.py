@@ -10,6 +10,8 @@ import pytest
 from command_line import run_command
 
 ROOT = Path(__file__).parents[3]
+#: Files that only the checks of JavaScript read.
+FOR_CHECKS = (".d.ts", "biome.jsonc", "tsconfig.json")
 
 
 def files_in(folder):
@@ -58,4 +60,5 @@ def test_the_wheel_has_the_examples_and_each_file_of_the_package():
     with zipfile.ZipFile(next(Path().glob("*.whl"))) as wheel:
         wheel.extractall("installed")
     assert files_in(Path("installed/swarmlab/cli/laboratory/demo/files")) == files_in(ROOT / "examples")
-    assert sorted(files_in(source / "swarmlab").keys() - files_in(Path("installed/swarmlab")).keys()) == []
+    missing = files_in(source / "swarmlab").keys() - files_in(Path("installed/swarmlab")).keys()
+    assert sorted(name for name in missing if not name.endswith(FOR_CHECKS)) == []

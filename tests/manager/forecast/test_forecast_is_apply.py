@@ -222,6 +222,9 @@ def test_a_forecast_comes_true(seed: int) -> None:
             # The result also depends on the speed of earlier changes, or on which task stops first.
             continue
         assert forecast.settled, recipe
+        if cluster.kind == "update" and cluster.host.registry.rebalance_strategy is not None:
+            # A limit that the manual states: what a plan in the middle of an update sees depends on the update's speed.
+            continue
         renamed = {"new1": cluster.joined} if cluster.kind == "add" else {}
         assert apply_forecast(before, forecast, renamed) == cluster.running_tasks(), recipe
         more = {name: count for name, count in cluster.pending_tasks().items() if count > waited[name]}

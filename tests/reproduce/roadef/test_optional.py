@@ -22,7 +22,7 @@ def test_only_its_benchmark_imports_the_solver() -> None:
             for node in ast.walk(ast.parse(text)):
                 names = [node.module or ""] if isinstance(node, ast.ImportFrom) else []
                 names += [alias.name for alias in node.names] if isinstance(node, ast.Import | ast.ImportFrom) else []
-                if any(name.startswith("swarmlab.reproduce.roadef") for name in names):
+                if any(f"{name}.".startswith("swarmlab.reproduce.roadef.") for name in names):
                     found.add(path.relative_to(ROOT).as_posix())
     assert found == {"swarmlab/reproduce/roadef_runs.py"}
 
