@@ -188,9 +188,7 @@ class RayBackend(Backend[RunResult]):
         try:
             import ray
         except ImportError as error:
-            raise api.Unsupported(
-                "--backend ray needs Ray, which is not installed: pip install '.[ray]' in the clone"
-            ) from error
+            raise api.Unsupported("--backend ray needs Ray, which is not installed: pip install ray") from error
         self._ray: Any = ray
         address = os.environ.get("RAY_ADDRESS")
         own: dict[str, Any] = {} if address else {"num_cpus": jobs, "include_dashboard": False}

@@ -47,7 +47,7 @@ from swarmlab.plugin.validation import require_decisions
 from swarmlab.store import Snapshot
 from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
 from swarmlab.traces.sources import as_pool, is_scenario, open_machines, open_trace
-from swarmlab.traces.trace import NO_JOB, amounts, report_notes
+from swarmlab.traces.trace import NO_JOB, amounts, describe_late_start, report_notes
 
 if TYPE_CHECKING:
     from swarmlab.sim import SimCluster
@@ -190,6 +190,8 @@ def simulate_trace(
     rejected = find_rejected(trace, specs, arrives, nodes, host)
     end = _planned_end(run, trace, rejected.mask)
     _check_times(run, end)
+    if late := describe_late_start(trace, run.warmup):
+        notes = [*notes, f"{late}, which dilutes the means over time"]
     notes = [*notes, *rejected.notes, *_unused_input_notes(trace, arrives, host, own_machines=own_machines)]
     decision_log, spans = DecisionLog(log), list[int]()
     cluster: VirtualCluster | PoolCluster

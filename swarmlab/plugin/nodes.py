@@ -238,7 +238,11 @@ class NodeTable(ABC):
 
     @abstractmethod
     def usage(self, kind: str) -> Floats:
-        """Return the reserved share of "cpu", "memory" or a generic kind: 0.0 empty, 1.0 full or not present."""
+        """Return the reserved share of "cpu", "memory" or a generic kind, from 0.0 (empty) to 1.0 (full).
+
+        A node without the resource counts as full, so an unknown kind gives 1.0 for every node. Shared devices such as
+        `gpu_0` are no kind "gpu" or "gpu_any": read them with `family_free("gpu")` and `family_total("gpu")`.
+        """
 
     @property
     def mark(self) -> object:

@@ -18,7 +18,15 @@ from swarmlab import api
 from swarmlab.traces.distributions import PortableRandom, read_settings, suggest_names
 from swarmlab.traces.generators import GENERATORS
 from swarmlab.traces.machines import parse_machines
-from swarmlab.traces.trace import NO_JOB, Trace, TraceMachine, build_trace, merge_reports, report_notes
+from swarmlab.traces.trace import (
+    NO_JOB,
+    Trace,
+    TraceMachine,
+    build_trace,
+    describe_late_start,
+    merge_reports,
+    report_notes,
+)
 
 #: Source for a running Docker swarm: `swarm`, or `swarm:ADDRESS` of a manager.
 SWARM = "swarm"
@@ -159,9 +167,10 @@ def window_length(workload: str, windows: int) -> api.Duration:
     length = (trace.span // windows // api.SECOND + 1) * api.SECOND
     used = len(np.unique(trace.at // length))
     if used < windows:
+        late = describe_late_start(trace)
         raise api.InvalidSpec(
-            f"{workload}: tasks arrive in {used} of {windows} windows of {length // api.SECOND} s, wanted: in each; "
-            "use fewer windows, or a longer trace"
+            f"{workload}: tasks arrive in {used} of {windows} windows of {length // api.SECOND} s, wanted: in each"
+            + (f". {late}" if late else "; use fewer windows, or a longer trace")
         )
     return api.Duration(length)
 

@@ -11,6 +11,7 @@ from msgspec.structs import asdict, replace
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.api.quantities import format_duration
 
 #: Lifetime of a task that does not end.
 ENDLESS = -1
@@ -294,6 +295,15 @@ def report_notes(about: Mapping[str, Any]) -> list[str]:
 def with_note(trace: Trace, text: str) -> Trace:
     """Return a copy of the trace with a further remark."""
     return replace(trace, about={**trace.about, "notes": [*trace.about.get("notes", ()), text]})
+
+
+def describe_late_start(trace: Trace, warmup: int = 0) -> str:
+    """Return a note if no task arrives for an hour and for most of the time after `warmup`; else an empty text."""
+    first = int(trace.at[0]) if len(trace) else 0
+    if first - warmup < max(api.HOUR, trace.span - first):
+        return ""
+    start = format_duration(first // api.SECOND * api.SECOND)
+    return f"The first task arrives only after {start}. The step `| slice:{start}-` leaves out the empty time"
 
 
 def job_bounds(trace: Trace) -> tuple[NDArray[np.int64], NDArray[np.int64]]:

@@ -92,7 +92,7 @@ def test_metrics_of_a_constant_load() -> None:
         "inflation": 2.16,
     }
     [note] = outcome.notes
-    assert note.startswith("1 tasks of huge fit on no machine: no suitable node (insufficient resources on 3 nodes")
+    assert note.startswith("1 task of huge fits on no machine: no suitable node (insufficient resources on 3 nodes")
     assert len(outcome.heat) == 3
     assert len(outcome.at) == len(outcome.heat[0]) == len(outcome.series["tasks"]) == 300
 

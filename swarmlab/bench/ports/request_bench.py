@@ -52,9 +52,7 @@ def require_uvloop() -> None:
     They run on uvloop. On asyncio's own loop they would take more processor time than the relay that they measure.
     """
     if find_spec("uvloop") is None:
-        raise api.Unsupported(
-            "this benchmark needs uvloop, which is not installed: pip install '.[bench]' in the clone"
-        )
+        raise api.Unsupported("this benchmark needs uvloop, which is not installed: pip install uvloop")
 
 
 async def request_bench(bench: RequestBench, progress: ProgressCallback) -> dict[str, Any]:

@@ -224,7 +224,11 @@ class Trial:
             candidates=candidates,
             identical=bool(pairs) and all(one.log_sha256 == other.log_sha256 for one, other in pairs.values()),
         )
-        return replace(comparison, summary=verdict_sentence(comparison, baseline.name))
+        summary = verdict_sentence(comparison, baseline.name, has_windows=bool(self.plan.window))
+        rejected = [min(run.metrics.get("rejected", 0.0) for run in pair) for pair in pairs.values()]
+        if rejected and (share := sum(rejected) / len(rejected)) > 0.5:
+            summary += f" This says little, since {_number(100 * share)} % of the tasks fit on no machine."
+        return replace(comparison, summary=summary)
 
     def _analysed_pairs(self, seeds: Collection[int]) -> list[int]:
         """Return the number of pairs at each analysis, without failed seeds. The last one is the current number."""
@@ -247,22 +251,23 @@ _PARTS = {"cpu": "CPU load", "memory": "memory load", "tasks": "number of tasks"
 _RESOURCES = {"cpu": "CPU", "memory": "memory"}
 
 
-def verdict_sentence(comparison: Comparison, baseline: str) -> str:
+def verdict_sentence(comparison: Comparison, baseline: str, *, has_windows: bool = False) -> str:
     """Return a sentence such as `new is worse than old: the number of moved tasks is 12 instead of 3`."""
     name = comparison.candidate
     if not comparison.effects:
         return f"{name} cannot be compared with {baseline}: no seed has results of both."
+    more = "windows or a longer trace" if has_windows else "seeds"
     if comparison.gates:
-        return _gate_sentence(comparison, baseline)
+        return _gate_sentence(comparison, baseline, more)
     judged = comparison.judged
     if comparison.verdict == SAME:
         if maybe := [_describe_possible_gain(effect) for effect in judged if effect.verdict == INCONCLUSIVE]:
-            return f"{name} is not worse than {baseline}, and may be better: {_join(maybe)}. More seeds can decide."
+            return f"{name} is not worse than {baseline}, and may be better: {_join(maybe)}. More {more} can decide."
         return f"{name} is as good as {baseline}: no judged metric differs by an amount that matters."
     reasons = [effect for effect in judged if effect.verdict == comparison.verdict]
     if comparison.verdict == INCONCLUSIVE:
         names = ", ".join(effect.metric for effect in reasons) or "the judged metrics"
-        return f"It is unclear whether {name} is better or worse than {baseline}: more seeds are needed for {names}."
+        return f"It is unclear whether {name} is better or worse than {baseline}: more {more} are needed for {names}."
     text = f"{name} is {comparison.verdict} than {baseline}: {_describe_changes(reasons)}"
     gains = [effect for effect in judged if effect.verdict == BETTER]
     if comparison.verdict == WORSE and gains:
@@ -281,7 +286,7 @@ def _describe_possible_gain(effect: MetricChange) -> str:
     return effect.metric if amount is None else f"{effect.metric} by up to {_number(abs(amount))}"
 
 
-def _gate_sentence(comparison: Comparison, baseline: str) -> str:
+def _gate_sentence(comparison: Comparison, baseline: str, more: str) -> str:
     name = comparison.candidate
     wanted = {SAME: "kept", WORSE: "failed"}.get(comparison.verdict, INCONCLUSIVE)
     figures = [figure for figure in comparison.gate_figures if figure.verdict == wanted]
@@ -293,7 +298,7 @@ def _gate_sentence(comparison: Comparison, baseline: str) -> str:
         return f"{name} keeps {_join(found)} against {baseline}: {changes}."
     if comparison.verdict == WORSE:
         return f"{name} breaks {_join(found)} against {baseline}: {changes}."
-    return f"It is unclear whether {name} keeps {_join(found)} against {baseline}: {changes}. More seeds are needed."
+    return f"It is unclear whether {name} keeps {_join(found)} against {baseline}: {changes}. More {more} are needed."
 
 
 def _describe_changes(effects: Sequence[MetricChange]) -> str:

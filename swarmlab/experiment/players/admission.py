@@ -14,7 +14,7 @@ from swarmlab.experiment.repacking import empty_view, find_unplaceable
 from swarmlab.manager.scheduler.demand import to_group
 from swarmlab.plugin import Host
 from swarmlab.traces import Trace
-from swarmlab.traces.trace import LISTED_IN_NOTE, job_bounds
+from swarmlab.traces.trace import LISTED_IN_NOTE, TaskKind, amounts, job_bounds
 
 
 class RejectedTasks(NamedTuple):
@@ -23,6 +23,19 @@ class RejectedTasks(NamedTuple):
     #: A flag for each task of the trace.
     mask: NDArray[np.bool_]
     notes: Sequence[str] = ()
+
+
+def _describe_refusal(kind: TaskKind, count: int, why: str, nodes: Sequence[api.Node]) -> str:
+    """Return the note about tasks that fit on no machine, with the generic resources that no machine has."""
+    note = f"1 task of {kind.name} fits" if count == 1 else f"{count} tasks of {kind.name} fit"
+    note += f" on no machine: {why}"
+    offers = [node.description.resources for node in nodes if node.description and node.description.resources]
+    for name, amount in amounts(kind.resources).items():
+        if amount and name not in ("cpus", "memory") and not any(name in amounts(offer) for offer in offers):
+            family = name.removesuffix("_any")
+            form = f"/{name}=N" if family == name else f"/{family}_0=1000/{family}_1=1000 for two shared devices"
+            note += f"; no machine has {name}: in --cluster, write {form}"
+    return note
 
 
 def find_rejected(
@@ -35,9 +48,7 @@ def find_rejected(
     counts = np.bincount(trace.kind[arrives], minlength=len(specs))
     wanted = [spec if count else None for spec, count in zip(specs, counts, strict=True)]
     refused = find_unplaceable(wanted, nodes, host)
-    notes = [
-        f"{counts[kind]} tasks of {trace.kinds[kind].name} fit on no machine: {why}" for kind, why in refused.items()
-    ]
+    notes = [_describe_refusal(trace.kinds[kind], int(counts[kind]), why, nodes) for kind, why in refused.items()]
     mask = np.isin(trace.kind, list(refused)) & arrives
     if not trace.jobs:
         return RejectedTasks(mask, notes)

@@ -104,9 +104,7 @@ def require_matplotlib() -> None:
     try:
         import matplotlib  # noqa: F401
     except ImportError as error:
-        raise api.Unsupported(
-            "plots need matplotlib, which is not installed: pip install '.[plots]' in the clone"
-        ) from error
+        raise api.Unsupported("plots need matplotlib, which is not installed: pip install matplotlib") from error
 
 
 @_styled

@@ -87,8 +87,10 @@ def reader_notes(report: TrialReport) -> list[str]:
     if plan.seeds == 1:
         found.append("One seed does not show how much the metrics vary by chance.")
     elif needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / (len(plan.arms) - 1)):
+        word = "windows" if plan.window else "seeds"
         found.append(
-            f"With {plan.seeds} seeds they assume normally distributed differences. More seeds need no such assumption."
+            f"With {plan.seeds} {word} they assume normally distributed differences. "
+            f"More {word} need no such assumption."
         )
     found += [
         f"{comparison.candidate} and {plan.arms[0].name} made the same decisions at every seed."
@@ -111,7 +113,7 @@ def _interval_notes(plan: TrialPlan) -> list[str]:
         return [
             "There are no intervals (?): each seed ran the same recorded tasks, which says nothing about another day. "
             "--windows N compares on N parts of a trace, with intervals.",
-            f"The verdicts hold for these tasks alone, with {sure} confidence.",
+            f"The verdicts hold for these tasks alone. Their {sure} confidence covers only the chance within a run.",
         ]
     found = [f"The intervals of all judged metrics hold together with {sure} confidence, also at interim analyses."]
     if any(gate.of == "share" for gate in plan.rules.gates):

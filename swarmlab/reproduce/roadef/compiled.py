@@ -14,9 +14,7 @@ from swarmlab import api
 try:
     import numba
 except ImportError as error:
-    raise api.Unsupported(
-        "machine reassignment needs numba, which is not installed: pip install '.[roadef]' in the clone"
-    ) from error
+    raise api.Unsupported("machine reassignment needs numba, which is not installed: pip install numba") from error
 
 P = ParamSpec("P")
 T = TypeVar("T")

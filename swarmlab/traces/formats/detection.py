@@ -191,6 +191,6 @@ def _count_from_start(trace: Trace) -> Trace:
         events=[replace(event, at=api.Duration(max(event.at - start, 0))) for event in trace.events],
     )
     first = np.datetime64(start // api.SECOND, "s")
-    note = f"times count from the first one, which is {first} UTC as Unix time; a run has midnight then"
+    note = f"times count from the first one, which is {first} UTC as Unix time; a run treats that time as midnight"
     found.about["notes"] = [*found.about.get("notes", ()), note]
     return found

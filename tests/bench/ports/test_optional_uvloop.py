@@ -15,5 +15,5 @@ def test_commands_name_the_missing_extra(
     monkeypatch.setitem(sys.modules, "uvloop", None)
     assert main(command.split()) == Exit.REFUSED
     assert capsys.readouterr().err == (
-        "Error: this benchmark needs uvloop, which is not installed: pip install '.[bench]' in the clone\n"
+        "Error: this benchmark needs uvloop, which is not installed: pip install uvloop\n"
     )

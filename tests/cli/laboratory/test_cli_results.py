@@ -74,7 +74,7 @@ def test_tables_need_no_matplotlib(
     assert main(["sim", "show", folder]) == Exit.OK
     out, err = capsys.readouterr()
     assert "allocation_cpu" in out
-    assert "pip install '.[plots]'" in err
+    assert "pip install matplotlib" in err
     assert main(["sim", "show", folder, "--plots"]) == Exit.REFUSED
 
 

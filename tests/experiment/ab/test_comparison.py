@@ -84,6 +84,7 @@ def test_metric_that_is_better_or_the_same_does_not_delay_the_verdict() -> None:
         verdict_sentence(found, "old")
         == f"new is not worse than old, and may be better: {gain}. More seeds can decide."
     )
+    assert verdict_sentence(found, "old", has_windows=True).endswith("More windows or a longer trace can decide.")
     assert verdict_sentence(_compare(BASE, BASE), "old").startswith("new is as good as old")
 
 

@@ -36,5 +36,5 @@ def test_commands_name_the_missing_extra(
     monkeypatch.setitem(sys.modules, "numba", None)
     assert main(command.split()) == Exit.REFUSED
     assert capsys.readouterr().err == (
-        "Error: machine reassignment needs numba, which is not installed: pip install '.[roadef]' in the clone\n"
+        "Error: machine reassignment needs numba, which is not installed: pip install numba\n"
     )

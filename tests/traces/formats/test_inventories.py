@@ -356,11 +356,11 @@ def test_tasks_that_need_an_ordinary_node_fit_on_other_machines(tmp_path: Path) 
         for machines in OTHER_MACHINES
     }
     usual, windows = (refused["pods.json", machines] for machines in OTHER_MACHINES)
-    assert usual.count("fit on no machine") == 1
-    assert "tasks of fast fit on no machine" in usual
+    assert usual.count(" on no machine") == 1
+    assert "1 task of fast fits on no machine" in usual
     assert "no machine meets node.labels.disk == ssd" in usual
     assert "@disk=ssd" in usual
-    assert "tasks of dns fit on no machine" in windows
+    assert "1 task of dns fits on no machine" in windows
     services = refused["services.json", OTHER_MACHINES[0]]
-    assert services.count("fit on no machine") == 1
+    assert services.count(" on no machine") == 1
     assert "no machine meets node.labels.node.role == manager" in services
