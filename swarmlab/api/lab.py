@@ -520,5 +520,5 @@ class RebalanceStatus(Value, frozen=True, kw_only=True):
     #: The last plans, the oldest first.
     plans: tuple[RebalanceReport, ...] = ()
     failures: tuple[FailedMove, ...] = ()
-    #: Services whose tasks only a request moves, because their image cannot be read.
+    #: Services whose tasks do not move, because their image cannot be read.
     unknown_images: tuple[ServiceId, ...] = ()

@@ -5,10 +5,11 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
+from urllib.parse import unquote
 
 import msgspec
 from aiohttp import web
-from attached_swarm.swarmkit_model import SwarmKitModel
+from attached_swarm.swarmkit_model import ImageModel, SwarmKitModel
 
 from swarmlab import api
 
@@ -60,6 +61,8 @@ async def model_engine(folder: Path, swarm: SwarmKitModel) -> AsyncIterator[str]
                 wanted = json.loads(request.query.get("filters", "{}")).get("service")
                 return 200, swarm.tasks_of(wanted[0]) if wanted else [*swarm.tasks.values()]
             case "images", _:
+                if not swarm.images.get(unquote("/".join(rest[:-1])), ImageModel()).is_on_manager:
+                    return 404, {"message": "No such image"}
                 return 200, {"Config": {}}
             case _:
                 return MANAGER.get(f"/{kind}", (404, {"message": "page not found"}))

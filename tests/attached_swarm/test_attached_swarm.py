@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from attached_swarm.fake_engine import model_engine
-from attached_swarm.swarmkit_model import SwarmKitModel
+from attached_swarm.swarmkit_model import ImageModel, SwarmKitModel
 from waiting import PATIENCE_SECONDS
 
 from swarmlab import api
@@ -126,6 +126,20 @@ async def test_a_returned_node_gets_tasks_on_request(tmp_path: Path) -> None:
         assert (await client.explain(result.new_task)).summary == "moved to w3: w1 has 2 tasks of web, w3 has 0"
         assert [task.annotations.labels for task in await client.list_tasks()] == [{}] * 4
     assert (swarm.spread("web"), swarm.services["web"]["Spec"], swarm.marked) == ((1, 1, 1), spec, {})
+
+
+async def test_a_request_moves_no_task_whose_image_cannot_be_read_unless_allowed(tmp_path: Path) -> None:
+    swarm = uneven_swarm()
+    image = swarm.services["web"]["Spec"]["TaskTemplate"]["ContainerSpec"]["Image"]
+    swarm.images[image] = ImageModel(is_on_manager=False)
+    async with attach_to(swarm, tmp_path) as client:
+        assert (await client.rebalance_status()).unknown_images == ("web",)
+        plan = await client.rebalance_apply(api.RebalanceOrder())
+        assert not plan.moves
+        assert any("--allow unknown-image" in kept.reason for kept in plan.kept)
+        allowed = await client.rebalance_plan(api.RebalanceOrder(allow=("unknown-image",)))
+        assert len(allowed.moves) == 1
+        assert any("that data is lost" in note for note in allowed.notes)
 
 
 async def test_a_returned_node_gets_tasks_by_itself(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

@@ -59,7 +59,8 @@ def volumes_of_images_stay(stage: Stage) -> None:
     stage.create("unread", 4, image=import_image(stage, "unread:1", "VOLUME /data", without="manager"))
     stage.create("web", 4)
     with stage.moving("queue", 0, 2, 2, 0), stage.moving("cache", 0, 2, 2, 0), stage.moving("unread", 0, 2, 2, 0):
-        stage.says(stage.settled_plan(), "cache, queue: it has a local volume of the image at /data", "is lost: unread")
+        plan = stage.settled_plan()
+        stage.says(plan, "cache, queue: it has a local volume of the image at /data", "unread: its image cannot be")
         with attached(stage.swarm.manager, "images", "--auto") as swarmlab:
             until(lambda: "2 of 2 moves made" in swarmlab("rebalance", "status"), what="web has moved")
             stage.says(swarmlab("doctor", check=False), "may declare volumes: unread")

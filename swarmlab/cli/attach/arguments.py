@@ -11,9 +11,9 @@ from swarmlab.cli.run.arguments import add_log, add_metrics, add_strategies
 def attach_arguments(parser: Parser) -> None:
     """The swarm stays as it is: its managers place tasks, and the 'docker' command works as before. swarmlab explains,
     measures and forecasts, and moves running tasks on 'swarmlab rebalance apply', or with --auto by itself after a node
-    has joined or returned. Single replicas, jobs and tasks with local data stay. A move starts the new task first,
-    unless the task can write to a mount and its updates stop first, or the service has the label
-    swarmlab.rebalance.order=stop-first.
+    has joined or returned. Single replicas, jobs, tasks with local data and tasks whose image the manager does not have
+    stay. A move starts the new task first, unless the task can write to a mount and its updates stop first, or the
+    service has the label swarmlab.rebalance.order=stop-first.
     """
     parser.own_exits = {Exit.OK: "stopped by Ctrl-C or a signal", Exit.INTERRUPTED: ""}
     parser.switch("--auto", "move tasks without a request")
@@ -40,7 +40,10 @@ def attach_arguments(parser: Parser) -> None:
         span,
     )
     parser.value(
-        "--state-dir", "DIR", "store the settings, budgets and plans of the rebalancer here (default: one of this user)"
+        "--state-dir",
+        "DIR",
+        "store the settings, budgets and plans of the rebalancer here (default: /var/lib/swarmlab/attached for root, "
+        "else swarmlab/attached in $XDG_STATE_HOME or ~/.local/state)",
     )
     parser.value("--socket", "PATH", "control socket to create (default $SWARMLAB_SOCKET, else one for this user)")
     add_strategies(parser, " in shadow and in forecasts", "rebalance")

@@ -37,7 +37,7 @@ async def attach(options: argparse.Namespace) -> int:
         print(f"swarmlab: tasks move {when}{trial}", flush=True)
         if count := len(swarm.core.rebalance_status().unknown_images):
             images = "the manager does not have their images; 'swarmlab doctor' names them"
-            print(f"swarmlab: {count_text(count, 'service')} will move on request only: {images}", flush=True)
+            print(f"swarmlab: {count_text(count, 'service')} will not move: {images}", flush=True)
         if swarm.metrics is not None:
             print(f"swarmlab: page {swarm.metrics.page_url}, metrics {swarm.metrics.url}/metrics", flush=True)
         await stop.wait()

@@ -233,7 +233,7 @@ def _move_problems(status: api.RebalanceStatus, names: Mapping[str, str]) -> Ite
     if status.unknown_images:
         services = ", ".join(sorted(names.get(each) or each for each in status.unknown_images))
         yield _problem(
-            f"services move on request only, since their images cannot be read and may declare volumes: {services}",
+            f"services do not move, since their images cannot be read and may declare volumes: {services}",
             "pull the images on the manager of a Docker Swarm; if they keep no data, label the services "
             "swarmlab.rebalance.allow=unknown-image",
         )

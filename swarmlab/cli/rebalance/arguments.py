@@ -10,7 +10,7 @@ def add_allowances(parser: Parser) -> None:
         "--allow",
         "WHAT",
         "one-replica: move services with one replica, too, in the order of their updates; unknown-image: move tasks "
-        "without a request although their image cannot be read; may be repeated",
+        "although their image cannot be read, and lose the data of any volume that it declares; may be repeated",
     )
     parser.many(
         "--shared",
@@ -40,7 +40,8 @@ def plan_arguments(parser: Parser) -> None:
 
 def apply_arguments(parser: Parser) -> None:
     """Without --check-index and PLANFILE, the cluster makes a new plan. Otherwise it carries out the earlier plan
-    only if a new plan would be the same.
+    only if a new plan would be the same. On a Docker Swarm without 'swarmlab attach', this command makes the moves
+    itself, and so it always waits for them.
     """
     parser.own_exits = {
         Exit.ERROR: "failure; with --wait also if some moves of the plan were not made",

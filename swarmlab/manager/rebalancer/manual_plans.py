@@ -146,10 +146,8 @@ class ManualPlans(Struct, eq=False):
         )
 
     def _find_unknown_images(self, now: api.Instant) -> tuple[api.ServiceId, ...]:
-        """Return the services that automatic plans leave alone only because of their images."""
-        if not self.rebalancer.is_automatic:
-            return ()
-        context = self.rebalancer.vetting_context(Trigger("drift"), now)
+        """Return the services that plans leave alone only because of their images."""
+        context = self.rebalancer.vetting_context(Trigger("drift" if self.rebalancer.is_automatic else "manual"), now)
         view, rules = context.snapshot, SlotRules(context)
 
         def is_held(service: ServiceView) -> bool:

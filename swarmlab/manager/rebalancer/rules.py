@@ -3,7 +3,7 @@
 | harm | rule | where |
 |---|---|---|
 | data stays behind | a task with local data stays, also with a volume of its image | `MoveRules.check_task` |
-| the same, unnoticed | a task whose image cannot be read moves on request only, with a note | `check_task` |
+| the same, unnoticed | a task whose image cannot be read stays | `check_task` |
 | two writers | a task with a writable mount stops first | `order_of` |
 | work is lost | a job stays | `check_service`, `check_task` |
 | the mover cannot keep the order | the task stays | `check_service` |
@@ -52,8 +52,8 @@ _JOB_WAY_OUT = f"{MoveRules.ALLOW}={JOBS} lets it move, and begin again"
 
 UNREADABLE_IMAGE = api.Reason(
     "volume",
-    "its image cannot be read, and may declare a volume, so it moves on request only; pull the image on the manager of "
-    f"a Docker Swarm, or set {MoveRules.ALLOW}={UNKNOWN_IMAGE}",
+    "its image cannot be read, and may declare a volume, so it stays; pull the image on the manager of a Docker Swarm, "
+    f"or accept the risk with --allow {UNKNOWN_IMAGE} or the label {MoveRules.ALLOW}={UNKNOWN_IMAGE}",
 )
 
 
@@ -170,7 +170,7 @@ class SlotRules(MoveRules):
         if node.role == api.NodeRole.MANAGER and mounts_engine_socket(task.spec) and not _has_role_constraint(owner):
             text = "it has the Docker socket of a manager; with a constraint on node.role, it may move"
             return api.Reason("policy", text)
-        if not self._is_requested and self.waits_for_image(task, service):
+        if self.waits_for_image(task, service):
             return UNREADABLE_IMAGE
         return None
 
