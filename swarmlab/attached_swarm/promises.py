@@ -47,6 +47,7 @@ def make_promise(
     deployed, recent = None if removes else _deployed_at(service), ""
     if deployed is not None and now < api.after(deployed, rollback_time):
         recent = f"it was updated less than {rollback_time // api.MINUTE} minutes ago, and may be rolled back"
+        recent += "; 'swarmlab attach --rollback-time' sets this time"
     notes = {
         "updated a short time ago; after a move, 'docker service rollback' does nothing": bool(recent),
         "a new task may start before the old one has ended": removes,

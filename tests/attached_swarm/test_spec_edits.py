@@ -237,6 +237,7 @@ def test_a_deployment_may_be_rolled_back_for_an_hour(change: Callable[[Json], No
     change(before)
     service |= {"PreviousSpec": before, "UpdatedAt": format_time(api.Instant(NOW - 59 * api.MINUTE))}
     wanted = "it was updated less than 60 minutes ago, and may be rolled back"
+    wanted += "; 'swarmlab attach --rollback-time' sets this time"
     assert _promise(service, tasks).only_on_request == wanted
     assert _promise(service, tasks, minutes=50).only_on_request == ""
     assert _promise(service, tasks, NOW + api.MINUTE).only_on_request == ""

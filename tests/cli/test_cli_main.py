@@ -112,8 +112,10 @@ def test_no_cluster(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     socket = tmp_path / "none.sock"
     for words in (["node", "ls"], ["node", "ls", "--socket", str(socket)], ["--socket", str(socket), "node", "ls"]):
         assert main(words) == Exit.UNREACHABLE
+        hint = ". SWARMLAB_SOCKET is set; without it, the command also looks for a Docker Swarm"
         assert capsys.readouterr().err == (
-            f"Error: no cluster runs at {socket}; start one with 'swarmlab', or name its socket with --socket\n"
+            f"Error: no cluster runs at {socket}; start one with 'swarmlab', or name its socket with --socket"
+            f"{'' if '--socket' in words else hint}\n"
         )
     socket.write_text("not a socket")
     assert main(["node", "ls"]) == Exit.UNREACHABLE

@@ -25,8 +25,10 @@ async def attached_socket(options: argparse.Namespace, missing: Path) -> AsyncIt
         Unreachable: There is no such swarm, or the user has named a socket.
     """
     nothing = f"no cluster runs at {missing}; start one with 'swarmlab', or name its socket with --socket"
-    if options.socket or os.environ.get("SWARMLAB_SOCKET"):
+    if options.socket:
         raise Unreachable(nothing)
+    if os.environ.get("SWARMLAB_SOCKET"):
+        raise Unreachable(f"{nothing}. SWARMLAB_SOCKET is set; without it, the command also looks for a Docker Swarm")
     from swarmlab.attached_swarm import AttachedConfig, AttachedSwarm, connect_swarm
 
     try:
