@@ -100,7 +100,9 @@ def _task_problems(
         # A program may end with exit code 0 if the restart policy does not replace it.
         complete = [found for place, found in by_place.items() if place not in wanted and _is_complete(found[0])]
         total = max(service.spec.replicated.replicas - len(complete), 0)
-    looping = [found for found in wanted.values() if _ends_repeatedly(found, now, _FAILED)]
+    # Failures on a node that is down are no sign of a fault in the service.
+    reachable = ([task for task in found if task.node_id not in lost] for found in wanted.values())
+    looping = [found for found in reachable if found and _ends_repeatedly(found, now, _FAILED)]
     broken = [found for place, found in wanted.items() if place not in running and _has_failed(found)]
     broken = broken if len(running) < total or mode.is_job else []
     late = now - (service.meta.updated_at or service.meta.created_at or now) > START and not mode.is_job

@@ -67,6 +67,12 @@ def test_tasks_that_do_not_serve(tasks: list[Task], text: str) -> None:
     assert not found or found[0].startswith(text)
 
 
+def test_failures_on_a_lost_node_are_no_crash_loop() -> None:
+    replaced = [_task(slot, 5, TaskState.RUNNING, node=a_node("w2")) for slot in (1, 2)]
+    assert "fail again and again" in _texts(*replaced, *FAILS)[0]
+    assert _texts(*replaced, *FAILS, lost=frozenset({W1.id})) == []
+
+
 def test_tasks_on_a_lost_node_do_not_serve() -> None:
     assert _texts(*RUNS, lost=frozenset({W1.id})) == ["web: 0 of 2 tasks run; web.1 is running"]
 
