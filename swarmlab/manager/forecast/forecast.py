@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.forecast.what_if import apply_what_if, describe_what_if
+from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.orchestrator.update import IN_PROGRESS
 from swarmlab.manager.scheduler.demand import is_active, occupies_node
 from swarmlab.manager.virtual_cluster import DecisionState, VirtualCluster
@@ -173,6 +174,7 @@ def _run_forecast(what: api.WhatIf, state: DecisionState, host: Host, *, afresh:
     apply_what_if(what, cluster)
     description = describe_what_if(what, cluster.view)
     settled = cluster.run_until_idle()
+    notes += _data_notes(before, cluster.view)
     return api.Forecast(
         about=description,
         version=before.version,
@@ -202,6 +204,27 @@ def _unsettled_notes(before: Snapshot, cluster: VirtualCluster) -> list[str]:
         if service.update_status is not None and service.update_status.state in IN_PROGRESS
     ]
     return notes
+
+
+def _data_notes(before: Snapshot, after: Snapshot) -> list[str]:
+    """Return a note for each service of which a task with local data is replaced on another node."""
+    with_data = [(task, volumes) for task in before.tasks() if (volumes := find_local_volumes(task))]
+    if not with_data:
+        return []
+    was, now = _tasks_by_position(before), _tasks_by_position(after)
+    moved = {
+        task_id
+        for position, tasks in was.items()
+        for task_id, node in tasks.items()
+        if position in now and node not in now[position].values()
+    }
+    notes = {
+        f"{api.name_of(service)}: a moved task starts without its data at "
+        f"{', '.join(target for _, _, target in volumes)}, unless all nodes share that storage"
+        for task, volumes in with_data
+        if task.id in moved and (service := before.service(task.service_id)) is not None
+    }
+    return sorted(notes)
 
 
 def _failed_updates(before: Snapshot, after: Snapshot) -> Iterator[str]:

@@ -12,6 +12,8 @@ from swarmlab.api import (
     FailureAction,
     Forecast,
     InvalidSpec,
+    Mount,
+    MountType,
     NodeId,
     NodeState,
     NodeTemplate,
@@ -98,6 +100,16 @@ def test_tasks_of_a_drained_or_lost_node_move_to_the_others() -> None:
     harness = idle_cluster([a_node("n0"), a_node("n1"), a_node("n2")], web(3))
     for what in (WhatIf(drained=(NodeId("n0"),)), WhatIf(failed=(NodeId("n0"),))):
         assert rows(forecast_of(harness, what).shifts) == [("web", "n0", "n1", 1)]
+
+
+def test_a_note_names_the_local_data_of_moved_tasks() -> None:
+    db = a_service("db", 1, mounts=[Mount(type=MountType.VOLUME, source="db", target="/data")])
+    harness = idle_cluster([a_node("n0"), a_node("n1")], web(), [db, a_task("d", db, node="n0")])
+    notes = [
+        [note for note in forecast_of(harness, WhatIf(failed=(NodeId(node),))).notes if "data" in note]
+        for node in ("n0", "n1")
+    ]
+    assert notes == [["db: a moved task starts without its data at /data, unless all nodes share that storage"], []]
 
 
 def test_tasks_without_a_node_are_listed_with_their_reasons() -> None:
