@@ -4,6 +4,7 @@ import json
 import os
 import re
 import shlex
+import shutil
 import signal
 import subprocess
 import sys
@@ -106,6 +107,8 @@ class Reader:
             assert result.code == step.exit_code, f"{step.text}: exit code {result.code}\n{result.out}{result.err}"
         else:
             text = step.text
+            if text.startswith("curl ") and shutil.which("curl") is None:
+                pytest.skip("no curl: the rest of this page was not typed")
             if USUAL_PAGE in text:  # The cluster of another test may have that port.
                 [own] = re.findall(r"page: +(http://[^/]+)", run_command(["status"]).out)
                 text = text.replace(USUAL_PAGE, own)
