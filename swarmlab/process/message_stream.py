@@ -75,11 +75,13 @@ class MessageStream:
     async def finish(self, seconds: float) -> None:
         """Close the connection when the other end has received everything and closed it, or after this time."""
         self.end_output()
-        with suppress(OSError, TimeoutError):
-            async with asyncio.timeout(seconds):
-                while await self._reader.read(1 << 16):
-                    continue
-        self._writer.transport.abort()
+        try:
+            with suppress(OSError, TimeoutError):
+                async with asyncio.timeout(seconds):
+                    while await self._reader.read(1 << 16):
+                        continue
+        finally:  # Before Python 3.11.3, a timeout in a cancelled task raises CancelledError, too.
+            self._writer.transport.abort()
 
 
 class RunningProgram:
@@ -109,11 +111,13 @@ class RunningProgram:
         return self
 
     async def __aexit__(self, *failure: object) -> None:
-        await self.messages.finish(self._stop_seconds)
-        if self._is_released:
-            self._process.release()
-        else:
-            await self.kill()
+        try:
+            await self.messages.finish(self._stop_seconds)
+        finally:
+            if self._is_released:
+                self._process.release()
+            else:
+                await self.kill()
 
     def release(self) -> None:
         """Let the process go on after this context, which ends when it has closed the connection."""

@@ -217,3 +217,18 @@ async def test_delays_grow_until_a_run_is_long(monkeypatch):
     delays = "a 1 b 2 c 4 d 4", "e 1 f 2", "g 1 end 2"
     assert [" ".join(map(str, log)).replace("needed ", "")] == [" ".join(delays)]
     assert log.count("needed") == 10
+
+
+async def test_a_cancellation_during_its_stop_ends_the_process(echo):
+    before, is_leaving = children(), asyncio.Event()
+
+    async def use():
+        async with RunningProgram(echo, stop_seconds=600) as process:
+            process.messages.send(b"hang")
+            is_leaving.set()
+
+    task = asyncio.create_task(use())
+    await is_leaving.wait()
+    task.cancel()
+    await asyncio.wait([task])
+    assert (task.cancelled(), children()) == (True, before)
