@@ -346,6 +346,45 @@ class WorkerInfo(Value, frozen=True, kw_only=True):
     running: bool
 
 
+class KubernetesStatus(Value, frozen=True, kw_only=True):
+    """What the process beside a Kubernetes cluster does. Pods are named NAMESPACE/POD, at most 20 in each list."""
+
+    #: Of the kubeconfig; the context is empty for a service account.
+    context: str = ""
+    namespace: str = ""
+    #: Version of the API server, such as v1.34.3.
+    version: str = ""
+    #: It was started to write; and it does so now, since it holds the Lease and its watches are current.
+    acts: bool = False
+    is_acting: bool = False
+    #: NAMESPACE/NAME of the Lease, its holder (empty: none), and why it cannot be read or written.
+    lease: str = ""
+    lease_holder: str = ""
+    lease_error: str = ""
+    #: Why nodes or pods cannot be followed, and the last error of a write that has not succeeded since.
+    watch_error: str = ""
+    write_error: str = ""
+    #: Rights that it lacks, such as "patch pods/status".
+    missing_rights: tuple[str, ...] = ()
+    #: Longest wait of a pod at the gate.
+    deadline: Duration = Duration(0)
+    #: Since the start: hinted pods that have a node now, and those that have the hinted one.
+    hints: int = 0
+    followed_hints: int = 0
+    #: Since the start: pods that it bound, and gates that it opened because their deadline had come.
+    bindings: int = 0
+    late_gates: int = 0
+    #: Pods that wait at the gate or for a binding, oldest first, and their numbers.
+    gated: tuple[str, ...] = ()
+    gated_count: int = 0
+    unbound: tuple[str, ...] = ()
+    unbound_count: int = 0
+    #: {pod that waits for a binding: what only kube-scheduler can judge}
+    unmodelled: Mapping[str, str] = field(default_factory=dict)
+    #: Pods that a move has taken from their ReplicaSet.
+    released: tuple[str, ...] = ()
+
+
 class LabStatus(Value, frozen=True, kw_only=True):
     """Summary of a cluster."""
 
@@ -356,10 +395,12 @@ class LabStatus(Value, frozen=True, kw_only=True):
     workers: tuple[WorkerInfo, ...] = ()
     #: Address of the metrics if the cluster runs in one process; other nodes list it in their labels.
     metrics: str = ""
-    #: Address of the Docker Engine whose swarm this is; empty for a cluster of swarmlab.
+    #: Address of the Docker Engine whose swarm this is, or of Kubernetes' API server; empty for a cluster of swarmlab.
     attached: str = ""
     #: Address of the page in the browser, with the key for log lines; empty without one.
     page: str = ""
+    #: None unless the cluster is Kubernetes.
+    kubernetes: KubernetesStatus | None = None
 
 
 class RebalanceMove(Value, frozen=True, kw_only=True):

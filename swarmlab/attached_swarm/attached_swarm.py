@@ -1,41 +1,25 @@
 """A Docker Swarm that its own managers keep running, with the decisions and the control socket of swarmlab."""
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Mapping
-from contextlib import AsyncExitStack, aclosing, closing, suppress
-from pathlib import Path
-from typing import Any
-from urllib.parse import quote
+from collections import Counter
+from collections.abc import AsyncGenerator, Awaitable, Collection, Mapping
+from contextlib import AsyncExitStack, aclosing, suppress
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm.attached_core import AttachedCore
-from swarmlab.attached_swarm.attached_metrics import attached_source, attached_targets
-from swarmlab.attached_swarm.control_plane import AttachedControlPlane
 from swarmlab.attached_swarm.mirror import PATHS, SwarmMirror
 from swarmlab.attached_swarm.mover_messages import ReadService, RemoveTask, WriteService
 from swarmlab.attached_swarm.node_marks import MarkNode, UnmarkNode
 from swarmlab.attached_swarm.swarm_connection import SwarmConnection, connect_swarm
+from swarmlab.attached_swarm.swarm_core import SwarmCore
 from swarmlab.attached_swarm.swarm_logs import read_logs
 from swarmlab.attached_swarm.swarmkit_socket import SwarmKitSocket, find_swarmkit_socket, open_swarmkit_socket
 from swarmlab.component import Event, effect_handler
-from swarmlab.edges.disk.directory import DirectoryLock, make_directory, replace_file
-from swarmlab.edges.grpc.cluster_server import user_services
-from swarmlab.edges.grpc.socket_server import SocketServer
-from swarmlab.edges.http import MetricsServer
-from swarmlab.edges.loop_driver import FailureSignal, LiveClock, LoopTimers, new_seed
-from swarmlab.edges.plugins.plugin_process import PluginProcess
-from swarmlab.edges.stacked_context import StackedContext
-from swarmlab.manager.rebalancer.settings import AUTO, PLAN, TRIAL
-from swarmlab.manager.rebalancer.state import configure_start, encode_failures, encode_state, restore_state
-from swarmlab.node import Ports
-from swarmlab.serving.config import MetricsConfig, SchedulingConfig
-from swarmlab.serving.event_log import EventLog
-from swarmlab.serving.lab_service import LabService, lab_handler
-from swarmlab.serving.monitoring import metrics_server
-from swarmlab.serving.page_source import page_source
-from swarmlab.store import Committed
+from swarmlab.edges.loop_driver import new_seed
+from swarmlab.metrics.registry import Labels, MetricsSnapshot
+from swarmlab.serving.attached_cluster import AttachedCluster, AttachmentConfig
+from swarmlab.store import Snapshot
 
 #: Seconds between two readings of a kind, if no event comes. Tasks have no events in Docker's API.
 _PERIODS: Mapping[type[api.StoreObject], float] = {
@@ -47,54 +31,26 @@ _PERIODS: Mapping[type[api.StoreObject], float] = {
 }
 #: The same for tasks while some start or stop; and the pause as a multiple of the time that a reading takes.
 _CHANGING_SECONDS, _PAUSE_SHARE = 0.5, 20
-#: How long the end of the process waits for moves under way. The next start ends those that are left.
-#: What a killed instance has left takes more than 30 s: 10 s for its move, and 20 s for its node.
-_FINISH_POLL_SECONDS, _FINISH_POLLS = 0.1, 600
 #: Seconds between two readings of an image. The manager may have pulled it, or another one under its tag.
 _IMAGE_SECONDS = 15.0
 #: Pause after an error.
 _RETRY_SECONDS = 2.0
-#: File with the settings, budgets and plans of the rebalancer.
-_STATE_FILE = "rebalancer.json"
+_DOCKERS = (
+    "Docker's managers keep this swarm: create, change and remove its objects with the 'docker' command; 'swarmlab "
+    "rebalance apply' moves tasks"
+)
 
 
-class AttachedConfig(SchedulingConfig, frozen=True, kw_only=True):
-    """Configuration of `swarmlab attach`."""
+class AttachedConfig(AttachmentConfig, frozen=True, kw_only=True):
+    """Configuration of `swarmlab attach` for a Docker Swarm."""
 
-    strategy: str = "rebalance"
     #: Address of a manager's Docker API; empty: the Engine of the environment.
     docker: str = ""
-    #: The control socket.
-    socket: Path
-    #: Stores the settings, budgets and plans of the rebalancer. None: this is for one command, so they cannot change.
-    state_dir: Path | None = None
-    #: Without `state_dir`: the folder that keeps only the failed moves, so that the next command does not repeat them.
-    failures_dir: Path | None = None
-    #: Move tasks without a request.
-    auto: bool = False
-    #: Plan as with `auto`, but only log the moves.
-    trial: bool = False
-    #: Settings of the rebalancer for this start.
-    settings: Mapping[str, str] = {}
     #: How long automatic moves leave a service alone after a deployment: `docker service rollback` then still works.
     rollback_time: api.Duration = api.HOUR
-    #: None: there is no metrics server.
-    metrics: MetricsConfig | None = None
 
 
-class AttachedLab(LabService):
-    """What the Lab service offers of an attached swarm."""
-
-    #: Address of the Docker Engine.
-    attached = ""
-    #: Address of the metrics; empty if there are none.
-    metrics = ""
-
-    def status(self) -> api.LabStatus:
-        return replace(super().status(), attached=self.attached, metrics=self.metrics)
-
-
-class AttachedSwarm(StackedContext):
+class AttachedSwarm(AttachedCluster):
     """Follows a swarm, and serves what a manager of swarmlab serves on its control socket.
 
     An async context. After entry, the state of the swarm has been read once.
@@ -109,20 +65,16 @@ class AttachedSwarm(StackedContext):
     """
 
     # Available after entry.
-    core: AttachedCore
-    #: None without a metrics server.
-    metrics: MetricsServer | None = None
+    config: AttachedConfig
+    core: SwarmCore
     #: None: this user cannot open it, or the manager is on another machine.
     swarmkit: SwarmKitSocket | None = None
     _connection: SwarmConnection
     _mirror: SwarmMirror
-    _group: asyncio.TaskGroup
 
     def __init__(self, config: AttachedConfig, connection: SwarmConnection | None = None) -> None:
-        self.config = config
+        super().__init__(config)
         self._given_connection = connection
-        self.clock = LiveClock()
-        self.event_log = EventLog(self.clock, find_name=self._find_name)
         #: Why the last reading failed; empty if it did not.
         self._error = ""
         #: Kinds to read at once.
@@ -145,24 +97,11 @@ class AttachedSwarm(StackedContext):
         connection = self._connection = self._given_connection or await connect_swarm(config.docker)
         stack.push_async_callback(connection.close)
         await self._open_swarmkit(stack)
-        if config.state_dir is not None:
-            make_directory(config.state_dir)
-            stack.enter_context(DirectoryLock(config.state_dir / "lock"))
-        host = config.host(stack.enter_context(closing(PluginProcess(self.clock))))
-        group = self._group = await stack.enter_async_context(asyncio.TaskGroup())
-        signal = FailureSignal()
-        watching = group.create_task(signal.wait(), name="failures")
-        stack.callback(watching.cancel)
-
-        def create_timers(fire: Callable[[str, str], None]) -> LoopTimers:
-            timers = LoopTimers(self.clock, signal.guard(fire))
-            stack.callback(timers.close)
-            return timers
-
-        core = self.core = AttachedCore(
+        host, ports = await self._open(stack)
+        core = self.core = SwarmCore(
             new_seed(),
             host,
-            Ports(clock=self.clock, timers=create_timers, send=_no_receiver, record=self.event_log.record),
+            ports,
             (
                 effect_handler(ReadService, lambda _, effect: self._run(self._read_service(effect))),
                 effect_handler(WriteService, lambda _, effect: self._run(self._write_service(effect))),
@@ -183,30 +122,21 @@ class AttachedSwarm(StackedContext):
         self._restore_state(stack)
         core.become_leader()
         core.report(self._mirror.remains)
-        laboratory = AttachedLab(core, host, self.event_log, group, str(config.state_dir or ""))
-        laboratory.attached = connection.engine.url
-        laboratory.set_shadows(config.shadow)
-        stack.callback(laboratory.close)
-        if config.metrics is not None:
-            source, https = page_source(core, laboratory, logs), config.metrics.certificate is not None
-            server = metrics_server(
-                config.metrics,
-                attached_source(core, laboratory, lambda: self._error),
-                lambda address: attached_targets(core.view, address, is_https=https),
-                page=lambda: source,
-            )
-            self.metrics = await stack.enter_async_context(server)
-            laboratory.metrics, laboratory.page = self.metrics.url, self.metrics.page_url
-        control_plane = AttachedControlPlane(core, is_lasting=config.state_dir is not None)
-        services = user_services(control_plane, logs, lab_handler(control_plane, laboratory))
-        await stack.enter_async_context(SocketServer(config.socket, services))
-        following = group.create_task(self._follow(), name="swarm state")
-        stack.callback(following.cancel)
-        events = group.create_task(self._follow_events(), name="swarm events")
-        stack.callback(events.cancel)
+        await self._serve(stack, host, logs, _DOCKERS, "swarm")
+        self._run_until_exit(stack, self._follow(), "swarm state")
+        self._run_until_exit(stack, self._follow_events(), "swarm events")
         if self.swarmkit is not None:
-            stack.callback(group.create_task(self._follow_tasks(self.swarmkit), name="task events").cancel)
+            self._run_until_exit(stack, self._follow_tasks(self.swarmkit), "task events")
         stack.push_async_callback(self._finish_moves)
+
+    def _complete_status(self, status: api.LabStatus) -> api.LabStatus:
+        return replace(status, attached=self._connection.engine.url)
+
+    def _reading_error(self) -> str:
+        return self._error
+
+    def _own_metrics(self) -> MetricsSnapshot:
+        return _managers(self.core.view)
 
     async def _open_swarmkit(self, stack: AsyncExitStack) -> None:
         """Use SwarmKit's control socket if it is there. All but the removal of tasks works without it."""
@@ -216,15 +146,6 @@ class AttachedSwarm(StackedContext):
                 self.swarmkit = await stack.enter_async_context(open_swarmkit_socket(path))
             except api.SwarmlabError as error:
                 self.event_log.record("attach", "swarmkit-unreachable", {"error": str(error)})
-
-    def _find_name(self, key: str) -> str:
-        """Return the name of the service or node with this id; empty if there is none."""
-        view = self.core.view
-        node, service = view.node(api.NodeId(key)), view.service(api.ServiceId(key))
-        return api.node_name(node) if node is not None else api.name_of(service) if service is not None else ""
-
-    def _run(self, work: Any) -> None:
-        self._group.create_task(work)
 
     # The state of the swarm
 
@@ -324,43 +245,15 @@ class AttachedSwarm(StackedContext):
     async def _report(self, answer: Awaitable[Event]) -> None:
         self.core.report(await answer)
 
-    async def _finish_moves(self) -> None:
-        """Let the moves under way end, so that the specs of their services are as before."""
-        self.core.stop_moves()
-        for _ in range(_FINISH_POLLS):
-            if not self.core.is_moving:
-                return
-            await asyncio.sleep(_FINISH_POLL_SECONDS)
-        self.event_log.record("attach", "moves-left", {"why": "they take too long; the next start ends them"})
 
-    # The state of the rebalancer
-
-    def _restore_state(self, stack: AsyncExitStack) -> None:
-        """Load the state of the rebalancer, and save it after each change."""
-        store, config = self.core.store, self.config
-        file, encode = config.state_dir and config.state_dir / _STATE_FILE, encode_state
-        if file is None and config.failures_dir is not None and (cluster := store.view.cluster()) is not None:
-            file, encode = config.failures_dir / f"failed-moves-{quote(cluster.id, safe='')}.json", encode_failures
-        if file is not None:
-            saved = file.read_bytes() if file.exists() else b""
-            if saved:
-                try:
-                    store.commit(restore_state(store.view, saved))
-                except api.StateError as error:
-                    raise api.StateError(f"{file}: {error}; without the file, its settings are the defaults") from error
-
-            def save(committed: Committed) -> None:
-                nonlocal saved
-                state = encode(committed.view)
-                if state != saved:
-                    file.parent.mkdir(0o700, parents=True, exist_ok=True)
-                    replace_file(file, state)
-                    saved = state
-
-            stack.callback(store.watch(None, save).cancel)
-        mode = TRIAL if self.config.trial else AUTO if self.config.auto else PLAN
-        store.commit(configure_start(store.view, {**self.config.settings, "mode": mode}))
-
-
-def _no_receiver(to: str, message: Any, _: int) -> None:
-    raise AssertionError(f"nothing is connected, but {to} was to get {type(message).__name__}")
+def _managers(view: Snapshot) -> MetricsSnapshot:
+    """Return the state of Docker's managers. They list nodes and tasks only while one of them leads."""
+    reachable = Counter(
+        node.manager_status.reachability is api.Reachability.REACHABLE
+        for node in view.nodes()
+        if node.manager_status is not None
+    )
+    found: dict[str, dict[Labels, float]] = {"swarmlab_raft_leader": {(): 1}}
+    if reachable:  # Without the status of any manager, the numbers would say that the quorum is lost.
+        found["swarmlab_raft_managers"] = {("reachable",): reachable[True], ("unreachable",): reachable[False]}
+    return found

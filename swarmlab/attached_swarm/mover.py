@@ -84,7 +84,6 @@ from swarmlab.attached_swarm.mover_messages import (
     RemoveTask,
     ServiceRead,
     ServiceWritten,
-    StopMoves,
     WriteService,
 )
 from swarmlab.attached_swarm.node_marks import MARK_TIME, NodeMarked, NodeMarks, NodeUnmarked
@@ -121,6 +120,7 @@ from swarmlab.manager.moves import (
     MovesQueued,
     MovesRequested,
     ReturnRequested,
+    StopMoves,
 )
 from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.plugin import Move

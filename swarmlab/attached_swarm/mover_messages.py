@@ -54,7 +54,3 @@ class RemainsRead(Event, frozen=True):
 
     services: tuple[api.ServiceId, ...] = ()
     marks: Mapping[api.NodeId, str] = {}
-
-
-class StopMoves(Event, frozen=True):
-    """Begin no further move. Those under way end."""

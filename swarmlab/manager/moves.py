@@ -107,6 +107,10 @@ class ReturnRequested(Event, frozen=True):
     move: Move
 
 
+class StopMoves(Event, frozen=True):
+    """The process of an attached cluster ends. Its mover begins no further move, and ends those under way."""
+
+
 class MovesQueued(Event, frozen=True):
     """The moves of these tasks begin later. `MoveEnded` follows for each, also if it never begins."""
 

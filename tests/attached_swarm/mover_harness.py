@@ -11,7 +11,6 @@ import msgspec
 from attached_swarm.swarmkit_model import Json, OutdatedVersionError, SwarmKitModel
 
 from swarmlab import api
-from swarmlab.attached_swarm.attached_core import AttachedCore
 from swarmlab.attached_swarm.mirror import SwarmMirror
 from swarmlab.attached_swarm.mover import SwarmMover
 from swarmlab.attached_swarm.mover_messages import ReadService, RemoveTask, ServiceRead, ServiceWritten, WriteService
@@ -24,6 +23,7 @@ from swarmlab.attached_swarm.node_marks import (
     to_marked_node,
     to_owner_node,
 )
+from swarmlab.attached_swarm.swarm_core import SwarmCore
 from swarmlab.component import CancelTimer, Effect, Event, PostEvent, Record, SetTimer, TimerFired
 from swarmlab.manager.moves import MoveBegun, MoveEnded, MovesQueued, MovesRequested, ReturnRequested, update_order
 from swarmlab.manager.rebalancer.state import configure_start, encode_state, restore_state
@@ -243,7 +243,7 @@ class AttachedHarness:
             (kind, lambda _, each: self._requests.append((swarm.now + self.LATENCY, each))) for kind in REQUESTS
         ]
         ports = Ports(lambda: swarm.now, self._create_timers, print, self._record)
-        self.core = AttachedCore(0, host or Host.load("rebalance"), ports, handlers, can_remove=False)
+        self.core = SwarmCore(0, host or Host.load("rebalance"), ports, handlers, can_remove=False)
         self._mirror = SwarmMirror(self.core.store, api.HOUR)
         self.refresh()
         if state:

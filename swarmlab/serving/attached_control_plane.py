@@ -1,4 +1,4 @@
-"""The changes that users can make through the control socket of an attached swarm."""
+"""The changes that users can make through the control socket of an attached cluster."""
 
 import random
 from collections.abc import Mapping
@@ -6,30 +6,28 @@ from functools import partial
 from typing import TypeVar
 
 from swarmlab import api
-from swarmlab.attached_swarm.attached_core import AttachedCore
 from swarmlab.manager.rebalancer.state import load_state, resume
 from swarmlab.node.decision_core import Request
+from swarmlab.serving.attached_core import AttachedCore
 from swarmlab.store import Snapshot
 
 T = TypeVar("T")
 
-#: Kinds of objects that are not Docker's.
+#: Kinds of objects that are not those of the cluster.
 _OWN_KINDS = (api.Resource, api.Extension)
-_DOCKERS = (
-    "Docker's managers keep this swarm: create, change and remove its objects with the 'docker' command; 'swarmlab "
-    "rebalance apply' moves tasks"
-)
 _NOT_KEPT = "nothing would keep this setting after the command; start 'swarmlab attach' first"
 
 
 class AttachedControlPlane:
-    """The mirrored swarm for the services that users call. Only the rebalancer's state can be changed.
+    """The mirrored cluster for the services that users call. Only the rebalancer's state can be changed.
 
     Args:
+        refusal: The answer to all other changes.
         is_lasting: The state is kept. If not, changes are refused, except that failed moves may be allowed again.
     """
 
-    def __init__(self, core: AttachedCore, *, is_lasting: bool) -> None:
+    def __init__(self, core: AttachedCore, refusal: str, *, is_lasting: bool) -> None:
+        self._refusal = refusal
         self._core = core
         self._is_lasting = is_lasting
         self.watch = core.store.watch
@@ -45,7 +43,7 @@ class AttachedControlPlane:
         """Commit the changes of `request`.
 
         Raises:
-            Precondition: They are about objects of Docker, or would be lost at the end of the command.
+            Precondition: They are about objects of the cluster, or would be lost at the end of the command.
         """
         outcomes: list[tuple[T | None, Exception | None]] = []
         self._core.mutate(partial(self._check, request), lambda *outcome: outcomes.append(outcome))
@@ -61,7 +59,7 @@ class AttachedControlPlane:
         for action in (action for group in changes.groups for action in group):
             kind = action.kind if isinstance(action, api.Delete) else type(action.object)
             if kind not in _OWN_KINDS:
-                raise api.Precondition(_DOCKERS)
+                raise api.Precondition(self._refusal)
         if changes and not self._is_lasting and not (load_state(view).failures and changes == resume(view)[0]):
             raise api.Precondition(_NOT_KEPT)
         return changes, answer

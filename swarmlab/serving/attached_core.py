@@ -1,32 +1,43 @@
-"""The deciding components for a Docker Swarm that its own managers keep running."""
+"""The deciding components for a cluster that others keep running: a Docker Swarm, or Kubernetes."""
 
 import random
 from collections.abc import Callable, Sequence
+from typing import ClassVar, Protocol
 from zlib import crc32
 
 import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm.mover import SwarmMover
-from swarmlab.attached_swarm.mover_messages import StopMoves
-from swarmlab.component import Component, Effect, EffectHandler, Event
+from swarmlab.component import Component, Effect, EffectHandler
+from swarmlab.manager.moves import StopMoves
 from swarmlab.manager.rebalancer.state import find_move_of
 from swarmlab.node import DecisionCore, ManagerConfig, Ports
 from swarmlab.plugin import Host
 from swarmlab.store import ImmediateProposer
 
-#: Each commit with new tasks gets a scheduling round of its own: the next commit has the nodes that Docker has chosen.
+#: Each commit with new tasks gets a scheduling round of its own: the next one may have the nodes that others chose.
 _AT_ONCE = api.Duration(0)
 
 
+class AttachedMover(Component, Protocol):
+    """The component that makes the moves in an attached cluster."""
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing of a move is left to do."""
+
+
 class AttachedCore(DecisionCore):
-    """Explains where Docker's managers place tasks, plans moves, and makes them with the specs of services.
+    """Explains where tasks run, plans moves, and has a mover make them. Its store follows the cluster.
 
     Args:
-        handlers: Read and write services for the mover.
-        can_remove: They also remove tasks.
+        handlers: Execute the effects that read and write the cluster.
+        places: The scheduler assigns tasks to nodes.
     """
+
+    #: Why moves that make room or repair violations are refused.
+    refusal_of_other_moves: ClassVar[str]
 
     def __init__(
         self,
@@ -34,13 +45,14 @@ class AttachedCore(DecisionCore):
         host: Host,
         ports: Ports,
         handlers: Sequence[tuple[type[Effect], EffectHandler]],
+        mover: AttachedMover,
         *,
-        can_remove: bool,
+        places: bool,
     ) -> None:
         self._handlers = handlers
-        self._mover = SwarmMover(can_remove=can_remove)
+        self._mover = mover
         config = ManagerConfig(
-            manager_id="attached", seed=seed, debounce=_AT_ONCE, latency=_AT_ONCE, places=False, mover=SwarmMover.name
+            manager_id="attached", seed=seed, debounce=_AT_ONCE, latency=_AT_ONCE, places=places, mover=mover.name
         )
         super().__init__(config, host, ports, ImmediateProposer())
 
@@ -50,13 +62,9 @@ class AttachedCore(DecisionCore):
     def _effect_handlers(self) -> Sequence[tuple[type[Effect], EffectHandler]]:
         return self._handlers
 
-    def report(self, event: Event) -> None:
-        """Send an answer of Docker to the mover."""
-        self._post(SwarmMover.name, event)
-
     def stop_moves(self) -> None:
         """Begin no further move."""
-        self._post(SwarmMover.name, StopMoves())
+        self._post(self._mover.name, StopMoves())
 
     @property
     def is_moving(self) -> bool:
@@ -73,13 +81,10 @@ class AttachedCore(DecisionCore):
 
         Raises:
             OutOfSequence: The plan differs from the one that the caller saw.
-            Precondition: Docker's managers might undo such moves.
+            Precondition: The cluster's own scheduler might undo such moves.
         """
         if order.room_for or order.repair:
-            raise api.Precondition(
-                "Docker's managers place the tasks of this swarm, and might undo these moves; 'swarmlab rebalance "
-                "apply' makes those that agree with them"
-            )
+            raise api.Precondition(self.refusal_of_other_moves)
         if order.check_index and not order.given:
             now = self.rebalance_plan(replace(order, check_index=0)).check_index
             if now != order.check_index:
@@ -90,7 +95,7 @@ class AttachedCore(DecisionCore):
         return super().rebalance_apply(replace(order, check_index=0))
 
     def explain(self, task_id: api.TaskId) -> api.Explanation:
-        """Explain the placement of the task. Docker's managers have chosen its node, unless a move has."""
+        """Explain the placement of the task, or the move that has chosen its node."""
         found, task = super().explain(task_id), self.view.task(task_id)
         move = find_move_of(self.view, task) if task is not None else None
         if move is None or found.verdict != "placed":

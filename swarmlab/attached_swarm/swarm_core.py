@@ -1,0 +1,38 @@
+"""The deciding components for a Docker Swarm that its own managers keep running."""
+
+from collections.abc import Sequence
+
+from swarmlab.attached_swarm.mover import SwarmMover
+from swarmlab.component import Effect, EffectHandler, Event
+from swarmlab.node import Ports
+from swarmlab.plugin import Host
+from swarmlab.serving.attached_core import AttachedCore
+
+
+class SwarmCore(AttachedCore):
+    """Explains where Docker's managers place tasks, plans moves, and makes them with the specs of services.
+
+    Args:
+        handlers: Read and write services for the mover.
+        can_remove: They also remove tasks.
+    """
+
+    refusal_of_other_moves = (
+        "Docker's managers place the tasks of this swarm, and might undo these moves; 'swarmlab rebalance apply' makes "
+        "those that agree with them"
+    )
+
+    def __init__(
+        self,
+        seed: int,
+        host: Host,
+        ports: Ports,
+        handlers: Sequence[tuple[type[Effect], EffectHandler]],
+        *,
+        can_remove: bool,
+    ) -> None:
+        super().__init__(seed, host, ports, handlers, SwarmMover(can_remove=can_remove), places=False)
+
+    def report(self, event: Event) -> None:
+        """Send an answer of Docker to the mover."""
+        self._post(SwarmMover.name, event)

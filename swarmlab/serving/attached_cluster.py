@@ -1,0 +1,198 @@
+"""The process beside a cluster that others keep running: what it has for a Docker Swarm and for Kubernetes."""
+
+import asyncio
+from abc import abstractmethod
+from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping
+from contextlib import AsyncExitStack, closing
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.edges.disk.directory import DirectoryLock, make_directory, replace_file
+from swarmlab.edges.grpc.cluster_server import user_services
+from swarmlab.edges.grpc.socket_server import SocketServer
+from swarmlab.edges.http import MetricsServer
+from swarmlab.edges.loop_driver import FailureSignal, LiveClock, LoopTimers
+from swarmlab.edges.plugins.plugin_process import PluginProcess
+from swarmlab.edges.stacked_context import StackedContext
+from swarmlab.manager.rebalancer.settings import AUTO, PLAN, TRIAL
+from swarmlab.manager.rebalancer.state import configure_start, encode_failures, encode_state, restore_state
+from swarmlab.metrics.registry import MetricsSnapshot
+from swarmlab.node import Ports
+from swarmlab.plugin import Host
+from swarmlab.serving.attached_control_plane import AttachedControlPlane
+from swarmlab.serving.attached_core import AttachedCore
+from swarmlab.serving.attached_metrics import attached_source, attached_targets
+from swarmlab.serving.config import MetricsConfig, SchedulingConfig
+from swarmlab.serving.event_log import EventLog
+from swarmlab.serving.lab_service import LabService, lab_handler
+from swarmlab.serving.monitoring import metrics_server
+from swarmlab.serving.page_source import page_source
+from swarmlab.store import Committed
+
+#: How long the end of the process waits for moves under way. The next start ends those that are left.
+#: What a killed instance has left takes more than 30 s: 10 s for its move, and 20 s for its node.
+_FINISH_POLL_SECONDS, _FINISH_POLLS = 0.1, 600
+#: File with the settings, budgets and plans of the rebalancer.
+_STATE_FILE = "rebalancer.json"
+
+#: Returns the log lines of tasks.
+LogReader = Callable[[api.LogSelector, api.LogSubscriptionOptions], AsyncGenerator[api.SubscribeLogsMessage, None]]
+
+
+class AttachmentConfig(SchedulingConfig, frozen=True, kw_only=True):
+    """Configuration of `swarmlab attach` for every kind of cluster."""
+
+    strategy: str = "rebalance"
+    #: The control socket.
+    socket: Path
+    #: Stores the settings, budgets and plans of the rebalancer. None: this is for one command, so they cannot change.
+    state_dir: Path | None = None
+    #: Without `state_dir`: the folder that keeps only the failed moves, so that the next command does not repeat them.
+    failures_dir: Path | None = None
+    #: Move tasks without a request.
+    auto: bool = False
+    #: Plan as with `auto`, but only log the moves.
+    trial: bool = False
+    #: Settings of the rebalancer for this start.
+    settings: Mapping[str, str] = {}
+    #: None: there is no metrics server.
+    metrics: MetricsConfig | None = None
+
+
+class AttachedLab(LabService):
+    """What the Lab service offers of an attached cluster."""
+
+    #: Adds what only the process knows to a status.
+    complete_status: Callable[[api.LabStatus], api.LabStatus]
+    #: Address of the metrics; empty if there are none.
+    metrics = ""
+
+    def status(self) -> api.LabStatus:
+        return self.complete_status(replace(super().status(), metrics=self.metrics))
+
+
+class AttachedCluster(StackedContext):
+    """Base class of the async contexts that follow a cluster, and serve what a manager serves on its control socket.
+
+    The start of a subclass calls `_open`, creates `core`, reads the cluster, and calls `_restore_state` and `_serve`.
+    """
+
+    # Available after entry.
+    core: AttachedCore
+    #: None without a metrics server.
+    metrics: MetricsServer | None = None
+    _group: asyncio.TaskGroup
+
+    def __init__(self, config: AttachmentConfig) -> None:
+        self.config = config
+        self.clock = LiveClock()
+        self.event_log = EventLog(self.clock, find_name=self._find_name)
+
+    @abstractmethod
+    def _complete_status(self, status: api.LabStatus) -> api.LabStatus:
+        """Return the status with the address of the cluster, and further facts about it."""
+
+    @abstractmethod
+    def _reading_error(self) -> str:
+        """Return why the last reading of the cluster failed; empty if it did not."""
+
+    @abstractmethod
+    def _own_metrics(self) -> MetricsSnapshot:
+        """Return the series that only this kind of cluster has."""
+
+    async def _open(self, stack: AsyncExitStack) -> tuple[Host, Ports]:
+        """Lock the state directory and load the strategies. Return what the core needs."""
+        config = self.config
+        if config.state_dir is not None:
+            make_directory(config.state_dir)
+            stack.enter_context(DirectoryLock(config.state_dir / "lock"))
+        host = config.host(stack.enter_context(closing(PluginProcess(self.clock))))
+        self._group = await stack.enter_async_context(asyncio.TaskGroup())
+        signal = FailureSignal()
+        self._run_until_exit(stack, signal.wait(), "failures")
+
+        def create_timers(fire: Callable[[str, str], None]) -> LoopTimers:
+            timers = LoopTimers(self.clock, signal.guard(fire))
+            stack.callback(timers.close)
+            return timers
+
+        return host, Ports(clock=self.clock, timers=create_timers, send=_no_receiver, record=self.event_log.record)
+
+    async def _serve(self, stack: AsyncExitStack, host: Host, logs: LogReader, refusal: str, check: str) -> None:
+        """Start the shadows, the metrics server and the control socket.
+
+        `refusal` answers changes of the cluster's objects, and `check` names the health check of its connection.
+        """
+        config, core = self.config, self.core
+        laboratory = AttachedLab(core, host, self.event_log, self._group, str(config.state_dir or ""))
+        laboratory.complete_status = self._complete_status
+        laboratory.set_shadows(config.shadow)
+        stack.callback(laboratory.close)
+        if config.metrics is not None:
+            source, https = page_source(core, laboratory, logs), config.metrics.certificate is not None
+            server = metrics_server(
+                config.metrics,
+                attached_source(core, laboratory, check, self._reading_error, self._own_metrics),
+                lambda address: attached_targets(core.view, address, is_https=https),
+                page=lambda: source,
+            )
+            self.metrics = await stack.enter_async_context(server)
+            laboratory.metrics, laboratory.page = self.metrics.url, self.metrics.page_url
+        control_plane = AttachedControlPlane(core, refusal, is_lasting=config.state_dir is not None)
+        services = user_services(control_plane, logs, lab_handler(control_plane, laboratory))
+        await stack.enter_async_context(SocketServer(config.socket, services))
+
+    def _find_name(self, key: str) -> str:
+        """Return the name of the service or node with this id; empty if there is none."""
+        view = self.core.view
+        node, service = view.node(api.NodeId(key)), view.service(api.ServiceId(key))
+        return api.node_name(node) if node is not None else api.name_of(service) if service is not None else ""
+
+    def _run(self, work: Coroutine[Any, Any, None]) -> None:
+        self._group.create_task(work)
+
+    def _run_until_exit(self, stack: AsyncExitStack, work: Coroutine[Any, Any, Any], name: str) -> None:
+        stack.callback(self._group.create_task(work, name=name).cancel)
+
+    async def _finish_moves(self) -> None:
+        """Let the moves under way end, so that nothing of them is left in the cluster."""
+        self.core.stop_moves()
+        for _ in range(_FINISH_POLLS):
+            if not self.core.is_moving:
+                return
+            await asyncio.sleep(_FINISH_POLL_SECONDS)
+        self.event_log.record("attach", "moves-left", {"why": "they take too long; the next start ends them"})
+
+    def _restore_state(self, stack: AsyncExitStack) -> None:
+        """Load the state of the rebalancer, and save it after each change."""
+        store, config = self.core.store, self.config
+        file, encode = config.state_dir and config.state_dir / _STATE_FILE, encode_state
+        if file is None and config.failures_dir is not None and (cluster := store.view.cluster()) is not None:
+            file, encode = config.failures_dir / f"failed-moves-{quote(cluster.id, safe='')}.json", encode_failures
+        if file is not None:
+            saved = file.read_bytes() if file.exists() else b""
+            if saved:
+                try:
+                    store.commit(restore_state(store.view, saved))
+                except api.StateError as error:
+                    raise api.StateError(f"{file}: {error}; without the file, its settings are the defaults") from error
+
+            def save(committed: Committed) -> None:
+                nonlocal saved
+                state = encode(committed.view)
+                if state != saved:
+                    file.parent.mkdir(0o700, parents=True, exist_ok=True)
+                    replace_file(file, state)
+                    saved = state
+
+            stack.callback(store.watch(None, save).cancel)
+        mode = TRIAL if self.config.trial else AUTO if self.config.auto else PLAN
+        store.commit(configure_start(store.view, {**self.config.settings, "mode": mode}))
+
+
+def _no_receiver(to: str, message: Any, _: int) -> None:
+    raise AssertionError(f"nothing is connected, but {to} was to get {type(message).__name__}")
