@@ -54,6 +54,9 @@ from swarmlab.store import Committed
 HAND_OVER_SECONDS = 3.0
 #: Calls wait for a leader at least this long. On a busy machine, an election takes longer than its timeouts say.
 _LEAST_ELECTION_SECONDS = 6.0
+#: Fewest turns of a busy event loop between two ticks. An election timeout then has several times the turns that a
+#: message and its response need through gRPC and TLS.
+_TURNS_PER_TICK = 5
 
 
 class ManagerMembership(NamedTuple):
@@ -315,7 +318,9 @@ class ManagerRunner(StackedContext):
     async def _tick(self) -> None:
         """Tick the replica at a constant rate, independent of delays: slow ticks would delay elections.
 
-        Ticks that a blocked loop missed are dropped, since the replica received no messages meanwhile.
+        Ticks that a blocked loop missed are dropped, since the replica received no messages meanwhile. A loop whose
+        turns are slow also delays each message by several turns, so ticks then follow the turns: the delay is this
+        process's own, and no silence of the others.
         """
         loop, period = asyncio.get_running_loop(), self._config.tick_ms / 1000
         next_tick = loop.time()
@@ -323,10 +328,19 @@ class ManagerRunner(StackedContext):
             next_tick = max(next_tick + period, loop.time())
             await asyncio.sleep(next_tick - loop.time())
             self.replica.tick()
-            missed = loop.time() - next_tick - period
-            if missed > 0:
-                # Heartbeats may wait, too, and those of nodes in this process are sent late.
-                self.manager.runner.post("dispatcher", ProcessStalled(api.seconds(missed)))
+            is_busy = loop.time() - next_tick > period / _TURNS_PER_TICK
+            reported = self._report_stall(next_tick + period)
+            for _ in range(_TURNS_PER_TICK if is_busy else 0):
+                await asyncio.sleep(0)
+                reported = self._report_stall(reported)
+
+    def _report_stall(self, since: float) -> float:
+        """Report the time after `since`, by the clock of the loop, as a stall. Return where the next one begins."""
+        now = asyncio.get_running_loop().time()
+        if now > since:
+            # Heartbeats may wait, too, and those of nodes in this process are sent late.
+            self.manager.runner.post("dispatcher", ProcessStalled(api.seconds(now - since)))
+        return max(now, since)
 
     async def _transfer_lead(self, resign: Callable[[], None]) -> None:
         """Transfer the lead to another manager, if there is one, and end all calls."""

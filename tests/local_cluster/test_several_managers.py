@@ -3,10 +3,12 @@
 import asyncio
 import os
 import shutil
+import time
 from asyncio.subprocess import PIPE
 from collections.abc import Callable
 from pathlib import Path
 
+import msgspec
 import pytest
 from command_line import SWARMLAB
 from waiting import PATIENCE_SECONDS
@@ -27,6 +29,7 @@ from swarmlab.api import (
 from swarmlab.daemon.state_directory import StateDirectory
 from swarmlab.edges.grpc.client import Client
 from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
+from swarmlab.local_cluster.cluster import TICK_MS
 from swarmlab.manager.controlapi import create_service
 
 
@@ -168,3 +171,27 @@ async def test_locked_managers_wait_for_the_unlock_key(tmp_path: Path) -> None:
         async with EmbeddedCluster(config) as cluster:
             await unlocking
             assert cluster.has_leader
+
+
+async def test_the_leader_stays_through_a_root_rotation_in_a_busy_process(tmp_path: Path) -> None:
+    """Each turn of the loop takes a tick while all managers renew their certificates. No session ends either."""
+    socket = tmp_path / "run" / "s.sock"
+    config = EmbeddedConfig(managers=3, workers=0, executor="sim", socket=socket, heartbeat=seconds(30))
+
+    async def hold_up_the_loop() -> None:
+        await until(fleet, lambda: "certificate-renewed" in names(), "the first renewal")
+        for _ in range(60):
+            time.sleep(1.5 * TICK_MS / 1000)  # noqa: ASYNC251  # the load under test
+            await asyncio.sleep(0)
+
+    def names() -> list[str]:
+        return [event.name for event in fleet.events(before)]
+
+    async with EmbeddedCluster(config) as fleet, Client(socket) as client:
+        await until(fleet, lambda: len(fleet.leader.replica.voters) == 3, "three voters")
+        before, cluster = fleet.event_log.last_index, fleet.view.cluster()
+        authority = msgspec.structs.replace(cluster.spec.ca_config, force_rotate=1)
+        spec = msgspec.structs.replace(cluster.spec, ca_config=authority)
+        await asyncio.gather(hold_up_the_loop(), client.update_cluster(cluster.id, cluster.meta.version.index, spec))
+        await until(fleet, lambda: "root-rotation-ended" in names(), "the end of the rotation")
+        assert not {"leader-lost", "resigned", "session-lost"} & set(names())

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from typing import Any, Self
 
@@ -59,6 +60,10 @@ class Forwarder:
         self._own_addr = own_addr
         self._addr = ""
         self._channel: grpc.aio.Channel | None = None
+        #: Connections to the same leader with an earlier certificate. Each stays open until its calls have ended.
+        self._draining: list[grpc.aio.Channel] = []
+        #: {connection: calls that use it or wait for it}
+        self._calls: Counter[grpc.aio.Channel] = Counter()
         self._election_seconds = election_seconds
         #: Set when the leader may have changed.
         self._leader_changed = asyncio.Event()
@@ -72,7 +77,7 @@ class Forwarder:
     async def __aexit__(self, *failure: object) -> None:
         self._stopping.set()
         self._leader_changed.set()
-        self.reconnect()
+        self._close_channels(0)
         await asyncio.gather(*self._closing)
 
     @property
@@ -132,25 +137,25 @@ class Forwarder:
             TooLarge: The call was already forwarded to this manager.
             grpc.aio.AbortError: The call has been ended with the leader's error.
         """
-        channel, addr = await self._to_leader(method, caller)
-        is_single = isinstance(request, bytes)
-        opened = getattr(channel, f"{'unary' if is_single else 'stream'}_{'stream' if streams else 'unary'}")
-        call = opened(method)(request, timeout=context.time_remaining(), metadata=self._metadata(caller, context))
-        try:
-            if streams:
-                async for answer in call:
-                    yield answer
-            else:
-                yield await call
-        except (grpc.aio.AioRpcError, asyncio.CancelledError) as error:
-            # Requests that were read from a stream are lost, so the call cannot be repeated.
-            self._raise_outcome(method, channel, addr if is_single else "", error)
-            if isinstance(error, asyncio.CancelledError):
-                raise
-            # The leader's status, or gRPC's own if there was no response.
-            await context.abort(error.code(), error.details() or "", tuple(error.trailing_metadata() or ()))
-        finally:
-            call.cancel()
+        async with self._to_leader(method, caller) as (channel, addr):
+            is_single = isinstance(request, bytes)
+            opened = getattr(channel, f"{'unary' if is_single else 'stream'}_{'stream' if streams else 'unary'}")
+            call = opened(method)(request, timeout=context.time_remaining(), metadata=self._metadata(caller, context))
+            try:
+                if streams:
+                    async for answer in call:
+                        yield answer
+                else:
+                    yield await call
+            except (grpc.aio.AioRpcError, asyncio.CancelledError) as error:
+                # Requests that were read from a stream are lost, so the call cannot be repeated.
+                self._raise_outcome(method, channel, addr if is_single else "", error)
+                if isinstance(error, asyncio.CancelledError):
+                    raise
+                # The leader's status, or gRPC's own if there was no response.
+                await context.abort(error.code(), error.details() or "", tuple(error.trailing_metadata() or ()))
+            finally:
+                call.cancel()
 
     def on_leader_change(self) -> None:
         """Handle a change of the leader: calls to the old one end, unless it responds soon.
@@ -158,19 +163,32 @@ class Forwarder:
         It may be partitioned away. Its callers would wait until their deadline.
         """
         self._leader_changed.set()
-        if self._channel is not None and (self.is_leader or self._leadership.leader_addr not in ("", self._addr)):
-            self._close_channel(GRACE_SECONDS)
+        if self.is_leader or self._leadership.leader_addr not in ("", self._addr):
+            self._close_channels(GRACE_SECONDS)
 
     def reconnect(self) -> None:
-        """Close the connection and end its calls. The next call opens one with the node's present certificate."""
-        self._close_channel(0)
-
-    def _close_channel(self, grace_seconds: float) -> None:
-        channel, self._channel, self._addr = self._channel, None, ""
+        """Let the next call open a connection with the node's present certificate. Running calls continue."""
+        channel, self._channel = self._channel, None
         if channel is not None:
-            closing = asyncio.create_task(self._close(channel, grace_seconds), name="old connection to the leader")
-            self._closing.add(closing)
-            closing.add_done_callback(self._closing.discard)
+            self._draining.append(channel)
+            self._close_if_drained(channel)
+
+    def _close_if_drained(self, channel: grpc.aio.Channel) -> None:
+        if channel in self._draining and not self._calls[channel]:
+            self._draining.remove(channel)
+            self._start_closing(channel, 0)
+
+    def _close_channels(self, grace_seconds: float) -> None:
+        """Close all connections to the leader, and end their calls."""
+        for channel in (*self._draining, self._channel):
+            if channel is not None:
+                self._start_closing(channel, grace_seconds)
+        self._channel, self._addr, self._draining = None, "", []
+
+    def _start_closing(self, channel: grpc.aio.Channel, grace_seconds: float) -> None:
+        closing = asyncio.create_task(self._close(channel, grace_seconds), name="old connection to the leader")
+        self._closing.add(closing)
+        closing.add_done_callback(self._closing.discard)
 
     async def _close(self, channel: grpc.aio.Channel, grace_seconds: float) -> None:
         with contextlib.suppress(TimeoutError):
@@ -178,24 +196,31 @@ class Forwarder:
                 await self._stopping.wait()
         await channel.close()
 
-    async def _to_leader(self, method: str, caller: Caller) -> tuple[grpc.aio.Channel, str]:
-        """Return a ready connection to the leader, and its address. Raises as `forward`."""
+    @contextlib.asynccontextmanager
+    async def _to_leader(self, method: str, caller: Caller) -> AsyncIterator[tuple[grpc.aio.Channel, str]]:
+        """Yield a ready connection to the leader for one call, and its address. Raises as `forward`."""
         addr = self._leadership.leader_addr
         if not addr:
             raise api.NotLeader(reason=self._leadership.missing_leader)
         if caller.redirected:
             raise api.TooLarge(f"{method}: {_REDIRECTED_TWICE}; this manager's leader is {addr}")
-        if addr != self._addr or self._channel is None:
-            self.reconnect()
+        if addr != self._addr:
+            self._close_channels(0)
+        if self._channel is None:
             self._channel, self._addr = self._channels(addr), addr
         channel = self._channel
-        while (state := channel.get_state(try_to_connect=True)) is not grpc.ChannelConnectivity.READY:
-            if state in _BROKEN:
-                if channel is self._channel:
-                    self.reconnect()
-                raise LeaderUnavailable(addr)
-            await channel.wait_for_state_change(state)
-        return channel, addr
+        self._calls[channel] += 1
+        try:
+            while (state := channel.get_state(try_to_connect=True)) is not grpc.ChannelConnectivity.READY:
+                if state in _BROKEN:
+                    if channel is self._channel:
+                        self.reconnect()
+                    raise LeaderUnavailable(addr)
+                await channel.wait_for_state_change(state)
+            yield channel, addr
+        finally:
+            self._calls -= Counter([channel])
+            self._close_if_drained(channel)
 
     def _raise_outcome(self, method: str, channel: grpc.aio.Channel, addr: str, error: BaseException) -> None:
         """Raise the error of a call without a response, unless its caller has cancelled it.
@@ -210,7 +235,7 @@ class Forwarder:
             raise LeaderUnavailable(addr) from error
         task = asyncio.current_task()
         cancelled = task is not None and task.cancelling() > 0
-        if channel is not self._channel and not cancelled:
+        if channel is not self._channel and channel not in self._draining and not cancelled:
             raise api.ProposalUnknown(
                 f"{method}: the leader has changed; the request may have been executed"
             ) from error

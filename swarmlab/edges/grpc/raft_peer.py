@@ -73,7 +73,7 @@ class RaftPeer:
         self._pause = FIRST_PAUSE_SECONDS
         #: A report is scheduled.
         self._reporting = False
-        #: Timeout of the present connection, for missing acknowledgements. None: there is none that shall go on.
+        #: Timeout of the present connection, for missing acknowledgements. None: there is no connection.
         self._ack_timeout: asyncio.Timeout | None = None
         #: Parcels that were sent on the present connection, and those that were acknowledged.
         self._written = self._acknowledged = 0
@@ -85,27 +85,32 @@ class RaftPeer:
             self._queue.append(message)
             self._filled.set()
 
-    def reconnect(self) -> None:
-        """End the present connection, whatever is still sent or acknowledged on it."""
-        self._end_connection_at(0)
-        self._ack_timeout = None
-
     async def run(self) -> None:
         """Connect when there is a message, send, and reconnect after failures, until cancelled."""
         while True:
             await self._filled.wait()
-            channel = self._channels(self.addr)
-            try:
+            async with self._channels(self.addr) as channel:
                 await self._send_messages(channel)
-            finally:
-                await channel.close()
-            self._queue.clear()
-            self._filled.clear()
-            self._pausing = True
-            self._schedule_report()
-            await asyncio.sleep(self._pause)
-            self._pausing = False
-            self._pause = min(2 * self._pause, LAST_PAUSE_SECONDS)
+            await self._back_off()
+
+    async def take_over(self, on_connected: Callable[[], None]) -> None:
+        """Connect without a message, however long it takes. Call `on_connected`, then continue as `run`."""
+        async with self._channels(self.addr) as channel:
+            await channel.channel_ready()
+            on_connected()
+            await self._send_messages(channel)
+        await self._back_off()
+        await self.run()
+
+    async def _back_off(self) -> None:
+        """Drop all messages for a pause, after a connection broke."""
+        self._queue.clear()
+        self._filled.clear()
+        self._pausing = True
+        self._schedule_report()
+        await asyncio.sleep(self._pause)
+        self._pausing = False
+        self._pause = min(2 * self._pause, LAST_PAUSE_SECONDS)
 
     async def send_snapshot(self, message: Message, snapshot: RaftSnapshot) -> None:
         """Send the snapshot in chunks over a connection of its own, then report the result."""
@@ -169,13 +174,10 @@ class RaftPeer:
 
     def _reset_ack_timeout(self) -> None:
         """Restart the timeout while an acknowledgement is missing, else stop it."""
-        now = asyncio.get_running_loop().time()
-        self._end_connection_at(now + ACK_TIMEOUT_SECONDS if self._acknowledged < self._written else None)
-
-    def _end_connection_at(self, when: float | None) -> None:
-        """Move the timeout, unless it has expired: the connection then lives on for some turns of the event loop."""
+        # After its timeout, a connection lives on for some turns of the event loop.
         if self._ack_timeout is not None and not self._ack_timeout.expired():
-            self._ack_timeout.reschedule(when)
+            deadline = asyncio.get_running_loop().time() + ACK_TIMEOUT_SECONDS
+            self._ack_timeout.reschedule(deadline if self._acknowledged < self._written else None)
 
     def _on_broken(self, errors: BaseExceptionGroup[Exception]) -> None:
         for error in _leaves(errors):

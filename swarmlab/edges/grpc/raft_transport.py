@@ -14,8 +14,8 @@ from swarmlab.edges.loop_driver import FailureSignal, cancel_and_wait
 from swarmlab.node import MessageOrigin, RaftSnapshot, Replica, decode_snapshot
 from swarmlab.raft import Message, RaftId, decode_message
 
-#: Time in which a removed member can still receive that it was removed.
-REMOVAL_NOTICE_SECONDS = 8.0
+#: Time in which a connection that is no longer used delivers its last messages, such as a member's removal.
+DRAIN_SECONDS = 8.0
 #: Delay of an acknowledgement. It must be shorter than `raft_peer.ACK_TIMEOUT_SECONDS`.
 ACK_SECONDS = 1.0
 #: Largest snapshot in bytes; it is in memory until it is complete.
@@ -52,6 +52,8 @@ class GrpcTransport:
         self._group = group
         self._failure_signal = failure_signal
         self._peers: dict[RaftId, tuple[RaftPeer, asyncio.Task[None]]] = {}
+        #: {member: task of the connection that will replace the one in `_peers`}
+        self._successors: dict[RaftId, asyncio.Task[None]] = {}
         #: All running tasks, also those of removed members and of snapshots.
         self._tasks: set[asyncio.Task[None]] = set()
         self._closed = False
@@ -85,14 +87,35 @@ class GrpcTransport:
 
     def disconnect(self, raft_id: RaftId) -> None:
         """Close the connection to a removed member. Messages that were already sent may still arrive."""
+        self._cancel_successor(raft_id)
         known = self._peers.pop(raft_id, None)
         if known is not None:
-            asyncio.get_running_loop().call_later(REMOVAL_NOTICE_SECONDS, known[1].cancel)
+            asyncio.get_running_loop().call_later(DRAIN_SECONDS, known[1].cancel)
 
     def reconnect(self) -> None:
-        """Reconnect to all members, with the node's new certificate."""
-        for peer, _ in self._peers.values():
-            peer.reconnect()
+        """Reconnect to all members, with the node's new certificate.
+
+        Each old connection carries the messages until the new one is ready. A root rotation renews all managers at
+        once, and a gap on all their connections would cost the leader its quorum.
+        """
+        if not self._closed:
+            for peer, _ in self._peers.values():
+                self._start_successor(peer.raft_id, peer.addr)
+
+    def _start_successor(self, raft_id: RaftId, addr: str) -> None:
+        peer = self._create_peer(raft_id, addr)
+
+        def on_connected() -> None:
+            task = self._successors.pop(raft_id)
+            self.disconnect(raft_id)
+            self._peers[raft_id] = peer, task
+
+        self._cancel_successor(raft_id)
+        self._successors[raft_id] = self._start_task(peer.take_over(on_connected), f"raft with {addr}")
+
+    def _cancel_successor(self, raft_id: RaftId) -> None:
+        if (task := self._successors.pop(raft_id, None)) is not None:
+            task.cancel()
 
     def _peer(self, raft_id: RaftId) -> RaftPeer | None:
         """Return the connection to the member's present address; None if it has none, or after `close`."""
@@ -103,9 +126,13 @@ class GrpcTransport:
             if known[0].addr == member.addr:
                 return known[0]
             known[1].cancel()
-        peer = RaftPeer(raft_id, member.addr, self._channels, self._replica, self._failure_signal, self._own_addr)
+            self._cancel_successor(raft_id)
+        peer = self._create_peer(raft_id, member.addr)
         self._peers[raft_id] = peer, self._start_task(peer.run(), f"raft with {member.addr}")
         return peer
+
+    def _create_peer(self, raft_id: RaftId, addr: str) -> RaftPeer:
+        return RaftPeer(raft_id, addr, self._channels, self._replica, self._failure_signal, self._own_addr)
 
     def _start_task(self, running: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None]:
         task = self._group.create_task(running, name=name)

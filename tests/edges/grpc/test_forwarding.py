@@ -7,6 +7,7 @@ import grpc
 import pytest
 from control_fakes import FakeLabBackend, control_server
 from managers_harness import MANAGER, WORKER, call, code, running_managers
+from raft_over_grpc import until
 from waiting import PATIENCE_SECONDS
 
 from swarmlab.api import (
@@ -351,6 +352,25 @@ async def test_the_certificate_of_a_follower_changes(three):
         follower.forwarder.reconnect()
         assert (await code(call(made, f"{V1}.Dispatcher/Heartbeat")))[0] is grpc.StatusCode.NOT_FOUND
         assert first == 1
+
+
+async def test_a_call_outlives_a_renewal_of_the_follower(three):
+    """It gets its response over the old connection, which is closed after it."""
+    leader, follower, _ = three
+    leader.answers[CARequest] = lambda *_: None
+    async with dialled(follower, anonymous=True) as made:
+        request = to_bytes(IssueNodeCertificateRequest(token="t"))
+        waiting = asyncio.ensure_future(code(call(made, f"{V1}.NodeCA/IssueNodeCertificate", request)))
+        await leader.until(lambda: leader.received)
+        old = follower.forwarder._channel
+        follower.forwarder.reconnect()
+        async with dialled(follower) as other:
+            assert (await code(call(other, f"{V1}.Dispatcher/Heartbeat")))[0] is grpc.StatusCode.NOT_FOUND
+        assert len(leader.front) == 2
+        sender, _, number = leader.received[0]
+        leader.router.send(sender, InvalidSpec("no"), number)
+        assert await waiting == (grpc.StatusCode.INVALID_ARGUMENT, "no")
+        await until(lambda: old.get_state() is grpc.ChannelConnectivity.SHUTDOWN)
 
 
 async def test_the_local_socket_of_a_follower(three, short_path, monkeypatch):

@@ -93,7 +93,7 @@ async def test_connections_that_cannot_be_made_are_tried_again(short_path):
         leader = await group.leader()
         cut = next(live for live in group.all if live is not leader)
         leader.cut.add(cut.addr)
-        leader.transport.reconnect()
+        leader.transport.disconnect(cut.replica.member.raft_id)
         await group.commit("a")
         leader.cut.clear()
         await group.commit("b")
@@ -233,28 +233,37 @@ async def test_a_server_that_hears_nothing_is_left(short_path, monkeypatch):
         await until(lambda: (peer.send(HEARTBEAT), opened.is_set())[1])
 
 
-@pytest.mark.parametrize("turns", range(4))
-@pytest.mark.parametrize(("first", "second"), [("renewal", "message"), ("message", "renewal"), ("renewal", "renewal")])
-async def test_a_new_certificate_ends_the_connection_whatever_happens_beside_it(short_path, first, second, turns):
-    """The second event comes that many turns of the event loop after the first."""
-    streams = []
+async def test_a_new_certificate_costs_no_message(short_path):
+    """All members change to new connections at once, also twice in a row, while entries are replicated."""
+    async with RaftNodes(short_path, 3, election_ticks=1000) as group:
+        await group.commit("a")
+        await until(lambda: all(live.tasks() == ["a"] for live in group.all))
+        lost, old = [], {peer for live in group.all for peer, _ in live.transport._peers.values()}
+        for live in group.all:
+            live.replica.report_unreachable = lost.append
+        for key in "bc":
+            for live in group.all:
+                live.transport.reconnect()
+                live.transport.reconnect()
+            await group.commit(key)
+        await until(lambda: not any(peer in old for live in group.all for peer, _ in live.transport._peers.values()))
+        await group.commit("d")
+        await until(lambda: all(live.tasks() == ["a", "b", "c", "d"] for live in group.all))
+        assert lost == []
 
-    async def acknowledge(parcels, context):
-        streams.append(context)
-        received = 0
-        async for _ in parcels:
-            received += 1
-            await context.write(ParcelsReceived(parcels=received).SerializeToString())
 
-    async with peer_of(acknowledge, short_path, Reports()) as peer:
-        peer.send(HEARTBEAT)
-        await until(lambda: peer._acknowledged)
-        events = {"renewal": peer.reconnect, "message": lambda: peer.send(HEARTBEAT)}
-        events[first]()
-        for _ in range(turns):
-            await asyncio.sleep(0)
-        events[second]()
-        await until(lambda: (peer.send(HEARTBEAT), len(streams) > 1)[1])
+async def test_the_old_connection_carries_messages_until_the_new_one_is_ready(short_path):
+    """Here it never is, as with a member that rejects the new certificate. The attempt ends with the membership."""
+    async with RaftNodes(short_path, 2, election_ticks=1000) as group:
+        leader, other = group.all
+        await group.commit("a")
+        leader.cut.add(other.addr)
+        leader.transport.reconnect()
+        await group.commit("b")
+        await until(lambda: other.tasks() == ["a", "b"])
+        [attempt] = leader.transport._successors.values()
+        leader.transport.disconnect(other.replica.member.raft_id)
+        await until(attempt.cancelled)
 
 
 async def test_an_undelivered_snapshot_is_reported(short_path):
