@@ -15,18 +15,18 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import AFFINITY_LABEL
-from swarmlab.traces.documents import is_kubernetes
-from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.formats.kubernetes_machines import ALIBABA, Machines, full_image_name
-from swarmlab.traces.formats.kubernetes_objects import (
+from swarmlab.kubernetes.objects import (
     Expression,
     NodeAffinity,
     NodeSelectorTerm,
     Pod,
     PodAffinityTerm,
-    read_objects,
 )
+from swarmlab.plugin import AFFINITY_LABEL
+from swarmlab.traces.documents import is_kubernetes
+from swarmlab.traces.formats.detection import TraceReader
+from swarmlab.traces.formats.kubernetes_files import read_objects
+from swarmlab.traces.formats.kubernetes_machines import ALIBABA, Machines, full_image_name
 from swarmlab.traces.trace import ENDLESS, SkippedRows, TaskKind, Trace, build_trace, deduplicate_names, factorize
 
 #: Label of Kubernetes whose domains are single nodes.
@@ -99,7 +99,7 @@ def _select_pods(pods: Iterable[Pod], report: SkippedRows) -> list[Pod]:
     """Return the pods that run or wait for a node, in the order of their creation."""
     found, left_out = [], Counter[str]()
     for pod in pods:
-        if pod.status.get("phase") in ("Succeeded", "Failed"):
+        if pod.status.phase in ("Succeeded", "Failed"):
             left_out["have ended"] += 1
         elif pod.metadata.deletion_timestamp:
             left_out["are stopping"] += 1
@@ -156,7 +156,7 @@ def _task_kinds(workloads: Sequence[Workload], machines: Machines, report: Skipp
 def _task_kind(workload: Workload, machines: Machines, labels: Mapping[str, str]) -> TaskKind:
     pod = workload.pod
     labels = {**labels, **_kube_labels(pod, machines)}
-    has_host_port = any(port.get("hostPort") for container in pod.spec.containers for port in container.ports)
+    has_host_port = any(port.host_port for container in pod.spec.containers for port in container.ports)
     one_each = has_host_port or pod.owner.kind == "DaemonSet"
     replicated = pod.owner.kind in REPLICATED
     if (labels or one_each) and not replicated:

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from swarmlab import api
-from swarmlab.traces.formats.kubernetes_objects import KubernetesNode, NodeSelectorTerm, Pod, Taint, parse_quantity
+from swarmlab.kubernetes.objects import KubernetesNode, NodeSelectorTerm, Pod, Taint, parse_quantity
 from swarmlab.traces.trace import TraceMachine
 
 ZONE = "topology.kubernetes.io/zone"

@@ -1,32 +1,27 @@
-"""Kubernetes objects in files: the fields of nodes and pods that decide about placement, and their rules.
+"""Kubernetes objects: the fields of nodes and pods that decide about placement.
 
-Source: `k8s.io/api/core/v1`, and the scheduler of Kubernetes 1.37.
+Source: `k8s.io/api/core/v1` of Kubernetes 1.34.
 """
 
 import re
-from collections import Counter
 from collections.abc import Mapping
 from fractions import Fraction
-from pathlib import Path
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from functools import lru_cache
+from typing import Any, TypeAlias
 
-import msgspec
 from msgspec import field
 
 from swarmlab import api
-from swarmlab.traces.documents import ObjectFilter, read_documents
-from swarmlab.traces.trace import SkippedRows
 
 Quantity: TypeAlias = str | int | float
 Labels: TypeAlias = Mapping[str, str]
-_Object = TypeVar("_Object")
 
 _QUANTITY = re.compile(r"(\+?[0-9]*\.?[0-9]*)(?:([KMGTPE])i|([numkMGTPE]?)|[eE]([+-]?[0-9]{1,2}))")
 #: {suffix: power of ten}
 _DECIMAL = {"n": -9, "u": -6, "m": -3, "": 0, "k": 3, "M": 6, "G": 9, "T": 12, "P": 15, "E": 18}
 
 
-class KubernetesValue(api.Value, frozen=True, kw_only=True, rename="camel"):
+class KubernetesValue(api.Value, frozen=True, kw_only=True, rename="camel", omit_defaults=True):
     """Base class of the objects. Unknown fields are ignored."""
 
 
@@ -49,9 +44,16 @@ class Expression(KubernetesValue, frozen=True, kw_only=True):
                 return value is not None
             case "DoesNotExist":
                 return value is None
-            case "Gt" | "Lt" if value is not None and re.fullmatch(r"-?[0-9]+", value) and self.values:
+            case "Gt" | "Lt" if (
+                value is not None and self.values and _is_integer(value) and _is_integer(self.values[0])
+            ):
                 return int(value) > int(self.values[0]) if self.operator == "Gt" else int(value) < int(self.values[0])
         return False
+
+
+def _is_integer(text: str) -> bool:
+    """Return whether the text is a number of 64 bits."""
+    return re.fullmatch(r"[-+]?[0-9]{1,63}", text) is not None and -(2**63) <= int(text) < 2**63
 
 
 class NodeSelectorTerm(KubernetesValue, frozen=True, kw_only=True):
@@ -106,6 +108,9 @@ class PodAffinityTerm(KubernetesValue, frozen=True, kw_only=True):
     label_selector: LabelSelector | None = None
     namespaces: tuple[str, ...] = ()
     namespace_selector: LabelSelector | None = None
+    #: Labels whose values the selected pods share with the pod, and labels in whose values they differ.
+    match_label_keys: tuple[str, ...] = ()
+    mismatch_label_keys: tuple[str, ...] = ()
 
     def accepts(self, labels: Labels, namespace: str, own_namespace: str) -> bool:
         """Return whether the term is about a pod. Namespaces have no labels here, except their names."""
@@ -162,7 +167,7 @@ class Toleration(KubernetesValue, frozen=True, kw_only=True):
         """Return whether the pod accepts the taint."""
         if self.effect not in ("", taint.effect) or (self.key or taint.key) != taint.key:
             return False
-        return self.operator == "Exists" or (bool(self.key) and self.value == taint.value)
+        return self.operator == "Exists" or (self.operator in ("", "Equal") and self.value == taint.value)
 
 
 class SpreadRule(KubernetesValue, frozen=True, kw_only=True):
@@ -171,21 +176,38 @@ class SpreadRule(KubernetesValue, frozen=True, kw_only=True):
     topology_key: str
     max_skew: int = 1
     when_unsatisfiable: str = "DoNotSchedule"
+    label_selector: LabelSelector | None = None
+    match_label_keys: tuple[str, ...] = ()
+    min_domains: int = 1
+    #: Whether nodes count that the pod's selectors, or their taints, exclude: "Honor" if they do not, or "Ignore".
+    node_affinity_policy: str = "Honor"
+    node_taints_policy: str = "Ignore"
 
 
 class Requirements(KubernetesValue, frozen=True, kw_only=True):
     """Requested resources."""
 
     requests: Mapping[str, Quantity] = field(default_factory=dict)
+    limits: Mapping[str, Quantity] = field(default_factory=dict)
+
+
+class ContainerPort(KubernetesValue, frozen=True, kw_only=True):
+    """Port of a container, which may also be open on its node."""
+
+    container_port: int = 0
+    host_port: int = 0
+    host_ip: str = field(default="", name="hostIP")
+    protocol: str = "TCP"
 
 
 class Container(KubernetesValue, frozen=True, kw_only=True):
     """Container or init container. A sidecar is an init container that restarts always."""
 
+    name: str = ""
     image: str = ""
     resources: Requirements = Requirements()
     restart_policy: str = ""
-    ports: tuple[Mapping[str, Any], ...] = ()
+    ports: tuple[ContainerPort, ...] = ()
 
 
 class PodSpec(KubernetesValue, frozen=True, kw_only=True):
@@ -204,6 +226,10 @@ class PodSpec(KubernetesValue, frozen=True, kw_only=True):
     resource_claims: tuple[Mapping[str, Any], ...] = ()
     volumes: tuple[Mapping[str, Any], ...] = ()
     node_name: str = ""
+    host_network: bool = False
+    scheduler_name: str = "default-scheduler"
+    priority: int = 0
+    termination_grace_period_seconds: int = 30
 
     @property
     def all_containers(self) -> tuple[Container, ...]:
@@ -247,6 +273,7 @@ class OwnerReference(KubernetesValue, frozen=True, kw_only=True):
 
     kind: str = ""
     name: str = ""
+    uid: str = ""
     controller: bool = False
 
 
@@ -255,6 +282,9 @@ class ObjectMeta(KubernetesValue, frozen=True, kw_only=True):
 
     name: str
     namespace: str = "default"
+    uid: str = ""
+    resource_version: str = ""
+    generation: int = 0
     labels: Labels = field(default_factory=dict)
     annotations: Mapping[str, Any] = field(default_factory=dict)
     #: Text, or a time if the file is in YAML.
@@ -263,12 +293,49 @@ class ObjectMeta(KubernetesValue, frozen=True, kw_only=True):
     owner_references: tuple[OwnerReference, ...] = ()
 
 
+class PodCondition(KubernetesValue, frozen=True, kw_only=True):
+    """A fact about a pod, such as Ready or PodScheduled."""
+
+    type: str = ""
+    #: "True", "False" or "Unknown".
+    status: str = ""
+    reason: str = ""
+    message: str = ""
+    #: Text, or a time if the file is in YAML.
+    last_transition_time: Any = None
+
+
+class ContainerResources(KubernetesValue, frozen=True, kw_only=True):
+    """Resources that a container has on its node. They differ from its requests while it is resized in place."""
+
+    name: str = ""
+    resources: Requirements | None = None
+    allocated_resources: Mapping[str, Quantity] | None = None
+
+
+class PodStatus(KubernetesValue, frozen=True, kw_only=True):
+    """State of a pod."""
+
+    phase: str = ""
+    nominated_node_name: str = ""
+    #: Text, or a time if the file is in YAML.
+    start_time: Any = None
+    conditions: tuple[PodCondition, ...] = ()
+    container_statuses: tuple[ContainerResources, ...] = ()
+    init_container_statuses: tuple[ContainerResources, ...] = ()
+
+
 class Pod(KubernetesValue, frozen=True, kw_only=True):
     """A pod."""
 
     metadata: ObjectMeta
     spec: PodSpec = PodSpec()
-    status: Mapping[str, Any] = field(default_factory=dict)
+    status: PodStatus = PodStatus()
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the condition Ready is true."""
+        return any(each.type == "Ready" and each.status == "True" for each in self.status.conditions)
 
     @property
     def owner(self) -> OwnerReference:
@@ -290,11 +357,28 @@ class ContainerImage(KubernetesValue, frozen=True, kw_only=True):
     size_bytes: int = 0
 
 
+class NodeCondition(KubernetesValue, frozen=True, kw_only=True):
+    """A fact about a node, such as Ready. It has no times, so that a heartbeat leaves it equal."""
+
+    type: str = ""
+    status: str = ""
+
+
+class NodeSystemInfo(KubernetesValue, frozen=True, kw_only=True):
+    """Software of a node."""
+
+    kubelet_version: str = ""
+    operating_system: str = ""
+    architecture: str = ""
+
+
 class KubernetesNodeStatus(KubernetesValue, frozen=True, kw_only=True):
     """Resources and images of a node."""
 
     allocatable: Mapping[str, Quantity] = field(default_factory=dict)
     images: tuple[ContainerImage, ...] = ()
+    conditions: tuple[NodeCondition, ...] = ()
+    node_info: NodeSystemInfo = NodeSystemInfo()
 
 
 class KubernetesNode(KubernetesValue, frozen=True, kw_only=True):
@@ -305,63 +389,7 @@ class KubernetesNode(KubernetesValue, frozen=True, kw_only=True):
     status: KubernetesNodeStatus = KubernetesNodeStatus()
 
 
-class KubernetesObjects(NamedTuple):
-    """Contents of a file or folder."""
-
-    nodes: list[KubernetesNode]
-    pods: list[Pod]
-
-
-def read_objects(path: Path, report: SkippedRows) -> KubernetesObjects:
-    """Read the objects in a file, or in all JSON and YAML files of a folder. `report` gets what is left out.
-
-    Raises:
-        NotFound: The file does not exist.
-        InvalidSpec: A document or an object is invalid.
-    """
-    found, others, seen = KubernetesObjects([], []), Counter[str](), ObjectFilter()
-    for file, document in read_documents(path):
-        kind = str(document.get("kind", ""))
-        items = document["items"] or () if "items" in document else (document,)
-        for item in items:
-            # The items of a NodeList may have no kind.
-            item_kind = str(item.get("kind", kind.removesuffix("List")))
-            metadata = item.get("metadata") or {}
-            name = str(metadata.get("name", ""))
-            full_name = (item_kind, str(metadata.get("namespace", "default")), name) if name else ()
-            if not seen.is_new(file, str(metadata.get("uid", "")), *full_name):
-                continue
-            try:
-                if item_kind == "Node":
-                    found.nodes.append(_convert(item, KubernetesNode))
-                elif item_kind == "Pod":
-                    found.pods.append(_convert(item, Pod))
-                else:
-                    others[item_kind or "objects without a kind"] += 1
-            except msgspec.ValidationError as error:
-                raise api.InvalidSpec(f"{file}: {item_kind} {name or 'without a name'}: {error}") from error
-    if others:
-        kinds = ", ".join(f"{number} {kind}" for kind, number in sorted(others.items()))
-        report.note(f"{path}: only nodes and pods are read, not {kinds}")
-    seen.report(path, report)
-    return found
-
-
-def _convert(item: Any, kind: type[_Object]) -> _Object:
-    try:
-        return msgspec.convert(item, kind)
-    except msgspec.ValidationError:
-        # Manifests that people write may have empty fields.
-        return msgspec.convert(_without_nulls(item), kind)
-
-
-def _without_nulls(value: Any) -> Any:
-    """Return the value without empty fields: null means that a field is missing."""
-    if isinstance(value, dict):
-        return {key: _without_nulls(item) for key, item in value.items() if item is not None}
-    return [_without_nulls(item) for item in value] if isinstance(value, list) else value
-
-
+@lru_cache(4096)
 def parse_quantity(value: Quantity, what: str) -> Fraction:
     """Return an amount such as `250m`, `1500Mi`, `2Gi` or `1e3`.
 

@@ -1,0 +1,177 @@
+"""Resources of nodes and pods: what a node offers, and what kube-scheduler counts for a pod.
+
+Source: `k8s.io/component-helpers/resource`, and the defaults that the API server sets.
+"""
+
+import math
+import re
+from collections.abc import Mapping
+from fractions import Fraction
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.kubernetes.objects import (
+    Container,
+    ContainerResources,
+    KubernetesNode,
+    Pod,
+    PodSpec,
+    Quantity,
+    Requirements,
+    parse_quantity,
+)
+
+#: Beginning of the names that Alibaba's cluster of 2023 uses for GPUs.
+ALIBABA = "alibabacloud.com/gpu-"
+#: Units of one GPU.
+GPU = 1000
+#: Most GPUs of one kind that count on a node. Each is a column of the scheduler.
+MAX_GPUS = 1024
+#: Largest amount. The sum of a thousand fits into 64 bits.
+MAX_AMOUNT = 2**53
+#: Requests that the scores of kube-scheduler assume for a container without one.
+ASSUMED = {"cpu": "100m", "memory": "200Mi"}
+_NANO_PER_MILLI = 10**6
+
+
+def is_gpu(resource: str) -> bool:
+    """Return whether the units of a resource are GPUs."""
+    return resource.endswith("/gpu") or resource == f"{ALIBABA}count"
+
+
+def to_kind(resource: str) -> str:
+    """Return the generic kind of a resource of Kubernetes; for GPUs, the family of the devices."""
+    if resource == "nvidia.com/gpu":
+        return "gpu"
+    kind = resource.replace("/", ".")
+    # Such endings would make it a device.
+    return f"{kind}_" if re.search(r"_([0-9]+|any)$", kind) else kind
+
+
+def node_resources(node: KubernetesNode, kinds: Mapping[str, str] | None = None) -> api.Resources:
+    """Return what a node offers. `kinds`: {resource: generic kind} of those that count; by default all.
+
+    Raises:
+        InvalidSpec: A quantity is invalid.
+    """
+    try:
+        amounts = {name: parse_quantity(amount, name) for name, amount in sorted(node.status.allocatable.items())}
+    except api.InvalidSpec as error:
+        raise api.InvalidSpec(f"{node.metadata.name}: {error}") from error
+    cpu, memory = amounts.pop("cpu", Fraction(0)), amounts.pop("memory", Fraction(0))
+    generic: list[api.GenericResource] = []
+    for name, amount in amounts.items():
+        kind = to_kind(name) if kinds is None else kinds.get(name)
+        if kind and is_gpu(name):
+            generic += [api.generic_amount(f"{kind}_{index}", GPU) for index in range(min(int(amount), MAX_GPUS))]
+        elif kind and amount:
+            generic.append(api.generic_amount(kind, _whole(amount)))
+    return api.Resources(_nano_cpus(cpu), _whole(memory), tuple(generic))
+
+
+def pod_resources(pod: Pod, kinds: Mapping[str, str] | None = None) -> api.Resources:
+    """Return what a pod reserves, with one unit of `pods`. `kinds`: as for `node_resources`.
+
+    Raises:
+        InvalidSpec: A quantity is invalid.
+    """
+    spec = resized_spec(pod)
+    amounts = {name: request(spec, name) for name in requested_names(spec) if name not in ASSUMED}
+    amounts["pods"] = Fraction(1)
+    count, share = f"{ALIBABA}count", f"{ALIBABA}milli"
+    annotations = pod.metadata.annotations
+    if count in annotations:
+        amounts[count] = parse_quantity(str(annotations[count]), count)
+    amounts.pop(share, None)
+    generic = []
+    for name, amount in sorted(amounts.items()):
+        kind = to_kind(name) if kinds is None else kinds.get(name)
+        if kind and amount and is_gpu(name):
+            units = parse_quantity(str(annotations.get(share, GPU)), share)
+            generic.append(api.generic_amount(f"{kind}_any", _whole(math.ceil(amount) * units)))
+        elif kind and amount:
+            generic.append(api.generic_amount(kind, _whole(amount)))
+    return api.Resources(_nano_cpus(request(spec, "cpu")), _whole(request(spec, "memory")), tuple(generic))
+
+
+def scored_requests(pod: Pod) -> tuple[int, int]:
+    """Return the thousandths of a core and the bytes that NodeResourcesFit scores for a pod."""
+    spec = resized_spec(pod)
+    cpu, memory = (request(spec, name, missing) for name, missing in ASSUMED.items())
+    return _nano_cpus(cpu) // _NANO_PER_MILLI, _whole(memory)
+
+
+def requested_names(spec: PodSpec) -> list[str]:
+    """Return the resources that a pod names anywhere, sorted."""
+    parts = (spec.resources, *(container.resources for container in spec.all_containers))
+    return sorted({name for part in parts for name in (*part.requests, *part.limits)}.union(spec.overhead))
+
+
+def request(spec: PodSpec, resource: str, missing: Quantity = 0) -> Fraction:
+    """Return the request of a pod for a resource. Containers without one request `missing`.
+
+    A limit stands for a missing request. Requests of the pod itself replace those of its containers.
+    """
+    own = spec.resources.requests.get(resource)
+    if own is None and resource in spec.resources.limits:
+        if any(_request_of(container, resource) is not None for container in spec.all_containers):
+            missing = 0
+        else:
+            own = spec.resources.limits[resource]
+    total = _containers_request(spec, resource, missing) if own is None else parse_quantity(own, resource)
+    return total + parse_quantity(spec.overhead.get(resource, 0), resource)
+
+
+def _containers_request(spec: PodSpec, resource: str, missing: Quantity) -> Fraction:
+    """Return the peak: init containers run one after the other before the containers, beside the earlier sidecars."""
+
+    def wanted(container: Container) -> Fraction:
+        amount = _request_of(container, resource)
+        return parse_quantity(missing if amount is None else amount, resource)
+
+    sidecars = peak = Fraction(0)
+    for container in spec.init_containers:
+        peak = max(peak, sidecars + wanted(container))
+        if container.restart_policy == "Always":
+            sidecars += wanted(container)
+    return max(sum(map(wanted, spec.containers), sidecars), peak)
+
+
+def _request_of(container: Container, resource: str) -> Quantity | None:
+    return container.resources.requests.get(resource, container.resources.limits.get(resource))
+
+
+def resized_spec(pod: Pod) -> PodSpec:
+    """Return the spec with the requests that count: a container that is resized in place holds the larger amounts."""
+    spec, status = pod.spec, pod.status
+    held = {each.name: each for each in (*status.init_container_statuses, *status.container_statuses) if each.resources}
+    if not held:
+        return spec
+    is_refused = any(each.type == "PodResizePending" and each.reason == "Infeasible" for each in status.conditions)
+    containers, init_containers = (
+        tuple(_resized(each, held[each.name], is_refused=is_refused) if each.name in held else each for each in some)
+        for some in (spec.containers, spec.init_containers)
+    )
+    return replace(spec, containers=containers, init_containers=init_containers)
+
+
+def _resized(container: Container, held: ContainerResources, *, is_refused: bool) -> Container:
+    requests = {} if is_refused else dict(container.resources.requests)
+    for amounts in ((held.resources or Requirements()).requests, held.allocated_resources or {}):
+        for name, amount in amounts.items():
+            before = requests.setdefault(name, amount)
+            if before != amount and parse_quantity(amount, name) > parse_quantity(before, name):
+                requests[name] = amount
+    if requests == container.resources.requests:
+        return container
+    return replace(container, resources=replace(container.resources, requests=requests))
+
+
+def _whole(amount: Fraction) -> int:
+    return min(math.ceil(amount), MAX_AMOUNT)
+
+
+def _nano_cpus(cores: Fraction) -> int:
+    """Return nano-CPUs. Kubernetes rounds up to thousandths of a core."""
+    return min(math.ceil(cores * 1000), MAX_AMOUNT // _NANO_PER_MILLI) * _NANO_PER_MILLI
