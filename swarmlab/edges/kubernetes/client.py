@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, Mapping
 from importlib.util import find_spec
+from pathlib import Path
 from types import MappingProxyType
 
 from swarmlab.edges.kubernetes.errors import KubernetesError
@@ -52,12 +53,15 @@ class KubernetesClient:
         return follow(self._transport, path, query)
 
 
-async def connect_kubernetes(context: str = "") -> KubernetesClient:
-    """Return a client for a context, by default the current one. Nothing is sent yet. Raise `KubernetesError`."""
+async def connect_kubernetes(context: str = "", *, kubeconfig: Path | None = None) -> KubernetesClient:
+    """Return a client for a context, by default the current one. Nothing is sent yet. Raise `KubernetesError`.
+
+    With `kubeconfig`, only this file is read.
+    """
     _require_extra()
     from swarmlab.edges.kubernetes.kubeconfig import find_access
 
-    access = await asyncio.to_thread(find_access, context)
+    access = await asyncio.to_thread(find_access, context, kubeconfig)
     return KubernetesClient(ApiTransport(access.endpoint, access.credentials), access.context, access.namespace)
 
 

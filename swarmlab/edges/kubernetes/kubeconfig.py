@@ -97,9 +97,9 @@ def find_contexts() -> tuple[str, ...]:
     return tuple(sorted({entry.name for path in _find_files()[1] for entry in _read_file(path).contexts or ()}))
 
 
-def find_access(context: str) -> KubernetesAccess:
-    """Read the files of KUBECONFIG, else ~/.kube/config, else the service account. Raise `KubernetesError`."""
-    named, files = _find_files()
+def find_access(context: str, kubeconfig: Path | None = None) -> KubernetesAccess:
+    """Read `kubeconfig`, else KUBECONFIG, else ~/.kube/config, else the service account. Raise `KubernetesError`."""
+    named, files = _find_files() if kubeconfig is None else ([], [kubeconfig])
     if files:
         return _read_context(files, context)
     if named:

@@ -22,6 +22,12 @@ PROGRAMS = (ETCD, API_SERVER, SCHEDULER, CONTROLLERS)
 SERVER_NAME = "kubernetes.test"
 
 
+def start_guard(pid: int) -> "subprocess.Popen[bytes]":
+    """Start a process that kills `pid` when this one ends, also by SIGKILL: its pipe then closes."""
+    guard = ["sh", "-c", f"read _; kill -9 {pid}"]
+    return subprocess.Popen(guard, stdin=subprocess.PIPE, start_new_session=True)  # noqa: S603 - fixed words
+
+
 class ControlPlanePrograms:
     """Runs the programs of the folder `programs`, with data, logs and pid files in `directory`. Linux only.
 
@@ -113,10 +119,8 @@ class ControlPlanePrograms:
             )
         (self.directory / f"{program}.pid").write_text(str(child.pid))
         self._children[program] = [child]
-        if not self._detached:  # The pipe closes when this process ends, also by SIGKILL.
-            guard = ["sh", "-c", f"read _; kill -9 {child.pid}"]
-            started = subprocess.Popen(guard, stdin=subprocess.PIPE, start_new_session=True)  # noqa: S603 - fixed words
-            self._children[program].insert(0, started)
+        if not self._detached:
+            self._children[program].insert(0, start_guard(child.pid))
         while self.pid(program) is None and child.poll() is None:  # its command line appears shortly after the start
             time.sleep(0.001)
 
