@@ -39,6 +39,7 @@ ROWS = {
     "serving": 7,
     "daemon": 8,
     "attached_swarm": 8,
+    "attached_kubernetes": 8,
     "local_cluster": 9,
     "experiment": 10,
     "bench": 10,
@@ -62,9 +63,12 @@ CORES = {
     "ca",
     "metrics",
     "attached_swarm",
+    "attached_kubernetes",
 }
 #: Their modules that do I/O, and the reason.
 NOT_CORES = {
+    "swarmlab/attached_kubernetes/attached_kubernetes.py",  # the process beside the cluster
+    "swarmlab/attached_kubernetes/rights.py",  # sends several requests at once
     "swarmlab/attached_swarm/attached_swarm.py",  # the process beside the swarm
     "swarmlab/attached_swarm/swarm_logs.py",  # reads several streams at once
     "swarmlab/attached_swarm/swarmkit_socket.py",  # finds a socket of the Engine

@@ -23,6 +23,7 @@ from swarmlab.docker_json import (
     to_json,
 )
 from swarmlab.manager.moves import PROMISE_EXTENSION, promise_id, to_promise_resource
+from swarmlab.serving.followed_changes import follow_in_steps, to_change
 from swarmlab.store import Store
 
 #: {kind: path of the list}
@@ -81,19 +82,6 @@ class _ObjectHead(msgspec.Struct):
 
 _RAW_LIST = msgspec.json.Decoder(list[msgspec.Raw])
 _HEAD_LIST = msgspec.json.Decoder(list[_ObjectHead])
-
-
-def _at_state(change: api.Change, state: api.TaskState) -> api.Change:
-    """Return the change with a task as it was in an earlier state that the store has not seen: pending, or assigned."""
-    task, old = change.object, change.old
-    if not isinstance(task, api.Task) or change.kind is api.ChangeKind.REMOVED or task.status.state <= state:
-        return change
-    if not task.node_id or (isinstance(old, api.Task) and old.status.state >= state):
-        return change
-    # Tasks of global services are created for a node.
-    node = task.node_id if state == api.TaskState.ASSIGNED or not task.slot else api.NodeId("")
-    status = api.TaskStatus(timestamp=task.meta.created_at, state=state)
-    return api.Change(change.kind, replace(task, node_id=node, status=status), old)
 
 
 class _JsonTable:
@@ -241,23 +229,14 @@ class SwarmMirror:
             changes += (self._change(read(table.read(key))) for key in changed.get(kind, ()))
         changes = [change for change in changes if change.object != change.old]
         changes.sort(key=lambda change: (_ORDER[type(change.object)], change.object.id))
-        # New tasks wait first, then they are assigned: so strategies decide about them, for explanations and shadows.
-        for state in () if self._is_new else (api.TaskState.PENDING, api.TaskState.ASSIGNED):
-            earlier = [_at_state(change, state) for change in changes]
-            if earlier != changes:
-                self._store.follow(earlier)
-                changes = [
-                    self._change(change.object) for change, then in zip(changes, earlier, strict=True) if change != then
-                ]
-        self._is_new = False
-        if changes:
+        if self._is_new:
             self._store.follow(changes)
+        else:
+            follow_in_steps(self._store, changes)
+        self._is_new = False
 
     def _change(self, new: api.StoreObject) -> api.Change:
-        old: Any = self._store.view.get(type(new), new.id)
-        if old is None:
-            return api.Change(api.ChangeKind.CREATED, new)
-        return api.Change(api.ChangeKind.UPDATED, replace(new, meta=replace(new.meta, version=old.meta.version)), old)
+        return to_change(self._store.view, new)
 
     def _index_tasks(self, changed: Mapping[str, _ObjectHead], gone: Iterable[str]) -> set[str]:
         """Update the index of tasks. Return the services with changed tasks."""

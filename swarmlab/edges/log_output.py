@@ -39,6 +39,7 @@ _WARNINGS = frozenset(
         *("plugin-failed", "plugin-left-out", "undecided", "faulty", "node-down", "node-flapping", "orphaned"),
         *("rebalance-halted", "rebalance-refused", "move-failed", "allocation-failed", "proposal-failed"),
         *("certificate-failed", "certificate-expiring", "renewal-failed", "root-rotation-failed", "root-refused"),
+        *("kubernetes-unreachable", "lease-failed", "right-missing", "write-failed", "gates-late", "pod-refused"),
         *("leader-lost", "wedged", "disk-failed", "state-lost", "hand-over-timed-out", "stop-timed-out"),
         *(
             "session-lost",

@@ -326,11 +326,32 @@ _DEFINITIONS = {
         ),
         "swarm_node_manager": _series("1 if this node is a manager, 0 if it is a worker", unit="", shown_by="node"),
         "swarmlab_attach_connected": _series(
-            "1 while the Docker Swarm answers; at 0, the series of its state are left out", unit="", shown_by="attach"
+            "1 while the attached cluster answers; at 0, the series of its state are left out",
+            unit="",
+            shown_by="attach",
         ),
         "process_cpu_seconds_total": _series("CPU time of this process", shown_by="node"),
         "process_resident_memory_bytes": _series("Resident memory of this process", shown_by="node"),
         "process_start_time_seconds": _series("Start time of this process, in seconds since 1970", shown_by="node"),
+    },
+    "Kubernetes": {
+        "swarmlab_kubernetes_acting": _series(
+            "1 while this process holds the Lease and places pods", unit="", shown_by="attach"
+        ),
+        "swarmlab_kubernetes_hints_total": _series(
+            "Hints, by whether kube-scheduler put the pod on the hinted node",
+            Label("result", ("followed", "not-followed")),
+            shown_by="attach",
+        ),
+        "swarmlab_kubernetes_bindings_total": _series("Pods that swarmlab has bound to a node", shown_by="attach"),
+        "swarmlab_kubernetes_unhinted_pods_total": _series(
+            "Pods whose gate was opened without a hint: no node had room, the deadline had come, or the hint failed",
+            Label("reason", ("no-room", "deadline", "error")),
+            shown_by="attach",
+        ),
+        "swarmlab_kubernetes_waiting_pods": _series(
+            "Pods that wait at the gate or for a binding", Label("for", ("hint", "binding")), shown_by="attach"
+        ),
     },
     "Shadow": {
         "swarmlab_shadow_decisions_total": _series(

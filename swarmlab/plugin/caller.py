@@ -90,7 +90,8 @@ class PluginCaller:
 
     def timeout_of(self, strategy: Strategy) -> api.Duration:
         """Return the timeout of a strategy's decisions."""
-        return api.seconds(strategy.deadline_seconds) if strategy.deadline_seconds else self.limits.decision
+        timeout = api.seconds(strategy.deadline_seconds) if strategy.deadline_seconds else self.limits.decision
+        return min(timeout, self.limits.longest_decision or timeout)
 
     def now_if_timed(self) -> api.Instant | None:
         """Return the current time if durations are recorded, else None."""

@@ -63,6 +63,8 @@ class FaultPolicy(api.Value, frozen=True, kw_only=True):
     hook: api.Duration = api.SECOND
     #: Timeout of `place` and `rebalance`, unless the strategy sets `deadline_seconds`.
     decision: api.Duration = api.Duration(5 * api.SECOND)
+    #: Longest timeout that a strategy may set; 0: any.
+    longest_decision: api.Duration = api.Duration(0)
     #: Number of faults within `window` that opens the breaker. A single timeout opens it at once.
     faults: int = 3
     window: api.Duration = api.MINUTE

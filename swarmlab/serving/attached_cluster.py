@@ -104,13 +104,16 @@ class AttachedCluster(StackedContext):
     def _own_metrics(self) -> MetricsSnapshot:
         """Return the series that only this kind of cluster has."""
 
+    def _load_host(self, process: PluginProcess) -> Host:
+        return self.config.host(process)
+
     async def _open(self, stack: AsyncExitStack) -> tuple[Host, Ports]:
         """Lock the state directory and load the strategies. Return what the core needs."""
         config = self.config
         if config.state_dir is not None:
             make_directory(config.state_dir)
             stack.enter_context(DirectoryLock(config.state_dir / "lock"))
-        host = config.host(stack.enter_context(closing(PluginProcess(self.clock))))
+        host = self._load_host(stack.enter_context(closing(PluginProcess(self.clock))))
         self._group = await stack.enter_async_context(asyncio.TaskGroup())
         signal = FailureSignal()
         self._run_until_exit(stack, signal.wait(), "failures")

@@ -7,7 +7,8 @@ from msgspec import field
 
 from swarmlab import api
 from swarmlab.plugin import DeadlineRunner, Host, with_default_plugins
-from swarmlab.plugin.host import PREEMPTION_BUDGET
+from swarmlab.plugin.circuit_breaker import FaultPolicy
+from swarmlab.plugin.host import LIMITS, PREEMPTION_BUDGET
 
 
 class MetricsConfig(api.Value, frozen=True, kw_only=True):
@@ -43,7 +44,7 @@ class SchedulingConfig(api.Value, frozen=True, kw_only=True):
     #: How long the rebalancer waits after the last node of a burst has joined.
     settle: api.Duration = api.seconds(1)
 
-    def host(self, watch: DeadlineRunner | None = None) -> Host:
+    def host(self, watch: DeadlineRunner | None = None, limits: FaultPolicy = LIMITS) -> Host:
         """Load the strategies and plugins, shadow strategies apart. `watch` enforces their time limits.
 
         Raises:
@@ -54,6 +55,7 @@ class SchedulingConfig(api.Value, frozen=True, kw_only=True):
             plugins=with_default_plugins(self.plugins),
             parameters=dict(self.parameters),
             watch=watch,
+            limits=limits,
             mover=self.rebalance,
             yardstick="optimal" if self.regret_sample else "",
             sample=self.regret_sample,

@@ -65,7 +65,7 @@ class ShadowScheduler:
         self._columns = SchedulerColumns()
         self._columns.reset(view)
         self._columns.restore_failure_history(memory)
-        self._pending_tasks = PendingTasks()
+        self._pending_tasks = PendingTasks(with_observed=True)
         for task in view.tasks():
             self._update_pending(task)
         self._select_strategies(view.cluster())

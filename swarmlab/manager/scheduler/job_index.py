@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.kubernetes.store_labels import is_kubernetes
 from swarmlab.manager.job_labels import (
     GANG_LABEL,
     HELD_NODE,
@@ -25,7 +26,7 @@ from swarmlab.manager.job_labels import (
 )
 from swarmlab.manager.orchestrator.slots import created_at, has_stopped, is_live
 from swarmlab.manager.scheduler.demand import group_key, job_of, occupies_node, reservation_of
-from swarmlab.manager.scheduler.pending_tasks import TaskBatch, to_batches
+from swarmlab.manager.scheduler.pending_tasks import OBSERVED, TaskBatch, to_batches
 from swarmlab.plugin import declared_run_time, parse_switch
 from swarmlab.plugin.jobs import JobState
 from swarmlab.store import Snapshot
@@ -177,6 +178,8 @@ class JobIndex:
         service = view.service(task.service_id)
         if is_removed or (service is not None and service.spec.replicated_job is None):
             return
+        if OBSERVED in task.annotations.labels and not task.node_id:
+            return  # Another scheduler starts it.
         job = task.service_annotations.name + ("" if service is not None and _is_gang(service) else f".{task.slot}")
         self.preemptions.update((at, job) for at in preemption_times(task))
         if service is None or not is_live(task) or task.job_iteration != _status(service).job_iteration:
@@ -240,7 +243,8 @@ def _is_gang(service: api.Service) -> bool:
 
 def _has_arrived(tasks: Iterable[api.Task], service: api.Service, view: Snapshot) -> bool:
     """Return whether all tasks of a job exist, have their addresses, and wait for no restart delay."""
-    if _is_gang(service):
+    # On Kubernetes, the pods of a gang become pending together.
+    if _is_gang(service) and not is_kubernetes(view.cluster()):
         assert service.spec.replicated_job is not None, "a gang is a replicated job"
         last = view.tasks_in(service.id, service.spec.replicated_job.total_completions - 1)
         if not any(task.job_iteration == _status(service).job_iteration for task in last):

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.component import Record
+from swarmlab.kubernetes.store_labels import is_kubernetes
 from swarmlab.manager.job_labels import (
     HELD_NODE,
     PREEMPTED,
@@ -116,6 +117,11 @@ class JobQueue:
         """Start the jobs whose held room is free, and release the room that is lost. Return the plans that wait on."""
         index, now = self.index, scheduling_round.view.now
         for job in index.partial:
+            if is_kubernetes(scheduling_round.view.snapshot.cluster()):
+                # No pod is stopped there. The rest of the gang leaves the queue, and starts as soon as it has room.
+                rest = (task for task in index.tasks[job].values() if task.status.state is api.TaskState.PENDING)
+                scheduling_round.actions += [(api.Update(replace(task, job_iteration=None)),) for task in rest]
+                continue
             changes = _TaskChanges(index, now)
             changes.stop(job, "stopped, since another task of its gang has ended")
             scheduling_round.add_together(changes.steps())

@@ -16,6 +16,9 @@ from swarmlab.manager.moves import MOVE_TO
 from swarmlab.manager.orchestrator.slots import age_key
 from swarmlab.manager.scheduler.demand import NO_VERSION, Key, group_id, group_key
 
+#: Label of a task whose node another scheduler chooses, in a cluster where swarmlab places only some tasks.
+OBSERVED = "swarmlab.observed"
+
 # Read for every pending task: a name of the module is faster than one of the class.
 _PENDING, _REMOVE = api.TaskState.PENDING, api.TaskState.REMOVE
 #: Desired states of tasks that are not to run.
@@ -39,9 +42,13 @@ class TaskBatch(api.Value, frozen=True):
 
 
 class PendingTasks:
-    """All pending tasks, updated with each change. So a round costs what is pending, not what runs."""
+    """All pending tasks, updated with each change. So a round costs what is pending, not what runs.
 
-    def __init__(self, tasks: Iterable[api.Task] = ()) -> None:
+    `with_observed`: rounds also decide about the tasks that another scheduler places, as those of a shadow do.
+    """
+
+    def __init__(self, tasks: Iterable[api.Task] = (), *, with_observed: bool = False) -> None:
+        self._with_observed = with_observed
         #: {id: present version of the task}
         self.tasks = {task.id: task for task in tasks if task.status.state == _PENDING and task.desired_state < _REMOVE}
         #: {id: why the last round left the task pending}, also of tasks that have a node since.
@@ -66,9 +73,13 @@ class PendingTasks:
         """Store why a round left these tasks pending."""
         self._codes.update(codes)
 
+    def code_of(self, task: api.TaskId) -> api.ReasonCode:
+        """Return why the last round left the task pending."""
+        return self._codes.get(task, "queued")
+
     def count_codes(self) -> Counter[api.ReasonCode]:
         """Return the number of tasks by the reason why they are pending."""
-        return Counter(self._codes.get(task, "queued") for task in self.tasks)
+        return Counter(map(self.code_of, self.tasks))
 
     def for_round(self) -> "RoundTasks":
         """Return the tasks as one round decides about them."""
@@ -80,11 +91,14 @@ class PendingTasks:
         ending: list[api.Task] = []
         for task_id in sorted(self.tasks):
             task = self.tasks[task_id]
+            labels = task.annotations.labels
+            if labels and OBSERVED in labels and not self._with_observed:
+                continue
             if task.desired_state in _STOPPED:
                 ending.append(task)
             elif task.node_id:
                 preassigned.append(task)
-            elif task.annotations.labels and MOVE_TO in task.annotations.labels:
+            elif labels and MOVE_TO in labels:
                 moving.append(task)
             else:
                 unassigned.append(task)

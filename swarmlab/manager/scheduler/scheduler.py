@@ -15,7 +15,7 @@ from swarmlab.manager.scheduler.explain import explain_observed_task, explain_se
 from swarmlab.manager.scheduler.job_queue import JobQueue, TurnRecord
 from swarmlab.manager.scheduler.node_columns import FailureHistory, NodeColumns, RepeatedFailure
 from swarmlab.manager.scheduler.node_table import BaseColumns
-from swarmlab.manager.scheduler.pending_tasks import PendingTasks
+from swarmlab.manager.scheduler.pending_tasks import OBSERVED, PendingTasks
 from swarmlab.manager.scheduler.round import SchedulingRound
 from swarmlab.manager.scheduler.turn_draft import reserved_nodes
 from swarmlab.manager.scheduler.view import SchedulerView, SharedViewState
@@ -95,6 +95,8 @@ class Scheduler:
     ) -> None:
         #: Timers of the queue after this instant do not fire.
         self.last_turn: api.Instant | None = None
+        #: The store follows another cluster in several commits. No task is placed on the states in between.
+        self.is_following = False
         self._places = places
         self._host = host
         self._proposals: ProposalQueue[api.TaskId] = ProposalQueue(TICK)
@@ -145,11 +147,13 @@ class Scheduler:
 
     def explain(self, task_id: api.TaskId, view: Snapshot, now: api.Instant) -> api.Explanation:
         """Return why the task is on its node, or why it has none. Raises NotFound."""
-        explain = explain_task if self._places else explain_observed_task
-        cluster_view = self._explained_view(view, now)
-        found = explain(task_id, cluster_view, self.decision_record(task_id))
-        task = view.task(task_id)
-        if self._places and found.verdict == "placed" and task is not None:
+        task, cluster_view = view.task(task_id), self._explained_view(view, now)
+        is_observed = task is not None and OBSERVED in task.annotations.labels
+        places = self._places and not is_observed
+        explain = explain_task if places else explain_observed_task
+        # A record of an observed task is from a time when it was not.
+        found = explain(task_id, cluster_view, None if is_observed else self.decision_record(task_id))
+        if places and found.verdict == "placed" and task is not None:
             group = to_group(f"explain:{task_id}", task, view.service(task.service_id), 1)
             found = replace(found, summary=found.summary + self._describe(group, cluster_view, found.strategy))
         strategy = self._host.strategy
@@ -192,6 +196,10 @@ class Scheduler:
     def count_pending(self) -> Counter[api.ReasonCode]:
         """Return the number of tasks without a node by the reason of the last decision."""
         return self._pending_tasks.count_codes()
+
+    def pending_code(self, task_id: api.TaskId) -> api.ReasonCode:
+        """Return the kind of reason for which the last decision left the task without a node."""
+        return self._pending_tasks.code_of(task_id)
 
     @property
     def failure_history(self) -> FailureHistory:
@@ -320,6 +328,11 @@ class Scheduler:
 
     def _round(self, now: api.Instant) -> Sequence[Effect]:
         if self._view is None or self._proposals.is_busy or not self._dirty:
+            return ()
+        if self.is_following:
+            pending = self._pending_tasks.tasks.values()
+            if self._on_round is not None and any(OBSERVED in task.annotations.labels for task in pending):
+                self._on_round(now, (), None)  # Shadows decide about these tasks before they get their nodes.
             return ()
         self._dirty = False
         if not len(self._pending_tasks):

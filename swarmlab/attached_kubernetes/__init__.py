@@ -1,0 +1,7 @@
+"""Attached Kubernetes: the decisions of swarmlab for a Kubernetes cluster.
+
+Duty: explains the cluster, places the pods that ask for it, and moves them.
+Takes: the nodes and pods of the API server, as lists and watches.
+Gives: what a manager of swarmlab serves on its control socket; hints, bindings and evictions.
+Never: touches a pod without the scheduling gate or its scheduler name, or writes a Deployment.
+"""

@@ -1,0 +1,18 @@
+"""Labels in the store of an attached Kubernetes cluster. Recordings have them, too."""
+
+from swarmlab import api
+
+#: Label of the cluster object.
+KUBERNETES = "swarmlab.io/kubernetes"
+#: Label of a service: NAMESPACE/KIND/NAME of the controller of its pods, as kubectl names it.
+WORKLOAD = "swarmlab.io/workload"
+#: Label of a task whose node a strategy chooses, and its values: how the choice reaches Kubernetes.
+PLACED_BY = "swarmlab.io/placed-by"
+BY_HINT, BY_BINDING = "hint", "binding"
+#: Label of a task: the node of a hint that kube-scheduler did not follow.
+HINT = "swarmlab.io/hint"
+
+
+def is_kubernetes(cluster: api.Cluster | None) -> bool:
+    """Return whether this is the cluster object of an attached Kubernetes cluster."""
+    return cluster is not None and KUBERNETES in cluster.spec.annotations.labels
