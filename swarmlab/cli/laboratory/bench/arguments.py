@@ -144,6 +144,40 @@ def requests_arguments(parser: Parser) -> None:
     add_results(parser, "json")
 
 
+def kubernetes_arguments(parser: Parser) -> None:
+    """Each measurement has a new control plane on the loopback, without kubelets. No kubeconfig of yours is read.
+    placing: all pods wait when a scheduler starts. kube-scheduler: its default profile, with 5,000 requests a second.
+    binding: swarmlab binds the pods. hints: swarmlab suggests nodes, and kube-scheduler binds. Times include the start.
+    attached: swarmlab follows a cluster in which all pods run. Each node writes its status every five minutes.
+    openb: pods of the trace in $SWARMLAB_DATA/openb arrive in a random order, until they request all GPUs; a share
+    counts as a whole GPU. packing: kube-scheduler scores all nodes, fills GPUs first, and balances them with CPUs.
+    """
+    parser.value(
+        "--case", ("placing", "attached", "openb"), "what to measure: placing, attached, openb (default placing)"
+    )
+    parser.value(
+        "--programs",
+        "DIR",
+        "folder with etcd, kube-apiserver and kube-scheduler (default $SWARMLAB_KUBERNETES_BIN, else found in PATH)",
+    )
+    parser.value("--nodes", "N", "number of nodes (default 1000; attached: 5000; openb: all)", positive)
+    parser.value("--pods", "N", "number of pods (default 5000; attached: 50000)", positive)
+    parser.value(
+        "--workloads", "N", "number of Deployments that the pods belong to (default 50; attached: 500)", positive
+    )
+    parser.value("--rules", "RULE,...", "rules of the pods, in turn: plain, spread, anti-affinity (default: all)")
+    parser.value(
+        "--schedulers",
+        "NAME,...",
+        "who places, in turn: kube-scheduler, binding, and hints or, for openb, packing (default: all)",
+    )
+    parser.value("--strategy", "NAME|FILE:CLASS", "strategy of swarmlab (default kube; openb: offers)")
+    parser.value("--rounds", "N", "measurements of each kind; for openb, each has another order (default 1)", positive)
+    parser.value("--seed", "N", "seed of the first order of openb (default 0)", count)
+    parser.value("--idle-seconds", "SECONDS", "measure the idle process for this time (default 60)", positive_seconds)
+    add_results(parser, "json")
+
+
 def roadef_arguments(parser: Parser) -> None:
     """The instances are those of ROADEF/EURO 2012: choose one with --instance and --initial, or --all of a folder.
     The best assignment found is checked and written to --output, in the format of --initial, also after Ctrl-C.

@@ -88,7 +88,7 @@ async def decisions(options: argparse.Namespace) -> None:
     from swarmlab.bench.ports.request_bench import require_uvloop
 
     require_uvloop()
-    result = await decisions_bench(_call(DecisionsBench, options), _progress(options))
+    result = await decisions_bench(_call(DecisionsBench, options), progress_printer(options))
     show_result({"bench": "decisions", **result}, options.output)
 
 
@@ -96,7 +96,7 @@ async def start(options: argparse.Namespace) -> None:
     """Measure the start of a service, and of as many tasks with the runtime alone."""
     from swarmlab.cli.laboratory.bench.start import StartBench, measure
 
-    show_result(await measure(_call(StartBench, options), _progress(options)), options.output)
+    show_result(await measure(_call(StartBench, options), progress_printer(options)), options.output)
 
 
 async def raft(options: argparse.Namespace) -> None:
@@ -111,7 +111,7 @@ async def raft(options: argparse.Namespace) -> None:
     bench = _call(RaftBench, options, tick_ms=options.tick, kills=kills)
     if bench.kills and bench.managers < 3:
         raise UsageError(f"--kill-leader: {bench.managers} managers, wanted: at least 3, so that a majority remains")
-    show_result(await raft_bench(bench, _progress(options)), options.output)
+    show_result(await raft_bench(bench, progress_printer(options)), options.output)
 
 
 async def live(options: argparse.Namespace) -> None:
@@ -122,7 +122,7 @@ async def live(options: argparse.Namespace) -> None:
     if bench.services > bench.tasks:
         raise UsageError(f"--services: {bench.services}, wanted: at most {bench.tasks}, the number of --tasks")
     bench = replace(bench, processes=min(bench.processes, bench.workers))
-    show_result(await live_bench(bench, _progress(options)), options.output)
+    show_result(await live_bench(bench, progress_printer(options)), options.output)
 
 
 async def requests(options: argparse.Namespace) -> None:
@@ -146,15 +146,15 @@ async def requests(options: argparse.Namespace) -> None:
     request_bench.require_uvloop()
     if options.hosts:
         bench = _call(hosts_bench.HostsBench, options, events=events)
-        result = await hosts_bench.hosts_bench(bench, _progress(options))
+        result = await hosts_bench.hosts_bench(bench, progress_printer(options))
     else:
         result = await request_bench.request_bench(
-            _call(request_bench.RequestBench, options, events=events), _progress(options)
+            _call(request_bench.RequestBench, options, events=events), progress_printer(options)
         )
     show_result({"bench": "requests", **result}, options.output)
 
 
-def _progress(options: argparse.Namespace) -> Callable[[str], None]:
+def progress_printer(options: argparse.Namespace) -> Callable[[str], None]:
     """Return a function that prints a step on standard error, and nothing with -q."""
     return lambda text: None if options.quiet else print(text, file=sys.stderr, flush=True)
 
