@@ -200,6 +200,14 @@ class ContainerPort(KubernetesValue, frozen=True, kw_only=True):
     protocol: str = "TCP"
 
 
+class VolumeMount(KubernetesValue, frozen=True, kw_only=True):
+    """A volume of the pod in a container."""
+
+    name: str = ""
+    mount_path: str = ""
+    read_only: bool = False
+
+
 class Container(KubernetesValue, frozen=True, kw_only=True):
     """Container or init container. A sidecar is an init container that restarts always."""
 
@@ -208,6 +216,7 @@ class Container(KubernetesValue, frozen=True, kw_only=True):
     resources: Requirements = Requirements()
     restart_policy: str = ""
     ports: tuple[ContainerPort, ...] = ()
+    volume_mounts: tuple[VolumeMount, ...] = ()
 
 
 class PodSpec(KubernetesValue, frozen=True, kw_only=True):

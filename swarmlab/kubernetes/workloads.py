@@ -10,7 +10,8 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.objects import KubernetesNode, NodeAffinity, Pod
+from swarmlab.kubernetes.objects import Container, KubernetesNode, NodeAffinity, Pod
+from swarmlab.kubernetes.pod_mounts import to_mounts
 from swarmlab.kubernetes.pod_terms import (
     NO_KNOWLEDGE,
     ClusterKnowledge,
@@ -96,6 +97,7 @@ def workload_key(pod: Pod, known: ClusterKnowledge = NO_KNOWLEDGE) -> bytes:
     owner, metadata = pod.owner, pod.metadata
     # Each pod has volumes and claims of its own.
     spec = replace(resized_spec(pod), volumes=(), resource_claims=(), node_name="", scheduling_gates=())
+    spec = replace(spec, containers=_unmounted(spec.containers), init_containers=_unmounted(spec.init_containers))
     if owner.kind == "DaemonSet":
         preferred = spec.affinity.node_affinity.preferred_during_scheduling_ignored_during_execution
         nodes = NodeAffinity(preferred_during_scheduling_ignored_during_execution=preferred)
@@ -107,8 +109,12 @@ def workload_key(pod: Pod, known: ClusterKnowledge = NO_KNOWLEDGE) -> bytes:
     namespace = metadata.namespace, None if known.namespaces is None else known.namespaces.get(metadata.namespace, {})
     labels = shared_labels(pod, known)
     return _KEY_ENCODER.encode(
-        (namespace, owner.kind, owner.name, spec, labels, annotations, find_unmodelled(pod, known))
+        (namespace, owner.kind, owner.name, spec, labels, annotations, find_unmodelled(pod, known), to_mounts(pod))
     )
+
+
+def _unmounted(containers: tuple[Container, ...]) -> tuple[Container, ...]:
+    return tuple(replace(each, volume_mounts=()) if each.volume_mounts else each for each in containers)
 
 
 def _is_read(annotation: str) -> bool:
@@ -157,7 +163,8 @@ def to_service_spec(
     return api.ServiceSpec(
         annotations=api.Annotations(name=workload_name(pod), labels=labels),
         task=api.TaskSpec(
-            container=api.ContainerSpec(image=image), resources=api.ResourceRequirements(reservations=resources)
+            container=api.ContainerSpec(image=image, mounts=to_mounts(pod)),
+            resources=api.ResourceRequirements(reservations=resources),
         ),
         replicated=api.ReplicatedService(0),
     )

@@ -6,6 +6,7 @@ from posixpath import normpath
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.kubernetes.pod_mounts import VOLUME_KIND
 from swarmlab.plugin.move_rules import is_below
 
 #: Every node has these, and no task keeps data there.
@@ -69,7 +70,8 @@ def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
             is_local = bool(_OWN_SERVER.search(f"{driver.options.get('o', '')},{driver.options.get('device', '')}"))
         without_data = (*_WITHOUT_DATA, *_ENGINE_SOCKETS, *(_SYSTEM_FILES if mount.readonly else ()))
         if kind != "bind" or not is_below(source, without_data):
-            yield MountedData(kind, source, mount.target, is_local, not mount.readonly)
+            named = mount.volume_options.labels.get(VOLUME_KIND) if mount.volume_options is not None else None
+            yield MountedData(named or kind, source, mount.target, is_local, not mount.readonly)
 
 
 def is_bound_volume(driver: api.Driver) -> bool:

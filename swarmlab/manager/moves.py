@@ -1,7 +1,7 @@
 """The port between the rebalancer, which decides moves, and a mover, which makes them.
 
 A mover is a component: the orchestrator of replicated services in a cluster of swarmlab, `SwarmMover` in a Docker
-Swarm. The rebalancer knows only its name, and the following.
+Swarm, `PodMover` on Kubernetes. The rebalancer knows only its name, and the following.
 
 | when | the mover | by |
 |---|---|---|
@@ -9,6 +9,7 @@ Swarm. The rebalancer knows only its name, and the following.
 | on `MovesRequested` | begins each move at once, or accepts it for later | `MovesQueued` |
 | the new task has a node | reports which task it replaces, and where | `MoveBegun` |
 | the new task runs, or never will | reports what has happened | `MoveEnded` |
+| others have made the plan obsolete | requests another | `PlanOutdated` |
 | on `ReturnRequested` | starts a replica that a failed move has cost on its former node | |
 
 Promises are in the store because plans are also made in other processes: for the page, in shadow, and in a replay.
@@ -64,8 +65,14 @@ class MovePromise(api.Value, frozen=True, kw_only=True):
     default_order: str = ""
     #: The target creates the new task before the old one stops, in both orders.
     prepares_first: bool = True
-    #: It chooses which of a node's equal tasks leaves. So it moves one task of the service at a time.
+    #: The cluster's own controllers pick the old or the new task. So it moves one task of the service at a time.
     picks_task: bool = False
+    #: Rules about the number of tasks in a domain count the old task while the new one is placed.
+    counts_old_task: bool = False
+    #: A volume that only the image declares has lasting data.
+    keeps_image_volumes: bool = True
+    #: Why it cannot move single tasks: {task: reason}.
+    staying_tasks: Mapping[str, str] = {}
     #: What the owner has to know before a move.
     notes: tuple[str, ...] = ()
 
@@ -137,6 +144,10 @@ class MoveEnded(Event, frozen=True):
     requested: api.TaskId
     why: api.Reason | str = ""
     scope: FailureScope = ""
+
+
+class PlanOutdated(Event, frozen=True):
+    """A move has failed because the cluster has changed, as by a rollout. Another plan may succeed."""
 
 
 def move_record(name: str, move: Move, new: api.Task | None, old: api.Task | None, **more: str | float) -> Record:

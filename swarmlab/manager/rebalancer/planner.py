@@ -294,8 +294,9 @@ class _Vetting:
     def _arrange(self, waiting: Sequence[Move], done: SchedulerView, number: int, budget: MoveBudget) -> _Arrangement:
         """Arrange moves in rounds. All new tasks of a round fit while the old ones still run.
 
-        The next round uses the room that they leave. Limits on the number of tasks do not count a task that moves. If
-        all moves wait for each other, one of them is made over a third node, or stops first.
+        The next round uses the room that they leave. Limits on the number of tasks do not count a task that moves,
+        unless the mover says so. If all moves wait for each other, one of them is made over a third node, or stops
+        first.
 
         Args:
             waiting: The moves.
@@ -308,7 +309,8 @@ class _Vetting:
             begun, left = [], []
             branch = done
             for move in waiting:
-                replaced = branch.with_replaced(move.task)
+                counts = self._checks.rules.promise_of(move.service).counts_old_task
+                replaced = branch if counts else branch.with_replaced(move.task)
                 why = _lack(replaced, move)
                 if why:
                     left.append(replace(move, outcome="refused", why=why))

@@ -16,6 +16,7 @@ from swarmlab.manager.moves import (
     MoveBegun,
     MoveEnded,
     MovesQueued,
+    PlanOutdated,
     load_promise,
     promise_id,
 )
@@ -230,6 +231,8 @@ class Rebalancer:
             case MoveEnded():
                 context = self.vetting_context(Trigger("drift"), now)
                 return self._run_executor(self.plan_executor.on_ended(event, context), now)
+            case PlanOutdated():
+                return self._plan_again(now)
         return ()
 
     def _begin_term(self, view: Snapshot, now: api.Instant) -> Iterator[Effect]:

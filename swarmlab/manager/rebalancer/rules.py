@@ -23,7 +23,15 @@ import numpy as np
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
 from swarmlab.manager.mounts import find_shared_writes, mounts_engine_socket
-from swarmlab.manager.moves import MAX_UNAVAILABLE, ORDER, START_FIRST, STOP_FIRST, load_promise, update_order
+from swarmlab.manager.moves import (
+    MAX_UNAVAILABLE,
+    ORDER,
+    START_FIRST,
+    STOP_FIRST,
+    MovePromise,
+    load_promise,
+    update_order,
+)
 from swarmlab.manager.node_losses import LossTimes
 from swarmlab.manager.rebalancer.state import MoveRecord, RebalancerState
 from swarmlab.plugin import Group, Move, MoveRules, NodeTable, Refusals, ServiceView, TaskView, Trigger
@@ -99,14 +107,21 @@ class SlotRules(MoveRules):
         for failure in state.failures:
             self._failures.setdefault(failure.service, {})[failure.target] = failure.why
         self._arrived = () if self._is_requested else context.arrived
+        self._promises: dict[api.ServiceId, MovePromise] = {}
 
     # --- services
+
+    def promise_of(self, service: api.ServiceId) -> MovePromise:
+        """Return the mover's promise for the service. Cached, since it is read for each task."""
+        if service not in self._promises:
+            self._promises[service] = load_promise(self._snapshot, service)
+        return self._promises[service]
 
     def check_service(self, service: ServiceView, trigger: Trigger) -> api.Reason | None:
         why, found = super().check_service(service, trigger), self._snapshot.service(service.id)
         if why not in (None, ONLY_REPLICA) or found is None:
             return why
-        is_requested, promise = trigger.kind in self.ON_DEMAND, load_promise(self._snapshot, service.id)
+        is_requested, promise = trigger.kind in self.ON_DEMAND, self.promise_of(service.id)
         if mistake := _find_label_mistake(found):
             return api.Reason("policy", "{}", (mistake,))
         if not self.allows(service, JOBS) and (sign := _find_job_sign(found)):
@@ -139,7 +154,7 @@ class SlotRules(MoveRules):
         is_single = spec.replicated is not None and spec.replicated.replicas < 2
         if find_shared_writes(spec.task) or (is_single and ONE_REPLICA not in split_list(labels.get(self.ALLOW, ""))):
             return STOP_FIRST
-        return load_promise(self._snapshot, service.id).default_order or update_order(service)
+        return self.promise_of(service.id).default_order or update_order(service)
 
     # --- tasks
 
@@ -164,6 +179,8 @@ class SlotRules(MoveRules):
         node = self._snapshot.node(task.node_id) if task is not None else None
         if task is None or owner is None or node is None:
             return None
+        if why := self.promise_of(service.id).staying_tasks.get(task.id):
+            return api.Reason("policy", "{}", (why,))
         if view.run_time < SERVER_AGE and _may_be_job(owner, task) and not self.allows(service, JOBS):
             text = "it may be a job: it is restarted only after a failure, and has no port or health check; {}"
             return api.Reason("policy", text, (_JOB_WAY_OUT,))
@@ -177,6 +194,7 @@ class SlotRules(MoveRules):
     def waits_for_image(self, task: api.Task, service: ServiceView) -> bool:
         """Return whether the task's image may declare a volume, and nobody has accepted that."""
         is_unknown = runs_containers(self._snapshot.node(task.node_id)) and find_image(task) is None
+        is_unknown = is_unknown and self.promise_of(service.id).keeps_image_volumes
         return is_unknown and not self.allows(service, UNKNOWN_IMAGE) and not self.allows(service, VOLUMES)
 
     # --- targets

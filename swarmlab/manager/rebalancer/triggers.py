@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.kubernetes.rules import NODE_LABEL, NodeTraits, parse_label
 from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, NodeLosses
 from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.manager.rebalancer.settings import RebalancerSettings
@@ -19,8 +20,8 @@ from swarmlab.store import Snapshot
 class NodeArrivals:
     """Nodes that became schedulable (READY and ACTIVE) since the last plan. Lives for one leader term.
 
-    A node that was in the cluster before "returns", any other "joins". Of the time before the term, only the flapping
-    nodes are on record.
+    A node that was in the cluster before "returns", any other "joins". A node of Kubernetes also returns when it loses
+    a taint or its cordon. Of the time before the term, only the flapping nodes are on record.
 
     Args:
         view: The view at the start of the term.
@@ -65,6 +66,8 @@ class NodeArrivals:
         there = change.kind != api.ChangeKind.REMOVED and api.node_takes_tasks(node)
         if there and node.id not in self._schedulable:
             self._on_schedulable(node.id, now)
+        elif there and isinstance(change.old, api.Node) and _has_lost_taint(change.old, node):
+            self._on_schedulable(node.id, now, self._pending.get(node.id, ""))
         elif not there and node.id in self._schedulable:
             self._schedulable.discard(node.id)
             self._pending.pop(node.id, None)
@@ -82,9 +85,9 @@ class NodeArrivals:
         if self.losses.count(node, since) + has_earlier_loss >= REPEATED_LOSSES:
             self._flapping[node] = None
 
-    def _on_schedulable(self, node: api.NodeId, now: api.Instant) -> None:
+    def _on_schedulable(self, node: api.NodeId, now: api.Instant, kind: str = "") -> None:
         self._schedulable.add(node)
-        kind = "return" if node in self._known else "join"
+        kind = kind or ("return" if node in self._known else "join")
         if self.settings.return_wait:
             self._arrived[node] = now, kind
         if node in self._flapping:
@@ -223,7 +226,27 @@ class PendingTriggers:
 _WITHOUT_NODES = frozenset({"labels", "schedule", "drift"})
 
 
+def _traits(node: api.Node) -> NodeTraits | None:
+    """Return the traits of a node of Kubernetes; None for any other, also if a user has given it such a label."""
+    text = node.spec.annotations.labels.get(NODE_LABEL)
+    try:
+        return None if text is None else parse_label(text, NodeTraits, NODE_LABEL)
+    except api.InvalidSpec:
+        return None
+
+
+def _has_lost_taint(old: api.Node, new: api.Node) -> bool:
+    before, after = _traits(old), _traits(new)
+    if before is None or after is None:
+        return False
+    is_uncordoned = before.is_cordoned and not after.is_cordoned
+    return is_uncordoned or any(taint.is_hard and taint not in after.taints for taint in before.taints)
+
+
 def _labels(node: api.Node) -> tuple[object, object]:
+    if (traits := _traits(node)) is not None:
+        # Its labels in the store also change with each image that it pulls, and with each taint that it gets.
+        return traits.labels, {}
     engine = node.description.engine if node.description is not None else None
     return node.spec.annotations.labels, engine.labels if engine is not None else {}
 

@@ -1,0 +1,245 @@
+"""What the mover of pods can promise for a service, and the writer that keeps these promises in the store."""
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.attached_kubernetes.messages import GATE
+from swarmlab.attached_kubernetes.pod_index import OwnerKey, PodFacts, PodIndex
+from swarmlab.attached_kubernetes.released_pods import HASH, RELEASED
+from swarmlab.attached_kubernetes.workload_index import (
+    Deployment,
+    DisruptionBudget,
+    KubernetesService,
+    ReplicaSet,
+    WorkloadIndex,
+    WorkloadObject,
+)
+from swarmlab.manager.moves import (
+    ORDER,
+    PROMISE_EXTENSION,
+    START_FIRST,
+    STOP_FIRST,
+    MovePromise,
+    promise_id,
+    to_promise_resource,
+)
+from swarmlab.plugin import MoveRules
+from swarmlab.store import Snapshot
+
+ROLLOUT = "a rollout of its Deployment is under way"
+BEING_MOVED = "one of its pods is being moved"
+NOT_ALL_READY = "its Deployment does not have the wanted number of ready pods"
+NOT_ACTING = "this instance does not act: another one holds the Lease, or the API server does not answer"
+_NO_GATE = (
+    "its pods are created without the scheduling gate, so a new one could not be sent to a node; to opt in, add "
+    f"'schedulingGates: [{{name: {GATE}}}]' to the pod template of its Deployment"
+)
+_NO_DEPLOYMENT = "its ReplicaSet belongs to no Deployment"
+_START_ANYWAY = (
+    f"but pods are moved only by starting the new one first; the annotation {ORDER}={START_FIRST} in the pod template "
+    "says that two may run together"
+)
+_STOPS_FIRST = f"it would have to stop first (by its label, a writable volume or as the only replica), {_START_ANYWAY}"
+_NO_SURGE = (
+    f"it would have to stop first, since its Deployment has the strategy Recreate or maxSurge 0, {_START_ANYWAY}"
+)
+_NO_PROBE = "without a readiness probe, a new pod counts as soon as it runs"
+
+#: The part that all promises share. A kubelet gives a volume of an image a new folder at each start of a container.
+_COMMON = MovePromise(default_order=START_FIRST, counts_old_task=True, keeps_image_volumes=False)
+
+
+def find_protection(pod: PodFacts, workloads: WorkloadIndex) -> str:
+    """Return what forbids the release or the eviction of this pod at any time; empty if nothing does."""
+    services = [each for each in workloads.services.group((pod.namespace, "")) if each.selects(pod.labels)]
+    if services:
+        name = min(each.metadata.name for each in services)
+        return f"the Service {name} selects it by {HASH}, and would lose it during a move"
+    budgets = workloads.budgets_of(pod.namespace, pod.labels)
+    released = {key: value for key, value in pod.labels.items() if key != HASH} | {RELEASED: "true"}
+    later = workloads.budgets_of(pod.namespace, released)
+    if budgets != later:
+        name = next(each.metadata.name for each in (*budgets, *later) if (each in budgets) != (each in later))
+        return f"the disruption budget {name} selects by {HASH}, and would not hold during a move"
+    if len(budgets) > 1:
+        names = " and ".join(each.metadata.name for each in budgets[:2])
+        return f"the disruption budgets {names} both select it, and Kubernetes evicts no such pod"
+    for budget in budgets:
+        if budget.spec.max_unavailable in (0, "0%") or budget.spec.min_available == "100%":
+            return f"the disruption budget {budget.metadata.name} forbids all evictions"
+    return ""
+
+
+def _find_shortage(budget: DisruptionBudget) -> str:
+    """Return why the budget would refuse an eviction although a further pod is ready; empty if it would not."""
+    name, status = budget.metadata.name, budget.status
+    if failure := next((each for each in status.conditions if each.reason == "SyncFailed"), None):
+        return f"the disruption budget {name} allows no eviction, since it cannot be computed: {failure.message}"
+    if status.observed_generation < budget.metadata.generation:
+        return f"the disruption budget {name} has not been computed yet"
+    if status.current_healthy < status.desired_healthy:
+        return f"the disruption budget {name} needs {status.desired_healthy} ready pods, and has fewer"
+    return ""
+
+
+def _find_misplaced_label(deployment: Deployment) -> str:
+    """Return a label of the Deployment itself with which its owner may have meant to forbid moves."""
+    labels, annotations = deployment.metadata.labels, deployment.metadata.annotations
+    for key, annotation, harmless in (
+        (MoveRules.POLICY, annotations.policy, "auto"),
+        (MoveRules.STATEFUL, annotations.stateful, "false"),
+    ):
+        if value := next((each for each in (labels.get(key), annotation) if each not in (None, harmless)), None):
+            return f"its Deployment says {key}={value}; labels about moves belong into the pod template"
+    return ""
+
+
+def make_promise(pod: PodFacts, pods: PodIndex, workloads: WorkloadIndex, *, is_moving: bool = False) -> MovePromise:
+    """Return the promise for the service of this pod. `is_moving`: a pod of its ReplicaSet is being moved."""
+    if pod.objection and not pod.is_protected:
+        return replace(_COMMON, objection=pod.objection)
+    # Only with `picks_task`, the end of an objection leads to a new plan.
+    promise = replace(_COMMON, picks_task=True)
+    if workloads.error:
+        return replace(promise, objection=workloads.error)
+    replica_set = workloads.replica_sets.get(pod.owner)
+    if replica_set is None:
+        return replace(promise, objection="its ReplicaSet does not exist")
+    deployment = workloads.deployments.get(replica_set.owner)
+    if deployment is None:
+        return replace(promise, objection=_NO_DEPLOYMENT)
+    if not replica_set.spec.template.spec.has_gate:
+        return replace(_COMMON, objection=_NO_GATE)
+    if why := _find_objection(pod, pods, workloads, replica_set, deployment, is_moving=is_moving):
+        return replace(promise, objection=why)
+    replicas = pods.replicas_of(pod.owner)
+    protected = {uid: replicas[uid].objection for uid in sorted(replicas) if replicas[uid].objection}
+    if protected and len(protected) == len(replicas):
+        return replace(promise, objection=next(iter(protected.values())))
+    return replace(
+        promise,
+        staying_tasks=protected,
+        default_order=START_FIRST if deployment.surges else STOP_FIRST,
+        refused_orders={STOP_FIRST: _STOPS_FIRST if deployment.surges else _NO_SURGE},
+        notes=() if replica_set.spec.template.spec.has_probe else (_NO_PROBE,),
+    )
+
+
+def _find_objection(
+    pod: PodFacts,
+    pods: PodIndex,
+    workloads: WorkloadIndex,
+    replica_set: ReplicaSet,
+    deployment: Deployment,
+    *,
+    is_moving: bool,
+) -> str:
+    """Return why no pod of a Deployment that has opted in can be moved now; empty if one can."""
+    if deployment.metadata.deletion_timestamp or replica_set.metadata.deletion_timestamp:
+        return "its Deployment or ReplicaSet is being deleted"
+    if HASH not in replica_set.spec.selector.match_labels or HASH in deployment.spec.selector.match_labels:
+        return f"its ReplicaSet does not differ from its Deployment by the label {HASH}, so no pod can leave it"
+    if why := _find_misplaced_label(deployment) or find_protection(pod, workloads):
+        return why
+    if workloads.is_rolling(deployment, replica_set):
+        return ROLLOUT
+    if is_moving:
+        return BEING_MOVED
+    if replica_set.failure:
+        return f"its ReplicaSet cannot create a pod: {replica_set.failure}"
+    if not has_ready_replicas(pods, replica_set, deployment):
+        return NOT_ALL_READY
+    return next(filter(None, map(_find_shortage, workloads.budgets_of(pod.namespace, pod.labels))), "")
+
+
+def has_ready_replicas(pods: PodIndex, replica_set: ReplicaSet, deployment: Deployment) -> bool:
+    """Return whether the ReplicaSet has exactly the pods that the Deployment wants now, and all are ready."""
+    replicas = pods.replicas_of(replica_set.key)
+    return (
+        deployment.status.observed_generation >= deployment.metadata.generation
+        and len(replicas) == replica_set.spec.replicas == deployment.spec.replicas
+        and all(each.is_ready for each in replicas.values())
+    )
+
+
+class PromiseWriter:
+    """Finds the promises that differ from those in the store. The cost grows with the changes, not with the cluster."""
+
+    def __init__(self, pods: PodIndex, workloads: WorkloadIndex) -> None:
+        self._pods, self._workloads = pods, workloads
+        #: {service: one of its pods}, and {ReplicaSet: the services of its pods}.
+        self._samples: dict[api.ServiceId, PodFacts] = {}
+        self._services: dict[OwnerKey, dict[api.ServiceId, None]] = {}
+        self._stale: dict[api.ServiceId, None] = {}
+
+    def mark_services(self, services: Iterable[api.ServiceId]) -> None:
+        """Check the promises of these services again. They may be new or gone."""
+        self._stale.update(dict.fromkeys(services))
+
+    def mark_all(self) -> None:
+        """Check all promises again."""
+        self.mark_services(self._samples)
+
+    def mark_owner(self, owner: OwnerKey) -> None:
+        """Check the promises for the pods of this ReplicaSet again."""
+        self.mark_services(self._services.get(owner, ()))
+
+    def mark_objects(self, changed: Iterable[WorkloadObject]) -> None:
+        """Check the promises again that these objects may change."""
+        selecting: dict[str, list[KubernetesService | DisruptionBudget]] = {}
+        for each in changed:
+            if isinstance(each, KubernetesService | DisruptionBudget):
+                selecting.setdefault(each.metadata.namespace, []).extend([each] if each.group else [])
+                continue
+            self.mark_owner(each.key)
+            for replica_set in self._workloads.replica_sets.group(
+                each.key if isinstance(each, Deployment) else each.owner
+            ):
+                self.mark_owner(replica_set.key)
+        for service, pod in self._samples.items() if any(selecting.values()) else ():
+            if any(each.selects(pod.labels) for each in selecting.get(pod.namespace, ())):
+                self._stale[service] = None
+
+    def pop_changes(self, view: Snapshot, moving: Mapping[OwnerKey, object], only_on_request: str) -> api.Changes:
+        """Return the changes of the marked promises. `moving`: the ReplicaSets of which a pod is being moved."""
+        stale, self._stale = self._stale, {}
+        actions = [action for each in sorted(stale) for action in self._check(each, view, moving, only_on_request)]
+        if actions and view.get(api.Extension, PROMISE_EXTENSION.id) is None:
+            actions.insert(0, api.Create(PROMISE_EXTENSION))
+        return api.Changes(tuple((action,) for action in actions))
+
+    def _check(
+        self, service: api.ServiceId, view: Snapshot, moving: Mapping[OwnerKey, object], only_on_request: str
+    ) -> Iterator[api.Action]:
+        stored, pod = view.get(api.Resource, promise_id(service)), self._update_sample(service, view)
+        if pod is None:
+            if stored is not None and view.service(service) is None:
+                yield api.Delete(api.Resource, stored.id)
+            return
+        promise = make_promise(pod, self._pods, self._workloads, is_moving=pod.owner in moving)
+        wanted = to_promise_resource(
+            service, promise if promise.objection else replace(promise, only_on_request=only_on_request)
+        )
+        if stored is None:
+            yield api.Create(wanted)
+        elif stored.payload != wanted.payload:
+            yield api.Update(replace(stored, payload=wanted.payload))
+
+    def _update_sample(self, service: api.ServiceId, view: Snapshot) -> PodFacts | None:
+        """Return a pod of the service, as it is now; None if it has none."""
+        before = self._samples.pop(service, None)
+        if before is not None and (services := self._services.get(before.owner)) is not None:
+            services.pop(service, None)
+            if not services:
+                del self._services[before.owner]
+        task = view.task(api.TaskId(before.uid)) if before is not None else None
+        pod = self._pods.get(task.id) if task is not None and task.service_id == service else None
+        if pod is None and view.service(service) is not None:
+            pod = next(filter(None, (self._pods.get(task.id) for task in view.tasks_of(service))), None)
+        if pod is not None:
+            self._samples[service] = pod
+            if pod.replica_set:
+                self._services.setdefault(pod.owner, {})[service] = None
+        return pod

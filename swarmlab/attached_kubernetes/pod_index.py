@@ -1,0 +1,194 @@
+"""What the mover stores of each pod, and what in a pod itself keeps it where it is."""
+
+import sys
+from collections.abc import Mapping
+from types import MappingProxyType
+from typing import TypeAlias
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.attached_kubernetes.messages import GATE, SCHEDULER_NAME
+from swarmlab.attached_kubernetes.released_pods import (
+    DELETION_COST,
+    HASH,
+    SURPLUS,
+    ReleaseNote,
+    read_note,
+    to_owner_pod,
+)
+from swarmlab.kubernetes.objects import Labels, ObjectMeta, Pod
+
+#: (namespace, uid). A pod may name any uid as its owner, but only one of its own namespace counts.
+OwnerKey: TypeAlias = tuple[str, str]
+
+#: {kind of controller: why its pods stay}
+_KINDS = {
+    "": "it is a bare pod: no controller would create another",
+    "StatefulSet": "it belongs to a StatefulSet, which creates a new pod only after the old one is gone",
+    "DaemonSet": "it belongs to a DaemonSet, which has one pod on each of its nodes",
+    "Job": "it belongs to a Job, whose work would begin again",
+    "Node": "it is a static pod, which belongs to its node",
+}
+#: {annotation that forbids evictions: its values that do not}
+_NO_EVICTION = {
+    "cluster-autoscaler.kubernetes.io/safe-to-evict": ("true",),
+    "karpenter.sh/do-not-disrupt": ("false",),
+    "karpenter.sh/do-not-evict": ("false",),
+    "descheduler.alpha.kubernetes.io/prefer-no-eviction": (),
+}
+#: Kinds of volumes that each node can make again, or whose data the rules for mounts judge.
+_PORTABLE_VOLUMES = frozenset(
+    {"name", "configMap", "secret", "projected", "downwardAPI", "image", "gitRepo", "emptyDir", "hostPath", "nfs"}
+)
+_BOUND_BY_SWARMLAB = (
+    f"it has schedulerName {SCHEDULER_NAME}, but only pods that kube-scheduler binds are moved; to opt in, give its "
+    f"template the scheduling gate {GATE} instead"
+)
+_NOTHING: Mapping[str, str] = MappingProxyType({})
+
+
+class PodFacts(api.Value, frozen=True, kw_only=True):
+    """A pod, as far as moves depend on it."""
+
+    uid: str
+    name: str
+    namespace: str
+    #: The uid of its ReplicaSet, also while it is released; empty if it has none. Then only `objection` is set.
+    replica_set: str = ""
+    #: Why it must stay; and whether that is a reason of this pod alone.
+    objection: str = ""
+    is_protected: bool = False
+    version: str = ""
+    #: As before its release.
+    labels: Labels = _NOTHING
+    node: str = ""
+    nominated: str = ""
+    is_gated: bool = False
+    is_ready: bool = False
+    is_stopping: bool = False
+    has_ended: bool = False
+    #: The message of kube-scheduler if that has found no node; and that of the condition Ready while it is false.
+    unschedulable: str = ""
+    unready: str = ""
+    note: ReleaseNote | None = None
+    #: It has a note, but somebody has given it the label `pod-template-hash` again.
+    is_relabelled: bool = False
+    #: The annotations `SURPLUS` and `DELETION_COST`, as far as it has them.
+    costs: Mapping[str, str] = _NOTHING
+
+    @property
+    def owner(self) -> OwnerKey:
+        """Its ReplicaSet."""
+        return self.namespace, self.replica_set
+
+    @property
+    def is_surplus(self) -> bool:
+        """Whether a move has lowered its deletion cost."""
+        return SURPLUS in self.costs
+
+    def to_pod(self) -> Pod:
+        """Return the parts of the pod that requests need."""
+        metadata = ObjectMeta(
+            name=self.name,
+            namespace=self.namespace,
+            uid=self.uid,
+            resource_version=self.version,
+            annotations=self.costs,
+        )
+        return Pod(metadata=metadata)
+
+
+def to_facts(seen: Pod) -> PodFacts:
+    """Return the facts of a pod as the API server has it."""
+    pod = to_owner_pod(seen)
+    metadata, owner = pod.metadata, pod.owner
+    namespace = sys.intern(metadata.namespace)
+    if owner.kind != "ReplicaSet":
+        why = _KINDS.get(owner.kind) or f"it belongs to a {owner.kind}, and only pods of Deployments are moved"
+        return PodFacts(uid=metadata.uid, name=metadata.name, namespace=namespace, objection=why)
+    refusals = {each.type: each for each in pod.status.conditions if each.status == "False"}
+    scheduled, ready = refusals.get("PodScheduled"), refusals.get("Ready")
+    objection, protection = _find_objection(pod), _find_protection(pod)
+    costs = {key: str(metadata.annotations[key]) for key in (SURPLUS, DELETION_COST) if key in metadata.annotations}
+    return PodFacts(
+        uid=metadata.uid,
+        name=metadata.name,
+        namespace=namespace,
+        replica_set=sys.intern(owner.uid),
+        objection=objection or protection,
+        is_protected=bool(protection) and not objection,
+        version=metadata.resource_version,
+        labels=metadata.labels,
+        node=sys.intern(pod.spec.node_name),
+        nominated=pod.status.nominated_node_name,
+        is_gated=any(gate.get("name") == GATE for gate in pod.spec.scheduling_gates),
+        is_ready=pod.is_ready,
+        is_stopping=metadata.deletion_timestamp is not None,
+        has_ended=pod.status.phase in ("Succeeded", "Failed"),
+        unschedulable=(scheduled.message or "no node") if scheduled and scheduled.reason == "Unschedulable" else "",
+        unready=ready.message if ready is not None else "",
+        note=None if pod is seen else read_note(seen),
+        is_relabelled=pod is not seen and HASH in seen.metadata.labels,
+        costs=costs or _NOTHING,
+    )
+
+
+def _find_objection(pod: Pod) -> str:
+    """Return what in the pod's spec keeps it where it is; empty if nothing does."""
+    for volume in pod.spec.volumes:
+        if claim := volume.get("persistentVolumeClaim"):
+            return f"it has the claim {claim.get('claimName')}, whose volume may be tied to its node, or to one writer"
+        kind = next((key for key in volume if key not in _PORTABLE_VOLUMES), "")
+        if kind and not (kind == "csi" and volume[kind].get("readOnly")):
+            return f"its volume {volume.get('name')} is of the kind {kind}, whose data may not follow it"
+    if pod.spec.resource_claims:
+        return "it has a resource claim, whose devices may be on its node alone"
+    return _BOUND_BY_SWARMLAB if pod.spec.scheduler_name == SCHEDULER_NAME else ""
+
+
+def _find_protection(pod: Pod) -> str:
+    for key, harmless in _NO_EVICTION.items():
+        value = pod.metadata.annotations.get(key)
+        if value is not None and str(value).lower() not in harmless:
+            return f"it has the annotation {key}={value}"
+    return ""
+
+
+class PodIndex:
+    """The facts of all pods, by uid and by ReplicaSet."""
+
+    def __init__(self) -> None:
+        self._pods: dict[str, PodFacts] = {}
+        #: {ReplicaSet: the pods that it counts as replicas}: neither released, nor stopping, nor ended.
+        self._replicas: dict[OwnerKey, dict[str, PodFacts]] = {}
+
+    def get(self, uid: str) -> PodFacts | None:
+        """Return the pod with this uid; None if it is gone."""
+        return self._pods.get(uid)
+
+    def replicas_of(self, owner: OwnerKey) -> Mapping[str, PodFacts]:
+        """Return {uid: pod} of the pods that the ReplicaSet counts."""
+        return self._replicas.get(owner, {})
+
+    def add(self, pod: Pod) -> PodFacts:
+        """Store a new or changed pod. Equal labels of a ReplicaSet's pods are stored once."""
+        facts = to_facts(pod)
+        self.remove(facts.uid)
+        if facts.replica_set and not (facts.note or facts.is_stopping or facts.has_ended):
+            replicas = self._replicas.setdefault(facts.owner, {})
+            other = next(reversed(replicas.values()), facts)
+            if other.labels == facts.labels:
+                facts = replace(facts, labels=other.labels)
+            replicas[facts.uid] = facts
+        self._pods[facts.uid] = facts
+        return facts
+
+    def remove(self, uid: str) -> PodFacts | None:
+        """Remove a pod, and return it; None if it is unknown."""
+        facts = self._pods.pop(uid, None)
+        if facts is not None and (replicas := self._replicas.get(facts.owner)) is not None:
+            replicas.pop(uid, None)
+            if not replicas:
+                del self._replicas[facts.owner]
+        return facts

@@ -1,0 +1,425 @@
+"""Makes the moves of the rebalancer on Kubernetes, one at a time per ReplicaSet.
+
+**The problem.** Kubernetes has no request that moves a pod. An eviction stops the pod first, and its successor may go
+to any node. Scaling writes the Deployment, which belongs to its owner or to an autoscaler. And this program may be
+killed between any two requests.
+
+**The steps.**
+
+1. *Release* the old pod (`released_pods`). It keeps serving, and its ReplicaSet creates another.
+2. *Hint* this new pod, which waits at the gate, and open the gate. kube-scheduler checks the target and binds it.
+3. *Wait* until nothing is in the way (`pod_move`): the new pod is ready on the target, and so are all others.
+4. *Evict* the old pod. The API server checks its disruption budget.
+
+A move that cannot end is *undone*: the new pod is marked as surplus, and the old one returns to its ReplicaSet. That
+has one pod too many then, and deletes one that is not ready, or else the marked one. If it needs all, the mark goes.
+
+**Why it is correct.** Only two things remove a pod: the eviction, while the ReplicaSet has all its pods ready, and the
+ReplicaSet, while it has too many. So no move lowers the ready pods below the wanted number. The release is one patch,
+and has all that is needed to end the move. Every later step follows from the objects alone, so any instance ends what
+a killed one has begun. Each write names the version of its pod. So a write whose answer was lost can be repeated, and
+a pod that another instance has restored is not evicted.
+
+**Invariants.** A pod has at most one request under way. The gate of each claimed pod is opened, however its move ends.
+Each requested move gets one `MoveEnded`, after the promise of its service is up to date.
+
+**Limits.** The status of the Deployment does not count the released pod, so it shows one ready pod less during a move.
+A pod that fails between the last event of the watch and the eviction is caught only by a disruption budget.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.attached_kubernetes import released_pods
+from swarmlab.attached_kubernetes.messages import (
+    ActingChanged,
+    KindUnreadable,
+    KubernetesAnswer,
+    ObjectsSeen,
+    PodsSeen,
+    hint_request,
+    open_gate_request,
+)
+from swarmlab.attached_kubernetes.move_promises import NOT_ACTING, PromiseWriter, make_promise
+from swarmlab.attached_kubernetes.pod_index import PodFacts, PodIndex
+from swarmlab.attached_kubernetes.pod_move import ANSWER_TIME, MoveSurroundings, Obstacle, PodMove
+from swarmlab.attached_kubernetes.pod_writer import PodWrite, PodWriter, is_refusal
+from swarmlab.attached_kubernetes.released_pods import HASH, ReleaseNote
+from swarmlab.attached_kubernetes.workload_index import BUDGETS, DEPLOYMENTS, REPLICA_SETS, SERVICES, WorkloadIndex
+from swarmlab.component import CancelTimer, Effect, Event, PostEvent, Propose, Proposed, Record, SetTimer, TimerFired
+from swarmlab.manager.moves import (
+    MOVE_BEGUN,
+    MOVE_FAILED,
+    MOVED,
+    REBALANCER,
+    STOP_FIRST,
+    TASK_GONE,
+    MoveBegun,
+    MoveEnded,
+    MovesQueued,
+    MovesRequested,
+    PlanOutdated,
+    StopMoves,
+    move_record,
+)
+from swarmlab.plugin import Move
+from swarmlab.store import EMPTY, BecameLeader, Committed
+
+_TIMER = "moves"
+_STOPPED = Obstacle(api.Reason("other", "the program that makes the moves was stopped"))
+_TAKEN_BACK = Obstacle(api.Reason("other", "somebody else has given the old pod back to its ReplicaSet"))
+
+
+class PodMover:
+    """The mover of Kubernetes; see `swarmlab.manager.moves`. It also ends the moves of killed instances.
+
+    `ReturnRequested` needs nothing: a move that fails leaves the old pod, and a ReplicaSet replaces its pods itself.
+
+    Args:
+        acts: This instance was started to write. Then it makes no automatic plans while it may not.
+    """
+
+    name = "mover"
+    #: The further kinds that it needs.
+    FOLLOWED = (REPLICA_SETS, DEPLOYMENTS, SERVICES, BUDGETS)
+
+    def __init__(self, *, acts: bool = True) -> None:
+        self._acts = acts
+        self._pods, self._workloads, self._view = PodIndex(), WorkloadIndex(), EMPTY
+        self._promises, self._writer = PromiseWriter(self._pods, self._workloads), PodWriter()
+        #: {uid of the old pod: its move}
+        self._moves: dict[str, PodMove] = {}
+        #: {gated replacement: the node of its hint; empty once only its gate is left to open}
+        self._claims: dict[str, str] = {}
+        #: {surplus pod: when its mark goes at the latest; None while its move is under way}
+        self._surplus: dict[str, api.Instant | None] = {}
+        #: Events for the rebalancer that wait until the promises are stored.
+        self._reports: list[Event] = []
+        #: The times at which this step has to be repeated, and the timer that is set.
+        self._due: list[api.Instant] = []
+        self._timer: api.Instant | None = None
+        self._has_pods = self._is_acting = self._is_stopped = self._is_proposing = False
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing of a move is left to do, as far as this instance may do it."""
+        has_work = bool(self._moves or self._claims or self._surplus)
+        return self._writer.is_idle and not self._reports and not (has_work and self._is_acting)
+
+    def is_claimed(self, uid: str) -> bool:
+        """Return whether the pod is the replacement in a move. The mover hints it and opens its gate."""
+        return uid in self._claims
+
+    def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
+        effects = list(self._on_event(event, now))
+        self._due = []
+        for moving in list(self._moves.values()):
+            effects += self._advance(moving, now)
+        if self._is_acting:
+            effects += self._open_gates(now)
+            effects += self._remove_marks(now)
+        return [*effects, *self._store_promises(), *self._set_timer(now)]
+
+    @property
+    def _around(self) -> MoveSurroundings:
+        return MoveSurroundings(self._pods, self._workloads, self._view)
+
+    # --- events
+
+    def _on_event(self, event: Event, now: api.Instant) -> Iterator[Effect]:
+        match event:
+            case BecameLeader(view):
+                self._view = view
+                self._promises.mark_services(service.id for service in view.services())
+            case Committed(view, changes):
+                self._view = view
+                self._promises.mark_services(_find_changed_services(changes))
+            case Proposed():
+                self._is_proposing = False
+            case PodsSeen(changed, gone):
+                self._has_pods = True
+                for pod in changed:
+                    self._on_pod(self._pods.add(pod), now)
+                for facts in filter(None, map(self._pods.remove, gone)):
+                    self._promises.mark_owner(facts.owner)
+                    self._writer.forget(facts.uid)
+            case ObjectsSeen() | KindUnreadable():
+                error = self._workloads.error
+                self._promises.mark_objects(self._workloads.apply(event))
+                if error != self._workloads.error:
+                    self._promises.mark_all()
+            case ActingChanged(is_acting) if is_acting != self._is_acting:
+                self._is_acting = is_acting
+                self._promises.mark_all()
+                # The time in which it could do nothing does not count.
+                for moving in self._moves.values():
+                    moving.begun_at, moving.waits_for = now, None
+            case MovesRequested(moves):
+                yield PostEvent(REBALANCER, MovesQueued(tuple(move.task for move in moves)))
+                for move in moves:
+                    self._accept(move, now)
+            case StopMoves():
+                self._is_stopped = True
+            case KubernetesAnswer():
+                yield from self._on_answer(event, now)
+            case TimerFired():
+                self._timer = None
+
+    def _on_pod(self, pod: PodFacts, now: api.Instant) -> None:
+        self._promises.mark_owner(pod.owner)
+        if pod.is_surplus:
+            self._surplus.setdefault(pod.uid, None)
+        if pod.note is None:
+            return
+        moving = self._moves.get(pod.uid)
+        if moving is None and not pod.is_stopping:
+            move = Move(api.TaskId(pod.uid), api.NodeId(pod.note.target), pod.note.reason, source=api.NodeId(pod.node))
+            moving = self._moves[pod.uid] = PodMove(move=move, namespace=pod.namespace, note=pod.note, begun_at=now)
+        if moving is not None:
+            moving.note, moving.is_released = pod.note, True
+
+    def _accept(self, move: Move, now: api.Instant) -> None:
+        pod = self._pods.get(move.task)
+        is_moving = pod is not None and any(each.owner == pod.owner for each in self._moves.values())
+        refusal = self._find_refusal(pod, move, is_moving=is_moving)
+        replica_set = self._workloads.replica_sets.get(pod.owner) if pod is not None else None
+        if refusal is not None or pod is None or replica_set is None:
+            self._report_end(move, refusal)
+            return
+        note = ReleaseNote(
+            pod=pod.uid,
+            template_hash=replica_set.spec.selector.match_labels[HASH],
+            replica_set=replica_set.metadata.name,
+            replica_set_uid=pod.replica_set,
+            deployment_uid=replica_set.owner[1],
+            target=move.to,
+            reason=move.reason,
+        )
+        move = replace(move, source=api.NodeId(pod.node))
+        self._moves[pod.uid] = PodMove(move=move, namespace=pod.namespace, note=note, begun_at=now, is_requested=True)
+        self._promises.mark_owner(pod.owner)
+
+    def _find_refusal(self, pod: PodFacts | None, move: Move, *, is_moving: bool = False) -> Obstacle | None:
+        """Return why the pod must not be released."""
+        if self._is_stopped:
+            return _STOPPED
+        if not self._is_acting:
+            return Obstacle(api.Reason("other", NOT_ACTING))
+        if pod is None or pod.is_stopping:
+            return Obstacle(TASK_GONE)
+        promise = make_promise(pod, self._pods, self._workloads, is_moving=is_moving)
+        why = promise.objection or pod.objection or (promise.refused_orders[STOP_FIRST] * (move.order == STOP_FIRST))
+        if why:
+            return Obstacle(api.Reason("policy", "{}", (why,)))
+        return None if self._around.is_up(move.to) else Obstacle(api.Reason("target", "the target takes no tasks"))
+
+    def _on_answer(self, answer: KubernetesAnswer, now: api.Instant) -> Iterator[Effect]:
+        uid, (write, is_new_error) = answer.tag, self._writer.on_answer(answer, now)
+        moving = self._moves.get(uid) or next((each for each in self._moves.values() if each.new == uid), None)
+        is_refused = is_refusal(answer)
+        if is_new_error:
+            yield Record("move-request-failed", {"task": uid, "request": write.value, "error": answer.error})
+        if write == PodWrite.HINT and uid in self._claims and (is_refused or not answer.error):
+            self._claims[uid] = ""
+        if moving is None:
+            return
+        match write:
+            case PodWrite.RELEASE if is_refused:
+                why = api.Reason("other", "the pod cannot be released: {}", (answer.error,))
+                moving.failure = Obstacle(why, "service")
+            case PodWrite.RELEASE if not answer.error:
+                moving.is_written = True
+            case PodWrite.HINT if is_refused:
+                moving.hint_error = answer.error
+            case PodWrite.EVICT:
+                moving.eviction_error, moving.is_evicted = answer.error, not answer.error
+            case PodWrite.MARK if is_refused:
+                moving.skips_mark = True
+            case PodWrite.RESTORE if is_refused:
+                # The admission plugin OwnerReferencesPermissionEnforcement asks for a further right to block.
+                moving.is_restore_refused = True
+
+    # --- the steps of a move
+
+    def _advance(self, moving: PodMove, now: api.Instant) -> Iterator[Effect]:
+        old = self._pods.get(moving.move.task)
+        if not moving.is_released:
+            yield from self._release(moving, old, now)
+            return
+        is_leaving = old is None or old.is_stopping
+        if old is not None and old.note is None:
+            yield from self._end(moving, moving.failure or _TAKEN_BACK, now)
+            return
+        new = self._follow_replacement(moving, now)
+        yield from self._report_begin(moving, new)
+        is_stored = new is not None and self._view.task(api.TaskId(new.uid)) is not None  # Or its commit follows.
+        if is_leaving and new is not None and is_stored and (moving.is_evicted or self._has_arrived(moving, new)):
+            yield from self._end(moving, None, now)
+            return
+        if not self._is_acting:
+            if is_leaving and not moving.is_requested:
+                yield from self._end(moving, Obstacle(TASK_GONE), now)
+            return
+        obstacle = self._judge(moving, now)
+        if old is None or is_leaving:
+            if moving.failure is not None:
+                yield from self._end(moving, moving.failure, now)
+        elif moving.failure is not None:
+            yield from self._undo(moving, old, new, now)
+        elif (obstacle is None or obstacle.evicts) and not moving.is_evicted:
+            yield from self._writer.write(PodWrite.EVICT, old, released_pods.evict_request, now)
+
+    def _release(self, moving: PodMove, old: PodFacts | None, now: api.Instant) -> Iterator[Effect]:
+        replicas = self._pods.replicas_of(moving.owner)
+        moving.earlier = frozenset(replicas)
+        if self._writer.is_writing(moving.move.task):
+            return
+        deadline = api.after(moving.begun_at, ANSWER_TIME)
+        failure = moving.failure
+        if failure is None and (old is None or not moving.is_written):
+            failure = self._find_refusal(old, moving.move)
+        if failure is None and now >= deadline:
+            failure = Obstacle(
+                api.Reason("other", "the API server has not confirmed the release of the pod"), "service"
+            )
+        if failure is not None:
+            # If the release has happened after all, the pod will show it, and the move goes on without a request.
+            yield from self._end(moving, failure, now)
+            return
+        self._due.append(deadline)
+        deployment = self._workloads.deployments.get((moving.namespace, moving.note.deployment_uid))
+        if old is not None and deployment is not None and not moving.is_written:
+            others = released_pods.to_others(each.name for each in replicas.values() if each.uid != old.uid)
+            note = replace(moving.note, others=others)
+            request = partial(released_pods.release_request, note=note, deployment=deployment.metadata.name)
+            yield from self._writer.write(PodWrite.RELEASE, old, request, now)
+
+    def _follow_replacement(self, moving: PodMove, now: api.Instant) -> PodFacts | None:
+        """Return the new pod; None before it has come, and after it is gone. Claim it if it is at the gate."""
+        if not moving.new and moving.failure is None:
+            found = moving.find_replacement(self._pods, [each.new for each in self._moves.values()])
+            if found is not None:
+                moving.new = found.uid
+                if found.is_gated:
+                    self._claims[found.uid] = "" if found.nominated == moving.note.target else moving.note.target
+        new = self._pods.get(moving.new)
+        if not self._around.serves(new):
+            moving.ready_since = None
+        elif moving.ready_since is None:
+            moving.ready_since = now
+        return new
+
+    def _has_arrived(self, moving: PodMove, new: PodFacts) -> bool:
+        return self._around.serves(new) and new.node != moving.move.source
+
+    def _judge(self, moving: PodMove, now: api.Instant) -> Obstacle | None:
+        """Return what keeps the move from its end, and set its failure if that has lasted too long."""
+        obstacle = moving.failure or moving.find_obstacle(self._around, now)
+        is_evicting = moving.is_evicted or self._writer.is_writing(moving.move.task)
+        if obstacle is None or moving.failure is not None:
+            return obstacle
+        deadline = moving.deadline_of(obstacle, self._workloads, now)
+        old = self._pods.get(moving.move.task)
+        if is_evicting and old is not None and not old.is_stopping:
+            return obstacle
+        if self._is_stopped or now >= deadline:
+            moving.failure = _STOPPED if now < deadline else obstacle
+        self._due += filter(None, (deadline, moving.available_at(self._workloads)))
+        return obstacle
+
+    def _undo(self, moving: PodMove, old: PodFacts, new: PodFacts | None, now: api.Instant) -> Iterator[Effect]:
+        surplus = new if self._around.serves(old) else old
+        if surplus is not None and not (surplus.is_surplus or surplus.is_stopping or moving.skips_mark):
+            yield from self._writer.write(PodWrite.MARK, surplus, released_pods.mark_surplus_request, now)
+            return
+        request = partial(
+            released_pods.restore_request,
+            note=moving.note,
+            replica_set_uid=moving.find_replica_set_uid(self._workloads),
+            blocks=not moving.is_restore_refused,
+        )
+        yield from self._writer.write(PodWrite.RESTORE, old, request, now)
+
+    def _open_gates(self, now: api.Instant) -> Iterator[Effect]:
+        for uid, node in list(self._claims.items()):
+            pod = self._pods.get(uid)
+            if pod is None or pod.is_stopping or not pod.is_gated:
+                del self._claims[uid]
+            elif node and any(each.new == uid and each.failure is None for each in self._moves.values()):
+                yield from self._writer.write(PodWrite.HINT, pod, partial(hint_request, node=node), now)
+            else:
+                yield from self._writer.write(PodWrite.OPEN, pod, open_gate_request, now)
+
+    def _remove_marks(self, now: api.Instant) -> Iterator[Effect]:
+        """Remove the marks of the surplus pods that their ReplicaSet has kept."""
+        for uid, deadline in list(self._surplus.items()):
+            pod = self._pods.get(uid)
+            if pod is None or pod.is_stopping or not pod.is_surplus:
+                del self._surplus[uid]
+            elif all(each.owner != pod.owner for each in self._moves.values()):
+                latest = self._surplus[uid] = deadline or api.after(now, ANSWER_TIME)
+                replica_set = self._workloads.replica_sets.get(pod.owner)
+                self._due.append(latest)
+                wanted = replica_set.spec.replicas if replica_set is not None else 0
+                if now >= latest or len(self._pods.replicas_of(pod.owner)) <= wanted:
+                    yield from self._writer.write(PodWrite.UNMARK, pod, released_pods.unmark_surplus_request, now)
+
+    # --- reports
+
+    def _report_begin(self, moving: PodMove, new: PodFacts | None) -> Iterator[Effect]:
+        """Report the new pod once it is on the target, or has taken over elsewhere. It has a slot of its own."""
+        if new is None or moving.is_reported or moving.failure or not (self._is_acting or moving.is_requested):
+            return
+        task, old = self._view.task(api.TaskId(new.uid)), self._pods.get(moving.move.task)
+        has_taken_over = self._has_arrived(moving, new) and not self._around.serves(old)
+        if task is not None and (new.node == moving.note.target or has_taken_over):
+            moving.is_reported = True
+            moving.move = replace(moving.move, service=task.service_id, slot=task.slot, to=api.NodeId(new.node))
+            yield PostEvent(REBALANCER, MoveBegun(moving.move.task, moving.move, task.id))
+            yield self._record(MOVE_BEGUN, moving)
+
+    def _end(self, moving: PodMove, failure: Obstacle | None, now: api.Instant) -> Iterator[Effect]:
+        del self._moves[moving.move.task]
+        self._promises.mark_owner(moving.owner)
+        if moving.is_requested or moving.is_reported or self._is_acting:
+            why, seconds = str(failure.why) if failure else "", api.between(moving.begun_at, now) / api.SECOND
+            yield self._record(MOVE_FAILED if failure else MOVED, moving, why=why, seconds=seconds)
+            self._report_end(moving.move, failure)
+
+    def _report_end(self, move: Move, failure: Obstacle | None) -> None:
+        self._reports.append(MoveEnded(move.task, failure.why, failure.scope) if failure else MoveEnded(move.task))
+        if failure is not None and not failure.scope and not self._is_stopped:
+            self._reports.append(PlanOutdated())
+
+    def _record(self, name: str, moving: PodMove, **more: str | float) -> Effect:
+        new, old = self._view.task(api.TaskId(moving.new)), self._view.task(moving.move.task)
+        return move_record(name, moving.move, new, old, **{"from": moving.move.source}, **more)
+
+    def _store_promises(self) -> Iterator[Effect]:
+        if self._is_proposing:
+            return
+        only_on_request = NOT_ACTING if self._acts and not self._is_acting else ""
+        moving = {each.owner: each for each in self._moves.values()}
+        if self._has_pods and (changes := self._promises.pop_changes(self._view, moving, only_on_request)):
+            self._is_proposing = True
+            yield Propose(changes)
+            return
+        reports, self._reports = self._reports, []
+        yield from (PostEvent(REBALANCER, report) for report in reports)
+
+    def _set_timer(self, now: api.Instant) -> Iterator[Effect]:
+        at = min((each for each in (*self._due, *self._writer.pop_retry_times()) if each > now), default=None)
+        if at != self._timer:
+            self._timer = at
+            yield CancelTimer(_TIMER) if at is None else SetTimer(_TIMER, at)
+
+
+def _find_changed_services(changes: Iterable[api.Change]) -> Iterator[api.ServiceId]:
+    for change in changes:
+        if isinstance(change.object, api.Service):
+            yield change.object.id
+        elif isinstance(change.object, api.Task) and change.kind == api.ChangeKind.CREATED:
+            yield change.object.service_id
