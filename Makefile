@@ -42,6 +42,7 @@ quick: $(STAMP)
 	$(BIN)/python tests/quick.py $(SINCE)
 
 # All tests but the long ones, with line coverage. With root, a Docker Engine is installed and started if none answers.
+# With micromamba, Kubernetes is installed.
 test: $(STAMP)
 	.ci/test $(TESTS)
 
@@ -66,9 +67,13 @@ month: $(STAMP)
 operations: $(STAMP)
 	$(BIN)/python -m pytest -s tests/fleet/mixed_managers.py tests/fleet/operations.py $(ONLY)
 
-# Docker Engines join swarmlab, and swarmlab joins Docker. Needs root; exit code 3 if this machine cannot run it.
+ONLY_KUBERNETES = $(and $(CHAPTERS),$(if $(filter-out kubernetes%,$(CHAPTERS)),,yes))
+
+# Docker Engines join swarmlab, swarmlab joins Docker, and swarmlab places pods on Kubernetes. Docker's chapters need
+# root; `make interop CHAPTERS=kubernetes` does not. Exit code 3 if this machine cannot run all chapters.
 interop: $(STAMP)
-	.ci/engine install
+	$(if $(ONLY_KUBERNETES),,.ci/engine install || [ $$? = 3 ])
+	.ci/kubernetes install || [ $$? = 3 ]
 	PYTHONPATH=tests $(BIN)/python -m interop.main $(CHAPTERS)
 
 # `ab --backend ray` on two Ray nodes, in a network without other machines. Ray is large, and has its own environment.

@@ -8,8 +8,10 @@ FROM ${BASE} AS build
 # For a build without the registry of Python packages: a folder with wheels, and PIP_NO_INDEX=1.
 ARG PIP_FIND_LINKS
 ARG PIP_NO_INDEX
+# Extras of the package. examples/kubernetes/attach.yml needs `kubernetes`.
+ARG EXTRAS
 COPY . /source
-RUN python3 -m venv /opt/swarmlab && /opt/swarmlab/bin/pip install --no-cache-dir /source
+RUN python3 -m venv /opt/swarmlab && /opt/swarmlab/bin/pip install --no-cache-dir "/source${EXTRAS:+[$EXTRAS]}"
 
 FROM ${BASE}
 COPY --from=build /opt/swarmlab /opt/swarmlab

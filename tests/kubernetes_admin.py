@@ -61,7 +61,13 @@ class AdminClient:
             connection.close()
 
     def request(
-        self, method: str, path: str, body: object = None, content_type: str = "application/json", **query: object
+        self,
+        method: str,
+        path: str,
+        body: object = None,
+        content_type: str = "application/json",
+        headers: dict | None = None,
+        **query: object,
     ) -> dict:
         """Return the decoded answer; one that is not JSON as {"text": ...}."""
         try:
@@ -70,14 +76,17 @@ class AdminClient:
             connection, is_new = self.connect(), True
         try:
             data = None if body is None else json.dumps(body).encode()
-            connection.request(method, f"{path}?{urlencode(query)}", data, {"Content-Type": content_type})
+            connection.request(
+                method, f"{path}?{urlencode(query)}", data, {"Content-Type": content_type, **(headers or {})}
+            )
             response = connection.getresponse()
             text = response.read().decode()
         except (OSError, http.client.HTTPException) as error:
             connection.close()
             if is_new or isinstance(error, TimeoutError):
                 raise
-            return self.request(method, path, body, content_type, **query)  # the server had closed the connection
+            # The server had closed the idle connection.
+            return self.request(method, path, body, content_type, headers, **query)
         self._idle.append(connection)
         if response.status >= 300:
             raise RequestRefused(response.status, f"{method} {path}: {response.status} {text}")

@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Self
 
+import yaml
 from free_ports import free_ports
 from kubernetes_admin import AdminClient, RequestRefused, path_of
 from kubernetes_builders import GATE, deployment, is_ready, node, pod
@@ -49,8 +50,10 @@ _EMPTIED = (
     "horizontalpodautoscalers services persistentvolumeclaims persistentvolumes storageclasses priorityclasses "
     "resourcequotas limitranges leases nodes events"
 )
+_ROOT = Path(__file__).resolve().parent.parent
+MANIFEST = _ROOT / "examples" / "kubernetes" / "swarmlab.yml"
 #: Where `.ci/kubernetes install` puts the programs.
-_INSTALLED = Path(__file__).resolve().parent.parent / ".venv" / "kubernetes" / "bin"
+_INSTALLED = _ROOT / ".venv" / "kubernetes" / "bin"
 MISSING = "no Kubernetes programs; `.ci/kubernetes install` gets them, or SWARMLAB_KUBERNETES_BIN names their folder"
 
 
@@ -70,11 +73,10 @@ class KubernetesPlane(ControlPlanePrograms, AdminClient):
         *,
         kubelets: bool = True,
         ports: Sequence[int] = (),
-        detached: bool = False,
     ) -> None:
         folder = find_programs()
         assert folder is not None, MISSING
-        ControlPlanePrograms.__init__(self, folder, directory, ports or free_ports(3), detached)
+        ControlPlanePrograms.__init__(self, folder, directory, ports or free_ports(3))
         if not self.kubeconfig.exists():
             self.write_credentials()
         AdminClient.__init__(self, self.directory, self.ports[0])
@@ -219,6 +221,14 @@ class KubernetesPlane(ControlPlanePrograms, AdminClient):
     def service_account(self, account: str, namespace: str = "default") -> Path:
         """Return a kubeconfig with the token and the namespace of an existing service account."""
         return self.write_kubeconfig(f"{namespace}-{account}", {"token": self.token(account, namespace)}, namespace)
+
+    def apply_manifest(self) -> None:
+        """Create the accounts, roles and Lease of examples/kubernetes/swarmlab.yml, but not its pods."""
+        objects = [each for each in yaml.safe_load_all(MANIFEST.read_text()) if each["kind"] != "Deployment"]
+        self.kubectl("apply", "-f", "-", stdin=yaml.safe_dump_all(objects))
+        last = ("system:serviceaccount:swarmlab:swarmlab-watchdog", "patch", "pods")
+        lease = ("system:serviceaccount:swarmlab:swarmlab", "update", "leases", "kube-system", "swarmlab")
+        wait_until(lambda: self.can(*last) and self.can(*lease), lambda: "the roles of the manifest do not apply")
 
     def environment(self, kubeconfig: Path | None = None) -> dict[str, str]:
         """Return this process's environment with KUBECONFIG, by default the administrator's, and kubectl in PATH."""

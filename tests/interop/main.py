@@ -1,65 +1,111 @@
-"""Interoperability with Docker: its Engines join swarmlab, swarmlab's worker joins it, and swarmlab moves its tasks.
+"""Interoperability with Docker and Kubernetes.
 
-`make interop` runs all chapters and prints each step; the tests run the same chapters. Needs root, to create hosts.
-Arguments select chapters by a part of their name.
+`make interop` runs all chapters and prints each step. Arguments select chapters by a part of their name.
+
+Docker's Engines join swarmlab, swarmlab's worker joins Docker, and swarmlab moves its tasks. These chapters need root,
+to create hosts; the tests run them, too.
+
+Each file kubernetes_*.py has `CHAPTERS`, which need neither root nor Docker. They get an empty `KubernetesPlane`, or
+what the file's own `stage(steps)` yields. Its `missing()` may name what else the machine lacks.
 """
 
 import signal
 import sys
 import time
+from collections.abc import Callable, Sequence
+from importlib import import_module
+from pathlib import Path
+from types import ModuleType
 
 from interop import (
     container_ports,
     engines_join,
+    hosts,
     leader_change,
     stock_home_lab,
     stock_leaders,
     stock_moves,
     swarmlab_joins,
 )
+from interop.control_plane_stage import control_plane
 from interop.host_logs import with_host_logs
-from interop.hosts import missing
 from interop.steps import Steps
+from kubernetes_plane import find_programs
 
-DIRECTIONS = (engines_join, leader_change, swarmlab_joins, container_ports, stock_moves, stock_leaders, stock_home_lab)
+DOCKER = (engines_join, leader_change, swarmlab_joins, container_ports, stock_moves, stock_leaders, stock_home_lab)
+KUBERNETES = tuple(
+    import_module(f"interop.{path.stem}") for path in sorted(Path(__file__).parent.glob("kubernetes_*.py"))
+)
+
+
+def find_missing(module: ModuleType) -> str:
+    """Return what this machine lacks for the chapters of a file, with the remedy; '' if it can run them."""
+    if module in DOCKER:
+        return (lacking := hosts.missing()) and f"{lacking}; run '.ci/engine install' as root"
+    if find_programs() is None:
+        return "the programs of Kubernetes; run '.ci/kubernetes install'"
+    return module.missing() if hasattr(module, "missing") else ""
+
+
+def run_chapters(module: ModuleType, chapters: Sequence[Callable[..., object]], steps: Steps) -> None:
+    if module in DOCKER:
+        with module.stage(steps) as stage, with_host_logs(stage):
+            for chapter in chapters:
+                chapter(stage)
+    elif hasattr(module, "stage"):
+        with module.stage(steps) as stage:
+            for chapter in chapters:
+                chapter(stage)
+    else:
+        with control_plane() as plane:
+            for chapter in chapters:
+                steps.title(name_of(chapter))
+                plane.start()
+                plane.empty()
+                chapter(plane)
+
+
+def name_of(chapter: Callable[..., object]) -> str:
+    return f"{chapter.__module__}.{chapter.__name__}"
 
 
 def main(words: list[str]) -> int:
-    """Run the chapters. Return 0 on success, 3 if this machine cannot run them."""
-    lacking = missing()
-    if lacking:
-        print(f"interop: this machine lacks {lacking}; run '.ci/engine install' as root", file=sys.stderr)
-        return 3
+    """Run the chapters. Return 0 on success, 3 if this machine cannot run all of them."""
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit(143))
     start = time.monotonic()
     finished = 0
+    #: {what is missing: files that need it}
+    skipped: dict[str, list[str]] = {}
     steps = Steps(lambda text: print(text, flush=True))
-    for direction in DIRECTIONS:
-        chapters = [
-            each
-            for each in direction.CHAPTERS
-            if not words or any(word in f"{each.__module__}.{each.__name__}" for word in words)
-        ]
+    for module in (*DOCKER, *KUBERNETES):
+        every = getattr(module, "CHAPTERS", ())
+        chapters = [each for each in every if not words or any(word in name_of(each) for word in words)]
         if not chapters:
             continue
+        if lacking := find_missing(module):
+            skipped.setdefault(lacking, []).append(module.__name__.removeprefix("interop."))
+            continue
         try:
-            with direction.stage(steps) as stage, with_host_logs(stage):
-                for chapter in chapters:
-                    chapter(stage)
-                    finished += 1
+            run_chapters(module, chapters, steps)
         except (AssertionError, RuntimeError, TimeoutError) as error:
+            if not str(error):  # a bare `assert`: only its traceback says what failed
+                raise
             print(f"\nFAILED: {error}", *getattr(error, "__notes__", ()), sep="\n", file=sys.stderr)
             return 1
         except KeyboardInterrupt:
             print("\nstopped; everything was deleted", file=sys.stderr)
             return 130
-    if not finished:
+        finished += len(chapters)
+    if finished:
+        what = f"the {'other' if skipped else 'selected'} chapters ({finished})" if words or skipped else "all chapters"
+        print(f"\n{what} work ({time.monotonic() - start:.0f} s)")
+    for lacking, files in skipped.items():
+        print(f"interop: NOT RUN: {', '.join(files)}: this machine lacks {lacking}", file=sys.stderr)
+    if not finished and not skipped:
         print(f"interop: no chapter has a name with {' or '.join(words)}", file=sys.stderr)
         return 2
-    what = f"the selected chapters ({finished})" if words else "all chapters"
-    print(f"\n{what} work ({time.monotonic() - start:.0f} s)")
-    return 0
+    return 3 if skipped else 0
 
 
 if __name__ == "__main__":

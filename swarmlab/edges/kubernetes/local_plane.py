@@ -31,11 +31,10 @@ def start_guard(pid: int) -> "subprocess.Popen[bytes]":
 class ControlPlanePrograms:
     """Runs the programs of the folder `programs`, with data, logs and pid files in `directory`. Linux only.
 
-    `ports` are those of the API server, of etcd and of its peers. The programs end with this process, unless they are
-    `detached`.
+    `ports` are those of the API server, of etcd and of its peers. The programs end with this process.
     """
 
-    def __init__(self, programs: Path, directory: Path, ports: Sequence[int], detached: bool = False) -> None:
+    def __init__(self, programs: Path, directory: Path, ports: Sequence[int]) -> None:
         self.directory = directory.absolute()
         self.directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.programs = programs
@@ -44,7 +43,6 @@ class ControlPlanePrograms:
         #: Kubeconfig of the administrator.
         self.kubeconfig = self.directory / "admin.kubeconfig"
         self.authority = self.directory / "ca.crt"
-        self._detached = detached
         self._children: dict[str, list[subprocess.Popen[bytes]]] = {}
 
     def write_credentials(self) -> None:
@@ -118,9 +116,10 @@ class ControlPlanePrograms:
                 start_new_session=True,
             )
         (self.directory / f"{program}.pid").write_text(str(child.pid))
-        self._children[program] = [child]
-        if not self._detached:
-            self._children[program].insert(0, start_guard(child.pid))
+        # The pipe closes when this process ends, also by SIGKILL.
+        words = ["sh", "-c", f"read _; kill -9 {child.pid}"]
+        guard = subprocess.Popen(words, stdin=subprocess.PIPE, start_new_session=True)  # noqa: S603 - fixed words
+        self._children[program] = [guard, child]
         while self.pid(program) is None and child.poll() is None:  # its command line appears shortly after the start
             time.sleep(0.001)
 

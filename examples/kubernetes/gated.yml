@@ -1,0 +1,21 @@
+# swarmlab's strategy chooses the nodes, and kube-scheduler checks each choice and binds the pod:
+#
+#     kubectl apply -f examples/kubernetes/gated.yml
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: 6
+  selector:
+    matchLabels: {app: web}
+  template:
+    metadata:
+      labels: {app: web}
+    spec:
+      schedulingGates:
+        - name: swarmlab.io/placement
+      containers:
+        - name: web
+          image: nginx:alpine
+          resources:
+            requests: {cpu: 250m, memory: 64Mi}

@@ -1,0 +1,182 @@
+"""The files of examples/kubernetes on a real API server: rights, workloads, and the script of the watchdog."""
+
+import os
+import shutil
+import signal
+import subprocess
+from datetime import UTC, datetime, timedelta
+
+import pytest
+import yaml
+from kubernetes_plane import API_SERVER, GATE, MANIFEST, pod
+from waiting import wait_until
+
+OBJECTS = list(yaml.safe_load_all(MANIFEST.read_text()))
+HELD = {"swarmlab.io/held": "its gang is not complete"}
+READING = {
+    *(f"{verb} {kind}" for verb in ("list", "watch") for kind in ("nodes", "pods", "services")),
+    *(
+        f"{verb} {kind}"
+        for verb in ("list", "watch")
+        for kind in ("deployments", "replicasets", "poddisruptionbudgets")
+    ),
+}
+WRITING = {"patch pods", "patch pods/status", "create pods/binding", "create pods/eviction", "create events"}
+
+
+def rights_of(plane, account, namespace):
+    """Return the rights of a service account beyond those that all have, as the API server lists them."""
+    found = []
+    for name in (account, "nobody"):
+        path = "/apis/authorization.k8s.io/v1/selfsubjectrulesreviews"
+        headers = {"Impersonate-User": f"system:serviceaccount:swarmlab:{name}"}
+        review = plane.request("POST", path, {"spec": {"namespace": namespace}}, headers=headers)
+        found.append(
+            {
+                " ".join((verb, resource, *rule.get("resourceNames", ())))
+                for rule in review["status"]["resourceRules"]
+                for verb in rule["verbs"]
+                for resource in rule["resources"]
+            }
+        )
+    return found[0] - found[1]
+
+
+def test_each_account_has_its_rights_and_no_others(kubernetes):
+    kubernetes.apply_manifest()
+    lease = {"get leases swarmlab"}
+    for account, everywhere, in_system in (
+        ("swarmlab-reader", READING, lease),
+        ("swarmlab", READING | WRITING, lease | {"update leases swarmlab"}),
+        ("swarmlab-watchdog", {"list pods", "get pods", "patch pods"}, lease),
+    ):
+        assert rights_of(kubernetes, account, "default") == everywhere
+        assert rights_of(kubernetes, account, "kube-system") == everywhere | in_system
+
+
+def test_the_files_apply_and_only_the_examples_wait_for_swarmlab(kubernetes):
+    kubernetes.apply_manifest()
+    kubernetes.patch(
+        "namespaces", "swarmlab", {"metadata": {"labels": {"pod-security.kubernetes.io/warn": "restricted"}}}
+    )
+    files = sorted(MANIFEST.parent.glob("*.yml"))
+    kubernetes.kubectl("apply", "--warnings-as-errors", *(f"--filename={file}" for file in files))
+    pods = kubernetes.wait_for_pods(12, bool, namespace="default")
+    ways = {(str(each["spec"].get("schedulingGates")), each["spec"]["schedulerName"]) for each in pods}
+    assert ways == {(str([{"name": GATE}]), "default-scheduler"), ("None", "swarmlab")}
+    for own in kubernetes.list("deployments", "swarmlab"):
+        spec = own["spec"]["template"]["spec"]
+        assert (spec.get("schedulingGates"), spec["schedulerName"]) == (None, "default-scheduler")
+        assert kubernetes.get("serviceaccounts", spec["serviceAccountName"], "swarmlab")
+
+
+class Watchdog:
+    """The command of the manifest, with its service account. Its `sleep` lasts until the test ends it."""
+
+    def __init__(self, plane, folder):
+        plane.apply_manifest()
+        spec = OBJECTS[-1]["spec"]["template"]["spec"]
+        [container] = spec["containers"]
+        self._plane, self._sleeps, self._log = plane, folder / "sleeps", folder / "log"
+        self._sleeps.touch()
+        (folder / "sleep").write_text(f'#!/bin/sh\necho "$1" >>{self._sleeps}\nread _\n')
+        (folder / "sleep").chmod(0o755)
+        environment = plane.environment(plane.service_account(spec["serviceAccountName"], "swarmlab"))
+        environment |= {each["name"]: each["value"] for each in container["env"]}
+        environment["PATH"] = f"{folder}:{plane.programs}"  # no other program may be needed
+        shell, *words = container["command"]
+        with self._log.open("w") as log:
+            self._process = subprocess.Popen(
+                [shutil.which(shell), *words],
+                env=environment,
+                stdin=subprocess.PIPE,
+                stdout=log,
+                stderr=log,
+                bufsize=0,
+                start_new_session=True,
+            )
+        #: Seconds of the sleeps that have ended.
+        self.seconds = 0
+        self._ended = 0
+        self._wait_for_sleep()
+
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        with self._process:
+            os.killpg(self._process.pid, signal.SIGKILL)
+
+    @property
+    def output(self):
+        return self._log.read_text()
+
+    def _wait_for_sleep(self):
+        def is_asleep():
+            assert self._process.poll() is None, self.output
+            return len(self._sleeps.read_text().split()) > self._ended
+
+        wait_until(is_asleep, lambda: self.output)
+
+    def advance(self, seconds):
+        """Let so much time pass for the script. Return {pod: its gates} of the pods that have some."""
+        end = self.seconds + seconds
+        while self.seconds < end:
+            self.seconds += int(self._sleeps.read_text().split()[self._ended])
+            self._ended += 1
+            self._process.stdin.write(b"\n")
+            self._wait_for_sleep()
+        pods = self._plane.list("pods") if self._plane.pid(API_SERVER) else ()
+        gates = {each["metadata"]["name"]: each["spec"].get("schedulingGates") for each in pods}
+        return {name: [gate["name"] for gate in found] for name, found in gates.items() if found}
+
+
+def renew(plane, hours):
+    """Renew the Lease, as a holder whose clock is wrong by so many hours."""
+    now = (datetime.now(UTC) + timedelta(hours=hours)).strftime("%Y-%m-%dT%H:%M:%S.%fZ")
+    plane.patch("leases", "swarmlab", {"spec": {"holderIdentity": "a", "renewTime": now}}, "kube-system")
+
+
+def test_the_watchdog_opens_old_gates_and_held_ones_only_when_swarmlab_is_gone(kubernetes, tmp_path):
+    kubernetes.create_namespace("shop")
+    other = {"name": "example.com/quota"}
+    kubernetes.create(
+        pod("old", gated=True, namespace="shop"),
+        pod("replaced", gated=True),
+        pod("held", gated=True, annotations=HELD),
+        pod("two-gates", schedulingGates=[other, {"name": GATE}]),
+        pod("foreign", schedulingGates=[other]),
+        pod("plain"),
+    )
+    foreign = {"two-gates": [other["name"]], "foreign": [other["name"]]}
+    with Watchdog(kubernetes, tmp_path) as watchdog:
+        kubernetes.delete("pods", "replaced")
+        kubernetes.create(pod("replaced", gated=True), pod("young", gated=True))
+        renew(kubernetes, -5)
+        assert len(watchdog.advance(45)) == 6
+        assert watchdog.advance(15) == {"held": [GATE], "young": [GATE], "replaced": [GATE], **foreign}
+        assert watchdog.advance(60) == foreign
+        assert sorted(watchdog.output.splitlines()) == [
+            f"pod/{name} patched" for name in ("held", "old", "replaced", "two-gates", "young")
+        ]
+
+
+@pytest.mark.long
+def test_the_watchdog_opens_held_gates_if_there_is_no_lease(kubernetes, tmp_path):
+    kubernetes.create(pod("held", gated=True, annotations=HELD))
+    with Watchdog(kubernetes, tmp_path) as watchdog:
+        kubernetes.delete("leases", "swarmlab", "kube-system")
+        assert watchdog.advance(60) == {}
+
+
+@pytest.mark.long
+def test_the_watchdog_outlasts_the_api_server_and_does_not_blame_swarmlab(kubernetes, tmp_path):
+    kubernetes.apply_manifest()
+    kubernetes.create(pod("held", gated=True, annotations=HELD))
+    renew(kubernetes, 5)
+    with Watchdog(kubernetes, tmp_path) as watchdog:
+        kubernetes.stop_program(API_SERVER)
+        watchdog.advance(75)
+        kubernetes.start()
+        assert watchdog.advance(45) == {"held": [GATE]}
+        assert watchdog.advance(60) == {}
