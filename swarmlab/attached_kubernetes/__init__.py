@@ -5,3 +5,7 @@ Takes: the nodes and pods of the API server, as lists and watches.
 Gives: what a manager of swarmlab serves on its control socket; hints, bindings and evictions.
 Never: touches a pod without the scheduling gate or its scheduler name, or writes a Deployment.
 """
+
+from swarmlab.attached_kubernetes.attached_kubernetes import AttachedKubernetes, KubernetesConfig
+
+__all__ = ["AttachedKubernetes", "KubernetesConfig"]

@@ -216,7 +216,7 @@ class JobQueue:
                     draft,
                     held,
                     misfits,
-                    self._describe_limits(has_failed=has_failed, has_faults=has_faults),
+                    self._describe_limits(view, has_failed=has_failed, has_faults=has_faults),
                     has_failed=has_failed,
                 )
 
@@ -241,9 +241,11 @@ class JobQueue:
                 found[job] = reasons[key]
         return found
 
-    def _describe_limits(self, *, has_failed: bool, has_faults: bool) -> str:
+    def _describe_limits(self, view: SchedulerView, *, has_failed: bool, has_faults: bool) -> str:
         if has_failed:
             return f"the queue {self._host.hooks.queues[0].plugin} has failed, so each job starts when it fits"
+        if is_kubernetes(view.snapshot.cluster()):
+            return "nothing is preempted on Kubernetes"
         return "nothing is preempted after a plugin's fault" if has_faults else "the budget of preemptions is used up"
 
     def _place_without_queue(self, view: SchedulerView, held: Mapping[str, JobPlan]) -> TurnDraft:

@@ -1,0 +1,300 @@
+"""A Kubernetes cluster, with the decisions and the control socket of swarmlab."""
+
+import asyncio
+import hashlib
+import os
+import secrets
+import socket
+from collections.abc import AsyncGenerator
+from contextlib import AsyncExitStack, aclosing
+
+import msgspec
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.attached_kubernetes.cluster_watches import ClusterWatches
+from swarmlab.attached_kubernetes.kubernetes_core import KubernetesCore, KubernetesPorts
+from swarmlab.attached_kubernetes.messages import (
+    ActingChanged,
+    KindUnreadable,
+    KubernetesAnswer,
+    KubernetesRequest,
+    ObjectsSeen,
+)
+from swarmlab.attached_kubernetes.pod_mover import PodMover
+from swarmlab.attached_kubernetes.rights import WRITING, find_missing_rights, to_reading_rights
+from swarmlab.edges.kubernetes import (
+    KubernetesClient,
+    KubernetesError,
+    LeaderLease,
+    ListPage,
+    WatchBroken,
+    connect_kubernetes,
+)
+from swarmlab.edges.loop_driver import cancel_and_wait, new_seed
+from swarmlab.edges.plugins.plugin_process import PluginProcess
+from swarmlab.metrics.registry import MetricsSnapshot
+from swarmlab.plugin import Host
+from swarmlab.plugin.host import LIMITS
+from swarmlab.serving.attached_cluster import AttachedCluster, AttachmentConfig
+
+#: Seconds between two readings of the rights; and of the Lease, by a process that does not write.
+_FACTS_SECONDS = 30.0
+_LEASE_NAME = "swarmlab"
+_KUBECTLS = (
+    "Kubernetes keeps this cluster: create, change and remove its objects with kubectl; 'swarmlab rebalance apply' "
+    "moves pods"
+)
+
+
+class KubernetesConfig(AttachmentConfig, frozen=True, kw_only=True):
+    """Configuration of `swarmlab attach --kube`."""
+
+    #: Context of the kubeconfig; empty: the current one.
+    context: str = ""
+    #: Place and move pods. If not, nothing is written.
+    acts: bool = True
+    #: Longest wait of a pod at the gate, unless a gang, a queue or a quota holds it back.
+    deadline: api.Duration = api.Duration(30 * api.SECOND)
+    #: Namespace of the Lease. All instances for one cluster need the same.
+    lease_namespace: str = "kube-system"
+
+
+class AttachedKubernetes(AttachedCluster):
+    """Follows a Kubernetes cluster, places and moves its pods, and serves what a manager serves on its control socket.
+
+    An async context. After entry, the cluster has been read once, and one attempt at the Lease has been made.
+
+    Args:
+        client: That of the cluster, which is closed on exit; None: a new one.
+
+    Raises on entering:
+        KubernetesError: There is no such context, or the nodes or pods cannot be listed.
+        StateError: The state directory is in use or not writable, or the socket cannot be created.
+        UnknownPlugin, PluginError: A strategy does not exist or cannot be loaded.
+    """
+
+    config: KubernetesConfig
+    # Available after entry.
+    core: KubernetesCore
+    _client: KubernetesClient
+    _lease: LeaderLease
+    _pod_watch: asyncio.Task[None]
+
+    def __init__(self, config: KubernetesConfig, client: KubernetesClient | None = None) -> None:
+        super().__init__(config)
+        self._given_client = client
+        self._identity = f"{socket.gethostname()}_{os.getpid()}_{secrets.token_hex(4)}"
+        self._changed = asyncio.Event()
+        self._watches = ClusterWatches(self._changed.set)
+        self._facts = api.KubernetesStatus()
+        self._acting = ActingChanged(is_acting=False)
+        #: The Lease has been held since before the last list of pods.
+        self._has_lease = False
+        #: The errors that the log has.
+        self._watch_error = self._lease_error = ""
+
+    @property
+    def description(self) -> str:
+        """The cluster in a few words."""
+        return f"Kubernetes at {self._client.server}"
+
+    @property
+    def status(self) -> api.KubernetesStatus:
+        """What this process does in the cluster."""
+        facts = replace(self._facts, watch_error=self._reading_error())
+        if self.config.acts:
+            facts = replace(facts, lease_holder=self._lease.holder, lease_error=str(self._lease.error or ""))
+        return self.core.with_pod_facts(facts)
+
+    async def _start(self, stack: AsyncExitStack) -> None:
+        config = self.config
+        client = self._client = self._given_client or await connect_kubernetes(config.context)
+        stack.push_async_callback(client.close)
+        host, ports = await self._open(stack)
+        cluster_id = hashlib.sha256(client.server.encode()).hexdigest()[: api.ID_LENGTH]
+        own_ports = KubernetesPorts(
+            lambda source, request: self._run(self._send(source, request)), self._changed.set, config.acts
+        )
+        self.core = KubernetesCore(new_seed(), host, ports, own_ports, cluster_id, config.deadline)
+        self._lease = LeaderLease(client, config.lease_namespace, _LEASE_NAME, self._identity)
+        if config.acts:
+            # Before the first list, which then has all that an earlier holder has written.
+            stack.push_async_callback(self._lease.release)
+            self._has_lease = await self._lease.try_acquire()
+        self._run_until_exit(stack, self._watches.nodes.follow(client), "nodes")
+        self._pod_watch = self._group.create_task(self._watches.pods.follow(client), name="pods")
+        stack.callback(lambda: self._pod_watch.cancel())
+        if config.acts:
+            stack.push_async_callback(cancel_and_wait, self._group.create_task(self._lease.hold(self._on_lease)))
+        await self._read_cluster(stack)
+        await self._serve(stack, host, _refuse_logs, _KUBECTLS, "kubernetes")
+        self._run_until_exit(stack, self._commit_changes(), "commits")
+        self._run_until_exit(stack, self._follow_facts(), "rights")
+        self._commit()
+        stack.push_async_callback(self._finish_moves)
+
+    def _load_host(self, process: PluginProcess) -> Host:
+        """Load the strategies so that gangs hold, nothing is preempted, and no call lasts until a gate's deadline."""
+        config = self.config
+        plugins = config.plugins if "gang" in config.plugins else (*config.plugins, "gang")
+        limits = replace(LIMITS, longest_decision=api.Duration(config.deadline // 2))
+        return replace(config, plugins=plugins, preemption_budget=0).host(process, limits)
+
+    async def _read_cluster(self, stack: AsyncExitStack) -> None:
+        """Wait for the first lists, and start the components with them."""
+        while not self._watches.is_current:
+            if self._watches.error is not None:
+                raise self._watches.error
+            await self._changed.wait()
+            self._changed.clear()
+        changes = self._watches.pop_changes()
+        self.core.load(changes)
+        self._restore_state(stack)
+        self.core.begin(changes)
+        answered = {path: asyncio.Event() for path in PodMover.FOLLOWED}
+        for path, event in answered.items():
+            self._run_until_exit(stack, self._follow_kind(path, event), path)
+        await self._read_facts()
+        for event in answered.values():
+            await event.wait()
+
+    # The state of the cluster
+
+    async def _commit_changes(self) -> None:
+        """Commit changes together: those of a burst, and at least as many as came during the last commit."""
+        time, pause = asyncio.get_running_loop().time, 0.0
+        while True:
+            await self._changed.wait()
+            await asyncio.sleep(max(pause, self.config.debounce / api.SECOND))
+            begin = time()
+            self._commit()
+            pause = min(time() - begin, 1.0)
+
+    def _commit(self) -> None:
+        if not self._may_act():
+            self._update_acting()
+        self._changed.clear()
+        self.core.follow(self._watches.pop_changes())
+        self._update_acting()
+        if (error := self._reading_error()) != self._watch_error:
+            self._watch_error = error
+            self.event_log.record(
+                "attach", *(("kubernetes-unreachable", {"error": error}) if error else ("kubernetes-back", {}))
+            )
+
+    async def _follow_kind(self, path: str, answered: asyncio.Event) -> None:
+        """Follow a kind that the mover needs. `answered` is set after its first list or error."""
+        listed: list[bytes] = []
+        async with aclosing(self._client.follow(path)) as items:
+            async for item in items:
+                if isinstance(item, WatchBroken):
+                    self.core.report(KindUnreadable(path, str(item.error)))
+                elif isinstance(item, ListPage):
+                    listed = [] if item.is_first else listed
+                    listed += map(bytes, item.items)
+                    if not item.is_last:
+                        continue
+                    self.core.report(ObjectsSeen(path, tuple(listed), is_list=True))
+                    listed = []
+                else:
+                    # One by one, since an object may be removed and created again.
+                    for is_gone, raw in item.events:
+                        self.core.report(ObjectsSeen(path, *(((), (bytes(raw),)) if is_gone else ((bytes(raw),), ()))))
+                answered.set()
+
+    async def _follow_facts(self) -> None:
+        while True:
+            await asyncio.sleep(_FACTS_SECONDS)
+            await self._read_facts()
+
+    async def _read_facts(self) -> None:
+        """Read the version, the rights of this process, and the Lease if it is no contender."""
+        client, config, old = self._client, self.config, self._facts
+        lease = f"{config.lease_namespace}/{_LEASE_NAME}"
+        facts = replace(old, context=client.context, namespace=client.namespace, acts=config.acts, lease=lease)
+        rights = to_reading_rights(("/api/v1/nodes", "/api/v1/pods", *PodMover.FOLLOWED))
+        try:
+            facts = replace(facts, version=msgspec.json.decode(await client.request("GET", "/version"))["gitVersion"])
+            missing = await find_missing_rights(client, (*rights, *(WRITING if config.acts else ())))
+            facts = replace(facts, missing_rights=missing)
+            if not config.acts:
+                facts = replace(facts, lease_holder=await self._lease.read_holder(), lease_error="")
+        except KubernetesError as error:
+            facts = replace(facts, lease_holder="", lease_error=str(error))
+        self._facts = facts
+        if facts.missing_rights and facts.missing_rights != old.missing_rights:
+            remedy = (
+                "examples/kubernetes/swarmlab.yml grants them; writing may also be granted in single namespaces"
+            )
+            self.event_log.record("attach", "right-missing", {"rights": list(facts.missing_rights), "remedy": remedy})
+
+    # The right to act
+
+    def _on_lease(self) -> None:
+        lease = self._lease
+        if lease.is_held and not self._has_lease:
+            # Another instance may have written what the watch has not shown yet.
+            self._pod_watch.cancel()
+            self._watches.pods.is_current = False
+            self._pod_watch = self._group.create_task(self._watches.pods.follow(self._client), name="pods")
+        self._has_lease = lease.is_held
+        if (error := str(lease.error or "")) != self._lease_error:
+            self._lease_error = error
+            if error:
+                self.event_log.record("attach", "lease-failed", {"error": error})
+        self._changed.set()
+
+    def _may_act(self) -> bool:
+        return self._has_lease and self._lease.is_held and self._watches.is_current
+
+    def _update_acting(self) -> None:
+        lease = self._lease
+        # If the Lease cannot be read, its last holder may be gone.
+        has_rival = lease.holder not in ("", self._identity) and lease.error is None
+        acting = ActingChanged(self._may_act(), opens_gates=self.config.acts and not has_rival)
+        if not self.config.acts:
+            why = "it only reads; start 'swarmlab attach --kube' without --read-only"
+        elif has_rival:
+            why = f"{lease.holder} holds the Lease {self._facts.lease}; use that process, or stop it"
+        else:
+            why = str(lease.error or self._watches.error or "it waits for its Lease, and for the list of pods")
+        self.core.why_not_acting = why
+        if acting != self._acting:
+            if acting.is_acting or self._acting.is_acting:
+                self.event_log.record(
+                    "attach", *(("acting", {}) if acting.is_acting else ("standing-by", {"why": why}))
+                )
+            self._acting = acting
+            self.core.set_acting(acting)
+
+    async def _send(self, component: str, request: KubernetesRequest) -> None:
+        if not self.config.acts or (request.needs_lease and not (self._has_lease and self._lease.is_held)):
+            answer = KubernetesAnswer(
+                request.tag, 0, error=f"not sent, since this process lacks the Lease {self._facts.lease}"
+            )
+        else:
+            try:
+                # Urgent, so that it does not wait in a queue while the Lease runs out. The components send few at once.
+                body = await self._client.request(
+                    request.method, request.path, request.body, content_type=request.content_type, is_urgent=True
+                )
+                answer = KubernetesAnswer(request.tag, 200, body)
+            except KubernetesError as error:
+                answer = KubernetesAnswer(request.tag, error.status, error=str(error))
+        self.core.answer(component, answer)
+
+    # What the base class serves
+
+    def _complete_status(self, status: api.LabStatus) -> api.LabStatus:
+        return replace(status, attached=self._client.server, kubernetes=self.status)
+
+    def _reading_error(self) -> str:
+        return str(self._watches.error or "")
+
+    def _own_metrics(self) -> MetricsSnapshot:
+        return self.core.placing_metrics()
+
+
+def _refuse_logs(_: api.LogSelector, __: api.LogSubscriptionOptions) -> AsyncGenerator[api.SubscribeLogsMessage, None]:
+    raise api.Unsupported("swarmlab does not read the logs of pods; 'kubectl logs' shows them")

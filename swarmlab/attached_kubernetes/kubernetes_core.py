@@ -1,0 +1,174 @@
+"""The deciding components for a Kubernetes cluster."""
+
+import random
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.attached_kubernetes.asking_pod import PlacingStep
+from swarmlab.attached_kubernetes.messages import ActingChanged, KubernetesAnswer, KubernetesRequest, PodsSeen
+from swarmlab.attached_kubernetes.mirror import KubernetesMirror, age_key, pod_name
+from swarmlab.attached_kubernetes.placer import PodPlacer, RefreshPods
+from swarmlab.attached_kubernetes.pod_mover import PodMover
+from swarmlab.component import Component, Event, effect_handler
+from swarmlab.kubernetes.objects import KubernetesNode, Pod
+from swarmlab.kubernetes.store_labels import BY_BINDING, BY_HINT
+from swarmlab.kubernetes.workloads import find_unmodelled
+from swarmlab.manager.scheduler.scheduler import TICK, Scheduler
+from swarmlab.metrics.registry import MetricsSnapshot
+from swarmlab.node import Ports
+from swarmlab.plugin import Host
+from swarmlab.serving.attached_core import AttachedCore
+from swarmlab.store import Committed
+
+#: Most pods in a list of the status.
+_LISTED = 20
+
+
+class ClusterChanges(NamedTuple):
+    """Changes of Kubernetes since the last commit. None stands for an object that is gone."""
+
+    #: By name.
+    nodes: dict[str, KubernetesNode | None]
+    #: By uid.
+    pods: dict[str, Pod | None]
+    #: As in `PodsSeen`.
+    unknown_fields: Mapping[str, tuple[str, ...]] = {}
+
+
+class KubernetesPorts(NamedTuple):
+    """What the core needs of the process, beside `Ports`."""
+
+    #: Sends the request of a component, and later calls `answer` with the name of that component.
+    send: Callable[[str, KubernetesRequest], None]
+    #: Called when `follow` has work, even if Kubernetes reports nothing.
+    request_commit: Callable[[], None]
+    #: Whether the process writes at all.
+    acts: bool = True
+
+
+class KubernetesCore(AttachedCore):
+    """Explains a Kubernetes cluster, places the pods that ask for it, and plans and makes moves.
+
+    Args:
+        cluster_id: Id of the cluster object.
+        deadline: Longest wait of a pod at the gate.
+    """
+
+    refusal_of_other_moves = (
+        "on Kubernetes, pods are moved only to balance their workloads; 'swarmlab rebalance apply' makes these moves"
+    )
+
+    def __init__(
+        self, seed: int, host: Host, ports: Ports, kubernetes: KubernetesPorts, cluster_id: str, deadline: api.Duration
+    ) -> None:
+        self._host, self._deadline, self._request_commit = host, deadline, kubernetes.request_commit
+        self._pod_mover = PodMover(acts=kubernetes.acts)
+        #: Pods whose roles have changed since the last commit, as an ordered set.
+        self._new_roles: dict[str, None] = {}
+        self.is_acting = False
+        #: Why it does not act, with the remedy.
+        self.why_not_acting = ""
+        handlers = effect_handler(KubernetesRequest, kubernetes.send), effect_handler(RefreshPods, self._refresh)
+        super().__init__(seed, host, ports, handlers, self._pod_mover, places=True)
+        self._mirror = KubernetesMirror(self.store, cluster_id, self._placer.role_of)
+
+    def _create_components(self, rng: Callable[[str], random.Random]) -> Sequence[Component]:
+        self._placer = PodPlacer(self._scheduler, self._host, self._pod_mover.is_claimed, self._deadline)
+        return *super()._create_components(rng), self._placer
+
+    def _refresh(self, _: str, effect: RefreshPods) -> None:
+        self._new_roles |= dict.fromkeys(effect.uids)
+        self._request_commit()
+
+    def load(self, changes: ClusterChanges) -> None:
+        """Commit the first lists. `begin` follows."""
+        self._mirror.commit(changes.nodes, changes.pods)
+
+    def begin(self, changes: ClusterChanges) -> None:
+        """Start the components, with the lists that were loaded."""
+        self.become_leader()
+        self.report(_to_event(changes))
+
+    def follow(self, changes: ClusterChanges) -> None:
+        """Commit the changes, and then place the pods that are offered."""
+        self._scheduler.is_following = True
+        if changes.pods:
+            self.report(_to_event(changes))
+        self._commit(changes)
+        while self._new_roles:
+            self._commit(ClusterChanges({}, {}))
+        self._scheduler.is_following = False
+        self._on_timer(Scheduler.name, TICK)
+
+    def _commit(self, changes: ClusterChanges) -> None:
+        version, new_roles, self._new_roles = self.view.version, self._new_roles, {}
+        self._mirror.commit(changes.nodes, changes.pods, new_roles)
+        if self.view.version == version and (changes.pods or new_roles):
+            self._post(PodPlacer.name, Committed(self.view, ()))  # It waits for this commit.
+
+    def report(self, event: Event) -> None:
+        """Send news of Kubernetes to the mover and the placer."""
+        for component in (PodMover.name, PodPlacer.name):
+            self._post(component, event)
+
+    def answer(self, component: str, answer: KubernetesAnswer) -> None:
+        """Send the result of a request to the component that made it."""
+        self._post(component, answer)
+
+    def set_acting(self, acting: ActingChanged) -> None:
+        """Start or stop placing and moving."""
+        self.is_acting = acting.is_acting
+        self.report(acting)
+
+    def rebalance_apply(self, order: api.RebalanceOrder) -> api.RebalancePlan:
+        """Start a plan. Raises as `AttachedCore.rebalance_apply`, and `Precondition` while it does not act."""
+        if not self.is_acting:
+            raise api.Precondition(f"this process moves no pod: {self.why_not_acting}")
+        return super().rebalance_apply(order)
+
+    def with_pod_facts(self, status: api.KubernetesStatus) -> api.KubernetesStatus:
+        """Return the status with what the components know."""
+        placer, gated, unbound = self._placer, self._waiting(BY_HINT), self._waiting(BY_BINDING)
+        unbound.sort(key=age_key)
+        unmodelled = [(pod_name(pod), ", ".join(found)) for pod in unbound if (found := find_unmodelled(pod))]
+        return replace(
+            status,
+            is_acting=self.is_acting,
+            write_error=next(iter(placer.errors.values()), ""),
+            deadline=self._deadline,
+            hints=placer.counts["followed"] + placer.counts["not-followed"],
+            followed_hints=placer.counts["followed"],
+            bindings=placer.counts["bound"],
+            late_gates=placer.counts["deadline"],
+            gated=tuple(map(pod_name, sorted(gated, key=age_key)[:_LISTED])),
+            gated_count=len(gated),
+            unbound=tuple(map(pod_name, unbound[:_LISTED])),
+            unbound_count=len(unbound),
+            unmodelled=dict(unmodelled[:_LISTED]),
+            released=tuple(sorted(self._mirror.released.values())[:_LISTED]),
+        )
+
+    def placing_metrics(self) -> MetricsSnapshot:
+        """Return the series about pods that ask for swarmlab."""
+        counts = self._placer.counts
+        return {
+            "swarmlab_kubernetes_acting": {(): int(self.is_acting)},
+            "swarmlab_kubernetes_hints_total": {(key,): counts[key] for key in ("followed", "not-followed")},
+            "swarmlab_kubernetes_bindings_total": {(): counts["bound"]},
+            "swarmlab_kubernetes_unhinted_pods_total": {
+                (key,): counts[key] for key in ("no-room", "deadline", "error")
+            },
+            "swarmlab_kubernetes_waiting_pods": {(way,): len(self._waiting(way)) for way in (BY_HINT, BY_BINDING)},
+        }
+
+    def _waiting(self, way: str) -> list[Pod]:
+        pods = self._placer.pods.values()
+        return [asking.pod for asking in pods if asking.way == way and asking.step is not PlacingStep.WRITTEN]
+
+
+def _to_event(changes: ClusterChanges) -> PodsSeen:
+    gone = tuple(uid for uid, pod in changes.pods.items() if pod is None)
+    return PodsSeen(tuple(filter(None, changes.pods.values())), gone, changes.unknown_fields)

@@ -1,0 +1,418 @@
+"""Placer component: brings the scheduler's decisions to the pods that ask for swarmlab.
+
+**The way of a pod.** It waits for admission, and is then offered: the mirror makes its task pending, and the scheduler
+assigns it as in any cluster. The placer writes that node, as a binding, or as a hint after which it opens the gate.
+
+**Why no gated pod waits long.** Each has a deadline from the moment it is seen, at which its gate opens without a hint.
+That needs neither a strategy, nor a current watch, nor the Lease. The only exceptions are pods that a gang, a queue or
+a quota holds back. If no node has room, the gate opens at once: kube-scheduler may preempt, and autoscalers react.
+
+**Why no binding overfills a node.** Nothing checks a binding, so the store has to. An assigned task holds its room
+until the watch shows the pod, also while the result of its request is unknown. A decision that is not sent yet is taken
+back if its node changes, if another scheduler puts a pod there, or if this instance stops acting.
+"""
+
+import re
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
+
+from swarmlab import api
+from swarmlab.attached_kubernetes.admission import PodAdmission, find_gang_fault, gang_of
+from swarmlab.attached_kubernetes.asking_pod import AskingPod, PlacingStep, was_rejected, way_of
+from swarmlab.attached_kubernetes.messages import (
+    SCHEDULER_NAME,
+    ActingChanged,
+    KubernetesAnswer,
+    KubernetesRequest,
+    PodsSeen,
+)
+from swarmlab.attached_kubernetes.mirror import PodRole, age_key, pod_name
+from swarmlab.attached_kubernetes.placing_writes import (
+    HELD,
+    PendingNote,
+    PlacingWrite,
+    WriteQueue,
+    to_decision_request,
+    to_note_request,
+)
+from swarmlab.component import Effect, Event, Record, SetTimer, TimerFired
+from swarmlab.kubernetes.objects import Pod
+from swarmlab.kubernetes.store_labels import BY_BINDING, BY_HINT, PLACED_BY
+from swarmlab.kubernetes.workloads import find_unmodelled, is_about_pods
+from swarmlab.manager.job_labels import NOT_QUEUED, QUEUED
+from swarmlab.manager.scheduler import Scheduler
+from swarmlab.manager.scheduler.gangs import GANG
+from swarmlab.plugin import Host
+from swarmlab.store import EMPTY, BecameLeader, Committed
+
+WAITING, OFFERED, DECIDED, OPENING, WRITTEN, CLAIMED, REFUSED, PAUSED = PlacingStep
+#: Pause before a write is repeated: after an error that may pass, and after a refusal.
+RETRY, BACKOFF = api.SECOND, api.Duration(10 * api.SECOND)
+_TIMER = "due"
+_NUMBERS = re.compile(r"[0-9]+")
+
+
+class RefreshPods(Effect, frozen=True):
+    """The roles of these pods have changed: the mirror has to commit their tasks again."""
+
+    uids: tuple[str, ...]
+
+
+class PodPlacer:
+    """Component that offers pods to the scheduler, and writes its decisions.
+
+    Args:
+        scheduler, host: They have the reasons of pending tasks.
+        is_claimed: Returns whether the mover places the pod with this uid.
+        deadline: Longest wait of a pod at the gate.
+    """
+
+    name = "placer"
+
+    def __init__(
+        self, scheduler: Scheduler, host: Host, is_claimed: Callable[[str], bool], deadline: api.Duration
+    ) -> None:
+        self._scheduler, self._host, self._is_claimed, self._deadline = scheduler, host, is_claimed, deadline
+        self._view = EMPTY
+        self._acting = ActingChanged(is_acting=False)
+        self.pods: dict[str, AskingPod] = {}
+        #: Ordered sets: waiting pods that the admission does not have yet, and bindings that are not answered.
+        self._arrived: dict[str, None] = {}
+        self._binding: dict[str, None] = {}
+        #: {gated pod: its deadline}, the earliest first.
+        self._deadlines: dict[str, api.Instant] = {}
+        self._admission = PodAdmission()
+        self._writes = WriteQueue()
+        self._timer: api.Instant | None = None
+        #: Results of the present step.
+        self._new_roles: list[str] = []
+        self._records: list[Effect] = []
+        #: Since the start: "followed" and "not-followed" hints, "bound" pods, and gates opened without a hint because
+        #: of "no-room", the "deadline" or an "error".
+        self.counts = Counter[str]()
+        #: {kind of write: its error}, until one of that kind succeeds.
+        self.errors: dict[str, str] = {}
+
+    def role_of(self, uid: str) -> PodRole | None:
+        """Return what the mirror makes of a pod without a node; None if it is not this instance's to place."""
+        asking = self.pods.get(uid)
+        if asking is None or asking.step is CLAIMED:
+            return None
+        if asking.step is OFFERED or asking.node:
+            return PodRole(asking.way)
+        if not self._acting.is_acting or asking.step in (OPENING, WRITTEN):
+            return None
+        return PodRole("", asking.note.text if asking.note else "waits for its turn")
+
+    def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
+        """Handle pods, a commit, an answer, a timer, or a change of the right to act."""
+        match event:
+            case KubernetesAnswer():
+                self._on_answer(event, now)
+            case PodsSeen(changed, gone, unknown_fields):
+                for uid in gone:
+                    self._forget(uid)
+                for pod in changed:
+                    self._on_pod(pod, unknown_fields.get(pod.metadata.uid, ()), now)
+                return ()  # The commit follows, or `ActingChanged`.
+            case Committed(view, changes):
+                self._view = view
+                if self.pods:
+                    self._on_changes(changes)
+            case BecameLeader(view):
+                self._view = view
+            case ActingChanged():
+                self._on_acting(event, now)
+            case TimerFired():
+                self._timer = None
+                self._open_late_gates(now)
+            case _:
+                return ()
+        return self._proceed(now)
+
+    def _proceed(self, now: api.Instant) -> Sequence[Effect]:
+        """Admit pods, and send the writes that are due."""
+        if self._acting.is_acting:
+            self._admit()
+        effects, self._records = self._records, []
+        effects += self._writes.pop_requests(now, lambda write: self._to_request(write, now))
+        if self._new_roles:
+            effects.append(RefreshPods(tuple(self._new_roles)))
+            self._new_roles = []
+        deadline = next(iter(self._deadlines.values()), None) if self._acting.opens_gates else None
+        due = min((at for at in (deadline, self._writes.next_retry) if at is not None), default=None)
+        if due is not None and (self._timer is None or due < self._timer):
+            self._timer = due
+            effects.append(SetTimer(_TIMER, due))
+        return effects
+
+    # --- what Kubernetes reports
+
+    def _on_pod(self, pod: Pod, unknown_fields: tuple[str, ...], now: api.Instant) -> None:
+        uid, way = pod.metadata.uid, way_of(pod)
+        asking = self.pods.get(uid)
+        if asking is not None and asking.way == way:
+            asking.pod = pod
+            return
+        if asking is not None and asking.is_hinted and not pod.metadata.deletion_timestamp:
+            if not (pod.spec.node_name or was_rejected(pod)):
+                asking.pod = pod
+                self._on_written(asking)
+                return
+            self.counts["followed" if pod.spec.node_name == asking.node else "not-followed"] += 1
+        elif asking is not None and asking.way == BY_BINDING and asking.node and pod.spec.node_name == asking.node:
+            self.counts["bound"] += 1
+        self._forget(uid)
+        if way:
+            self.pods[uid] = AskingPod(pod, way, unknown_fields, is_held=HELD in pod.metadata.annotations)
+            self._arrived[uid] = None
+        if way == BY_HINT:
+            self._deadlines[uid] = api.after(now, self._deadline)
+
+    def _forget(self, uid: str) -> None:
+        if self.pods.pop(uid, None) is not None:
+            for table in (self._arrived, self._binding, self._deadlines):
+                table.pop(uid, None)
+            self._admission.remove(uid)
+
+    def _on_acting(self, acting: ActingChanged, now: api.Instant) -> None:
+        was, self._acting = self._acting, acting
+        if acting.is_acting and not was.is_acting:
+            # Pods that are late after a failure get a moment for a hint.
+            soonest = api.after(now, min(RETRY, self._deadline))
+            self._deadlines = {uid: max(at, soonest) for uid, at in self._deadlines.items()}
+        if acting.is_acting != was.is_acting:
+            for uid, asking in self.pods.items():
+                if asking.step not in (OPENING, WRITTEN) and not self._is_sent(uid):
+                    self._take_back(asking)
+
+    def _is_sent(self, uid: str) -> bool:
+        return PlacingWrite("bind", uid) in self._writes.sent or PlacingWrite("hint", uid) in self._writes.sent
+
+    def _take_back(self, asking: AskingPod) -> None:
+        """Let the pod wait again, without its decision."""
+        uid = self._set_aside(asking, WAITING)
+        self._arrived[uid] = None
+
+    def _set_aside(self, asking: AskingPod, step: PlacingStep) -> str:
+        """End the offer of a pod, and return its uid."""
+        uid = asking.pod.metadata.uid
+        asking.step, asking.node = step, ""
+        self._arrived.pop(uid, None)
+        self._binding.pop(uid, None)
+        self._admission.remove(uid)
+        self._new_roles.append(uid)
+        return uid
+
+    # --- admission
+
+    def _admit(self) -> None:
+        for uid in list(self._arrived):
+            task = self._view.task(api.TaskId(uid))
+            # The mirror first has to remove an earlier decision.
+            if task is not None and PLACED_BY not in task.annotations.labels:
+                del self._arrived[uid]
+                service = self._view.service(task.service_id)
+                assert service is not None, "the mirror commits a task with its service"
+                self._sort_in(self.pods[uid], service)
+        admitted, incomplete = self._admission.pop_admitted(self._view)
+        for uid in admitted:
+            self.pods[uid].step = OFFERED
+        for uid in incomplete:
+            self._hold(self.pods[uid], PendingNote("Waiting", self._admission.incomplete[uid]))
+        self._new_roles += (*admitted, *incomplete)
+
+    def _sort_in(self, asking: AskingPod, service: api.Service) -> None:
+        pod, is_hinted = asking.pod, asking.way == BY_HINT
+        if is_hinted and self._is_claimed(pod.metadata.uid):
+            self._set_aside(asking, CLAIMED)
+        elif is_hinted and (pod.spec.scheduler_name == SCHEDULER_NAME or pod.owner.kind == "DaemonSet"):
+            self._open_without_hint(asking, "")  # It asks for a binding next, or its node is no choice.
+        elif why := find_gang_fault(service.spec.annotations.labels) or ("" if is_hinted else _why_unbindable(asking)):
+            self._set_aside(asking, REFUSED)
+            self._release(asking)
+            if self._set_note(asking, PendingNote("Unsupported", why)):
+                self._records.append(Record("pod-refused", {"pod": pod_name(pod), "why": why}))
+        else:
+            self._admission.add(pod.metadata.uid, service, pod.spec.priority, age_key(pod), is_hinted=is_hinted)
+
+    # --- decisions
+
+    def _on_changes(self, changes: Iterable[api.Change]) -> None:
+        #: Nodes that have changed, or have a task that no strategy has put there; and the services of these tasks.
+        nodes, services = set[str](), set[api.ServiceId]()
+        for change in changes:
+            new, old = change.object, change.old
+            if isinstance(new, api.Node):
+                nodes.add(new.id)
+            elif isinstance(new, api.Task) and change.kind is not api.ChangeKind.REMOVED:
+                asking = self.pods.get(new.id)
+                if PLACED_BY not in new.annotations.labels:
+                    if new.node_id and not (isinstance(old, api.Task) and old.node_id):
+                        nodes.add(new.node_id)
+                        services.add(new.service_id)
+                elif asking is not None and asking.step is OFFERED:
+                    self._on_decision(asking, new)
+        if nodes and self._binding:
+            self._take_back_bindings(nodes, services)
+
+    def _on_decision(self, asking: AskingPod, task: api.Task) -> None:
+        if task.node_id:
+            asking.step, asking.node = DECIDED, task.node_id
+            self._release(asking)
+            self._writes.add(PlacingWrite("hint" if asking.way == BY_HINT else "bind", task.id))
+            if asking.way == BY_BINDING:
+                self._binding[task.id] = None
+            return
+        why = task.status.err
+        if not why:
+            return
+        self._admission.remove(task.id)
+        service, code = self._view.service(task.service_id), self._scheduler.pending_code(task.id)
+        limits = {hook.plugin for hook in self._host.hooks.limits}
+        is_queued = task.status.message == QUEUED and not why.startswith(NOT_QUEUED)
+        if is_queued or any(shortage.filter in limits for shortage in self._scheduler.shortages(task.id)):
+            self._hold(asking, PendingNote("Waiting", why))
+        elif code == GANG or (service is not None and gang_of(service)):
+            self._hold(asking, PendingNote("Unschedulable", why))
+        elif asking.way == BY_BINDING:
+            self._set_note(asking, PendingNote("Waiting" if code == "strategy" else "Unschedulable", why))
+        elif code in ("strategy", "plugin"):
+            self._release(asking)  # Its deadline holds.
+        else:
+            self._open_without_hint(asking, "no-room")
+
+    def _take_back_bindings(self, nodes: set[str], services: set[api.ServiceId]) -> None:
+        """Take back the bindings that these changes may have made wrong, unless they are sent.
+
+        A rule about pods reaches beyond one node, and one decision may rest on another. Then all are taken back.
+        """
+        unsent = [self.pods[uid] for uid in self._binding if not self._is_sent(uid)]
+        tasks = filter(None, (self._view.task(api.TaskId(asking.pod.metadata.uid)) for asking in unsent))
+        involved = filter(None, map(self._view.service, services | {task.service_id for task in tasks}))
+        has_rules = any(is_about_pods(service.spec) for service in involved)
+        for asking in unsent:
+            if has_rules or asking.node in nodes:
+                self._take_back(asking)
+
+    # --- pods without a node
+
+    def _hold(self, asking: AskingPod, note: PendingNote) -> None:
+        """Keep the pod from every node until a later round finds one."""
+        is_new = self._set_note(asking, note)
+        if asking.way == BY_HINT and (is_new or not asking.is_held):
+            asking.is_held = True
+            self._writes.add(PlacingWrite("hold", asking.pod.metadata.uid))
+
+    def _release(self, asking: AskingPod) -> None:
+        """End a hold. The deadline applies again."""
+        if asking.is_held:
+            asking.is_held = False
+            self._writes.add(PlacingWrite("hold", asking.pod.metadata.uid))
+
+    def _set_note(self, asking: AskingPod, note: PendingNote) -> bool:
+        """Store why the pod has no node. Write it, and return True, if more than its numbers have changed."""
+        old, asking.note = asking.note, note
+        if old is not None and _NUMBERS.sub("", old.text) == _NUMBERS.sub("", note.text):
+            return False
+        uid = asking.pod.metadata.uid
+        if asking.way == BY_BINDING:
+            self._writes.add(PlacingWrite("condition", uid))
+        if old is None or old.reason != note.reason:
+            self._writes.add(PlacingWrite("event", uid))
+        return True
+
+    def _open_late_gates(self, now: api.Instant) -> None:
+        late = []
+        while self._acting.opens_gates and self._deadlines:
+            uid, deadline = next(iter(self._deadlines.items()))
+            if deadline > now:
+                break
+            del self._deadlines[uid]
+            asking = self.pods[uid]
+            if asking.is_held:
+                self._deadlines[uid] = api.after(now, self._deadline)
+            elif asking.step is not OPENING:
+                late.append(pod_name(asking.pod))
+                self._open_without_hint(asking, "deadline")
+        if late:
+            why = (
+                f"no hint within {api.format_duration(self._deadline)}, so kube-scheduler places them; "
+                "'swarmlab doctor' names the cause, and --deadline sets the time"
+            )
+            self._records.append(Record("gates-late", {"pods": len(late), "first": late[0], "why": why}))
+
+    def _open_without_hint(self, asking: AskingPod, reason: str) -> None:
+        self._release(asking)
+        self._writes.add(PlacingWrite("open", self._set_aside(asking, OPENING)))
+        self.counts[reason] += 1
+
+    # --- writes
+
+    def _to_request(self, write: PlacingWrite, now: api.Instant) -> KubernetesRequest | None:
+        asking = self.pods.get(write.uid)
+        if asking is None:
+            return None
+        if write.kind == "bind" and asking.step is PAUSED:
+            self._take_back(asking)
+        elif write.kind in ("bind", "hint", "open"):
+            if asking.step is (OPENING if write.kind == "open" else DECIDED):
+                return to_decision_request(write, asking.pod, asking.node)
+        elif self._acting.is_acting:
+            is_current = asking.is_held if write.kind == "hold" else not asking.node
+            return to_note_request(write, asking.pod, asking.note if is_current else None, now)
+        return None
+
+    def _on_answer(self, answer: KubernetesAnswer, now: api.Instant) -> None:
+        write = PlacingWrite.from_tag(answer.tag)
+        self._writes.sent.discard(write)
+        asking, status = self.pods.get(write.uid), answer.status
+        # The pod is gone, is bound, or has changed. The watch shows how.
+        is_overtaken = status in (404, 409)
+        if not answer.error:
+            self.errors.pop(write.kind, None)
+        elif not is_overtaken:
+            if write.kind not in self.errors:
+                self._records.append(Record("write-failed", {"write": write.kind, "error": answer.error}))
+            self.errors[write.kind] = answer.error
+        is_decision = write.kind in ("bind", "hint")
+        if asking is None or (is_decision and asking.step is not DECIDED):
+            return
+        is_refused = 400 <= status < 500 and status not in (401, 429) and not is_overtaken
+        if not answer.error:
+            self._on_success(write, asking)
+        elif is_decision and not self._acting.is_acting:
+            self._take_back(asking)
+        elif write.kind == "hint" and is_refused:
+            self._open_without_hint(asking, "error")
+        elif write.kind == "bind" and is_refused:
+            self._set_aside(asking, PAUSED)
+            self._set_note(asking, PendingNote("Waiting", answer.error))
+            self._writes.retry(write, api.after(now, BACKOFF))
+        elif write.kind != "event":
+            self._writes.retry(write, api.after(now, BACKOFF if is_refused else RETRY))
+
+    def _on_success(self, write: PlacingWrite, asking: AskingPod) -> None:
+        if write.kind == "hint":
+            asking.step, asking.is_hinted = OPENING, True
+            self._writes.add(PlacingWrite("open", write.uid))
+        elif write.kind in ("bind", "open"):
+            self._on_written(asking)
+
+    def _on_written(self, asking: AskingPod) -> None:
+        uid = asking.pod.metadata.uid
+        asking.step = WRITTEN
+        self._binding.pop(uid, None)
+        self._deadlines.pop(uid, None)
+        self._admission.leave_window(uid)
+
+
+def _why_unbindable(asking: AskingPod) -> str:
+    """Return what only kube-scheduler can judge about the pod, with the remedy; empty if there is nothing."""
+    found = (*find_unmodelled(asking.pod), *(f"the unknown field spec.{name}" for name in asking.unknown_fields))
+    if not found:
+        return ""
+    return (
+        f"swarmlab does not model {', '.join(found)}; with the scheduling gate swarmlab.io/placement instead of the "
+        "schedulerName, kube-scheduler checks the node"
+    )

@@ -1,0 +1,91 @@
+"""The process beside a real control plane. Slower failures are in tests/interop/kubernetes_failures.py."""
+
+import asyncio
+
+import pytest
+from kubernetes_plane import deployment, node, pod
+from waiting import wait_until
+
+from swarmlab import api
+from swarmlab.attached_kubernetes import AttachedKubernetes, KubernetesConfig
+from swarmlab.edges.kubernetes import KubernetesError
+
+READ = "list,watch nodes,pods,replicasets,deployments,services,poddisruptionbudgets"
+LEASE = "get,create,update leases"
+
+
+def attached(tmp_path, name="control", **config):
+    return AttachedKubernetes(KubernetesConfig(socket=tmp_path / f"{name}.sock", **config))
+
+
+def has_node(found):
+    return "nodeName" in found["spec"]
+
+
+async def placed(plane, count, **query):
+    pods = await asyncio.to_thread(plane.wait_for_pods, count, has_node, **query)
+    return [each["spec"]["nodeName"] for each in pods]
+
+
+async def until(holds):
+    await asyncio.to_thread(wait_until, holds, lambda: "it has not happened")
+
+
+def logged(cluster, name):
+    return [event for event in cluster.event_log.since() if event.name == name]
+
+
+async def test_one_of_two_instances_places_in_both_ways_and_the_other_takes_over(kubernetes, tmp_path):
+    kubernetes.create(*(node(f"n{number}") for number in range(4)))
+    first = await attached(tmp_path, "first", strategy="binpack").__aenter__()
+    async with attached(tmp_path, "second", strategy="spread") as second:
+        kubernetes.create(deployment("hinted", 4, gated=True), deployment("bound", 4, schedulerName="swarmlab"))
+        assert len(set(await placed(kubernetes, 8))) == 1, "kube-scheduler would have spread them"
+        await until(lambda: (first.status.followed_hints, first.status.bindings) == (4, 4))
+        assert (second.status.hints, second.status.bindings, second.status.is_acting) == (0, 0, False)
+        with pytest.raises(api.Precondition, match=f"{first.status.lease_holder} holds the Lease kube-system/swarmlab"):
+            second.core.rebalance_apply(api.RebalanceOrder())
+        await first.__aexit__()
+        kubernetes.create(deployment("later", 4, schedulerName="swarmlab"))
+        assert len(set(await placed(kubernetes, 4, labelSelector="app=later"))) == 4
+
+
+async def test_reading_needs_only_list_and_watch(kubernetes, tmp_path, monkeypatch):
+    kubernetes.create(node("n1"), pod("web", gated=True))
+    monkeypatch.setenv("KUBECONFIG", str(kubernetes.user("list,watch nodes,pods")))
+    async with attached(tmp_path, acts=False) as cluster:
+        [task] = cluster.core.view.tasks()
+        assert task.status.err == "waits at the scheduling gate swarmlab.io/placement"
+        assert (cluster.status.gated, cluster.status.version[:5]) == (("default/web",), "v1.34")
+        assert "list replicasets" in cluster.status.missing_rights
+    monkeypatch.setenv("KUBECONFIG", str(kubernetes.user("list,watch nodes")))
+    with pytest.RaisesGroup(pytest.RaisesExc(KubernetesError, match="list pods")):
+        await attached(tmp_path, acts=False).__aenter__()
+
+
+@pytest.mark.parametrize(
+    ("rights", "event", "named"),
+    [
+        ((LEASE, "patch pods"), "write-failed", "patch pods/status"),
+        (("patch pods,pods/status",), "lease-failed", "leases"),
+    ],
+)
+async def test_gates_open_although_a_right_is_missing(kubernetes, tmp_path, monkeypatch, rights, event, named):
+    kubernetes.create(node("n1"), pod("web", gated=True))
+    monkeypatch.setenv("KUBECONFIG", str(kubernetes.user(READ, *rights)))
+    async with attached(tmp_path, deadline=api.seconds(1)) as cluster:
+        assert await placed(kubernetes, 1) == ["n1"]
+        assert named in logged(cluster, event)[0].fields
+
+
+async def test_kubectl_shows_why_a_pod_is_not_bound(kubernetes, tmp_path):
+    claim = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+    kubernetes.create(
+        node("n1"), pod("big", 5, schedulerName="swarmlab"), pod("db", volumes=claim, schedulerName="swarmlab")
+    )
+    async with attached(tmp_path):
+        await asyncio.to_thread(kubernetes.wait_for_pods, 2, lambda found: found["status"].get("conditions"))
+        await until(lambda: len(kubernetes.list("events", fieldSelector="source=swarmlab")) == 2)
+    assert "FailedScheduling" in (big := kubernetes.kubectl("describe", "pod", "big"))
+    assert "insufficient resources on 1 node" in big
+    assert "swarmlab does not model persistent volumes" in kubernetes.kubectl("describe", "pod", "db")
