@@ -224,9 +224,7 @@ class AttachedKubernetes(AttachedCluster):
             facts = replace(facts, lease_holder="", lease_error=str(error))
         self._facts = facts
         if facts.missing_rights and facts.missing_rights != old.missing_rights:
-            remedy = (
-                "examples/kubernetes/swarmlab.yml grants them; writing may also be granted in single namespaces"
-            )
+            remedy = "examples/kubernetes/swarmlab.yml grants them; writing may also be granted in single namespaces"
             self.event_log.record("attach", "right-missing", {"rights": list(facts.missing_rights), "remedy": remedy})
 
     # The right to act

@@ -38,7 +38,7 @@ from swarmlab.attached_kubernetes.placing_writes import (
 from swarmlab.component import Effect, Event, Record, SetTimer, TimerFired
 from swarmlab.kubernetes.objects import Pod
 from swarmlab.kubernetes.store_labels import BY_BINDING, BY_HINT, PLACED_BY
-from swarmlab.kubernetes.workloads import find_unmodelled, is_about_pods
+from swarmlab.kubernetes.workloads import find_unmodelled, is_about_pods, workload_key
 from swarmlab.manager.job_labels import NOT_QUEUED, QUEUED
 from swarmlab.manager.scheduler import Scheduler
 from swarmlab.manager.scheduler.gangs import GANG
@@ -152,7 +152,10 @@ class PodPlacer:
         uid, way = pod.metadata.uid, way_of(pod)
         asking = self.pods.get(uid)
         if asking is not None and asking.way == way:
-            asking.pod = pod
+            old, asking.pod = asking.pod, pod
+            # A binding that is under way names the old version, and fails.
+            if asking.step not in (OPENING, WRITTEN) and workload_key(old) != workload_key(pod):
+                self._take_back(asking)
             return
         if asking is not None and asking.is_hinted and not pod.metadata.deletion_timestamp:
             if not (pod.spec.node_name or was_rejected(pod)):

@@ -96,8 +96,10 @@ def to_decision_request(write: PlacingWrite, pod: Pod, node: str) -> KubernetesR
     if write.kind == "hint":
         return hint_request(write.tag, pod, node)
     if write.kind == "bind":
-        # The API server binds a pod only once. With the uid, it does not bind a later pod of the same name.
-        binding = {"metadata": {"name": pod.metadata.name, "uid": pod.metadata.uid}, "target": {"name": node}}
+        # The API server binds a pod only once, and only in this version: not after another instance has written it.
+        metadata = pod.metadata
+        known = {"name": metadata.name, "uid": metadata.uid, "resourceVersion": metadata.resource_version}
+        binding = {"metadata": known, "target": {"name": node}}
         return KubernetesRequest(write.tag, "POST", pod_path(pod, "binding"), msgspec.json.encode(binding))
     # An open gate harms nothing, so it needs no Lease.
     return replace(open_gate_request(write.tag, pod), needs_lease=False)

@@ -261,6 +261,15 @@ def test_a_decision_is_taken_back_if_a_pod_on_another_node_forbids_it():
     assert cluster.per_node()[target] == 0
 
 
+def test_a_pod_that_changes_under_its_binding_is_decided_again():
+    cluster = PlacerHarness(*nodes(1), pod("web", 1, **BINDING))
+    cluster.deliver()
+    cluster.pods["web"]["spec"]["containers"][0]["resources"]["requests"]["cpu"] = "5"
+    cluster.touch(cluster.pods["web"])
+    cluster.settle(5)
+    assert cluster.condition("web")[0] == "Unschedulable"
+
+
 def test_no_decision_is_sent_after_the_lease_is_lost():
     cluster, _ = decided()
     cluster.core.set_acting(ActingChanged(is_acting=False))
@@ -410,6 +419,16 @@ def test_a_gang_without_a_size_is_refused():
     assert (cluster.gated(), cluster.events) == (["train"], [("train", "FailedScheduling", why)])
     cluster.settle(1)
     assert cluster.gated() == []
+
+
+def test_a_gang_is_placed_once_its_label_is_corrected():
+    cluster = PlacerHarness(*nodes(), pod("train", labels=gang("one"), **BINDING))
+    cluster.settle()
+    assert cluster.condition("train")[0] == "Unsupported"
+    cluster.pods["train"]["metadata"]["labels"] = gang(1)
+    cluster.touch(cluster.pods["train"])
+    cluster.settle()
+    assert cluster.status.bindings == 1
 
 
 def test_a_new_instance_does_not_open_the_gates_of_a_gang():
