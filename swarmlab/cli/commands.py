@@ -7,6 +7,7 @@ from textwrap import dedent
 from types import ModuleType
 from typing import Any, NamedTuple
 
+from swarmlab.cli.connection.kube_flag import ELSEWHERE, KUBE
 from swarmlab.cli.exit_codes import PLAN_MEANING, UsageError, did_you_mean, exit_table, quote, suggest_names
 from swarmlab.cli.parser import Parser
 
@@ -51,6 +52,7 @@ class Command(NamedTuple):
         # A result of an experiment would hide that a value was dropped.
         parser.refuses_repetitions = declare.__module__.startswith("swarmlab.cli.laboratory.")
         declare(parser)
+        parser.missing_flags[KUBE] = ELSEWHERE
         if self.words.startswith(_WITHOUT_JOBS):
             parser.missing_flags["--queue"] = "this command has no jobs for a queue; 'sim run' and 'ab' run them"
 
@@ -105,7 +107,7 @@ SECTIONS = (
     ),
     HelpSection(
         "The cluster that you have",
-        "Rebalance and explain a Docker Swarm, or a cluster of swarmlab.",
+        "Rebalance and explain a Docker Swarm, Kubernetes (--kube), or a cluster of swarmlab.",
         "rebalance attach explain plan status top doctor events violations",
     ),
     HelpSection(
@@ -122,7 +124,7 @@ COMMANDS: tuple[Command, ...] = (
     Command("run", "Start a cluster on this machine and show it live"),
     Command("daemon", "Run the node process of this machine in the foreground", module="daemon"),
     Command("docker-env", "Print the line that lets the 'docker' command use the cluster", module="docker_env"),
-    Command("attach", "Explain and rebalance a Docker Swarm that keeps its own managers"),
+    Command("attach", "Stay beside a Docker Swarm or Kubernetes: explain, rebalance, place pods"),
     Command("swarm init", "Create a swarm, with this node as its first manager"),
     Command("swarm join", "Add this node to a swarm"),
     Command("swarm leave", "Remove this node from its swarm"),

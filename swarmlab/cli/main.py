@@ -22,6 +22,7 @@ swarmlab is a laboratory for cluster scheduling whose strategies also run real c
 
   swarmlab demo rejoin           see what each strategy does when a node returns
   swarmlab rebalance plan        see which tasks of your Docker Swarm would move
+  swarmlab attach --kube         let a strategy place pods of your Kubernetes
   swarmlab --strategy=rebalance  start a cluster on this machine, until Ctrl-C"""
 _HINT = "'swarmlab COMMAND --help' lists the subcommands or the flags of a command."
 #: The folder of the files that the manual uses.

@@ -53,6 +53,10 @@ class Parser(argparse.ArgumentParser):
         self.refuses_repetitions = False
         #: {flag that only similar commands have: why this one does not}
         self.missing_flags: dict[str, str] = {}
+        #: Functions that change the words before they are parsed.
+        self.rewrites: list[Callable[[list[str]], list[str]]] = []
+        #: How such a function has read a word; an error about the number of arguments ends with it.
+        self.remark = ""
         #: {flag with one value: the one that was given}
         self._given: dict[argparse.Action, object] = {}
         self.register("action", None, SingleValue)
@@ -73,6 +77,8 @@ class Parser(argparse.ArgumentParser):
             UsageError: A flag or an argument is unknown, missing or has an invalid value.
         """
         self._given.clear()
+        for rewrite in self.rewrites:
+            arguments = rewrite(arguments)
         # The rest of a command line cannot have flags in between.
         mixed = all(action.nargs not in (argparse.REMAINDER, argparse.PARSER) for action in self._actions)
         options = self.parse_intermixed_args(arguments) if mixed else self.parse_args(arguments)
@@ -122,6 +128,8 @@ class Parser(argparse.ArgumentParser):
             message = f"unknown flag {unknown}{suggest_names(unknown, self.flags())}"
         elif unknown:
             message = f"unexpected argument {quote(unknown)}"
+        if self.remark and message.startswith(("unexpected argument", "the following arguments are required")):
+            message += f"; {self.remark}"
         raise UsageError(message.removeprefix("argument "), self.prog)
 
     def explain(self, text: str) -> None:

@@ -42,9 +42,22 @@ class ServiceProblem(api.Value, frozen=True):
         return f"{self.service}: {self.detail}"
 
 
+def is_pod(task: api.Task) -> bool:
+    """Return whether the task stands for a pod of Kubernetes. No other task has a slash in its name."""
+    return "/" in task.annotations.name
+
+
 def slot_name(task: api.Task) -> str:
-    """Return `SERVICE.SLOT`; for a global service `SERVICE.NODE_ID`."""
+    """Return `SERVICE.SLOT`; for a global service `SERVICE.NODE_ID`; for a pod `NAMESPACE/POD`."""
+    if is_pod(task):
+        return task.annotations.name
     return f"{task.service_annotations.name}.{task.slot if has_slot_number(task) else task.node_id or 'unassigned'}"
+
+
+def logs_command(pod: api.Task) -> str:
+    """Return the command that shows the output of a pod."""
+    namespace, _, name = pod.annotations.name.partition("/")
+    return f"kubectl logs -n {namespace} {name}"
 
 
 def place_of(task: api.Task) -> tuple[int, str]:
@@ -115,6 +128,7 @@ def _task_problems(
     if looping or broken:
         failures = [next(task for task in found if task.status.state in _FAILED) for found in looping or broken]
         failed = failures[0]
+        remedy = f"'{logs_command(failed)}' shows the cause" if is_pod(failed) else remedy
         how = "its tasks fail again and again" if looping else "tasks failed"
         count = "" if mode.is_job else f"{len(running)} of {total} tasks run; "
         text = f"{count}{how}, last {slot_name(failed)}: {_end(failed)}"

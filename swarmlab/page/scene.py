@@ -130,6 +130,8 @@ class Scene(api.Value, frozen=True, kw_only=True):
     began: float = 0.0
     #: Number of the last news in it; see `SceneNews`.
     version: int = 0
+    #: The cluster is Kubernetes: nothing is predicted, and kubectl changes it.
+    kubernetes: bool = False
 
 
 class SceneNews(api.Value, frozen=True, kw_only=True):

@@ -7,6 +7,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import count_of, natural_sort_key
+from swarmlab.kubernetes.store_labels import is_kubernetes
+from swarmlab.kubernetes.workloads import IMAGE
 from swarmlab.manager.rebalancer.settings import RebalancerSettings
 from swarmlab.manager.rebalancer.triggers import NodeArrivals
 from swarmlab.page.placement_history import NOT_SCHEDULED, NodeChange, PlacementChange, PlacementHistory
@@ -37,6 +39,8 @@ AWAY = ("lost", "stopped", "gone")
 def page_nodes(view: Snapshot, nodes: Iterable[api.Node]) -> dict[api.NodeId, PageNode]:
     """Return {id: node} of some nodes. Their group is the label that the first service spreads its tasks over."""
     key = next(filter(None, map(_spread_label, view.services())), "")
+    # The nodes of Kubernetes also have a label for each of their images.
+    hidden = ("swarmlab.", IMAGE) if is_kubernetes(view.cluster()) else ("swarmlab.",)
     found = {}
     for node in nodes:
         resources, labels = node.description.resources if node.description else None, node.spec.annotations.labels
@@ -46,7 +50,7 @@ def page_nodes(view: Snapshot, nodes: Iterable[api.Node]) -> dict[api.NodeId, Pa
             group=labels.get(key, ""),
             cpus=resources.nano_cpus if resources is not None else 0,
             memory=resources.memory_bytes if resources is not None else 0,
-            labels={name: value for name, value in labels.items() if not name.startswith("swarmlab.")},
+            labels={name: value for name, value in labels.items() if not name.startswith(hidden)},
         )
     return found
 

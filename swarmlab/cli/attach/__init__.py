@@ -1,7 +1,7 @@
-"""The command for a Docker Swarm that its own managers keep running.
+"""The command for a cluster that others keep running: a Docker Swarm, or Kubernetes.
 
-Duty: stays beside a stock swarm, explains it and moves its tasks.
-Takes: the address of a manager's Docker API.
+Duty: stays beside the cluster, explains it and moves its tasks; on Kubernetes, it places the pods that opt in.
+Takes: the address of a manager's Docker API, or a context of the kubeconfig.
 Gives: the control socket, on which the other commands work.
-Never: creates or changes objects of the swarm, apart from what a move needs for a moment.
+Never: creates or changes objects of the cluster, apart from what a placement or a move needs.
 """

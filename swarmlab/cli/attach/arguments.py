@@ -2,18 +2,33 @@
 
 import argparse
 
+from swarmlab.cli.connection.kube_flag import add_kube
 from swarmlab.cli.exit_codes import Exit, UsageError
 from swarmlab.cli.parser import Parser, span
 from swarmlab.cli.rebalance.arguments import add_allowances
-from swarmlab.cli.run.arguments import add_log, add_metrics, add_strategies
+from swarmlab.cli.run.arguments import add_log, add_metrics, add_queue, add_strategies
+
+_COMMAND = "swarmlab attach"
+_DOCKER_FLAGS = ("--docker", "--rollback-time")
+_KUBERNETES_FLAGS = ("--deadline", "--lease-namespace", "--read-only")
+#: Flags that have no effect if nothing is written.
+_WRITING_FLAGS = ("--auto", "--queue", "--deadline")
 
 
 def attach_arguments(parser: Parser) -> None:
-    """The swarm stays as it is: its managers place tasks, and the 'docker' command works as before. swarmlab explains,
-    measures and forecasts, and moves running tasks on 'swarmlab rebalance apply', or with --auto by itself after a node
-    has joined or returned. Single replicas, jobs, tasks with local data and tasks whose image the manager does not have
-    stay. A move starts the new task first, unless the task can write to a mount and its updates stop first, or the
-    service has the label swarmlab.rebalance.order=stop-first.
+    """A Docker Swarm stays as it is: its managers place tasks, and the 'docker' command works as before. swarmlab
+    explains, measures and forecasts, and moves running tasks on 'swarmlab rebalance apply', or with --auto by itself
+    after a node has joined or returned. Single replicas, jobs, tasks with local data and tasks whose image the manager
+    does not have stay. A move starts the new task first, unless the task can write to a mount and its updates stop
+    first, or the service has the label swarmlab.rebalance.order=stop-first.
+
+    With --kube, the strategy also places pods, but only those that opt in. For a pod with the scheduling gate
+    swarmlab.io/placement, it suggests a node, which kube-scheduler checks. A pod with 'schedulerName: swarmlab' is
+    bound to its node at once. Only Deployments with the gate are moved. Of several instances, the one that holds the
+    Lease acts.
+
+      swarmlab attach --kube --read-only
+      swarmlab attach --kube staging --strategy binpack
     """
     parser.own_exits = {Exit.OK: "stopped by Ctrl-C or a signal", Exit.INTERRUPTED: ""}
     parser.switch("--auto", "move tasks without a request")
@@ -39,21 +54,55 @@ def attach_arguments(parser: Parser) -> None:
         "deployment only before its first move (default 1h)",
         span,
     )
+    add_kube(parser, "instead of a Docker Swarm, attach to")
+    parser.switch("--read-only", "with --kube: write nothing to the cluster; needs only the rights to list and watch")
+    parser.value(
+        "--deadline",
+        "DURATION",
+        "with --kube: longest wait of a gated pod for the strategy; then kube-scheduler alone places it (default 30s)",
+        _deadline,
+    )
+    parser.value(
+        "--lease-namespace",
+        "NAME",
+        "with --kube: namespace of the Lease, the same for all instances (default kube-system)",
+    )
     parser.value(
         "--state-dir",
         "DIR",
         "store the settings, budgets and plans of the rebalancer here (default: /var/lib/swarmlab/attached for root, "
-        "else swarmlab/attached in $XDG_STATE_HOME or ~/.local/state)",
+        "else swarmlab/attached in $XDG_STATE_HOME or ~/.local/state; with --kube, kubernetes/SERVER beside it)",
     )
     parser.value("--socket", "PATH", "control socket to create (default $SWARMLAB_SOCKET, else one for this user)")
-    add_strategies(parser, " in shadow and in forecasts", "rebalance")
-    parser.value("--queue", "NAME|FILE", "refused: Docker's managers start the jobs of their swarm")
-    parser.checks.append(_has_no_queue)
+    add_strategies(parser, " in shadow and in forecasts; with --kube, the pods that opt in", "rebalance")
+    parser.checks.append(_check_kind_of_cluster)
+    add_queue(parser, " (only with --kube)")
     add_metrics(parser, "127.0.0.1:9377, or the next free port")
     add_log(parser)
 
 
-def _has_no_queue(options: argparse.Namespace) -> None:
+def _deadline(text: str) -> int:
+    found = span(text)
+    if not found:
+        raise ValueError(f"{text!r}, wanted: a duration > 0")
+    return found
+
+
+def _check_kind_of_cluster(options: argparse.Namespace) -> None:
+    """Raise UsageError for a flag that has no meaning for this kind of cluster."""
+    if options.kube is not None:
+        _refuse(options, _DOCKER_FLAGS, "cannot be combined with --kube: it is for a Docker Swarm")
+        if options.read_only:
+            _refuse(options, _WRITING_FLAGS, "cannot be combined with --read-only, which places and moves no pod")
+        return
+    _refuse(options, _KUBERNETES_FLAGS, "needs --kube: it is for Kubernetes")
     if options.queue:
         why = "Docker's managers start each task at once; wanted: `swarmlab --queue` or `swarmlab daemon --queue`"
-        raise UsageError(f"--queue {options.queue}: {why}", "swarmlab attach")
+        raise UsageError(f"--queue {options.queue}: {why}", _COMMAND)
+
+
+def _refuse(options: argparse.Namespace, flags: tuple[str, ...], why: str) -> None:
+    for flag in flags:
+        value = getattr(options, flag[2:].replace("-", "_"))
+        if value is not None and value is not False:
+            raise UsageError(f"{flag} {why}", _COMMAND)

@@ -1,48 +1,119 @@
-"""`attach`: stays beside a Docker Swarm."""
+"""`attach`: stays beside a Docker Swarm or a Kubernetes cluster."""
 
 import argparse
+import re
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from zlib import crc32
 
 from swarmlab import api
 from swarmlab.cli.connection.paths import socket_path, state_directory
-from swarmlab.cli.exit_codes import Exit
+from swarmlab.cli.exit_codes import Exit, Unreachable
 from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.parser import call_with_flags, labels
 from swarmlab.cli.run.arguments import shadow_names
 from swarmlab.cli.run.process_options import begin_log, metrics_config, stop_event
+from swarmlab.edges.terminal import printable
+
+if TYPE_CHECKING:
+    from swarmlab.serving.attached_cluster import AttachedCluster
 
 
 async def attach(options: argparse.Namespace) -> int:
-    """Follow the swarm until a signal."""
-    from swarmlab.attached_swarm import AttachedConfig, AttachedSwarm
-
-    config = call_with_flags(
-        AttachedConfig,
-        options,
-        socket=socket_path(options.socket),
-        state_dir=state_directory(options.state_dir or str(state_directory() / "attached")),
-        parameters=labels("--set", options.set),
-        plugins=tuple(options.plugin),
-        settings=_settings(options),
-        shadow=shadow_names(options.shadow),
-        metrics=metrics_config(options, by_default=True),
-    )
+    """Follow the cluster until a signal."""
+    shared = {
+        "socket": socket_path(options.socket),
+        "parameters": labels("--set", options.set),
+        "plugins": tuple(options.plugin),
+        "settings": _settings(options),
+        "shadow": shadow_names(options.shadow),
+        "metrics": metrics_config(options, by_default=True),
+    }
     begin_log(options)
     stop = stop_event()
+    async with (_swarm if options.kube is None else _kubernetes)(options, shared) as cluster:
+        if cluster.metrics is not None:
+            _say(f"page {cluster.metrics.page_url}, metrics {cluster.metrics.url}/metrics")
+        await stop.wait()
+    _say("stopped")
+    return Exit.OK
+
+
+def _say(text: str) -> None:
+    print(printable(f"swarmlab: {text}"), flush=True)
+
+
+@asynccontextmanager
+async def _swarm(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIterator["AttachedCluster"]:
+    """Attach to a Docker Swarm, and print what happens there. `shared`: fields of every configuration."""
+    from swarmlab.attached_swarm import AttachedConfig, AttachedSwarm
+
+    state_dir = state_directory(options.state_dir or str(state_directory() / "attached"))
+    config = call_with_flags(AttachedConfig, options, state_dir=state_dir, **shared)
     async with AttachedSwarm(config) as swarm:
-        print(f"swarmlab: attached to {swarm.description}, socket {config.socket}", flush=True)
+        _say(f"attached to {swarm.description}, socket {config.socket}")
         if swarm.swarmkit is not None:
-            print(f"swarmlab: tasks are followed at SwarmKit's control socket {swarm.swarmkit.path}", flush=True)
-        when = "by themselves" if config.auto and not config.trial else "on 'swarmlab rebalance apply'"
-        trial = "; this trial logs the moves that --auto would make" if config.trial else ""
-        print(f"swarmlab: tasks move {when}{trial}", flush=True)
+            _say(f"tasks are followed at SwarmKit's control socket {swarm.swarmkit.path}")
+        _say(f"tasks move {_when_moves(options)}")
         if count := len(swarm.core.rebalance_status().unknown_images):
             images = "the manager does not have their images; 'swarmlab doctor' names them"
-            print(f"swarmlab: {count_text(count, 'service')} will not move: {images}", flush=True)
-        if swarm.metrics is not None:
-            print(f"swarmlab: page {swarm.metrics.page_url}, metrics {swarm.metrics.url}/metrics", flush=True)
-        await stop.wait()
-    print("swarmlab: stopped", flush=True)
-    return Exit.OK
+            _say(f"{count_text(count, 'service')} will not move: {images}")
+        yield swarm
+
+
+@asynccontextmanager
+async def _kubernetes(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIterator["AttachedCluster"]:
+    """Attach to a Kubernetes cluster, and print what happens there. `shared`: fields of every configuration."""
+    from swarmlab.attached_kubernetes import AttachedKubernetes, KubernetesConfig
+    from swarmlab.edges.kubernetes import KubernetesError, connect_kubernetes
+
+    async with AsyncExitStack() as stack:
+        try:
+            client = await connect_kubernetes(options.kube)
+            stack.push_async_callback(client.close)
+            state_dir = state_directory(options.state_dir or str(server_directory(client.server)))
+            own = {"state_dir": state_dir, "context": options.kube, "acts": not options.read_only}
+            config = call_with_flags(KubernetesConfig, options, **own, **shared)
+            cluster = await stack.enter_async_context(AttachedKubernetes(config, client))
+        except KubernetesError as error:
+            raise Unreachable(str(error)) from error
+        _say(f"attached to {cluster.description}, socket {config.socket}")
+        if config.acts:
+            pods = "pods with the gate swarmlab.io/placement or with 'schedulerName: swarmlab'"
+            _say(f"strategy {config.strategy} places {pods}")
+            _say(f"pods move {_when_moves(options)}")
+            for text in _limits(cluster.status, config.queue):
+                _say(text)
+        else:
+            _say("it only reads: no pod is placed or moved")
+        yield cluster
+
+
+def _limits(status: api.KubernetesStatus, queue: str) -> Iterator[str]:
+    """Yield what a process that should act does not do."""
+    if queue:
+        yield f"queue {queue} only holds jobs back: on Kubernetes, it preempts none"
+    if status.missing_rights:
+        yield f"rights are missing: {', '.join(status.missing_rights)}; 'swarmlab doctor' names the remedy"
+    if status.lease_error:
+        yield f"it does not act yet: {status.lease_error}"
+    elif not status.is_acting:
+        yield f"it stands by while {status.lease_holder} holds the Lease {status.lease}"
+
+
+def server_directory(server: str) -> Path:
+    """Return the default state directory for the cluster with this API server."""
+    # The readable part may be the same for two clusters.
+    name = re.sub(r"[^A-Za-z0-9.]+", "-", server.partition("://")[2])[:100].strip("-.")
+    return state_directory() / "kubernetes" / f"{name}-{crc32(server.encode()):08x}"
+
+
+def _when_moves(options: argparse.Namespace) -> str:
+    if options.trial:
+        return "on 'swarmlab rebalance apply'; this trial logs the moves that --auto would make"
+    return "by themselves" if options.auto else "on 'swarmlab rebalance apply'"
 
 
 def _settings(options: argparse.Namespace) -> dict[str, str]:

@@ -6,9 +6,11 @@ needs no connection.
 
 import argparse
 import re
+import shlex
 from itertools import pairwise
 
 from swarmlab.cli.commands import BY_WORDS, FIRST_WORDS, Command, find, split_socket, verbs
+from swarmlab.cli.connection.kube_flag import KUBE
 from swarmlab.cli.exit_codes import Exit, UsageError
 from swarmlab.cli.parser import Parser
 
@@ -89,7 +91,8 @@ def _arguments(command: Command, rest: list[str], current: str, socket: str) -> 
         if not previous.startswith("-"):
             return []
     action = parser._option_string_actions.get(previous)
-    if action is not None and action.nargs != 0:
+    # The value of --kube is optional.
+    if action is not None and action.nargs != 0 and not (previous == KUBE and current.startswith("-")):
         return _values(parser, previous, socket)
     if current.startswith("-"):
         return [flag for flag in parser.flags() if flag.startswith("--")]
@@ -113,10 +116,22 @@ def _values(parser: Parser, flag: str, socket: str) -> list[str]:
         return []
     if action.choices:
         return [str(choice) for choice in action.choices]
+    if flag == KUBE:
+        return _contexts()
     if flag in _STRATEGY_FLAGS:
         return _names("strategy", socket)
     named = _OBJECT_FLAG.fullmatch(flag)
     return _names(named[1], socket) if named else []
+
+
+def _contexts() -> list[str]:
+    """Return the contexts of the kubeconfig that a shell takes as they are."""
+    from swarmlab.edges.kubernetes import KubernetesError, list_contexts
+
+    try:
+        return [name for name in list_contexts() if shlex.quote(name) == name]
+    except KubernetesError:  # The command itself reports it.
+        return []
 
 
 def _names(kind: str, socket: str) -> list[str]:

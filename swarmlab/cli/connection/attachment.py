@@ -4,8 +4,8 @@ import argparse
 import os
 import sys
 import tempfile
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
 
 from swarmlab import api
@@ -35,8 +35,8 @@ async def attached_socket(options: argparse.Namespace, missing: Path) -> AsyncIt
         connection = await connect_swarm()
     except api.SwarmlabError as error:
         raise Unreachable(f"{nothing}. A Docker Swarm was looked for, too: {error}") from error
-    with tempfile.TemporaryDirectory(prefix="swarmlab-") as folder:
-        config = AttachedConfig(socket=Path(folder) / "control.sock", failures_dir=runtime_directory())
+    with temporary_socket() as socket:
+        config = AttachedConfig(socket=socket, failures_dir=runtime_directory())
         async with AttachedSwarm(config, connection) as swarm:
             print(f"This is {swarm.description}; no cluster of swarmlab runs here.", file=sys.stderr)
             if swarm.core.is_moving:
@@ -44,11 +44,18 @@ async def attached_socket(options: argparse.Namespace, missing: Path) -> AsyncIt
                     "Another process has begun a move there; if it was killed, this one ends the move.", file=sys.stderr
                 )
             if options.words == "rebalance apply":
-                _wait_for_moves(options)
+                wait_for_moves(options)
             yield config.socket
 
 
-def _wait_for_moves(options: argparse.Namespace) -> None:
+@contextmanager
+def temporary_socket() -> Iterator[Path]:
+    """Yield a path for the control socket of one command, in a private folder."""
+    with tempfile.TemporaryDirectory(prefix="swarmlab-") as folder:
+        yield Path(folder) / "control.sock"
+
+
+def wait_for_moves(options: argparse.Namespace) -> None:
     """Let the command wait for its moves, since its own process makes them. Without --timeout, it has no limit."""
     if options.detach:
         raise UsageError(

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from swarmlab import api
 from swarmlab.cli.connection.attachment import attached_socket
+from swarmlab.cli.connection.kubectl_commands import find_instead, refuse_on_kubernetes
 from swarmlab.cli.connection.paths import socket_path
 from swarmlab.cli.exit_codes import CommandError, Exit, Unreachable, quote, suggest_names
 from swarmlab.manager.job_labels import has_slot_number
@@ -26,13 +27,19 @@ async def connect(options: argparse.Namespace) -> AsyncIterator[Client]:
     """Yield a client of the cluster at --socket, $SWARMLAB_SOCKET or the default socket.
 
     If no cluster has run there, and the Engine that the 'docker' command uses manages a swarm, yield a client of it.
+    With --kube, yield a client of that Kubernetes cluster.
 
     Raises:
         Unreachable: No cluster answers there, or the connection is lost.
+        Unsupported: The cluster is Kubernetes, and the command does not apply to it.
     """
     async with AsyncExitStack() as stack:
         path = socket_path(options.socket)
-        if not path.exists():
+        if is_kube(options):
+            from swarmlab.cli.connection.kubernetes_attachment import kubernetes_socket
+
+            path = await stack.enter_async_context(kubernetes_socket(options, path))
+        elif not path.exists():
             path = await stack.enter_async_context(attached_socket(options, path))
         from swarmlab.edges.grpc.client import Client
 
@@ -42,9 +49,16 @@ async def connect(options: argparse.Namespace) -> AsyncIterator[Client]:
         except api.StateError as error:
             raise Unreachable(f"{error}; start a cluster with 'swarmlab', or name its socket with --socket") from error
         try:
+            if find_instead(options.words):
+                refuse_on_kubernetes(options.words, await client.status())
             yield client
         except api.StateError as error:
             raise Unreachable(str(error)) from error
+
+
+def is_kube(options: argparse.Namespace) -> bool:
+    """Return whether the command has the flag --kube."""
+    return getattr(options, "kube", None) is not None
 
 
 def find_object(kind: str, objects: Sequence[T], word: str, name: Callable[[T], str] = api.name_of) -> T:
@@ -162,11 +176,15 @@ class ObjectNames(dict[str, str]):
 
     @classmethod
     def of(cls, nodes: Iterable[api.Node], services: Iterable[api.Service], tasks: Iterable[api.Task]) -> "ObjectNames":
-        """Return the names of these objects. That of a task is SERVICE.SLOT."""
+        """Return the names of these objects. That of a task is SERVICE.SLOT, or NAMESPACE/POD."""
         found = cls((node.id, api.name_of(node) or node.id) for node in nodes)
         found.update((service.id, api.name_of(service)) for service in services)
         found.update((task.id, slot_name(task)) for task in tasks)
         return found
+
+    def of_move(self, move: api.RebalanceResult) -> str:
+        """Return the name of the task that a move replaces: SERVICE.SLOT, or that of a pod while it is known."""
+        return self.get(move.task) or f"{self[move.service]}.{move.slot}"
 
     def __missing__(self, key: str) -> str:
         return key

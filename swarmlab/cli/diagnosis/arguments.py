@@ -1,5 +1,6 @@
 """Flags of `doctor`, `events`, `explain`, `status` and `violations`."""
 
+from swarmlab.cli.connection.kube_flag import add_kube
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser, add_query, count, positive
 
@@ -9,7 +10,9 @@ NODES = 10
 
 def doctor_arguments(parser: Parser) -> None:
     """Checks nodes, quorum, certificates, clocks, versions, plugins, the rebalancer, pending tasks, free disk
-    space, metrics, and the Docker Engine of this machine.
+    space, metrics, and the Docker Engine of this machine. On Kubernetes, it checks rights, the Lease, pods that
+    wait for swarmlab, followed hints, pods with what is not modelled, released pods and the version instead of
+    what only swarms have.
     """
     parser.own_exits = {
         Exit.OK: "no error was found; there may be warnings",
@@ -17,6 +20,7 @@ def doctor_arguments(parser: Parser) -> None:
         Exit.UNREACHABLE: "",
     }
     add_query(parser)
+    add_kube(parser, "check")
     parser.switch("-q, --quiet", "show only warnings and errors")
 
 
@@ -40,8 +44,12 @@ def explain_arguments(parser: Parser) -> None:
       ended      the task has ended
 
     -o wide adds the formula by which the strategy orders nodes.
+
+    On Kubernetes, a WORD is a pod or a workload, as for kubectl: NAME, KIND/NAME, NAMESPACE/NAME or
+    NAMESPACE/KIND/NAME. Without a namespace, that of the context is searched first, and then all others.
     """
     add_query(parser)
+    add_kube(parser, beside_arguments=True)
     parser.value("--nodes", "N", f"show at most N nodes for each decision (default {NODES})", count)
     parser.switch("--each", "for a SERVICE: explain each of its tasks")
     parser.argument(
@@ -71,3 +79,4 @@ def violations_arguments(parser: Parser) -> None:
 
 def status_arguments(parser: Parser) -> None:
     add_query(parser)
+    add_kube(parser, "show")

@@ -10,9 +10,10 @@ from pathlib import Path
 from urllib.parse import urlsplit
 
 from swarmlab import api
-from swarmlab.cli.connection.client import Client, connect
+from swarmlab.cli.connection.client import Client, connect, is_kube
 from swarmlab.cli.connection.paths import socket_path
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Finding, Level, no_leader_finding, run_checks
+from swarmlab.cli.diagnosis.kubernetes_checks import KUBERNETES_CHECKS
 from swarmlab.cli.exit_codes import Exit, Unreachable
 from swarmlab.cli.output.formats import show
 from swarmlab.cli.output.table import Column
@@ -34,14 +35,10 @@ async def doctor(options: argparse.Namespace) -> int:
         async with connect(options) as client:
             found = await _collect_findings(client, socket_path(options.socket))
     except Unreachable as error:
-        found = [
-            Finding(
-                check="cluster",
-                level=Level.ERROR,
-                text=str(error),
-                remedy="start a cluster with 'swarmlab'; for a swarm, 'swarmlab swarm status' shows the node process",
-            )
-        ]
+        remedy = "start a cluster with 'swarmlab'; for a swarm, 'swarmlab swarm status' shows the node process"
+        if is_kube(options):
+            remedy = "'kubectl get nodes,pods -A' must work with the same kubeconfig and context"
+        found = [Finding(check="cluster", level=Level.ERROR, text=str(error), remedy=remedy)]
     shown = [one for one in found if one.level is not Level.OK] if options.quiet else found
     show(shown, _COLUMNS, output=options.output, name=lambda one: one.check)
     return Exit.ERROR if any(one.level is Level.ERROR for one in found) else Exit.OK
@@ -50,6 +47,8 @@ async def doctor(options: argparse.Namespace) -> int:
 async def _collect_findings(client: Client, control: Path) -> list[Finding]:
     """Run the checks through the process behind the socket; if no manager leads, only those that are possible."""
     status = await client.status()
+    if status.kubernetes is not None:
+        return [*run_checks(await _examined(client, status), KUBERNETES_CHECKS)]
     try:
         found = [*run_checks(await _examined(client, status))]
     except api.NotLeader:
@@ -68,6 +67,7 @@ async def _examined(client: Client, status: api.LabStatus) -> ClusterFacts:
     return ClusterFacts(
         now=api.Instant(time.time_ns()),
         is_attached=bool(status.attached),
+        kubernetes=status.kubernetes,
         nodes=nodes,
         stopped=_stopped(status),
         tasks=tasks,

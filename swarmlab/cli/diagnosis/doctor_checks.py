@@ -52,6 +52,8 @@ class ClusterFacts(api.Value, frozen=True, kw_only=True, gc=True):
     now: api.Instant
     #: It is a swarm of Docker's managers, whose API shows neither clocks nor certificates of nodes.
     is_attached: bool = False
+    #: None unless the cluster is Kubernetes.
+    kubernetes: api.KubernetesStatus | None = None
     nodes: tuple[api.Node, ...] = ()
     #: Names of workers that 'node stop' killed in the process behind the socket: it can restart them.
     stopped: tuple[str, ...] = ()
@@ -71,10 +73,12 @@ class ClusterFacts(api.Value, frozen=True, kw_only=True, gc=True):
 
 
 #: Result of a check: its findings, or a text that all is well.
-_Result = Sequence[Finding] | str
+CheckResult = Sequence[Finding] | str
+Check = Callable[[ClusterFacts], CheckResult]
 
 
-def _problem(text: str, remedy: str, *, severe: bool = False) -> Finding:
+def problem(text: str, remedy: str, *, severe: bool = False) -> Finding:
+    """Return a warning, or an error if it is `severe`."""
     return Finding(level=Level.ERROR if severe else Level.WARNING, text=text, remedy=remedy)
 
 
@@ -89,7 +93,7 @@ def no_leader_finding(stopped: Sequence[str] = ()) -> Finding:
     )
 
 
-def _nodes(facts: ClusterFacts) -> _Result:
+def _nodes(facts: ClusterFacts) -> CheckResult:
     down = [api.name_of(node) or node.id for node in facts.nodes if node.status.state is not api.NodeState.READY]
     if not down:
         return f"all {len(facts.nodes)} nodes are ready"
@@ -99,10 +103,10 @@ def _nodes(facts: ClusterFacts) -> _Result:
         remedies.append("check that the node process runs there and can connect to port 2377 of a manager")
     remedies.append("'swarmlab node rm' removes a node that will not return")
     text = f"{len(down)} of {len(facts.nodes)} nodes are not ready: {some_names(down)}"
-    return [_problem(text, "; ".join(remedies))]
+    return [problem(text, "; ".join(remedies))]
 
 
-def _quorum(facts: ClusterFacts) -> _Result:
+def _quorum(facts: ClusterFacts) -> CheckResult:
     managers = [(api.name_of(node), node.manager_status) for node in facts.nodes if node.manager_status is not None]
     if not managers:
         return "not needed: there is one manager"
@@ -113,14 +117,14 @@ def _quorum(facts: ClusterFacts) -> _Result:
     if lost and spare <= 0:
         text += "; if one more fails, nothing can be changed" if spare == 0 else ""
         remedy = f"restart {some_names(lost)}, or promote another node; demote one that has joined again by its old id"
-        return [_problem(text, remedy, severe=True)]
+        return [problem(text, remedy, severe=True)]
     if len(managers) % 2 == 0:
         text += f"; {len(managers)} managers tolerate no more failures than {len(managers) - 1}"
-        return [_problem(text, "add or remove one: 'swarmlab node promote NODE' or 'swarmlab node demote NODE'")]
+        return [problem(text, "add or remove one: 'swarmlab node promote NODE' or 'swarmlab node demote NODE'")]
     return text
 
 
-def _certificates(facts: ClusterFacts) -> _Result:
+def _certificates(facts: ClusterFacts) -> CheckResult:
     certificates = [(f"node {api.name_of(node) or node.id}", node.certificate.certificate) for node in facts.nodes]
     certificates += [("the root", one.root_ca.ca_cert) for one in facts.clusters]
     periods = [(name, period) for name, pem in certificates if (period := certificate_validity(pem)) is not None]
@@ -133,7 +137,7 @@ def _certificates(facts: ClusterFacts) -> _Result:
         over = period.end <= facts.now
         expires = f"{'has expired' if over else 'expires'} at {format_instant(period.end)[:19]}Z"
         remedy = "run 'swarmlab swarm ca --rotate' to create a new root certificate" if name == "the root" else RENEWAL
-        found.append(_problem(f"the certificate of {name} {expires}", remedy, severe=over))
+        found.append(problem(f"the certificate of {name} {expires}", remedy, severe=over))
     first = min(period.end for _, period in periods)
     left = format_age(first - facts.now).lower()
     if facts.is_attached:
@@ -141,7 +145,7 @@ def _certificates(facts: ClusterFacts) -> _Result:
     return found or f"the next one expires in {left}"
 
 
-def _clocks(facts: ClusterFacts) -> _Result:
+def _clocks(facts: ClusterFacts) -> CheckResult:
     """Compare clocks: the time that a worker puts on a heartbeat or report with the manager's time at receipt."""
     if facts.is_attached:
         return "not checked: Docker does not show the clocks of nodes"
@@ -162,7 +166,7 @@ def _clocks(facts: ClusterFacts) -> _Result:
             # All other clocks can hardly be wrong in the same way.
             ahead = {api.name_of(leader) or leader.id: -min(others, key=abs)}
     return [
-        _problem(
+        problem(
             f"the clock of node {name} is about {abs(time) / api.SECOND:.0f} s {'ahead' if time > 0 else 'behind'}",
             "synchronize the clocks (chrony, systemd-timesyncd): certificates and logs depend on them",
         )
@@ -171,7 +175,7 @@ def _clocks(facts: ClusterFacts) -> _Result:
     ] or f"all differ by at most {SKEW // api.SECOND} s"
 
 
-def _versions(facts: ClusterFacts) -> _Result:
+def _versions(facts: ClusterFacts) -> CheckResult:
     found: dict[str, list[str]] = defaultdict(list)
     for node in facts.nodes:
         engine = node.description.engine if node.description is not None else None
@@ -181,10 +185,10 @@ def _versions(facts: ClusterFacts) -> _Result:
     if len(found) < 2:
         return f"engines: {text or 'no version reported'}"
     remedy = "not urgent: different versions work together; update them at a convenient time"
-    return [_problem(f"the engines have different versions: {text}", remedy)]
+    return [problem(f"the engines have different versions: {text}", remedy)]
 
 
-def _networks(facts: ClusterFacts) -> _Result:
+def _networks(facts: ClusterFacts) -> CheckResult:
     """Find machines that were made from one image with a Docker Engine, whose id names the networks of a machine."""
     machines: dict[str, dict[str, str]] = defaultdict(dict)
     for node in facts.nodes:
@@ -193,7 +197,7 @@ def _networks(facts: ClusterFacts) -> _Result:
             if plugin.name.startswith(LOCAL_DRIVER) and plugin.name != PROCESS_NETWORK and node.status.addr:
                 machines[plugin.name].setdefault(node.status.addr, api.name_of(node) or node.id)
     return [
-        _problem(
+        problem(
             f"the Docker Engines of {some_names(tuple(names.values()))} have the same id, as on "
             "machines made from one image: the tasks of a network may run on both, and not reach each other",
             "on all but one: stop the Engine, delete /var/lib/docker/engine-id and /etc/docker/key.json, start it, and "
@@ -204,12 +208,12 @@ def _networks(facts: ClusterFacts) -> _Result:
     ] or "each Docker Engine has an id of its own"
 
 
-def _plugins(facts: ClusterFacts) -> _Result:
+def _plugins(facts: ClusterFacts) -> CheckResult:
     found = []
     for plugin in facts.plugins:
         if plugin.kind == "broken":
             remedy = f"'swarmlab plugin check {plugin.name}' shows details; uninstall the plugin if it is not needed"
-            found.append(_problem(f"{plugin.name} cannot be loaded: {plugin.error}", remedy))
+            found.append(problem(f"{plugin.name} cannot be loaded: {plugin.error}", remedy))
         for fault in plugin.faults:
             left_out = fault.state == "open"
             times = f"{fault.faults} times" if fault.faults > 1 else "once"
@@ -218,35 +222,35 @@ def _plugins(facts: ClusterFacts) -> _Result:
             remedy = f"correct it and run 'swarmlab plugin reload {plugin.name}'; 'swarmlab plugin check' tests it"
             if plugin.origin == SHIPPED_STRATEGIES:
                 remedy = "'spread' decides meanwhile; choose another strategy with 'swarmlab strategy set'"
-            found.append(_problem(text, remedy, severe=left_out))
+            found.append(problem(text, remedy, severe=left_out))
     return found or f"{sum(plugin.in_use for plugin in facts.plugins)} in use, no errors"
 
 
 def _move_problems(status: api.RebalanceStatus, names: Mapping[str, str]) -> Iterator[Finding]:
     for failure in status.failures:
         target = f" to {names.get(failure.target) or failure.target}" if failure.target else ""
-        yield _problem(
+        yield problem(
             f"a move of {names.get(failure.service) or failure.service}{target} failed at "
             f"{format_instant(failure.at)[:19]}Z, and is not repeated: {failure.why}",
             "remove the cause; then 'swarmlab rebalance resume' or a new spec of its tasks allows another try",
         )
     if status.unknown_images:
         services = ", ".join(sorted(names.get(each) or each for each in status.unknown_images))
-        yield _problem(
+        yield problem(
             f"services do not move, since their images cannot be read and may declare volumes: {services}",
             "pull the images on the manager of a Docker Swarm; if they keep no data, label the services "
             "swarmlab.rebalance.allow=unknown-image",
         )
 
 
-def _rebalancer(facts: ClusterFacts) -> _Result:
+def _rebalancer(facts: ClusterFacts) -> CheckResult:
     status = facts.rebalance
     if status is None:
         return []
     names: dict[str, str] = {node.id: api.name_of(node) for node in facts.nodes}
     names |= {service.id: api.name_of(service) for service in facts.services}
     found = [
-        _problem(
+        problem(
             f"node {names.get(node.node) or node.node} was lost several times; it is {format_flapping(node)}",
             "look at its log and its network; tasks move to it again once it has been ready for "
             f"{status.settings.get('stable', '')}",
@@ -257,17 +261,17 @@ def _rebalancer(facts: ClusterFacts) -> _Result:
     if status.halted or status.paused:
         text = f"halted: {status.halted}" if status.halted else f"paused: {status.paused}"
         remedy = "'swarmlab rebalance status' shows the last plans; 'swarmlab rebalance resume' ends this"
-        last = _problem(text, remedy, severe=bool(status.halted))
+        last = problem(text, remedy, severe=bool(status.halted))
     elif status.conflict and status.mode == "plan":
         last = Finding(level=Level.OK, text=f"no tasks are moved: {status.conflict}")
     elif status.conflict:
-        last = _problem(status.conflict, "choose another placement strategy: 'swarmlab strategy set NAME'")
+        last = problem(status.conflict, "choose another placement strategy: 'swarmlab strategy set NAME'")
     else:
         last = Finding(level=Level.OK, text=f"mode {status.mode}, strategy {status.strategy}")
     return [*found, last]
 
 
-def _waiting(facts: ClusterFacts) -> _Result:
+def _waiting(facts: ClusterFacts) -> CheckResult:
     reasons: dict[str, list[api.Task]] = defaultdict(list)
     for task in facts.tasks:
         is_pending = task.status.state is api.TaskState.PENDING and task.desired_state <= api.TaskState.COMPLETE
@@ -275,7 +279,7 @@ def _waiting(facts: ClusterFacts) -> _Result:
         if is_pending and not is_queued and facts.now - (task.meta.created_at or facts.now) > PENDING:
             reasons[task.status.err or "no reason reported"].append(task)
     return [
-        _problem(
+        problem(
             f"{count_text(len(tasks), 'task')} pending for more than a minute: {reason}",
             f"'swarmlab explain {slot_name(tasks[0])}' shows the nearest fixes",
         )
@@ -283,53 +287,53 @@ def _waiting(facts: ClusterFacts) -> _Result:
     ] or "none is pending for more than a minute"
 
 
-def _services(facts: ClusterFacts) -> _Result:
+def _services(facts: ClusterFacts) -> CheckResult:
     tasks: dict[str, list[api.Task]] = defaultdict(list)
     for task in facts.tasks:
         tasks[task.service_id].append(task)
     lost = {node.id for node in facts.nodes if node.status.state is not api.NodeState.READY}
     return [
-        _problem(one.text, one.remedy, severe=one.severe)
+        problem(one.text, one.remedy, severe=one.severe)
         for service in sorted(facts.services, key=api.name_of)
         for one in find_problems(service, tasks[service.id], facts.now, lost)
     ] or "all have their tasks, and no update has failed"
 
 
-def _ports(facts: ClusterFacts) -> _Result:
+def _ports(facts: ClusterFacts) -> CheckResult:
     """Show the published ports that refuse or delay clients, as the relays of the nodes have reported them."""
-    found = [_problem(str(trouble), trouble.remedy) for trouble in find_port_troubles(facts.nodes)]
+    found = [problem(str(trouble), trouble.remedy) for trouble in find_port_troubles(facts.nodes)]
     silent = [name for name, answers in facts.engine_ports.items() if not answers]
     if silent:
         text = f"published ports do not answer on stock Docker Engines: {some_names(silent)}"
         remedy = "load the kernel module ip_vs there, or publish with mode=host and --endpoint-mode dnsrr"
-        found.append(_problem(text, remedy))
+        found.append(problem(text, remedy))
     ports = [port for one in facts.services if one.endpoint is not None for port in one.endpoint.ports]
     published = sum(port.publish_mode is api.PublishMode.INGRESS for port in ports)
     return found or (f"{published} published on all nodes" if published else "none is published")
 
 
-def _state(facts: ClusterFacts) -> _Result:
+def _state(facts: ClusterFacts) -> CheckResult:
     free = facts.disk_free
     if free is None:
         return []
     text = f"{api.format_bytes(free >> 20 << 20)} free at {facts.state_dir}"
     if free >= LOW_DISK:
         return text
-    return [_problem(text, "free some space: a manager with a full disk stops leading", severe=free < NO_DISK)]
+    return [problem(text, "free some space: a manager with a full disk stops leading", severe=free < NO_DISK)]
 
 
-def _metrics(facts: ClusterFacts) -> _Result:
+def _metrics(facts: ClusterFacts) -> CheckResult:
     silent = [address for address, answers in facts.metrics.items() if not answers]
     if silent:
         text = f"{len(silent)} of {len(facts.metrics)} endpoints do not answer: {some_names(silent)}"
-        return [_problem(text, "open the port in the firewall, or correct the node label swarmlab.metrics")]
+        return [problem(text, "open the port in the firewall, or correct the node label swarmlab.metrics")]
     if facts.metrics:
         return f"served at {some_names(tuple(facts.metrics))}"
     return "disabled; --metrics ADDR at the start enables them"
 
 
 #: {name of a check: its function}, in the order of the output.
-CHECKS: Mapping[str, Callable[[ClusterFacts], _Result]] = {
+CHECKS: Mapping[str, Check] = {
     "nodes": _nodes,
     "quorum": _quorum,
     "certificates": _certificates,
@@ -346,10 +350,10 @@ CHECKS: Mapping[str, Callable[[ClusterFacts], _Result]] = {
 }
 
 
-def run_checks(facts: ClusterFacts) -> tuple[Finding, ...]:
+def run_checks(facts: ClusterFacts, checks: Mapping[str, Check] = CHECKS) -> tuple[Finding, ...]:
     """Run all checks and return their findings, in order."""
     found = []
-    for name, check in CHECKS.items():
+    for name, check in checks.items():
         result = check(facts)
         findings = [Finding(level=Level.OK, text=result)] if isinstance(result, str) else result
         found += [replace(finding, check=name) for finding in findings]

@@ -12,6 +12,7 @@ from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, find_node, find_tasks
 from swarmlab.cli.diagnosis.arguments import NODES
 from swarmlab.cli.diagnosis.move_plans import MOVE_FROM, MOVE_TO, RecordedMovePlan, plan_text, read_plans
+from swarmlab.cli.diagnosis.pod_names import PodNames, read_pod_names
 from swarmlab.cli.exit_codes import UsageError
 from swarmlab.cli.output.formats import show_data
 from swarmlab.cli.output.table import on_terminal
@@ -32,21 +33,43 @@ async def explain(options: argparse.Namespace) -> None:
     found: list[AnyExplanation] = []
     async with connect(options) as client:
         services = await client.list_services()
+        pods = await read_pod_names(client, options, services)
         for word in options.tasks:
-            service = next((one for one in services if word in (one.id, one.spec.annotations.name)), None)
-            if service is not None and not options.each:
-                found.append(await _explain_service(client, service))
-            elif word == PLAN and service is None:
+            named = await _find_named(client, word, services, pods)
+            if named is None:
                 found += await read_plans(client)
-            else:
-                named = {task.id: task for task in await _tasks(client, word, service)}
-                found += [await client.explain(task_id) for task_id in named if task_id not in tasks]
-                tasks |= named
+            for one in named or ():
+                if isinstance(one, api.Service) and not options.each:
+                    found.append(await _explain_service(client, one))
+                    continue
+                for task in await find_tasks(client, api.name_of(one)) if isinstance(one, api.Service) else (one,):
+                    if task.id not in tasks:
+                        tasks[task.id] = task
+                        found.append(await client.explain(task.id))
     if not show_data((one.task_id for one in found if isinstance(one, api.Explanation)), found, options.output):
         limit = NODES if options.nodes is None else options.nodes
         tasks, found = printable_texts(tasks), printable_texts(found)
         text = "\n\n".join(_text(one, tasks, limit, wide=options.output == "wide") for one in found)
         print(wrap_text(text, get_terminal_size().columns) if on_terminal() else text)
+
+
+async def _find_named(
+    client: Client, word: str, services: Sequence[api.Service], pods: PodNames | None
+) -> Sequence[api.Service | api.Task] | None:
+    """Return the services or tasks that an argument names; None for the last plans. `pods`: only on Kubernetes."""
+    if pods is not None and (named := pods.find(word)):
+        return named
+    for service in services:
+        if word in (service.id, service.spec.annotations.name):
+            return (service,)
+    if word == PLAN:
+        return None
+    try:
+        return await _tasks(client, word)
+    except api.NotFound:
+        if pods is None or "=" in word:
+            raise
+        raise pods.not_found(word) from None
 
 
 async def _explain_service(client: Client, service: api.Service) -> api.ServiceExplanation:
@@ -60,17 +83,17 @@ async def _explain_service(client: Client, service: api.Service) -> api.ServiceE
     return replace(explanation, summary="; ".join([*texts, explanation.summary, *port_hints(service, tasks, nodes)]))
 
 
-async def _tasks(client: Client, word: str, service: api.Service | None) -> Sequence[api.Task]:
+async def _tasks(client: Client, word: str) -> Sequence[api.Task]:
     """Return the tasks that an argument names: as `find_tasks`, or those moved `from=NODE` or `to=NODE`."""
     side, sign, node_word = word.partition("=")
     if not sign:
-        return await find_tasks(client, service.spec.annotations.name if service is not None else word)
+        return await find_tasks(client, word)
     if side not in ("from", "to") or not node_word:
         raise UsageError(f"{word!r}, wanted: a task, a service, {PLAN}, from=NODE or to=NODE", "swarmlab explain")
     node = await find_node(client, node_word)
     everything = {task.id: task for task in await client.list_tasks()}
 
-    # The tasks of a Docker Swarm have no labels of their moves.
+    # The tasks of an attached cluster have no labels of their moves.
     results = (result for plan in (await client.rebalance_status()).plans for result in plan.results)
     reported = {one.new_task for one in results if (one.target if side == "to" else one.source) == node.id}
 

@@ -4,7 +4,7 @@ import argparse
 
 from swarmlab import api
 from swarmlab.cli.connection.client import connect
-from swarmlab.cli.output.formats import print_line, show_data
+from swarmlab.cli.output.formats import count_text, print_line, show_data
 from swarmlab.cli.shadow.commands import moved_share
 
 
@@ -28,7 +28,9 @@ async def status(options: argparse.Namespace) -> None:
         "services": str(len(services)),
         "tasks": f"{running} of {desired} running",
     }
-    if found.attached:
+    if found.kubernetes is not None:
+        rows |= _kubernetes_rows(found, found.kubernetes)
+    elif found.attached:
         rows["strategy"] = f"{found.strategy}, for moves and forecasts; Docker places tasks"
         rows["managers"] = f"Docker's, at {found.attached}"
     else:
@@ -43,3 +45,20 @@ async def status(options: argparse.Namespace) -> None:
     stopped = [worker.name for worker in found.workers if not worker.running]
     if stopped:
         print_line(f"{'stopped:':<10} {', '.join(stopped)}")
+
+
+def _kubernetes_rows(found: api.LabStatus, status: api.KubernetesStatus) -> dict[str, str]:
+    from swarmlab.cli.diagnosis.kubernetes_checks import followed_text, lease_text
+
+    use = "for moves, and for the pods that opt in" if status.acts else "for plans; this process only reads"
+    context = f", context {status.context}" if status.context else ""
+    rows = {
+        "strategy": f"{found.strategy}, {use}",
+        "server": f"Kubernetes {status.version} at {found.attached}{context}",
+        "lease": lease_text(status),
+        "waiting": f"{count_text(status.gated_count, 'pod')} at the gate, {status.unbound_count} for a binding",
+        "hints": followed_text(status) if status.hints else "",
+        "bound": count_text(status.bindings, "pod") if status.bindings else "",
+        "error": status.watch_error or status.write_error,
+    }
+    return {name: text for name, text in rows.items() if text}

@@ -1,5 +1,6 @@
 """Flags of the rebalance commands."""
 
+from swarmlab.cli.connection.kube_flag import add_kube
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.parser import Parser, add_connection, add_output, add_query, add_waiting, positive
 
@@ -36,12 +37,13 @@ def plan_arguments(parser: Parser) -> None:
     """
     _scope(parser)
     add_query(parser)
+    add_kube(parser)
 
 
 def apply_arguments(parser: Parser) -> None:
     """Without --check-index and PLANFILE, the cluster makes a new plan. Otherwise it carries out the earlier plan
-    only if a new plan would be the same. On a Docker Swarm without 'swarmlab attach', this command makes the moves
-    itself, and so it always waits for them.
+    only if a new plan would be the same. On a Docker Swarm or Kubernetes without 'swarmlab attach', this command
+    makes the moves itself, and so it always waits for them.
     """
     parser.own_exits = {
         Exit.ERROR: "failure; with --wait also if some moves of the plan were not made",
@@ -53,6 +55,7 @@ def apply_arguments(parser: Parser) -> None:
     _scope(parser)
     add_waiting(parser, "all moves of the plan have ended, and show their results")
     add_output(parser)
+    add_kube(parser, beside_arguments=True)
     parser.argument("plan", "PLANFILE", "file with the output of 'rebalance plan -o json'; - reads standard input", "?")
 
 
@@ -64,22 +67,26 @@ def make_room_arguments(parser: Parser) -> None:
     parser.switch("--apply", "make the moves")
     add_waiting(parser, "all moves have ended, and show their results")
     add_output(parser)
+    add_kube(parser, beside_arguments=True)
     parser.argument("room_for", "SERVICE", "name or id of a service with waiting tasks")
 
 
 def status_arguments(parser: Parser) -> None:
     add_query(parser)
+    add_kube(parser)
 
 
 def pause_arguments(parser: Parser) -> None:
     """Moves that have started continue."""
     parser.value("--reason", "TEXT", "reason of the pause, which 'rebalance status' shows")
     add_connection(parser)
+    add_kube(parser)
 
 
 def resume_arguments(parser: Parser) -> None:
     """Unless the rebalancer was paused, this also allows the moves that have failed to be tried again."""
     add_connection(parser)
+    add_kube(parser)
 
 
 def set_arguments(parser: Parser) -> None:
@@ -108,4 +115,5 @@ def set_arguments(parser: Parser) -> None:
       return-wait     time for which automatic moves keep away from a node that has joined or returned (0s)
     """
     add_connection(parser)
+    add_kube(parser, beside_arguments=True)
     parser.argument("settings", "KEY=VALUE", "setting and its new value", "+")

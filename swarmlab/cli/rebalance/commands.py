@@ -13,8 +13,9 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.cli.connection.client import Client, ObjectNames, connect, find_node, find_service, names_of
+from swarmlab.cli.connection.client import Client, ObjectNames, connect, find_node, find_object, names_of
 from swarmlab.cli.connection.convergence import ProgressLine
+from swarmlab.cli.diagnosis.pod_names import read_pod_names
 from swarmlab.cli.exit_codes import CommandError, Exit, InvalidInput, UsageError
 from swarmlab.cli.output.formats import count_text, format_flapping, format_instant, print_line, show, show_data
 from swarmlab.cli.output.table import Column
@@ -38,6 +39,8 @@ async def plan(options: argparse.Namespace) -> None:
     scope += [("--node", word) for word in options.node]
     scope += [*(("--allow", word) for word in options.allow), *(("--shared", word) for word in options.shared)]
     flags = [word for flag in scope if flag[1] for word in flag]
+    if options.kube is not None:
+        flags.insert(0, f"--kube={options.kube}" if options.kube else "--kube")
     show_plan(found, names, options.output, shlex.join(["rebalance", "apply", *flags]), order=order)
 
 
@@ -59,7 +62,7 @@ async def make_room(options: argparse.Namespace) -> int:
     if should_wait(options) and not options.apply:
         raise UsageError("--wait needs --apply")
     async with connect(options) as client:
-        service = await find_service(client, options.room_for)
+        service = (await _find_services(client, options, [options.room_for]))[-1]
         order = api.RebalanceOrder(room_for=(service.id,))
         found = await _final_plan(client, order)
         if options.apply and found.moves:
@@ -163,8 +166,21 @@ async def set(options: argparse.Namespace) -> None:  # noqa: A001 - the word of 
         print(f"{key}={found.settings.get(key, given[key])}")
 
 
+async def _find_services(client: Client, options: argparse.Namespace, words: Sequence[str]) -> list[api.Service]:
+    """Return the services that the words name. On Kubernetes, a word may also name a workload as for kubectl."""
+    if not words:
+        return []
+    services = await client.list_services()
+    workloads = await read_pod_names(client, options, services, with_pods=False)
+    found = []
+    for word in words:
+        named = [one for one in workloads.find(word) if isinstance(one, api.Service)] if workloads else []
+        found += named or [find_object("service", services, word)]
+    return found
+
+
 async def _order(client: Client, options: argparse.Namespace, given: "_PlanFile | None" = None) -> api.RebalanceOrder:
-    services = [(await find_service(client, word)).id for word in options.service]
+    services = [service.id for service in await _find_services(client, options, options.service)]
     nodes = [(await find_node(client, word)).id for word in options.node]
     index = getattr(options, "check_index", None) or 0
     if given is not None and index and index != given.check_index:
@@ -373,7 +389,7 @@ def _move_columns(names: ObjectNames) -> tuple[Column[api.RebalanceMove], ...]:
 
 def _result_columns(names: ObjectNames) -> tuple[Column[api.RebalanceResult], ...]:
     return (
-        Column("TASK", lambda one: f"{names[one.service]}.{one.slot}"),
+        Column("TASK", names.of_move),
         Column("FROM", lambda one: names[one.source]),
         Column("TO", lambda one: names[one.target]),
         Column("RESULT", lambda one: f"{one.outcome}: {one.why}" if one.why else one.outcome, fold=True),

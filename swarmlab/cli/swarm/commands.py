@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 
 from swarmlab import api
 from swarmlab.cli.connection.client import Client
+from swarmlab.cli.connection.kubectl_commands import refuse_on_kubernetes
 from swarmlab.cli.connection.paths import daemon_socket
 from swarmlab.cli.exit_codes import Unreachable, UsageError
 from swarmlab.cli.output.formats import format_instant, print_line, show_data
@@ -44,6 +45,8 @@ async def process_at(options: argparse.Namespace, *, start: bool = False) -> Asy
     except api.Unsupported as error:
         if "Method not found" not in str(error):
             raise
+        async with Client(socket) as client:
+            refuse_on_kubernetes(options.words, await client.status())
         raise api.Precondition(
             f"the cluster at {socket} runs in one process and is no node of a swarm; 'swarmlab status' shows its state"
         ) from error

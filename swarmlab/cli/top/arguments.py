@@ -1,5 +1,6 @@
 """Flags of `top`."""
 
+from swarmlab.cli.connection.kube_flag import add_kube
 from swarmlab.cli.parser import Parser, add_connection
 
 
@@ -9,4 +10,5 @@ def top_arguments(parser: Parser) -> None:
     the rebalancer, ? lists all keys, q quits. Before it drains a node or moves tasks, it asks for confirmation.
     """
     add_connection(parser)
+    add_kube(parser, "show")
     parser.switch("--once", "print one screen and exit; needs no terminal")

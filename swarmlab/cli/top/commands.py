@@ -44,7 +44,7 @@ async def top(options: argparse.Namespace) -> None:
         if options.once:
             from swarmlab.cli.top.screen import render_screen
 
-            console.print(render_screen(poller.now(), TopState(), console).content)
+            console.print(render_screen(poller.now(), TopState(is_kubernetes=poller.is_kubernetes), console).content)
         else:
             await _show(client, poller, console)
 
@@ -60,6 +60,7 @@ class _ClusterPoller:
         self.has_view = asyncio.Event()
         self.rebalance: api.RebalanceStatus | None = None
         self._strategy = ""
+        self.is_kubernetes = False
         self._events: deque[api.LabEvent] = deque(maxlen=_EVENTS)
         self._shadows: tuple[api.ShadowSummary, ...] = ()
         self.polled = asyncio.Event()
@@ -134,10 +135,11 @@ class _ClusterPoller:
 
     async def poll_once(self) -> None:
         """Poll strategy, rebalancer and shadow strategies once."""
-        self._strategy = (await self._client.status()).strategy
+        status = await self._client.status()
+        self._strategy, self.is_kubernetes = status.strategy, status.kubernetes is not None
         self.rebalance = await self._client.rebalance_status()
         self._shadows = await self._client.shadows()
-        self._error = ""
+        self._error = status.kubernetes.watch_error if status.kubernetes is not None else ""
 
 
 class _LogReader:
@@ -198,7 +200,7 @@ async def _show(client: Client, poller: _ClusterPoller, console: "Console") -> N
 
     from swarmlab.cli.top.screen import render_screen
 
-    state, log = TopState(), _LogReader(client)
+    state, log = TopState(is_kubernetes=poller.is_kubernetes), _LogReader(client)
     with keyboard() as keys, Live(console=console, screen=True, auto_refresh=False) as live:
         while True:
             log.select(state.task if state.node else "")

@@ -28,12 +28,16 @@ from swarmlab.cli.shadow.commands import moved_share
 from swarmlab.cli.top.state import TopState
 from swarmlab.edges.terminal import printable
 from swarmlab.manager.job_labels import has_slot_number
+from swarmlab.manager.service_health import is_pod
 from swarmlab.store import Snapshot
 
 #: Eighths of a column, for the map.
 _EIGHTHS = " ▁▂▃▄▅▆▇█"
 _KEYS = "Enter tasks  s sort  / filter  g map  d drain  r rebalance  ? help  q quit"
 _TASK_KEYS = "Enter output  Esc back  d drain  a activate  r rebalance  ? help  q quit"
+#: On Kubernetes, kubectl drains nodes and shows output.
+_KUBERNETES_KEYS = "Enter pods  s sort  / filter  g map  r rebalance  ? help  q quit"
+_POD_KEYS = "Esc back  r rebalance  ? help  q quit"
 _LOG_KEYS = "Esc back  q quit"
 _HELP = (
     ("↑ ↓ PgUp PgDn Home End", "select a node"),
@@ -46,6 +50,7 @@ _HELP = (
     ("p", "pause or resume the rebalancer"),
     ("q", "quit; the cluster continues to run"),
 )
+_KUBERNETES_HELP = {"Enter": "show the pods of the node; Esc: back", "d, a": ""}
 #: Maximum rows of running moves and of shadow strategies.
 _MOVE_ROWS, _SHADOW_ROWS = 4, 3
 
@@ -77,12 +82,12 @@ class TopData(NamedTuple):
 def render_screen(now: TopData, state: TopState, console: Console) -> RenderedScreen:
     """Return the whole screen, fitted to the size of the console."""
     width, height = console.size
-    room = height - 1
+    room, keys = height - 1, _KUBERNETES_KEYS if state.is_kubernetes else _KEYS
     head: list[RenderableType] = [_title(now, width), _second_line(state, now.error)]
-    tail: list[RenderableType] = [Text(_KEYS, style="dim", no_wrap=True, overflow="ellipsis")]
+    tail: list[RenderableType] = [Text(keys, style="dim", no_wrap=True, overflow="ellipsis")]
     room -= len(head) + len(tail)
     if state.help:
-        return RenderedScreen(Group(*head, Text(), _help(), *tail))
+        return RenderedScreen(Group(*head, Text(), _help(state), *tail))
     if state.plan is not None:
         return RenderedScreen(Group(*head, Text(), _plan(state.plan, now.view, room - 1), *tail))
     if (node := now.view.node(api.NodeId(state.node))) is not None:
@@ -116,7 +121,7 @@ def _node_screen(now: TopData, state: TopState, node: api.Node, room: int, title
     else:
         about = f"tasks of {name}, {status_text(node, flapping=node.id in _flapping(now)).plain}"
         content, shown = _tasks_table(state, state.tasks(now.view), name, room)
-        keys = _TASK_KEYS
+        keys = _POD_KEYS if state.is_kubernetes else _TASK_KEYS
     second = _second_line(state, now.error) if busy else Text(about, style="bold", no_wrap=True, overflow="ellipsis")
     return RenderedScreen(Group(title, second, content, Text(keys, style="dim", no_wrap=True)), shown)
 
@@ -145,7 +150,9 @@ def _tasks_table(state: TopState, tasks: Sequence[api.Task], node: str, room: in
 
 
 def _task_name(task: api.Task, node: str) -> str:
-    """Return `SERVICE.SLOT`; for a global service `SERVICE.NODE`, with the name of the node."""
+    """Return `SERVICE.SLOT`; for a global service `SERVICE.NODE`, with the name of the node; or the name of a pod."""
+    if is_pod(task):
+        return printable(task.annotations.name)
     return f"{printable(task.service_annotations.name)}.{task.slot if has_slot_number(task) else node}"
 
 
@@ -247,7 +254,7 @@ def _moves(now: TopData) -> list[RenderableType]:
     results = [one for plan in found.plans if plan.number == found.under_way for one in plan.results]
     moving = [one for one in results if one.outcome in ("begun", "waits")]
     lines += [
-        f"move {names[one.service]}.{one.slot} {names[one.source]} → {names[one.target]}: {one.outcome}"
+        f"move {names.of_move(one)} {names[one.source]} → {names[one.target]}: {one.outcome}"
         for one in moving[:_MOVE_ROWS]
     ]
     if len(moving) > _MOVE_ROWS:
@@ -282,8 +289,9 @@ def _plan(plan: api.RebalancePlan, view: Snapshot, room: int) -> RenderableType:
     )
 
 
-def _help() -> RenderableType:
+def _help(state: TopState) -> RenderableType:
     table = Table(box=None, show_header=False, padding=(0, 2, 0, 0))
-    for keys, words in _HELP:
-        table.add_row(Text(keys, style="bold"), words)
+    for keys, words in (dict(_HELP) | (_KUBERNETES_HELP if state.is_kubernetes else {})).items():
+        if words:
+            table.add_row(Text(keys, style="bold"), words)
     return table

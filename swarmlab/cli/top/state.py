@@ -9,7 +9,7 @@ from swarmlab.cli.connection.client import is_heard_from
 from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.run.live_view import NodeRow, node_row
 from swarmlab.edges.terminal import printable
-from swarmlab.manager.service_health import slot_name
+from swarmlab.manager.service_health import logs_command, slot_name
 from swarmlab.store import Snapshot
 
 
@@ -68,9 +68,10 @@ class Confirmation(NamedTuple):
 
 
 class TopState:
-    """Handles keys and returns their actions."""
+    """Handles keys and returns their actions. On Kubernetes, some keys only name the command of kubectl."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_kubernetes: bool = False) -> None:
+        self.is_kubernetes = is_kubernetes
         self.sort = Sort.NAME
         #: Show only nodes with this text in their name, status, labels or names of services.
         self.filter = ""
@@ -169,6 +170,8 @@ class TopState:
                 self.node = ""
             case "d" | "a":
                 self._ask_availability(node, api.Availability.DRAIN if key == "d" else api.Availability.ACTIVE)
+            case "enter" if tasks and self.is_kubernetes:
+                self.message = f"swarmlab reads no output of pods; use '{logs_command(tasks[place])}'"
             case "enter" if tasks:
                 self.task = tasks[place].id
             case _ if tasks and not self.task and (target := _target(key, place, len(tasks), page)) is not None:
@@ -185,7 +188,10 @@ class TopState:
 
     def _ask_availability(self, node: api.Node, wanted: api.Availability) -> None:
         name = printable(api.name_of(node)) or node.id
-        if node.spec.availability is wanted:
+        if self.is_kubernetes:
+            verb = "drain" if wanted is api.Availability.DRAIN else "uncordon"
+            self.message = f"swarmlab changes no node of Kubernetes; use 'kubectl {verb} {name}'"
+        elif node.spec.availability is wanted:
             self.message = f"{name} is already {'drained' if wanted is api.Availability.DRAIN else 'active'}"
         else:
             word = "drain" if wanted is api.Availability.DRAIN else "activate"

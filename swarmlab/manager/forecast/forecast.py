@@ -7,6 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.kubernetes.store_labels import is_kubernetes
 from swarmlab.manager.forecast.what_if import apply_what_if, describe_what_if
 from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.orchestrator.update import IN_PROGRESS
@@ -138,8 +139,11 @@ def compute_forecasts(state: DecisionState, what: api.WhatIf, hosts: Hosts) -> t
     Raises:
         NotFound: A node, a service or a strategy does not exist.
         InvalidSpec: The change is not valid.
+        Unsupported: The cluster is Kubernetes.
     """
     view = state.snapshot
+    if is_kubernetes(view.cluster()):
+        raise api.Unsupported("nothing is predicted for Kubernetes: its controllers are not simulated")
     _check_combination(what)
     if what.strategy:
         return (_run_forecast(what, state, hosts(what.strategy, what.parameters), afresh=True),)

@@ -8,6 +8,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.kubernetes.store_labels import HINT
 from swarmlab.manager.job_labels import HELD_NODE, QUEUED, STOPPED
 from swarmlab.manager.moves import MOVE_REASON, MOVE_TO
 from swarmlab.manager.orchestrator.slots import SlotKey, created_at, newest_task, restart_delay, restart_time, tasks_at
@@ -21,12 +22,16 @@ from swarmlab.manager.scheduler.decision_history import (
 from swarmlab.manager.scheduler.demand import is_active, occupies_node, to_group
 from swarmlab.manager.scheduler.filters import count_shortages, pending_reason, refusal_texts
 from swarmlab.manager.scheduler.gangs import GANG
+from swarmlab.manager.scheduler.pending_tasks import OBSERVED
 from swarmlab.manager.scheduler.suggestions import suggest_changes
 from swarmlab.manager.scheduler.view import SchedulerView, to_service_view
+from swarmlab.manager.service_health import is_pod
 from swarmlab.plugin import Group, Ints, Proof, Refusals
 
 #: Most nodes that an explanation lists.
 NODES = 50
+#: {`schedulerName` of a pod: the scheduler in words}
+_SCHEDULERS = {"default-scheduler": "kube-scheduler", "swarmlab": "another process of swarmlab"}
 
 
 def explain_task(task_id: api.TaskId, view: SchedulerView, record: DecisionRecord | None) -> api.Explanation:
@@ -63,7 +68,8 @@ def explain_observed_task(task_id: api.TaskId, view: SchedulerView, record: Deci
     """Explain a task that others place. `record` is what the strategy would have done. Raises `NotFound`."""
     found = explain_task(task_id, view, record)
     task = view.snapshot.task(task_id)
-    if found.verdict != "placed" or (task is not None and MOVE_TO in task.annotations.labels):
+    assert task is not None, "it was found before"
+    if found.verdict != "placed" or MOVE_TO in task.annotations.labels or is_pod(task):
         return found
     summary = f"on {found.hostname}, which the swarm's own managers chose"
     chosen = [node for node in found.nodes if node.placed]
@@ -71,8 +77,23 @@ def explain_observed_task(task_id: api.TaskId, view: SchedulerView, record: Deci
         summary += f"; strategy {found.strategy} would have chosen it, too"
     elif chosen:
         summary += f"; strategy {found.strategy} would have chosen {chosen[0].hostname}"
-    assert task is not None, "it was found before"
     return replace(found, summary=summary, story=tuple(_task_history(task, view, None)))
+
+
+def _other_scheduler(task: api.Task) -> str:
+    """Return the scheduler that chooses the node of a pod; empty if that is this one."""
+    name = task.annotations.labels.get(OBSERVED)
+    return "" if name is None else _SCHEDULERS.get(name, f"the scheduler {name}")
+
+
+def _describe_observed_pod(task: api.Task, where: str) -> str:
+    """Return who has chosen the node of a pod about which no decision is recorded."""
+    scheduler, hint = _other_scheduler(task), task.annotations.labels.get(HINT)
+    if task.status.state is api.TaskState.ASSIGNED and scheduler:
+        return f"nominated for {where}, where {scheduler} will try it first"
+    if hint is not None:
+        return f"on {where}, which kube-scheduler chose; it did not follow the hint to {hint}"
+    return f"on {where}, which {scheduler} chose" if scheduler else f"on {where}; the reasons are no longer known"
 
 
 def explain_service(
@@ -112,6 +133,9 @@ def explain_service(
     records = filter(None, (find_record(task.id) for task in tasks))
     others = sorted({record.strategy for record in records if record.placed} - {strategy, ""})
     parts += [f"strategy {' and '.join(others)} placed tasks of it, not {strategy}"] if others else []
+    schedulers = set(map(_other_scheduler, tasks))
+    if schedulers and "" not in schedulers and not any(HINT in task.annotations.labels for task in tasks):
+        strategy, formula = f"none of this process; {' or '.join(sorted(schedulers))} chooses the nodes", ""
     status = service.update_status
     if status is not None and status.state.name not in ("UNKNOWN", "COMPLETED", "ROLLBACK_COMPLETED"):
         parts.append(f"its update is {status.state.name.lower().replace('_', ' ')}: {status.message}")
@@ -195,6 +219,8 @@ def _explain_pending(
 ) -> api.Explanation:
     if task.desired_state > api.TaskState.COMPLETE:
         return _to_explanation(task, "pending", f"its desired state is {task.desired_state.name}, so it needs no node")
+    if task.status.state < api.TaskState.PENDING and is_pod(task):
+        return _to_explanation(task, "pending", task.status.err)
     if task.status.state < api.TaskState.PENDING:
         why = f": {task.status.err}" if task.status.err else ""
         return _to_explanation(task, "pending", f"waits for the allocator{why}; the scheduler comes after it")
@@ -223,7 +249,7 @@ def _explain_pending(
         verdict, summary = "forbidden", f"waits for all of {gang[0].text}; {candidates} alone"
         found = (*gang, *found)
     elif open_.any():
-        verdict, summary = "pending", f"waits for the next round; {candidates} now"
+        verdict, summary = "pending", f"waits for {_other_scheduler(task) or 'the next round'}; {candidates} now"
         if record is not None and record.shortages and not record.shortages[0].nodes:
             # The round itself recorded this: nodes had room, but the strategy used none.
             verdict, summary = "throttled", f"{record.shortages[0].text}; {candidates} now"
@@ -272,6 +298,8 @@ def _explain_assigned(task: api.Task, view: SchedulerView, record: DecisionRecor
 
 def _explain_decision(task: api.Task, view: SchedulerView, record: DecisionRecord | None) -> api.Explanation:
     where = _hostname(view, task.node_id)
+    if is_pod(task) and (record is None or not record.placed or HINT in task.annotations.labels):
+        return _to_explanation(task, "placed", _describe_observed_pod(task, where))
     if record is None or not record.placed:
         return _to_explanation(
             task, "placed", f"on {where}; placed before this manager became leader, so the reasons are not known"

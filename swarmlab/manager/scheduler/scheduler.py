@@ -167,7 +167,7 @@ class Scheduler:
         if service is not None:
             strategy = self._host.registry.select(cluster_view.group_of(service_id)).strategy
         found = explain_service(service_id, cluster_view, self.decision_record, strategy.name, strategy.formula())
-        words = self._describe(cluster_view.group_of(service_id), cluster_view, strategy.name)
+        words = self._describe(cluster_view.group_of(service_id), cluster_view, found.strategy)
         return replace(found, summary=found.summary + words)
 
     def _explained_view(self, view: Snapshot, now: api.Instant) -> SchedulerView:

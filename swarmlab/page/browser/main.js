@@ -30,7 +30,10 @@ async function startLivePage(address, theme) {
   const feed = new LiveFeed();
   await feed.start();
   const chooser = new SceneChooser(feed);
-  findElement("#first", HTMLElement).append(createCommand("swarmlab service create --name web --replicas 3 nginx"));
+  const first = feed.scene?.isKubernetes
+    ? "kubectl create deployment web --replicas 3 --image nginx"
+    : "swarmlab service create --name web --replicas 3 nginx";
+  findElement("#first", HTMLElement).append(createCommand(first));
   const page = new Page(await chooser.choose(address.scene), address, theme);
   page.start();
   chooser.subscribe((scene) => page.show(scene));

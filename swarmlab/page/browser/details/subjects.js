@@ -100,10 +100,8 @@ export function describeTask(view, selected, serverSections) {
     state = isSilent ? `Unknown: ${node} does not answer` : `${capitalize(TASK_VERBS[kind])} on ${node}`;
     links.push({ kind: "node", name: node });
   }
-  const commands = [
-    `swarmlab explain ${taskArgument(scene, task)}`,
-    `swarmlab service logs ${quoteForShell(service.name)}`,
-  ];
+  const commands = [`swarmlab explain ${taskArgument(scene, task)}`];
+  if (!scene.isKubernetes) commands.push(`swarmlab service logs ${quoteForShell(service.name)}`);
   return [
     textSection("State", state),
     linksSection("Its service and node", links),
@@ -115,11 +113,13 @@ export function describeTask(view, selected, serverSections) {
 }
 
 /**
+ * @param {Scene} scene
  * @param {string} state
  * @param {string} node As a word of a command.
  */
-function nodeCommands(state, node) {
+function nodeCommands(scene, state, node) {
   if (state === "gone") return [];
+  if (scene.isKubernetes) return [`kubectl describe node ${node}`, `swarmlab node ps ${node}`];
   let verbs = ["plan fail-node", "plan drain", "node drain"];
   if (state === "drained" || state === "paused") verbs = ["node update --availability active"];
   else if (isAway(state)) verbs = [];
@@ -160,7 +160,7 @@ export function describeNode(view, { census, name: id }, forecasts) {
       ["mem", `${toMebibytes(used.memory)} of ${toMebibytes(node.memory)} MiB`],
     ]),
     rowsSection("Labels", Object.entries(node.labels)),
-    commandsSection("Commands", isReal ? nodeCommands(state, nodeArgument(scene, id)) : []),
+    commandsSection("Commands", isReal ? nodeCommands(scene, state, nodeArgument(scene, id)) : []),
   ];
 }
 
@@ -203,8 +203,9 @@ export function describeService(view, name, serverSections, forecasts) {
   // If tasks fail, their log is the best explanation, so it comes first.
   const isFailing = Boolean(trouble?.slots.length);
   const word = quoteForShell(name);
-  const commands = ["explain", "service ps", "service logs"].map((verb) => `swarmlab ${verb} ${word}`);
-  if (replicas !== undefined) {
+  const commands = ["explain", "service ps"].map((verb) => `swarmlab ${verb} ${word}`);
+  if (!scene.isKubernetes) commands.push(`swarmlab service logs ${word}`);
+  if (!scene.isKubernetes && replicas !== undefined) {
     commands.push(`swarmlab plan scale ${word}=${replicas + 1}`, `swarmlab service scale ${word}=${replicas + 1}`);
   }
   return [

@@ -17,7 +17,7 @@ import { isAway } from "page/scene/scene_view.js";
  * @param {Question} question
  */
 export function hasForecast(view, census, { change, name }) {
-  if (!view.isFollowing || view.isDisconnected || census.isShadow) return false;
+  if (!view.isFollowing || view.isDisconnected || census.isShadow || view.scene.isKubernetes) return false;
   if (change === "replica") return view.scene.service(name).replicas !== undefined;
   const state = view.stateOf(name);
   return !isAway(state) && (change === "loss" || state !== "drained");

@@ -108,6 +108,7 @@ export interface PackedScene {
   end: number;
   began: number;
   version: number;
+  kubernetes: boolean;
 }
 
 export interface Forecast {

@@ -67,6 +67,7 @@ export class Scene {
   constructor(packed, isLive, needsMap) {
     const { nodes, panels } = unpackScene(packed);
     this.isLive = isLive;
+    this.isKubernetes = packed.kubernetes;
     this.isMap = needsMap || nodes.length > MOST_CRATES || panels.some((panel) => panel.start.length > MOST_TASKS);
     /** Unix time of second 0; 0 in a simulation. */
     this.began = packed.began;

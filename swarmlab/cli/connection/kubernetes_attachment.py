@@ -1,0 +1,65 @@
+"""Finds the control socket for a command with --kube: that of a running `attach`, or one for this command alone."""
+
+import argparse
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
+
+from swarmlab import api
+from swarmlab.cli.connection.attachment import temporary_socket, wait_for_moves
+from swarmlab.cli.connection.paths import runtime_directory
+from swarmlab.cli.exit_codes import Unreachable
+from swarmlab.cli.output.formats import print_line
+from swarmlab.edges.grpc.client import Client
+from swarmlab.edges.grpc.sockets import is_alive
+from swarmlab.edges.kubernetes import KubernetesError, connect_kubernetes
+
+
+@asynccontextmanager
+async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIterator[Path]:
+    """Yield the control socket of the cluster that --kube names, as long as the command runs.
+
+    That is `usual` if the process there is attached to the same API server. Otherwise the command attaches itself, and
+    only `rebalance apply` writes to the cluster. `options.namespace` becomes that of the context.
+
+    Raises:
+        Unreachable: The API server does not answer, or refuses this user.
+    """
+    async with AsyncExitStack() as stack:
+        try:
+            client = await connect_kubernetes(options.kube)
+            stack.push_async_callback(client.close)
+            options.namespace = client.namespace
+            if await _attached_server(usual) == client.server:
+                path = usual
+            else:
+                from swarmlab.attached_kubernetes import AttachedKubernetes, KubernetesConfig
+
+                acts = options.words == "rebalance apply"
+                if acts:
+                    wait_for_moves(options)
+                path = stack.enter_context(temporary_socket())
+                config = KubernetesConfig(
+                    socket=path, failures_dir=runtime_directory(), context=options.kube, acts=acts
+                )
+                cluster = await stack.enter_async_context(AttachedKubernetes(config, client))
+                print_line(f"This is {cluster.description}; 'swarmlab attach' does not run here for it.", error=True)
+        except KubernetesError as error:
+            raise Unreachable(str(error)) from error
+        yield path
+
+
+async def _attached_server(path: Path) -> str:
+    """Return the API server that the process at this socket is attached to; empty if there is none."""
+    if not is_alive(path):
+        return ""
+    async with Client(path) as client:
+        try:
+            status = await client.status()
+        except (
+            api.NotLeader,
+            api.Precondition,
+            api.Unsupported,
+        ):  # A node of a swarm, which has no leader or no swarm.
+            return ""
+    return status.attached if status.kubernetes is not None else ""

@@ -1,0 +1,159 @@
+"""The checks of `doctor` for a Kubernetes cluster."""
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+
+from swarmlab import api
+from swarmlab.cli.diagnosis.doctor_checks import CHECKS, Check, CheckResult, ClusterFacts, problem
+from swarmlab.cli.output.formats import count_text, some_names
+
+#: The version of Kubernetes whose scheduler the rules and the hints were compared with.
+TESTED_VERSION = "1.34"
+#: A smaller share of followed hints is reported, once there are this many hints.
+FOLLOWED_SHARE, LEAST_HINTS = 0.9, 10
+_MANIFEST = "examples/kubernetes/swarmlab.yml"
+
+
+def followed_text(status: api.KubernetesStatus) -> str:
+    """Return how many hints kube-scheduler has followed."""
+    percent = 100 * status.followed_hints // status.hints
+    return f"kube-scheduler followed {status.followed_hints} of {count_text(status.hints, 'hint')} ({percent} %)"
+
+
+def lease_text(status: api.KubernetesStatus) -> str:
+    """Return who holds the Lease, and so places and moves pods."""
+    if status.is_acting:
+        return f"'swarmlab attach' at this socket acts: it holds the Lease {status.lease} as {status.lease_holder}"
+    if status.lease_error:
+        return f"it is unknown who acts: {status.lease_error}"
+    if status.lease_holder:
+        return f"{status.lease_holder} holds the Lease {status.lease}, so it acts"
+    return f"no instance acts: nobody holds the Lease {status.lease}"
+
+
+def _pods(names: Sequence[str], count: int) -> str:
+    """Return the first names of `count` pods."""
+    shown = names[:3]
+    return ", ".join(shown) + (f" and {count - len(shown)} more" if count > len(shown) else "")
+
+
+def _server(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
+    found = []
+    if status.watch_error:
+        text = f"the state is out of date, so nothing is placed or moved: {status.watch_error}"
+        found.append(problem(text, "try 'kubectl get nodes'; swarmlab connects again by itself", severe=True))
+    if status.write_error:
+        found.append(problem(f"a write failed: {status.write_error}", "'swarmlab events' shows all failed writes"))
+    return found or "the API server answers"
+
+
+def _version(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
+    if re.match(rf"v?{re.escape(TESTED_VERSION)}\b", status.version):
+        return f"Kubernetes {status.version}"
+    text = f"Kubernetes {status.version or 'of an unknown version'} was not tested, only {TESTED_VERSION}"
+    return [problem(text, "prefer the gate to 'schedulerName: swarmlab', and watch the share of followed hints")]
+
+
+def _rights(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
+    if not status.missing_rights:
+        return f"all that {'placing and moving need' if status.acts else 'reading needs'} are granted"
+    remedy = f"grant them with the roles in {_MANIFEST}, which 'swarmlab demo examples' writes"
+    remedy += "; or attach with --read-only" if status.acts else ""
+    return [problem(f"missing: {', '.join(status.missing_rights)}", remedy, severe=status.acts)]
+
+
+def _lease(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
+    if status.lease_error and status.acts:
+        remedy = f"apply {_MANIFEST}, which has the Lease and the rights to get and update it"
+        return [problem(f"the Lease {status.lease} cannot be held: {status.lease_error}", remedy, severe=True)]
+    return lease_text(status)
+
+
+def _nodes(facts: ClusterFacts, _: api.KubernetesStatus) -> CheckResult:
+    down = sorted(node.id for node in facts.nodes if node.status.state is not api.NodeState.READY)
+    if not down:
+        return f"all {len(facts.nodes)} nodes are ready"
+    text = f"{len(down)} of {len(facts.nodes)} nodes are not ready: {some_names(down)}"
+    return [problem(text, f"'kubectl describe node {down[0]}' shows why")]
+
+
+def _waiting_pods(status: api.KubernetesStatus, names: Sequence[str], count: int, where: str, or_: str) -> CheckResult:
+    """Report pods that wait for swarmlab while no instance acts. `or_` is the remedy without swarmlab."""
+    if not count:
+        return f"no pod waits {where}"
+    text = f"{count_text(count, 'pod')} {'waits' if count == 1 else 'wait'} {where}"
+    if status.is_acting or (status.lease_holder and not status.lease_error):
+        return f"{text}: {_pods(names, count)}"
+    state = "perhaps no instance acts" if status.lease_error and not status.acts else "no instance acts"
+    remedy = f"start 'swarmlab attach --kube' with the rights to write, or {or_}"
+    return [problem(f"{text}, and {state}: {_pods(names, count)}", remedy, severe=not state.startswith("perhaps"))]
+
+
+def _gate(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
+    watchdog = f"apply the watchdog of {_MANIFEST}, which opens the gates"
+    return _waiting_pods(status, status.gated, status.gated_count, "at the gate swarmlab.io/placement", watchdog)
+
+
+def _binding(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
+    otherwise = "remove schedulerName from their template"
+    return _waiting_pods(status, status.unbound, status.unbound_count, "for 'schedulerName: swarmlab'", otherwise)
+
+
+def _hints(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
+    found = []
+    if status.hints >= LEAST_HINTS and status.followed_hints < FOLLOWED_SHARE * status.hints:
+        remedy = (
+            "'swarmlab explain POD' names the hinted node; pods with what is not modelled may not fit there, and "
+            f"versions after {TESTED_VERSION} may ignore hints"
+        )
+        found.append(problem(followed_text(status), remedy))
+    if status.late_gates:
+        deadline = api.format_duration(status.deadline)
+        text = f"{count_text(status.late_gates, 'pod')} left the gate without a hint, at the deadline of {deadline}"
+        found.append(problem(text, "'swarmlab events' shows why; a slow strategy needs a longer --deadline"))
+    return found or (followed_text(status) if status.hints else "this process has given none")
+
+
+def _unmodelled(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
+    pods: dict[str, list[str]] = defaultdict(list)
+    for pod, what in sorted(status.unmodelled.items()):
+        pods[what].append(pod)
+    remedy = "give them the gate swarmlab.io/placement instead of 'schedulerName: swarmlab'"
+    return [
+        problem(f"pods are not bound, since only kube-scheduler can judge {what}: {some_names(names)}", remedy)
+        for what, names in pods.items()
+    ] or "no pod waits because of something that is not modelled"
+
+
+def _released(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
+    if not status.released:
+        return "no pod is left of a move"
+    if status.is_acting or status.lease_holder:
+        return f"moves are under way, which end with the eviction of {some_names(status.released)}"
+    text = f"moves were interrupted, and left pods outside of their ReplicaSets: {some_names(status.released)}"
+    return [problem(text, "'swarmlab rebalance apply --kube' or 'swarmlab attach --kube' ends these moves")]
+
+
+def _with_status(check: Callable[[ClusterFacts, api.KubernetesStatus], CheckResult]) -> Check:
+    def run(facts: ClusterFacts) -> CheckResult:
+        assert facts.kubernetes is not None, "these checks are for Kubernetes"
+        return check(facts, facts.kubernetes)
+
+    return run
+
+
+#: {name of a check: its function}, in the order of the output.
+KUBERNETES_CHECKS: Mapping[str, Check] = {
+    "server": _with_status(_server),
+    "versions": _with_status(_version),
+    "rights": _with_status(_rights),
+    "lease": _with_status(_lease),
+    "nodes": _with_status(_nodes),
+    "gate": _with_status(_gate),
+    "binding": _with_status(_binding),
+    "hints": _with_status(_hints),
+    "unmodelled": _with_status(_unmodelled),
+    "released": _with_status(_released),
+    **{name: CHECKS[name] for name in ("plugins", "rebalancer", "services", "tasks", "metrics")},
+}
