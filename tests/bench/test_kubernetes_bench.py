@@ -117,7 +117,7 @@ def bench(temporary: Path, monkeypatch, capsys):
 
 @pytest.mark.long
 def test_all_three_place_pods_with_hard_spread(bench) -> None:
-    turns = bench("--nodes 20 --pods 60 --workloads 3 --rules spread")["turns"]
+    turns = bench("--nodes 30 --pods 60 --workloads 3 --rules spread")["turns"]
     found = [(turn["scheduler"], turn["broken_rules"], turn["followed_hints_percent"]) for turn in turns]
     assert found == [("kube-scheduler", 0, None), ("binding", 0, None), ("hints", 0, 100)]
     assert [list(turn["cpu_seconds"])[2:] for turn in turns] == [
@@ -137,7 +137,7 @@ def test_an_attached_process_is_measured(bench) -> None:
 
 
 @pytest.mark.long
-def test_a_pod_without_room_stays_pending_under_each_scheduler(bench, tmp_path: Path, monkeypatch) -> None:
+def test_a_pod_without_room_stays_pending_under_each_scheduler(tmp_path: Path, bench, monkeypatch) -> None:
     """Two machines have three GPUs each, and three pods request two each."""
     (data := tmp_path / "openb").mkdir()
     machines = "".join(f"m{number},32000,65536,3,T4\n" for number in range(2))
