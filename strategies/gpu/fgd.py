@@ -128,7 +128,11 @@ class Fgd(TypicalTaskStrategy):
 
     def _read_inputs(self, group: Group, nodes: NodeTable) -> tuple[tuple[int, ...], tuple[Ints, ...]]:
         """Return the needs of a task and the columns that the growth depends on."""
-        return self._task_of(group)[:2], (nodes.cpu_free, nodes.devices_free(self._family))
+        wanted = group.reservation
+        return (wanted.nano_cpus, wanted.devices.get(self._family, 0)), (
+            nodes.cpu_free,
+            nodes.devices_free(self._family),
+        )
 
     def _find_growth(self, group: Group, nodes: NodeTable) -> _GrowthCache:
         """Return the growth and the device for each node. Only nodes that changed are computed again."""

@@ -369,7 +369,7 @@ class OffersStrategy(TypicalTaskStrategy):
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:
         """Return a score that is higher the less room the typical tasks lose with one task of the group in place."""
         self._prepare(group, view)
-        fitting, cost = self._find_offers(nodes).price_nodes(self._task_of(group))
+        fitting, cost = self._find_offers(nodes).price_nodes(self._task_of(group, view))
         scores = np.zeros(len(nodes))
         scores[fitting] = WHOLE / (WHOLE + cost - cost.min(initial=np.inf))
         return build_scores(scores, group, view, SCORE_STEPS)

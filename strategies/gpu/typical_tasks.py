@@ -35,7 +35,7 @@ class TypicalTask(NamedTuple):
     nano_cpus: int
     #: Thousandths of devices.
     amount: int
-    #: Placement constraints; all must hold on its node.
+    #: As from `ClusterView.node_conditions`; all must hold on its node.
     constraints: tuple[str, ...] = ()
 
     @property
@@ -152,23 +152,23 @@ class TypicalTaskStrategy(Strategy, ABC):
             return self._typical_parameter
         found: dict[TypicalTask | SizedTask, float] = {}
         for group in groups:
-            task = self._task_of(group)
+            task = self._task_of(group, view)
             found[task] = found.get(task, 0.0) + group.count
         requests: dict[tuple[ServiceId, int], TypicalTask | SizedTask] = {}
         for service in view.services.values():
             tasks = int(view.nodes.tasks_of(service.id).sum())
             if tasks:
                 spec = (service.id, service.spec_version)
-                task = requests[spec] = self._requests.get(spec) or self._task_of(view.group_of(service.id))
+                task = requests[spec] = self._requests.get(spec) or self._task_of(view.group_of(service.id), view)
                 found[task] = found.get(task, 0.0) + tasks
         self._requests = requests
         return found or {NO_TASK: 1.0}
 
-    def _task_of(self, group: Group) -> TypicalTask | SizedTask:
+    def _task_of(self, group: Group, view: ClusterView) -> TypicalTask | SizedTask:
         wanted = group.reservation
         amount = wanted.devices.get(self._family, 0)
         # No node has capacity for a task without devices, wherever it may run.
-        task = TypicalTask(wanted.nano_cpus, amount, group.constraints if amount else ())
+        task = TypicalTask(wanted.nano_cpus, amount, view.node_conditions(group) if amount else ())
         return SizedTask(*task, wanted.memory_bytes) if self.counts_memory else task
 
 

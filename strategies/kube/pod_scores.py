@@ -1,6 +1,6 @@
 """Scores of the nodes for a task group, as Kubernetes scores them for a pod.
 
-Kubernetes scores some properties of pods that services do not have. These labels of services add them:
+The preferences of a pod come from `ClusterView.pod_preferences`. These labels add properties of pods to any service:
 
     swarmlab.kube.requests   THOUSANDTHS_OF_A_CORE/BYTES that NodeResourcesFit scores in place of the reservations
     swarmlab.kube.spread     soft spread constraints, KEY=MAX_SKEW,... with the key `node` for single nodes; or none
@@ -17,12 +17,14 @@ import numpy as np
 
 from swarmlab.plugin import (
     ClusterView,
+    Counts,
     Flags,
     Floats,
     Group,
     Ints,
     NodeTable,
     PluginError,
+    PodPreferences,
     ResolvedTerm,
     ServiceId,
     Term,
@@ -32,6 +34,8 @@ from . import score_plugins as kube_scores
 from .score_plugins import MIB, MOST, SpreadConstraint
 
 REQUESTS, SPREAD, IMAGES = "swarmlab.kube.requests", "swarmlab.kube.spread", "swarmlab.kube.images"
+#: Label of the services whose tasks are pods.
+POD = "swarmlab.kube.pod"
 IMAGE, TAINT = "node.labels.image.", "node.labels.taint."
 #: Key whose domains are single nodes.
 HOST = "node.id"
@@ -74,13 +78,22 @@ class PodScores:
         self._levels = [self._score_resources(0)]
         self._fit, self._balance = self._levels[0].copy()
 
-        self._tasks = nodes.tasks_of(group.service).copy()
-        self._constraints, self._optional = _spread_constraints(group, view, zone)
+        self._tasks: Counts | Ints = nodes.tasks_of(group.service).copy()
         self._selected = _selected_nodes(group, view)
+        #: Columns that count each placed task, and (domains, weight) of the terms by which it attracts the next ones.
+        self._counting: list[Counts | Ints] = [self._tasks]
+        self._own_attraction: tuple[tuple[Ints, int], ...] = ()
         images = [image for image in group.labels.get(IMAGES, "").split(",") if image]
         sizes = [_image_sizes(image, nodes) for image in images]
         self._images = kube_scores.image_locality(sizes, len(images)) if images else None
+        self._preferred: Floats | None = None
+        self._attraction: Floats | None = None
         self._read_terms(group, view)
+        pod = view.pod_preferences(group)
+        if pod is None:
+            self._constraints, self._optional = _spread_constraints(group, view, zone)
+        else:
+            self._read_pod(pod, nodes, zone)
 
     def by_plugin(self, feasible: Flags) -> dict[str, Ints]:
         """Return {plugin: score of each node}. `feasible`: nodes with room. Plugins that skip the task are missing."""
@@ -101,8 +114,14 @@ class PodScores:
         return found
 
     def add_task(self, node: int) -> None:
-        """Place a task on the node. Scores for affinity terms about tasks do not change."""
-        self._tasks[node] += 1
+        """Place a task on the node. Scores for swarmlab's affinity terms about tasks do not change."""
+        if self._optional or all(constraint.labelled[node] for constraint in self._constraints):
+            # Tasks on a node that lacks one of the labels do not count.
+            for column in self._counting:
+                column[node] += 1
+        for domains, weight in self._own_attraction:
+            if domains[node] and self._attraction is not None:
+                self._attraction = self._attraction + weight * (domains == domains[node])
         self._placed[node] += 1
         level = self._placed[node]
         if level == len(self._levels):
@@ -117,6 +136,22 @@ class PodScores:
         if self._scores_change:
             balance = kube_scores.balance_change(kube_scores.balance(before, self._allocatable), balance)
         return np.stack((fit, balance))
+
+    def _read_pod(self, pod: PodPreferences, nodes: NodeTable, zone: str) -> None:
+        """Add the preferences of a pod."""
+        self._taints += pod.taints
+        self._selected &= pod.selected
+        self._preferred = _add(self._preferred, pod.preferred)
+        self._attraction = _add(self._attraction, pod.attraction)
+        self._own_attraction = pod.own_attraction
+        self._optional = pod.siblings is not None
+        self._constraints = _default_constraints(zone, nodes) if self._optional else []
+        if pod.siblings is not None:
+            self._tasks = self._counting[0] = pod.siblings.copy()
+        for each in pod.spread:
+            pods = each.pods.copy()
+            self._constraints.append(SpreadConstraint(each.domains, each.labelled, each.max_skew, pods))
+            self._counting += [pods] * each.counts_self
 
     def _read_terms(self, group: Group, view: ClusterView) -> None:
         """Add up the weighted affinity terms. Of a term with several choices, the first one counts."""
@@ -135,6 +170,12 @@ class PodScores:
                 preferred.append(np.where(view.holds(term), term.weight, 0.0))
         self._preferred = np.sum(preferred, axis=0) if preferred else None
         self._attraction = np.sum(attraction, axis=0) if attraction else None
+
+
+def _add(own: Floats | None, more: Ints | None) -> Floats | None:
+    if more is None:
+        return own
+    return more.astype(np.float64) if own is None else own + more
 
 
 def real_requests(group: Group) -> Requests:
@@ -186,7 +227,11 @@ def _spread_constraints(group: Group, view: ClusterView, zone: str) -> tuple[lis
     service = view.services.get(group.service)
     if service is None or service.mode != "replicated":
         return [], True
-    return [_constraint(HOST, 3, view.nodes), _constraint(zone, 5, view.nodes)], True
+    return _default_constraints(zone, view.nodes), True
+
+
+def _default_constraints(zone: str, nodes: NodeTable) -> list[SpreadConstraint]:
+    return [_constraint(HOST, 3, nodes), _constraint(zone, 5, nodes)]
 
 
 def _constraint(key: str, max_skew: int, nodes: NodeTable) -> SpreadConstraint:

@@ -91,14 +91,16 @@ class SpreadConstraint(NamedTuple):
     """A soft constraint to spread tasks over topology domains."""
 
     #: Number of each node's domain; None: each node is a domain.
-    domains: Counts | None
+    domains: Counts | Ints | None
     #: Nodes that have the label.
     labelled: Flags
     max_skew: int
+    #: Tasks that count on each node; None: those of the workload.
+    tasks: Counts | Ints | None = None
 
 
 def topology_spread(
-    constraints: Sequence[SpreadConstraint], tasks: Counts, feasible: Flags, selected: Flags, *, optional: bool
+    constraints: Sequence[SpreadConstraint], tasks: Counts | Ints, feasible: Flags, selected: Flags, *, optional: bool
 ) -> Ints:
     """Return higher scores for domains with fewer tasks.
 
@@ -115,12 +117,12 @@ def topology_spread(
     if not feasible.any():
         return np.zeros(len(tasks), np.int64)
     sums = np.zeros(len(tasks))
-    matching: Counts | Floats
-    for domains, labelled, max_skew in constraints:
+    matching: Counts | Ints | Floats
+    for domains, labelled, max_skew, own in constraints:
         if domains is None:
-            matching, weight = tasks, math.log(np.count_nonzero(feasible) + 2)
+            matching, weight = tasks if own is None else own, math.log(np.count_nonzero(feasible) + 2)
         else:
-            matching = np.bincount(domains, tasks * selected).astype(np.float64)[domains]
+            matching = np.bincount(domains, tasks * selected if own is None else own).astype(np.float64)[domains]
             weight = math.log(np.count_nonzero(np.bincount(domains[feasible])) + 2)
         sums += np.where(labelled, matching * weight + (max_skew - 1), 0.0)
     raw = _round(sums)

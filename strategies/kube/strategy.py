@@ -2,11 +2,13 @@
 
 from collections.abc import Mapping, Sequence
 from functools import partial
+from typing import NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
 
 from swarmlab.plugin import (
+    POD_SCORES,
     ClusterView,
     Flags,
     Floats,
@@ -25,7 +27,7 @@ from swarmlab.plugin import (
 )
 
 from . import score_plugins as kube_scores
-from .pod_scores import REQUESTS, FitFunction, PodScores, Requests, real_requests, scored_requests
+from .pod_scores import POD, REQUESTS, FitFunction, PodScores, Requests, real_requests, scored_requests
 
 #: Weight of each score plugin in the default profile.
 WEIGHTS = {
@@ -41,6 +43,18 @@ WEIGHTS = {
 HIGHEST = kube_scores.MOST * sum(WEIGHTS.values())
 #: First version of Kubernetes that scores the change of the balance.
 BALANCE_CHANGE = (1, 36)
+#: Version if neither the parameter nor a node gives one.
+NEWEST = (1, 37)
+
+
+class _LastStep(NamedTuple):
+    """The placement of a single task, and the scores before it."""
+
+    group: Group
+    #: `NodeTable.mark` before the placement.
+    mark: object
+    node: int
+    scores: PodScores
 
 
 class Kube(Strategy):
@@ -54,7 +68,8 @@ class Kube(Strategy):
 
     Args:
         zone: Node label whose values are the zones.
-        version: Version of Kubernetes. Before 1.36, NodeResourcesBalancedAllocation has another formula.
+        version: Version of Kubernetes; by default that of the nodes, or 1.37 if they report none. Before 1.36,
+            NodeResourcesBalancedAllocation has another formula.
         fit: Scoring strategy of NodeResourcesFit: LeastAllocated, MostAllocated or RequestedToCapacityRatio.
         shape: For RequestedToCapacityRatio: "PERCENT=SCORE,...", with scores from 0 to 10.
     """
@@ -63,7 +78,7 @@ class Kube(Strategy):
     aim = "spread"
 
     def __init__(
-        self, zone: str = "zone", version: str = "1.37", fit: str = "LeastAllocated", shape: str = "0=0,100=10"
+        self, zone: str = "zone", version: str = "", fit: str = "LeastAllocated", shape: str = "0=0,100=10"
     ) -> None:
         fits: dict[str, FitFunction] = {
             "LeastAllocated": kube_scores.least_allocated,
@@ -73,7 +88,8 @@ class Kube(Strategy):
         if fit not in fits:
             raise PluginError(self.name, "", f"fit is {fit!r}, wanted one of {', '.join(fits)}")
         self._fit = fits[fit]
-        self._scores_change = _parse_version(version) >= BALANCE_CHANGE
+        self._version = _parse_version(version) if version else None
+        self._last_step: _LastStep | None = None
         self._zone = zone if zone.startswith(("node.", "engine.")) else f"node.labels.{zone}"
         #: Services of the latest view, and what NodeResourcesFit adds to the reservations of a task of some.
         self._additions: tuple[Mapping[ServiceId, ServiceView] | None, dict[ServiceId, Requests]] = (None, {})
@@ -94,7 +110,7 @@ class Kube(Strategy):
     def rank(self, group: Group, view: ClusterView) -> Floats:
         """Return the negated scores that decide."""
         # The strategy scores affinity terms as Kubernetes does, so the scores of swarmlab for them do not count.
-        affinity = tuple({f"{resolved.plugin}: " for resolved in view.binding_terms(group)})
+        affinity = (POD_SCORES, *{f"{resolved.plugin}: " for resolved in view.binding_terms(group)})
         parts = [part for part in view.score_parts(group) if not part.plugin.startswith(affinity)]
         return -merge_scores(parts, len(view.nodes))
 
@@ -102,6 +118,13 @@ class Kube(Strategy):
         return f"({' + '.join(f'{weight} x {plugin}' for plugin, weight in WEIGHTS.items())}) / {HIGHEST}"
 
     def _place_group(self, group: Group, view: ClusterView) -> Placement | None:
+        if group.count == 1 and POD in group.labels and (scores := self._next_scores(group, view)) is not None:
+            feasible = view.capacity(group) > 0
+            if not feasible.any():
+                return None
+            chosen = _draw_best(_total(scores, feasible), feasible, view)
+            self._last_step = _LastStep(group, view.nodes.mark, chosen, scores)
+            return Placement(group.id, np.array([chosen]), np.ones(1, np.int64))
         counts = np.zeros(len(view.nodes), np.int64)
         one = replace(group, count=1)
         if group.count > 1 and self._is_independent(group, one, view):
@@ -123,30 +146,55 @@ class Kube(Strategy):
                 view = view.after(Placement(group.id, np.array([chosen]), np.ones(1, np.int64)))
         return Placement.of(group.id, counts) if counts.any() else None
 
+    def _next_scores(self, group: Group, view: ClusterView) -> PodScores | None:
+        """Return the scores of a single pod; None if plugins score, too.
+
+        The host gives pods with rules about each other one by one. Then the scores of the pod before are updated.
+        """
+        last, self._last_step = self._last_step, None
+        if last is not None and last.group is group:
+            changed = view.nodes.changed_since(last.mark)
+            if changed is not None and changed.tolist() == [last.node]:
+                last.scores.add_task(last.node)
+                return last.scores
+        return self.pod_scores(group, view) if self._scores_alone(group, view) else None
+
+    def _scores_alone(self, one: Group, view: ClusterView) -> bool:
+        """Return whether `PodScores` has all scores of the group, also after further tasks."""
+        if any(resolved.term.is_about_tasks for resolved in view.binding_terms(one)):
+            return False
+        return all(part.plugin == self.name or part.plugin.startswith(POD_SCORES) for part in view.score_parts(one))
+
     def _is_independent(self, group: Group, one: Group, view: ClusterView) -> bool:
         """Return whether a placed task changes nothing but its node's room and the scores of `PodScores`."""
-        if any(resolved.term.is_about_tasks for resolved in view.binding_terms(group)):
-            return False
-        if any(part.plugin != self.name for part in view.score_parts(one)):
+        if not self._scores_alone(one, view):
             return False
         # Limits on several nodes together are divided among them: then fewer nodes have room for many tasks.
         return np.array_equal(view.capacity(group) > 0, view.capacity(one) > 0)
 
     def pod_scores(self, group: Group, view: ClusterView) -> PodScores:
         """Return the scores of the nodes for the next task of the group, by plugin."""
-        if self._additions[0] is not view.services:
-            # All branches of a view share its services.
-            self._additions = view.services, self._find_additions(view)
+        assumed = view.assumed_requests()
         additions = np.zeros((2, len(view.nodes)), np.int64)
-        for service, addition in self._additions[1].items():
-            additions += np.outer(addition, view.nodes.tasks_of(service))
-        return PodScores(group, view, additions, self._fit, self._zone, scores_change=self._scores_change)
+        if assumed is not None:
+            additions += (assumed.milli_cpus, assumed.memory_bytes)
+        if assumed is None or not assumed.is_complete:
+            if self._additions[0] is not view.services:
+                # All branches of a view share its services.
+                self._additions = view.services, self._find_additions(view)
+            for service, addition in self._additions[1].items():
+                additions += np.outer(addition, view.nodes.tasks_of(service))
+        reported = view.kubernetes_version
+        version = self._version or (_parse_version(reported) if reported else NEWEST)
+        return PodScores(group, view, additions, self._fit, self._zone, scores_change=version >= BALANCE_CHANGE)
 
     def _find_additions(self, view: ClusterView) -> dict[ServiceId, Requests]:
-        """Return what NodeResourcesFit adds to the reservations of a task, for the services that lack some."""
+        """Return what NodeResourcesFit adds to the reservations of a task, for the services that are no pods."""
         before, self._known_additions = self._known_additions, {}
         found = {}
         for service in view.services.values():
+            if POD in service.labels:
+                continue
             key = (service.id, service.spec_version, service.labels.get(REQUESTS, ""))
             addition = before.get(key)
             if addition is None:

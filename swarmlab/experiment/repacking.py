@@ -5,13 +5,15 @@ inflation and cluster compaction); Verma et al., "Large-scale cluster management
 """
 
 import random
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.component.virtual_time import EPOCH
-from swarmlab.manager.constraint import NODE_LABELS, Constraints
+from swarmlab.kubernetes.objects import Expression
+from swarmlab.kubernetes.rules import POD_LABEL, PodRules, pod_rules, to_label, to_label_name
+from swarmlab.manager.constraint import NODE_LABELS, Constraint, Constraints
 from swarmlab.manager.scheduler import SchedulerColumns
 from swarmlab.manager.scheduler.demand import Key, group_key, is_active, occupies_node, to_group
 from swarmlab.manager.scheduler.filters import count_shortages, pending_reason
@@ -110,26 +112,43 @@ def empty_view(
     return columns.cluster_view(snapshot, now, random.Random(0), host)
 
 
-def find_unplaceable(specs: Sequence[api.TaskSpec | None], nodes: Iterable[api.Node], host: Host) -> dict[int, str]:
-    """Return {index in `specs`: reason} for the tasks that fit on none of the machines, even if all are empty."""
+def find_unplaceable(
+    specs: Sequence[api.TaskSpec | None],
+    nodes: Iterable[api.Node],
+    host: Host,
+    labels: Sequence[Mapping[str, str]] = (),
+) -> dict[int, str]:
+    """Return {index in `specs`: reason} for the tasks that fit on none of the machines, even if all are empty.
+
+    `labels`: those of the service of each spec. Of the rules of a pod, only those about nodes count.
+    """
     view = empty_view(nodes, (), host, EPOCH)
     found = {}
     for place, spec in enumerate(specs):
         if spec is not None:
-            group = view.register_group(to_group(f"kind:{place}", api.Task(spec=spec), None, 1))
+            group = to_group(f"kind:{place}", api.Task(spec=spec), None, 1)
+            rules = pod_rules(labels[place]) if labels else None
+            if rules is not None:
+                group = replace(group, labels={POD_LABEL: to_label(PodRules(nodes=rules.nodes))})
+            group = view.register_group(group)
             if not view.capacity(group).any():
                 found[place] = str(pending_reason(count_shortages(view.refusals(group))))
-                found[place] += _unmet_everywhere(group.constraints, view)
+                found[place] += _unmet_everywhere(group.constraints, rules.nodes.selector if rules else (), view)
     return found
 
 
-def _unmet_everywhere(constraints: Sequence[str], view: SchedulerView) -> str:
+def _unmet_everywhere(constraints: Sequence[str], selector: Sequence[Expression], view: SchedulerView) -> str:
     """Return the constraints that no machine meets, as the end of a reason, with the way to add a missing label."""
     columns = view.table.base
     unmet = [
         item
         for item in Constraints.parse(constraints).items
         if not Constraints((item,)).mask(columns.n, columns.attribute).any()
+    ]
+    unmet += [
+        Constraint(f"{NODE_LABELS}{to_label_name(each.key)}", True, each.values[0])
+        for each in selector
+        if not columns.traits.meeting(each).any()
     ]
     labels = [
         f"{item.key.removeprefix(NODE_LABELS)}={item.value}"

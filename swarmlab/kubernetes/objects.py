@@ -16,9 +16,11 @@ from swarmlab import api
 Quantity: TypeAlias = str | int | float
 Labels: TypeAlias = Mapping[str, str]
 
-_QUANTITY = re.compile(r"(\+?[0-9]*\.?[0-9]*)(?:([KMGTPE])i|([numkMGTPE]?)|[eE]([+-]?[0-9]{1,2}))")
+_QUANTITY = re.compile(r"\+?([0-9]*)\.?([0-9]*)(?:([KMGTPE])i|([numkMGTPE]?)|[eE]([+-]?[0-9]{1,20}))")
 #: {suffix: power of ten}
 _DECIMAL = {"n": -9, "u": -6, "m": -3, "": 0, "k": 3, "M": 6, "G": 9, "T": 12, "P": 15, "E": 18}
+#: Digits of a quantity that count, and the largest power of ten that they are multiplied or divided by.
+_MAX_DIGITS, _MAX_EXPONENT = 40, 100
 
 
 class KubernetesValue(api.Value, frozen=True, kw_only=True, rename="camel", omit_defaults=True):
@@ -61,12 +63,6 @@ class NodeSelectorTerm(KubernetesValue, frozen=True, kw_only=True):
 
     match_expressions: tuple[Expression, ...] = ()
     match_fields: tuple[Expression, ...] = ()
-
-    def accepts(self, node: "KubernetesNode") -> bool:
-        """Return whether the node meets all conditions. A term without any accepts none."""
-        met = [expression.accepts(node.metadata.labels) for expression in self.match_expressions]
-        met += [expression.accepts({"metadata.name": node.metadata.name}) for expression in self.match_fields]
-        return bool(met) and all(met)
 
 
 class NodeSelector(KubernetesValue, frozen=True, kw_only=True):
@@ -111,13 +107,6 @@ class PodAffinityTerm(KubernetesValue, frozen=True, kw_only=True):
     #: Labels whose values the selected pods share with the pod, and labels in whose values they differ.
     match_label_keys: tuple[str, ...] = ()
     mismatch_label_keys: tuple[str, ...] = ()
-
-    def accepts(self, labels: Labels, namespace: str, own_namespace: str) -> bool:
-        """Return whether the term is about a pod. Namespaces have no labels here, except their names."""
-        selector = self.namespace_selector
-        inside = namespace in (self.namespaces or (() if selector else (own_namespace,)))
-        inside = inside or (selector is not None and selector.accepts({"kubernetes.io/metadata.name": namespace}))
-        return inside and self.label_selector is not None and self.label_selector.accepts(labels)
 
 
 class WeightedPodAffinityTerm(KubernetesValue, frozen=True, kw_only=True):
@@ -244,37 +233,6 @@ class PodSpec(KubernetesValue, frozen=True, kw_only=True):
     def all_containers(self) -> tuple[Container, ...]:
         """The init containers, then the containers."""
         return (*self.init_containers, *self.containers)
-
-    @property
-    def has_persistent_volume(self) -> bool:
-        """Whether a volume may exist on some nodes alone."""
-        return any("persistentVolumeClaim" in volume or "ephemeral" in volume for volume in self.volumes)
-
-    def tolerates(self, taint: Taint) -> bool:
-        """Return whether the pod accepts the taint."""
-        return any(toleration.accepts(taint) for toleration in self.tolerations)
-
-    def request(self, resource: str, missing: Quantity = 0) -> Fraction:
-        """Return the request for a resource. Containers without one request `missing`.
-
-        Init containers run one after the other before the containers, beside the sidecars that have started. Requests
-        of the pod itself replace those of its containers, except where `missing` is given: only scores do that.
-        """
-        overhead = parse_quantity(self.overhead.get(resource, 0), resource)
-        if resource in self.resources.requests and not missing:
-            return parse_quantity(self.resources.requests[resource], resource) + overhead
-        sidecars = peak = Fraction(0)
-        for container in self.init_containers:
-            wanted = parse_quantity(container.resources.requests.get(resource, missing), resource)
-            if container.restart_policy == "Always":
-                sidecars += wanted
-                wanted = Fraction(0)
-            peak = max(peak, sidecars + wanted)
-        total = sum(
-            (parse_quantity(each.resources.requests.get(resource, missing), resource) for each in self.containers),
-            sidecars,
-        )
-        return max(total, peak) + overhead
 
 
 class OwnerReference(KubernetesValue, frozen=True, kw_only=True):
@@ -405,11 +363,12 @@ def parse_quantity(value: Quantity, what: str) -> Fraction:
     Raises:
         InvalidSpec: The amount is invalid or negative. The message begins with `what`.
     """
-    match = _QUANTITY.fullmatch(str(value).strip()) if len(str(value)) < 40 else None
-    if match is None or not any(map(str.isdigit, match[1])):
-        raise api.InvalidSpec(f"{what} is {value!r}, wanted: a quantity such as 250m, 2 or 1500Mi")
-    if match[2]:
-        unit = Fraction(1024) ** ("KMGTPE".index(match[2]) + 1)
-    else:
-        unit = Fraction(10) ** (int(match[4]) if match[4] else _DECIMAL[match[3] or ""])
-    return Fraction(match[1]) * unit
+    match = _QUANTITY.fullmatch(str(value).strip())
+    if match is None or not (match[1] or match[2]):
+        raise api.InvalidSpec(f"{what} is {value!r:.60}, wanted: a quantity such as 250m, 2 or 1500Mi")
+    # The API server stores numbers of any length. Those beyond the limits only need to stay huge, or tiny.
+    digits = (match[1] + match[2]).lstrip("0")
+    exponent = int(match[5]) if match[5] else _DECIMAL[match[4] or ""]
+    exponent += len(digits[_MAX_DIGITS:]) - len(match[2])
+    number = int(digits[:_MAX_DIGITS] or 0) * Fraction(10) ** max(-_MAX_EXPONENT, min(exponent, _MAX_EXPONENT))
+    return number * Fraction(1024) ** ("KMGTPE".index(match[3]) + 1) if match[3] else number

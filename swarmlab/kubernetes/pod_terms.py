@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.kubernetes.objects import (
@@ -14,8 +15,8 @@ from swarmlab.kubernetes.objects import (
     PodAffinityTerm,
     PodSpec,
     SpreadRule,
+    Toleration,
 )
-from swarmlab.kubernetes.resources import ALIBABA
 from swarmlab.kubernetes.rules import (
     ANY_ADDRESS,
     NAMESPACE_NAME,
@@ -110,21 +111,32 @@ def shared_labels(pod: Pod, known: ClusterKnowledge) -> Labels:
 def _node_rules(pod: Pod) -> NodeRules:
     spec, owner = pod.spec, pod.owner
     selector = _equalities(spec.node_selector)
-    models = tuple(filter(None, str(pod.metadata.annotations.get(f"{ALIBABA}card-model", "")).split("|")))
-    if models:
-        selector += (Expression(key=f"{ALIBABA}card-model", operator="In", values=models),)
     terms = spec.affinity.node_affinity.required_during_scheduling_ignored_during_execution.node_selector_terms
     if owner.kind == "DaemonSet":
         # The controller writes the name of another node there for each pod.
         terms = ()
     elif owner.kind == "Node":
-        terms = (on_nodes((owner.name,)),)
+        terms = (by_names("In", (owner.name,)),)
     return NodeRules(selector=selector, terms=terms, tolerations=spec.tolerations)
 
 
-def on_nodes(names: Sequence[str]) -> NodeSelectorTerm:
-    """Return the term that a node has one of the names."""
-    return NodeSelectorTerm(match_fields=(Expression(key="metadata.name", operator="In", values=tuple(names)),))
+def by_names(operator: str, names: Sequence[str]) -> NodeSelectorTerm:
+    """Return the term that the name of a node is "In" these, or "NotIn"."""
+    return NodeSelectorTerm(match_fields=(Expression(key="metadata.name", operator=operator, values=tuple(names)),))
+
+
+def pinned_rules(rules: PodRules, others: Sequence[str]) -> PodRules:
+    """Return the rules of pods that return to their nodes, whatever these are like now. `others`: the other nodes."""
+    terms = (by_names("NotIn", sorted(others)),) if others else ()
+    nodes = NodeRules(terms=terms, tolerations=(Toleration(operator="Exists"),))
+    return replace(rules, nodes=nodes, unmodelled=tuple(each for each in rules.unmodelled if each != DAEMON_NODE))
+
+
+def daemon_node(pod: Pod) -> str:
+    """Return the node that a pod of a DaemonSet has, or waits for; empty if it is unknown."""
+    required = pod.spec.affinity.node_affinity.required_during_scheduling_ignored_during_execution
+    fields = (each for term in required.node_selector_terms for each in term.match_fields)
+    return pod.spec.node_name or next((each.values[0] for each in fields if each.operator == "In" and each.values), "")
 
 
 def _host_ports(spec: PodSpec) -> Iterator[HostPort]:

@@ -28,10 +28,11 @@ ALIBABA = "alibabacloud.com/gpu-"
 GPU = 1000
 #: Most GPUs of one kind that count on a node. Each is a column of the scheduler.
 MAX_GPUS = 1024
-#: Largest amount. The sum of a thousand fits into 64 bits.
-MAX_AMOUNT = 2**53
+#: Largest request; the sum of 8,000 fits into 64 bits. A node offers at most half of it, so such a pod never fits.
+MAX_AMOUNT = 2**50
 #: Requests that the scores of kube-scheduler assume for a container without one.
 ASSUMED = {"cpu": "100m", "memory": "200Mi"}
+_MAX_OFFER = MAX_AMOUNT // 2
 _NANO_PER_MILLI = 10**6
 
 
@@ -66,8 +67,8 @@ def node_resources(node: KubernetesNode, kinds: Mapping[str, str] | None = None)
         if kind and is_gpu(name):
             generic += [api.generic_amount(f"{kind}_{index}", GPU) for index in range(min(int(amount), MAX_GPUS))]
         elif kind and amount:
-            generic.append(api.generic_amount(kind, _whole(amount)))
-    return api.Resources(_nano_cpus(cpu), _whole(memory), tuple(generic))
+            generic.append(api.generic_amount(kind, _whole(amount, _MAX_OFFER)))
+    return api.Resources(_nano_cpus(cpu, _MAX_OFFER), _whole(memory, _MAX_OFFER), tuple(generic))
 
 
 def pod_resources(pod: Pod, kinds: Mapping[str, str] | None = None) -> api.Resources:
@@ -80,19 +81,23 @@ def pod_resources(pod: Pod, kinds: Mapping[str, str] | None = None) -> api.Resou
     amounts = {name: request(spec, name) for name in requested_names(spec) if name not in ASSUMED}
     amounts["pods"] = Fraction(1)
     count, share = f"{ALIBABA}count", f"{ALIBABA}milli"
-    annotations = pod.metadata.annotations
-    if count in annotations:
-        amounts[count] = parse_quantity(str(annotations[count]), count)
+    amounts[count] = _annotated(pod, count, amounts.get(count, Fraction(0)))
     amounts.pop(share, None)
     generic = []
     for name, amount in sorted(amounts.items()):
         kind = to_kind(name) if kinds is None else kinds.get(name)
         if kind and amount and is_gpu(name):
-            units = parse_quantity(str(annotations.get(share, GPU)), share)
-            generic.append(api.generic_amount(f"{kind}_any", _whole(math.ceil(amount) * units)))
+            units = min(int(_annotated(pod, share, Fraction(GPU))), GPU) if name == count and amount == 1 else GPU
+            generic.append(api.generic_amount(f"{kind}_any", min(math.ceil(amount), MAX_GPUS + 1) * units))
         elif kind and amount:
             generic.append(api.generic_amount(kind, _whole(amount)))
     return api.Resources(_nano_cpus(request(spec, "cpu")), _whole(request(spec, "memory")), tuple(generic))
+
+
+def _annotated(pod: Pod, key: str, default: Fraction) -> Fraction:
+    """Return the number in an annotation. Kubernetes does not check those, so another text is no error."""
+    text = str(pod.metadata.annotations.get(key, ""))
+    return Fraction(text) if re.fullmatch(r"[0-9]{1,9}", text) else default
 
 
 def scored_requests(pod: Pod) -> tuple[int, int]:
@@ -168,10 +173,10 @@ def _resized(container: Container, held: ContainerResources, *, is_refused: bool
     return replace(container, resources=replace(container.resources, requests=requests))
 
 
-def _whole(amount: Fraction) -> int:
-    return min(math.ceil(amount), MAX_AMOUNT)
+def _whole(amount: Fraction, most: int = MAX_AMOUNT) -> int:
+    return min(math.ceil(amount), most)
 
 
-def _nano_cpus(cores: Fraction) -> int:
+def _nano_cpus(cores: Fraction, most: int = MAX_AMOUNT) -> int:
     """Return nano-CPUs. Kubernetes rounds up to thousandths of a core."""
-    return min(math.ceil(cores * 1000), MAX_AMOUNT // _NANO_PER_MILLI) * _NANO_PER_MILLI
+    return min(math.ceil(cores * 1000), most // _NANO_PER_MILLI) * _NANO_PER_MILLI

@@ -39,6 +39,9 @@ REPLICA_LABELS = (
     ZONE,
 )
 
+#: Most values of one condition in a text.
+MAX_SHOWN_VALUES = 5
+
 _Value = TypeVar("_Value")
 
 
@@ -162,10 +165,9 @@ class PodRules(KubernetesValue, frozen=True, kw_only=True):
         return bool(self.affinity or self.anti_affinity or self.hard_spread)
 
     @property
-    def selectors(self) -> tuple[PodSelector, ...]:
-        """The sets of pods that its terms are about."""
-        terms = (*self.affinity, *self.anti_affinity, *self.preferred_pods)
-        return (*(term.pods for term in terms), *(term.pods for term in (*self.hard_spread, *self.soft_spread)))
+    def terms(self) -> tuple[PodTerm | SpreadTerm, ...]:
+        """All its terms about pods."""
+        return (*self.affinity, *self.anti_affinity, *self.preferred_pods, *self.hard_spread, *self.soft_spread)
 
 
 def to_label(value: NodeTraits | NodeRules | PodRules) -> str:
@@ -186,6 +188,21 @@ def pod_rules(labels: Labels) -> PodRules | None:
 @lru_cache(16384)
 def _parse_pod_rules(text: str) -> PodRules:
     return parse_label(text, PodRules, POD_LABEL)
+
+
+def node_traits(node: api.Node) -> NodeTraits | None:
+    """Return the labels, taints and cordon of a node; None if it is not from Kubernetes.
+
+    Raises:
+        InvalidSpec: The label is invalid.
+    """
+    text = node.spec.annotations.labels.get(NODE_LABEL)
+    return None if text is None else _parse_node_traits(text)
+
+
+@lru_cache(16384)
+def _parse_node_traits(text: str) -> NodeTraits:
+    return parse_label(text, NodeTraits, NODE_LABEL)
 
 
 def parse_label(text: str, kind: type[_Value], label: str) -> _Value:
@@ -209,7 +226,9 @@ def format_expressions(expressions: Iterable[Expression]) -> str:
 
 
 def _format_expression(expression: Expression) -> str:
-    key, values = expression.key, ",".join(expression.values)
+    more = len(expression.values) - MAX_SHOWN_VALUES
+    key = expression.key
+    values = ",".join(expression.values[:MAX_SHOWN_VALUES]) + (f" and {more} more" if more > 0 else "")
     match expression.operator:
         case "In" | "NotIn" if len(expression.values) == 1:
             return f"{key}{'=' if expression.operator == 'In' else '!='}{values}"

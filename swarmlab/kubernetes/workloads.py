@@ -14,24 +14,14 @@ from swarmlab.kubernetes.objects import Container, KubernetesNode, NodeAffinity,
 from swarmlab.kubernetes.pod_mounts import to_mounts
 from swarmlab.kubernetes.pod_terms import (
     NO_KNOWLEDGE,
-    ClusterKnowledge,
-    find_unknown_fields,
-    find_unmodelled,
     shared_labels,
     to_pod_rules,
 )
+from swarmlab.kubernetes.pod_terms import ClusterKnowledge as ClusterKnowledge
+from swarmlab.kubernetes.pod_terms import find_unknown_fields as find_unknown_fields
+from swarmlab.kubernetes.pod_terms import find_unmodelled as find_unmodelled
 from swarmlab.kubernetes.resources import ALIBABA, node_resources, pod_resources, resized_spec, scored_requests
 from swarmlab.kubernetes.rules import NODE_LABEL, POD_LABEL, ZONE, NodeTraits, pod_rules, to_label, to_label_name
-
-__all__ = [
-    "ClusterKnowledge",
-    "find_unknown_fields",
-    "find_unmodelled",
-    "is_about_pods",
-    "to_node",
-    "to_service_spec",
-    "workload_key",
-]
 
 #: Maximum length of the name of a service, without a number at its end.
 MAX_NAME = 55
@@ -39,6 +29,12 @@ MAX_NAME = 55
 REQUESTS, SPREAD, IMAGES, IMAGE = "swarmlab.kube.requests", "swarmlab.kube.spread", "swarmlab.kube.images", "image."
 #: Label of services that orders the groups of a round.
 PRIORITY = "swarmlab.priority"
+#: Its limit. Only the priority classes of the system are higher.
+MAX_PRIORITY = 10**9
+#: Label of services: "true", or the name of a gang that several share.
+GANG = "swarmlab.gang"
+#: Its values that are no names.
+_SWITCHES = ("", "false", "no", "0", "true", "yes", "1")
 #: Stands for an empty value, which a constraint cannot name. No label of Kubernetes has this value.
 EMPTY = "-"
 _KEY_ENCODER = msgspec.json.Encoder(order="deterministic")
@@ -122,8 +118,11 @@ def _is_read(annotation: str) -> bool:
 
 
 def _is_setting(key: str) -> bool:
-    """Return whether a label or annotation is a setting of a service. Those below `swarmlab.io/` mark single pods."""
-    return key.startswith("swarmlab.") and "/" not in key
+    """Return whether a label or annotation is a setting of a service.
+
+    Those below `swarmlab.io/` mark single pods. Those of `kube` follow from the spec, and a pod cannot replace them.
+    """
+    return key.startswith("swarmlab.") and "/" not in key and not key.startswith("swarmlab.kube.")
 
 
 def workload_name(pod: Pod) -> str:
@@ -150,7 +149,7 @@ def to_service_spec(
         resources, scored = pod_resources(pod, kinds), scored_requests(pod)
     except api.InvalidSpec as error:
         raise api.InvalidSpec(f"pod {pod.metadata.name}: {error}") from error
-    labels = {PRIORITY: str(pod.spec.priority)} if pod.spec.priority else {}
+    labels = {PRIORITY: str(max(-MAX_PRIORITY, min(pod.spec.priority, MAX_PRIORITY)))} if pod.spec.priority else {}
     if scored != (resources.nano_cpus // 10**6, resources.memory_bytes) or 0 in scored:
         labels[REQUESTS] = f"{scored[0]}/{scored[1]}"
     images = [full_image_name(container.image) for container in pod.spec.all_containers]
@@ -158,6 +157,8 @@ def to_service_spec(
         labels[IMAGES] = ",".join(images)
     for own in (pod.metadata.labels, pod.metadata.annotations):
         labels |= {key: str(value) for key, value in sorted(own.items()) if _is_setting(key)}
+    if labels.get(GANG, "").strip().lower() not in _SWITCHES:
+        labels[GANG] = f"{pod.metadata.namespace}/{labels[GANG].strip()}"
     labels[POD_LABEL] = to_label(to_pod_rules(pod, known))
     image = pod.spec.containers[0].image if pod.spec.containers else ""
     return api.ServiceSpec(

@@ -85,6 +85,7 @@ from swarmlab.plugin.nodes import (
 )
 from swarmlab.plugin.objects import ServiceView, TaskView
 from swarmlab.plugin.plan_evaluator import PlanEvaluation
+from swarmlab.plugin.pods import POD_SCORES, AssumedRequests, PodPreferences, SoftSpread
 from swarmlab.plugin.registry import (
     CHOSEN_BY,
     NODE_POOL,
@@ -121,6 +122,7 @@ __all__ = [
     "NOT_SEARCHED",
     "OWN",
     "PERCENTILE",
+    "POD_SCORES",
     "POOL_LABELS",
     "QUEUE_PREFIX",
     "RUN_TIME_LABEL",
@@ -129,6 +131,7 @@ __all__ = [
     "UNKNOWN_RUN_TIME",
     "WHOLE",
     "WINDOW",
+    "AssumedRequests",
     "Availability",
     "CallCancelled",
     "Catalog",
@@ -170,6 +173,7 @@ __all__ = [
     "Plan",
     "PlanEvaluation",
     "PluginError",
+    "PodPreferences",
     "Proof",
     "QueuedJob",
     "Refusals",
@@ -184,6 +188,7 @@ __all__ = [
     "ServiceId",
     "ServiceView",
     "Shortage",
+    "SoftSpread",
     "Strategy",
     "StrategyInfo",
     "StrategyPlan",

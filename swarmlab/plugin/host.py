@@ -486,7 +486,7 @@ class Host:
         """Return the strategy's validated plan; None if it fails."""
         return self._call_strategy(
             strategy,
-            lambda: validate_plan(strategy.place(groups, view), groups, view),
+            lambda: _place_batches(strategy, groups, view),
             "place",
             None,
             timeout=self.caller.timeout_of(strategy),
@@ -549,6 +549,22 @@ class Host:
             timeout=self.caller.timeout_of(strategy),
             arguments={"view": view, "trigger": trigger},
         )
+
+
+def _place_batches(strategy: Strategy, groups: Sequence[Group], view: ClusterView) -> Plan:
+    """Return the validated plans of a strategy for the batches of `groups`, as one."""
+    batches = view.batches(groups)
+    if len(batches) < 2:
+        return validate_plan(strategy.place(groups, view), groups, view)
+    placements: list[Placement] = []
+    unplaced = None
+    for batch in batches:
+        # If one pod of a group has no node, the next one has none either.
+        if batch is not unplaced:
+            plan = validate_plan(strategy.place(batch, view), batch, view)
+            placements += plan.placements
+            view, unplaced = view.after(plan), None if any(each.total for each in plan.placements) else batch
+    return Plan(tuple(placements))
 
 
 def _call_hook(hook: HookFunction, arguments: Mapping[str, Any], check: Callable[[Any, int, str], _T]) -> _T | None:

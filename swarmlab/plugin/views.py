@@ -2,7 +2,7 @@
 
 import random
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -26,6 +26,7 @@ from swarmlab.plugin.groups import Group
 from swarmlab.plugin.move_rules import MoveRules
 from swarmlab.plugin.nodes import PERCENTILE, WINDOW, NodeTable, Usage
 from swarmlab.plugin.objects import ServiceView, TaskView
+from swarmlab.plugin.pods import AssumedRequests, PodPreferences
 from swarmlab.plugin.renamed import RenamedMembers
 from swarmlab.plugin.run_times import RunTimeHistory
 
@@ -158,6 +159,34 @@ class ClusterView(RenamedMembers, ABC):
     def holds(self, term: Term) -> Flags:  # noqa: ARG002
         """Return the nodes that match the node expression of a term; all nodes if the term has none. Provisional."""
         return np.ones(len(self.nodes), np.bool_)
+
+    def node_conditions(self, group: Group) -> tuple[str, ...]:
+        """Return the conditions of the group that depend on the node alone, each for `holds(Term(node=condition))`.
+
+        They are its constraints and, for a pod of Kubernetes, one text for its selectors and tolerations. Provisional.
+        """
+        return group.constraints
+
+    def batches(self, groups: Sequence[Group]) -> tuple[tuple[Group, ...], ...]:
+        """Return the groups as the host gives them to `Strategy.place`: one call for each batch, one after the other.
+
+        There is one batch, unless pods of Kubernetes have rules about each other. Pods that must be placed one by one
+        are repeated batches of one group with one task. Provisional.
+        """
+        return (tuple(groups),)
+
+    def pod_preferences(self, group: Group) -> PodPreferences | None:  # noqa: ARG002
+        """Return what the next pod of the group prefers; None if its tasks are no pods of Kubernetes. Provisional."""
+        return None
+
+    def assumed_requests(self) -> AssumedRequests | None:
+        """Return what kube-scheduler assumes for pods without requests; None if there are no pods. Provisional."""
+        return None
+
+    @property
+    def kubernetes_version(self) -> str:
+        """Newest version of Kubernetes that a node reports, such as "1.34"; empty if none does. Provisional."""
+        return ""
 
     @abstractmethod
     def score_parts(self, group: Group) -> tuple[Scores, ...]:

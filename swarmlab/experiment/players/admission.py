@@ -47,7 +47,7 @@ def find_rejected(
     """
     counts = np.bincount(trace.kind[arrives], minlength=len(specs))
     wanted = [spec if count else None for spec, count in zip(specs, counts, strict=True)]
-    refused = find_unplaceable(wanted, nodes, host)
+    refused = find_unplaceable(wanted, nodes, host, [kind.labels for kind in trace.kinds])
     notes = [_describe_refusal(trace.kinds[kind], int(counts[kind]), why, nodes) for kind, why in refused.items()]
     mask = np.isin(trace.kind, list(refused)) & arrives
     if not trace.jobs:

@@ -418,13 +418,14 @@ def _of_service(
     for text, mask in violated:
         for task, at in placed:
             if mask[at]:
-                yield _to_violation(service, task, view.node(node_of(task)), text, f"{text} does not hold")
+                yield to_violation(service, task, view.node(node_of(task)), text, f"{text} does not hold")
     for resolved in terms:
         for task, reason in _find_broken(resolved, placed, table):
-            yield _to_violation(service, task, view.node(node_of(task)), format_term(resolved.term), reason)
+            yield to_violation(service, task, view.node(node_of(task)), format_term(resolved.term), reason)
 
 
-def _to_violation(service: api.Service, task: api.Task, node: api.Node | None, term: str, reason: str) -> api.Violation:
+def to_violation(service: api.Service, task: api.Task, node: api.Node | None, term: str, reason: str) -> api.Violation:
+    """Return the violation of a term by a task on this node."""
     assert node is not None, "every place of the table is a node of the view"
     return api.Violation(
         service_id=service.id,

@@ -1,7 +1,7 @@
 """Built-in filters: SwarmKit's filters, computed over the columns of all nodes, and the texts of their refusals.
 
 Each filter reports all its reasons for all nodes; none stops at the first. Source: SwarmKit
-`manager/scheduler/filter.go`.
+`manager/scheduler/filter.go`. The filters of Kubernetes are in `pods`.
 """
 
 import sys
@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 import numpy as np
 
 from swarmlab import api
+from swarmlab.kubernetes.rules import POD_LABEL
 from swarmlab.manager.constraint import (
     DRIVERS,
     PLATFORM,
@@ -23,6 +24,12 @@ from swarmlab.manager.constraint import (
 from swarmlab.manager.scheduler.demand import has_cluster_volumes
 from swarmlab.manager.scheduler.devices import WHOLES, WIDEST
 from swarmlab.manager.scheduler.node_table import BaseColumns, BranchNodeTable
+from swarmlab.manager.scheduler.pods.pod_filter import HOST_PORTS as HOST_PORTS
+from swarmlab.manager.scheduler.pods.pod_filter import (
+    PODS_ALLOWED,
+    RULE_FILTERS,
+    pod_refusals,
+)
 from swarmlab.plugin import (
     Flags,
     Group,
@@ -38,7 +45,6 @@ RESOURCES: Final = "resources"
 DRIVER: Final = "drivers"
 CONSTRAINTS: Final = "constraints"
 PLATFORMS: Final = "platform"
-HOST_PORTS: Final = "host-ports"
 MAX_REPLICAS: Final = "max-replicas"
 VOLUMES: Final = "volumes"
 #: Added to the refusal of a node that is not on the network of a task.
@@ -147,6 +153,8 @@ def _task_refusals(group: Group, table: BranchNodeTable) -> list[Refusals]:
     found = [_host_ports(group, table)] if group.host_ports else []
     if group.max_replicas:
         found.append(_max_replicas(group, table))
+    if POD_LABEL in group.labels:
+        found += pod_refusals(group, table)
     if has_cluster_volumes(group.spec):
         # Earlier versions accepted such services, but nothing provides their volumes.
         found.append(Refusals(read_only(np.ones(len(table), np.bool_)), REASONS[VOLUMES], plugin=VOLUMES))
@@ -298,7 +306,7 @@ def refusal_text(refusal: Refusals, group: Group, table: BranchNodeTable, place:
         # Such networks need a driver: `overlay`, or one that is named after the machine, `local@MACHINE`.
         wide = any(kind == "Network" and (name == "overlay" or name.startswith("local@")) for kind, name in lacking)
         return f"{text}; {STOCK_ENGINES}" if wide else text
-    if by == HOST_PORTS:
+    if by == HOST_PORTS and group.host_ports:
         taken = [port for port in group.host_ports if table.port_users(port)[place]]
         return "in use: " + ", ".join(f"{port}/{protocol}" for protocol, port in taken)
     if by == MAX_REPLICAS:
@@ -308,6 +316,8 @@ def refusal_text(refusal: Refusals, group: Group, table: BranchNodeTable, place:
     need, have = int(refusal.need[place]), int(refusal.have[place])
     if refusal.unit in (ALLOWED, WANTED):
         return f"{refusal.reason} (has {have}, {'at most' if refusal.unit == ALLOWED else 'at least'} {need})"
+    if refusal.unit == PODS_ALLOWED:
+        return f"{refusal.reason} (has {have}, at most {need})"
     if refusal.unit == "nano-CPUs":
         return f"needs {api.format_cpus(need)} CPUs, has {api.format_cpus(have)} free"
     if refusal.unit == "bytes":
@@ -318,7 +328,7 @@ def refusal_text(refusal: Refusals, group: Group, table: BranchNodeTable, place:
 def count_shortages(refused: Sequence[Refusals]) -> tuple[api.Shortage, ...]:
     """Return each reason with the number of nodes that it excludes, most nodes first.
 
-    A node counts for each of its reasons. Plugins may have several, built-in filters have one each.
+    A node counts for each of its reasons. A filter may have several.
     """
     masks: dict[tuple[str, str], Flags] = {}
     for refusal in refused:
@@ -343,6 +353,8 @@ def pending_code(found: Sequence[api.Shortage]) -> api.PendingCode:
     """Return the code of the first reason. Without any, the cluster has no node."""
     if not found:
         return READY
+    if found[0].filter in RULE_FILTERS:
+        return CONSTRAINTS
     return next((code for code in REASONS if code == found[0].filter), "plugin")
 
 

@@ -26,6 +26,8 @@ from swarmlab.manager.scheduler.demand import (
     occupies_node,
     reservations,
 )
+from swarmlab.manager.scheduler.pods.node_traits import TraitColumns
+from swarmlab.manager.scheduler.pods.service_index import PodServiceIndex
 from swarmlab.store import Snapshot
 
 K = TypeVar("K")
@@ -215,8 +217,14 @@ class NodeColumns:
         self.generic_claims: dict[tuple[int, str], dict[str, int]] = {}
         self.attributes: dict[str, CategoricalColumn] = {}
         self._node_cache: dict[object, Any] = {}
-        #: Active tasks by service; tasks that use each (protocol, port); recent failures by service and spec version.
+        #: Active tasks by service.
         self.services: CopyOnWriteCounters[api.ServiceId] = CopyOnWriteCounters()
+        #: Tasks that are shutting down and still on their nodes, by service.
+        self.stopping: CopyOnWriteCounters[api.ServiceId] = CopyOnWriteCounters()
+        self.pod_services = PodServiceIndex()
+        #: The traits of the present nodes, once a view has read them. A new list follows a change of the nodes.
+        self.traits: list[TraitColumns] = []
+        #: Tasks that use each (protocol, port); recent failures by service and spec version.
         self.ports: CopyOnWriteCounters[tuple[str, int]] = CopyOnWriteCounters()
         self.failures: CopyOnWriteCounters[Kind] = CopyOnWriteCounters()
         self._failed: deque[tuple[api.Instant, Kind, int]] = deque()
@@ -234,6 +242,8 @@ class NodeColumns:
         self._write_rows(0, nodes)
         # Most tasks of a new cluster have no node. The first condition saves a function call for each.
         self._count_tasks([task for task in view.tasks() if task.node_id and occupies_node(task)], 1)
+        for service in view.services():
+            self.pod_services.set_service(service)
         for tasks in view.shared_slots():
             if _has_slot(tasks[0], view):
                 slots = Counter(_slot_key(task) for task in tasks if _is_live(task))
@@ -274,9 +284,14 @@ class NodeColumns:
                         repeated += self._record_failure(new, view)
                 if stays:
                     added.append(new)
+            elif type(new) is api.Service:
+                if change.kind is _REMOVED:
+                    self.pod_services.remove_service(new.id)
+                else:
+                    self.pod_services.set_service(new)
         self._count_tasks(removed, -1)
         if nodes:
-            self._node_cache = {}
+            self._node_cache, self.traits = {}, []
             added = self._apply_node_changes(nodes, view, added)
         self._count_tasks(added, 1)
         if created and view.has_shared_slots:
@@ -494,6 +509,8 @@ class NodeColumns:
             rows.append(row)
             if task.desired_state <= _COMPLETE:  # `is_active`, without a call for each task.
                 service_rows.append(row)
+            elif service:
+                self.stopping.add_each(service, (row,), sign)
             if task.endpoint is not None:
                 for port in host_ports(task.endpoint):
                     self.ports.add(port, row, sign)

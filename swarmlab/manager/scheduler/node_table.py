@@ -1,7 +1,7 @@
 """Node tables: the columns of one version of the store, and branches with other tasks."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, TypeVar
 
 import numpy as np
@@ -14,6 +14,7 @@ from swarmlab.manager.constraint import attribute_texts, canonical_key
 from swarmlab.manager.scheduler.demand import held_units, to_group
 from swarmlab.manager.scheduler.devices import SUM, DeviceChoice, DeviceTable
 from swarmlab.manager.scheduler.node_columns import CategoricalColumn, CopyOnWriteArray, NodeColumns
+from swarmlab.manager.scheduler.pods.node_traits import TraitColumns
 from swarmlab.plugin import (
     Counts,
     Flags,
@@ -36,6 +37,8 @@ T = TypeVar("T")
 Column = TypeVar("Column", Ints, Counts)
 #: (nodes, counts) pairs, latest first: tasks that a branch has added to those of the store.
 AddedTasks = tuple[tuple[Ints, Ints], ...]
+#: (service whose tasks changed in the last step, the lineage of the branch before); each branch has its own object.
+Lineage = tuple[api.ServiceId, "Lineage | None"]
 #: Longest list of added tasks; a longer one is summed up.
 FEW = 32
 #: No nodes.
@@ -76,13 +79,29 @@ class BaseColumns:
         self.replaced: Mapping[api.TaskId, api.TaskId] = {task.id: newer for task, newer in replaced}
         #: Services that may have several live tasks in one slot.
         self.shared = columns.services_with_shared_slots()
+        #: (service, place of the node) of each of `replaced`.
+        self.replaced_places: tuple[tuple[api.ServiceId, int], ...] = ()
         if replaced:
             self._uncount([task for task, _ in replaced], columns.rows)
+        self.stopping = columns.stopping.snapshot()
+        self.pod_services, self._traits = columns.pod_services, columns.traits
         self.ports = columns.ports.snapshot()
         self.failures = columns.failures.snapshot()
         self.zeros: Counts = read_only(np.zeros(self.n, np.int32))
         #: {service: (tasks that a branch has added, its number of tasks by node)}, of the last branch that read them.
         self.tasks_of: dict[api.ServiceId, tuple[AddedTasks, Counts]] = {}
+
+    @property
+    def traits(self) -> TraitColumns:
+        """What the rules of Kubernetes read of the nodes. All versions with the same nodes share it."""
+        if not self._traits:
+            self._traits.append(TraitColumns(self.view.nodes()))
+        return self._traits[0]
+
+    @cached_property
+    def service_count(self) -> int:
+        """Number of services."""
+        return len(self.view.services())
 
     def _to_flags(self, nodes: Iterable[api.NodeId]) -> Flags:
         """Return the column that is True for those of the nodes that exist."""
@@ -96,11 +115,14 @@ class BaseColumns:
         """Subtract the tasks from the numbers of tasks, not from the used resources."""
         total = self.tasks.copy()
         services = {task.service_id: dict(self.services.get(task.service_id, {})) for task in tasks}
+        places = []
         for task in tasks:
             row = rows.get(task.node_id)
             if row is not None:
                 total[self.node_rows.index[task.node_id]] -= 1
                 services[task.service_id][row] -= 1
+                places.append((task.service_id, self.node_rows.index[task.node_id]))
+        self.replaced_places = tuple(places)
         self.tasks = read_only(total)
         self.services = {**self.services, **services}
 
@@ -172,7 +194,9 @@ class BranchNodeTable(NodeTable):
         "cpu_free",
         "least_cpu",
         "least_memory",
+        "lineage",
         "memory_free",
+        "replaced",
         "tasks",
     )
     cpu_free: Ints
@@ -181,6 +205,9 @@ class BranchNodeTable(NodeTable):
     #: Every node has at least so much free; the filters then need not search for the minimum.
     least_cpu: int
     least_memory: int
+    lineage: Lineage
+    #: (service, place of the node) of the tasks that newer ones replace.
+    replaced: tuple[tuple[api.ServiceId, int], ...]
 
     def __init__(
         self,
@@ -212,6 +239,7 @@ class BranchNodeTable(NodeTable):
     def of(cls, base: BaseColumns) -> "BranchNodeTable":
         """Return the root of all branches."""
         table = cls(base, base.cpu_free, base.memory_free, base.tasks, {}, PersistentMap(), PersistentMap())
+        table.lineage, table.replaced = (api.ServiceId(""), None), base.replaced_places
         table.least_cpu, table.least_memory = (
             free.item(free.argmin()) if base.n else 0 for free in (base.cpu_free, base.memory_free)
         )
@@ -285,6 +313,10 @@ class BranchNodeTable(NodeTable):
             found = self._add_tasks(self.base.by_node(self.base.services.get(service)), added)
         cache[service] = (added, found)
         return found
+
+    def added_tasks(self, service: api.ServiceId) -> AddedTasks:
+        """Return the tasks that the branch has added to a service. It is another object after each change."""
+        return self._services.get(service, ())
 
     def failures_of(self, group: Group) -> Counts:
         base = self.base
@@ -450,6 +482,7 @@ class BranchNodeTable(NodeTable):
             ports = ports.with_changes({port: ((nodes, counts), *ports.get(port, ()))})
         table = BranchNodeTable(self.base, cpu_free, memory_free, tasks, generic, services, ports)
         table.least_cpu, table.least_memory = least_cpu, least_memory
+        table.lineage, table.replaced = (group.service, self.lineage), self.replaced
         table._devices = families
         table._usage_before = (self._usage, nodes)
         return table
@@ -460,7 +493,9 @@ class BranchNodeTable(NodeTable):
         The task keeps its resources, but the numbers of tasks no longer include it.
         """
         only_counts = replace(group, reservation=Reservation(), host_ports=())
-        return self.with_tasks(only_counts, np.array([node], np.int64), np.array([-1], np.int64))
+        table = self.with_tasks(only_counts, np.array([node], np.int64), np.array([-1], np.int64))
+        table.replaced = (*self.replaced, (group.service, node))
+        return table
 
     def _with_placement(self, added: AddedTasks, nodes: Ints, counts: Ints) -> AddedTasks:
         """Return the added tasks with one more placement. A long list is summed up."""

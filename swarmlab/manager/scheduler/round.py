@@ -2,7 +2,7 @@
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from itertools import chain, repeat
+from itertools import chain, groupby, repeat
 from typing import Any
 
 import numpy as np
@@ -35,6 +35,7 @@ from swarmlab.manager.scheduler.filters import count_shortages, pending_code, pe
 from swarmlab.manager.scheduler.gangs import GANG, job_shortage, plan_with_gangs
 from swarmlab.manager.scheduler.node_columns import NodeColumns
 from swarmlab.manager.scheduler.pending_tasks import PendingTasks, TaskBatch
+from swarmlab.manager.scheduler.pods.pod_batches import merge_steps
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import (
     Decision,
@@ -237,10 +238,11 @@ class SchedulingRound:
     ) -> None:
         """Assign the planned tasks. Afterwards `left` holds the tasks without a node."""
         has_replaced_tasks = bool(self._view.replaced_tasks)
+        has_pods = bool(self._columns.pod_services)
         for _, plan, strategy in parts:
             if plan.proof is not None:
                 self.records.append(Record("proof", {"strategy": strategy.name, **_proof_fields(plan.proof)}))
-            for placement in plan.placements:
+            for placement in _with_merged_steps(plan.placements, groups) if has_pods else plan.placements:
                 group = groups[placement.group]
                 total, places = placement.total, placement.nodes
                 batch, left[group.id] = left[group.id].split(total)
@@ -476,6 +478,11 @@ class SchedulingRound:
                 **result,
             )
         )
+
+
+def _with_merged_steps(placements: Iterable[Placement], groups: Mapping[str, Group]) -> Iterator[Placement]:
+    for group, steps in groupby(placements, key=lambda placement: placement.group):
+        yield from merge_steps(list(steps), groups[group])
 
 
 def _strategy_name(strategy: Strategy | None) -> str:

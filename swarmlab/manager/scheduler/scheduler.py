@@ -275,7 +275,7 @@ class Scheduler:
             self._decision_history.remove_services(removed)
         if assigned:
             # A pending task may have to be near one of them.
-            self._dirty |= self._columns.affinity_index.has_attraction and any(map(occupies_node, assigned))
+            self._dirty |= self._columns.has_attraction and any(map(occupies_node, assigned))
         for service, version, node in self._columns.apply_commit(view, others, assigned):
             effects.append(Record("faulty", {"service": service, "version": version, "node": node}))
         self._view = view
@@ -297,7 +297,7 @@ class Scheduler:
                 return was is None or was.status.state != _PENDING or not _equal_but_status(was, new)
             if was is None or not occupies_node(was):
                 # A pending task may have to be near it.
-                return self._columns.affinity_index.has_attraction and occupies_node(new)
+                return self._columns.has_attraction and occupies_node(new)
             # A task that is shutting down keeps its resources, but no longer counts for `max_replicas`.
             return not occupies_node(new) or (is_active(was) and not is_active(new))
         return isinstance(new, api.Node) or (isinstance(new, api.Service) and change.kind is not api.ChangeKind.CREATED)
@@ -476,6 +476,11 @@ class SchedulerColumns(NodeColumns):
         super().__init__()
         #: Terms of the services. `cluster_view` updates them, so a view is valid until the next one is created.
         self.affinity_index = AffinityIndex()
+
+    @property
+    def has_attraction(self) -> bool:
+        """Whether a pending task may fit after another one got its node."""
+        return self.affinity_index.has_attraction or self.pod_services.has_attraction
 
     def reset(self, view: Snapshot) -> None:
         super().reset(view)

@@ -15,6 +15,7 @@ from swarmlab.manager.constraint import (
     unmet_constraints,
 )
 from swarmlab.manager.scheduler import filters
+from swarmlab.manager.scheduler.pods.pod_filter import RULE_FILTERS
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Flags, Group, Ints, Refusals
 
@@ -73,6 +74,11 @@ def _suggest_for_filter(
             held = view.nodes.tasks_of(group.service)[alone]
             place = int(alone[int(np.argmin(held))])
             yield f"fits if max replicas per node is >= {int(held.min()) + 1} ({_node_label(view, place)})"
+        case _ if name in RULE_FILTERS or (name == filters.HOST_PORTS and not group.host_ports):
+            own = [refusal for refusal in refused if refusal.plugin == name]
+            place = int(alone[np.sum([refusal.mask[alone] for refusal in own], axis=0).argmin()])
+            reasons = "; ".join(dict.fromkeys(refusal.reason for refusal in own if refusal.mask[place]))
+            yield f"fits on {_node_label(view, place)} but for this: {reasons}"
         case filters.HOST_PORTS:
             place = int(alone[0])
             taken = [port for port in group.host_ports if view.table.port_users(port)[place]]

@@ -1,7 +1,7 @@
 """Views of the cluster for strategies and plugins, built from columns."""
 
 import random
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Set
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property, lru_cache
 from typing import Any
@@ -10,6 +10,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.kubernetes.rules import POD_LABEL, NodeRules, parse_label, to_label
 from swarmlab.manager.allocator import future_networks
 from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.scheduler import affinity, filters
@@ -17,11 +18,16 @@ from swarmlab.manager.scheduler.affinity_index import AffinityIndex
 from swarmlab.manager.scheduler.decision_history import LazyDecisionRecord
 from swarmlab.manager.scheduler.demand import group_of_service, occupies_node, reservation_of
 from swarmlab.manager.scheduler.node_table import BaseColumns, BranchNodeTable, with_task_moved
+from swarmlab.manager.scheduler.pods.pod_batches import split_batch
+from swarmlab.manager.scheduler.pods.pod_filter import filter_of
+from swarmlab.manager.scheduler.pods.pod_preferences import assumed_requests, pod_preferences, preference_scores
+from swarmlab.manager.scheduler.pods.pod_violations import find_pod_violations
 from swarmlab.manager.scheduler.run_times import load_run_times, run_time
 from swarmlab.manager.scheduler.usage import MeasuredUsage, branch_usage, measure_usage, stale_nodes
 from swarmlab.plugin import (
     PERCENTILE,
     WINDOW,
+    AssumedRequests,
     ClusterView,
     Flags,
     Floats,
@@ -33,6 +39,7 @@ from swarmlab.plugin import (
     NodeTable,
     Placement,
     Plan,
+    PodPreferences,
     Refusals,
     Reservation,
     ResolvedTerm,
@@ -215,6 +222,8 @@ class SharedViewState:
         self.affinity_index = affinity_index
         #: {group id: group} of all requested groups.
         self.groups: dict[str, Group] = {}
+        #: {group id: the group of one of its tasks} of the groups that are placed one by one.
+        self.singles: dict[str, Group] = {}
         #: {group id: (group, terms that apply to it)}
         self.binding_terms: dict[str, tuple[Group, tuple[ResolvedTerm, ...]]] = {}
         self.branches: BranchCache = BranchCache()
@@ -451,7 +460,7 @@ class SchedulerView(ClusterView):
 
     def _compute_capacity(self, group: Group) -> Ints:
         table = self.table
-        room = filters.capacity(group, table, self.refusals(group))
+        room = self._limit_pods(filters.capacity(group, table, self.refusals(group)), group)
         terms = self.binding_terms(group)
         if terms:
             service = self.snapshot.service(group.service) if group.service else None
@@ -461,6 +470,39 @@ class SchedulerView(ClusterView):
             if (limit.room < group.count).any():
                 room = affinity.cap_per_domain(room, np.maximum(limit.room, 0), limit.places, group, table)
         return room
+
+    def _limit_pods(self, room: Ints, group: Group) -> Ints:
+        """Return `room`, reduced so that pods of the group keep the rules about each other, however it is filled."""
+        pod = filter_of(group, self._root.base) if group.count > 1 and POD_LABEL in group.labels else None
+        if pod is not None and room.any():
+            # Narrow domains first: the wider ones distribute what these leave.
+            for spare, codes in sorted(pod.limits(room, self.table), key=lambda limit: -len(limit.spare)):
+                room = affinity.cap_per_domain(room, spare, codes, group, self.table)
+        return room
+
+    def batches(self, groups: Sequence[Group]) -> tuple[tuple[Group, ...], ...]:
+        if not self._root.base.pod_services:
+            return (tuple(groups),)
+        return tuple(split_batch(groups, self.table, self._to_single))
+
+    def _to_single(self, group: Group) -> Group:
+        single = self._root.singles[group.id] = replace(group, count=1)
+        return single
+
+    def node_conditions(self, group: Group) -> tuple[str, ...]:
+        pod = filter_of(group, self._root.base) if POD_LABEL in group.labels else None
+        return (*group.constraints, to_label(pod.rules.nodes)) if pod is not None else group.constraints
+
+    def pod_preferences(self, group: Group) -> PodPreferences | None:
+        pod = filter_of(group, self._root.base)
+        return None if pod is None else pod_preferences(pod, self.table)
+
+    def assumed_requests(self) -> AssumedRequests | None:
+        return assumed_requests(self.table)
+
+    @property
+    def kubernetes_version(self) -> str:
+        return self._root.base.traits.version
 
     def limits(self, group: Group) -> tuple[Limit, ...]:
         """Return the plugins' limits for the group, those over many domains first."""
@@ -477,7 +519,7 @@ class SchedulerView(ClusterView):
             return self.capacity(group)
         refused = filters.refusals(group, self.table)
         refused += self._filter(group)
-        room = filters.capacity(group, self.table, refused)
+        room = self._limit_pods(filters.capacity(group, self.table, refused), group)
         for mask in affinity.excluded_nodes(self.binding_terms(group), self.table):
             room[mask] = 0
         return read_only(room)
@@ -486,6 +528,8 @@ class SchedulerView(ClusterView):
         cached = self._cache_of(group)
         if cached.parts is None:
             parts = self._root.host.score(group, self)
+            if POD_LABEL in group.labels and (pod := filter_of(group, self._root.base)) is not None:
+                parts = (*parts, *preference_scores(pod, self.table))
             terms = self.binding_terms(group)
             cached.parts = (*parts, *affinity.weighted_scores(group, terms, self.table)) if terms else parts
         return cached.parts
@@ -550,6 +594,8 @@ class SchedulerView(ClusterView):
         view = self.after(Plan(plan.placements[:start])) if start else self
         for placement in plan.placements[start:]:
             group = self._root.groups[placement.group]
+            if group.id in self._root.singles and placement.total == 1:
+                group = self._root.singles[group.id]
             room = view.capacity(group)
             # `capacity` splits the limit of a domain among its nodes. More tasks on one node are fine if no term is
             # broken.
@@ -605,7 +651,7 @@ class SchedulerView(ClusterView):
         cached = self._group_caches.get(group.id)
         if (
             cached is None
-            or cached.group is not group
+            or (cached.group is not group and cached.group is not self._root.singles.get(group.id))
             or cached.capacity is None
             or not _fits(placement, cached.capacity)
         ):
@@ -661,7 +707,10 @@ class SchedulerView(ClusterView):
     def violations(self) -> tuple[api.Violation, ...]:
         root = self._root
         services = root.constrained_services | root.affinity_index.services_with_terms
-        return affinity.find_violations(services, root.affinity_index, self.table, self.node_of) if services else ()
+        found = affinity.find_violations(services, root.affinity_index, self.table, self.node_of) if services else ()
+        if not root.base.pod_services:
+            return found
+        return tuple(sorted((*found, *find_pod_violations(self.table, self.node_of)), key=lambda each: each.service_id))
 
     def _with_move(self, table: BranchNodeTable, task_id: api.TaskId, to: api.NodeId | None) -> BranchNodeTable:
         task = self.snapshot.task(task_id)
@@ -670,6 +719,10 @@ class SchedulerView(ClusterView):
         return with_task_moved(table, task, self.snapshot.service(task.service_id), self.node_of(task), to)
 
     def holds(self, term: Term) -> Flags:
+        if term.node.startswith("{"):
+            # One of `node_conditions`.
+            traits = self._root.base.traits
+            return traits.cached(term, lambda: traits.allowed(parse_label(term.node, NodeRules, POD_LABEL)).allowed)
         return affinity.node_term_mask(term, self.table)
 
     def binding_terms(self, group: Group) -> tuple[ResolvedTerm, ...]:

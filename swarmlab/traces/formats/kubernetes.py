@@ -4,41 +4,51 @@ All pods arrive at the beginning and stay. Tasks of a trace have no node, so run
 a DaemonSet and static pods return to their nodes; they arrive before the others.
 """
 
-import math
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
-import msgspec
 import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.objects import (
-    Expression,
-    NodeAffinity,
-    NodeSelectorTerm,
-    Pod,
-    PodAffinityTerm,
+from swarmlab.kubernetes.objects import Affinity, KubernetesNode, Pod, parse_quantity
+from swarmlab.kubernetes.pod_terms import DAEMON_NODE, NAMESPACE_TERMS, daemon_node, pinned_rules, to_pod_rules
+from swarmlab.kubernetes.resources import ALIBABA, is_gpu, node_resources, requested_names, to_kind
+from swarmlab.kubernetes.rules import HOSTNAME, POD_LABEL, REPLICA_LABELS, PodRules, to_label, to_label_name
+from swarmlab.kubernetes.workloads import (
+    IMAGE,
+    IMAGES,
+    SPREAD,
+    ClusterKnowledge,
+    find_unmodelled,
+    full_image_name,
+    to_node,
+    to_service_spec,
+    workload_key,
 )
-from swarmlab.plugin import AFFINITY_LABEL
-from swarmlab.traces.documents import is_kubernetes
+from swarmlab.manager.scheduler.demand import reservations
+from swarmlab.traces.documents import is_kubernetes, read_documents
 from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.formats.kubernetes_files import read_objects
-from swarmlab.traces.formats.kubernetes_machines import ALIBABA, Machines, full_image_name
-from swarmlab.traces.trace import ENDLESS, SkippedRows, TaskKind, Trace, build_trace, deduplicate_names, factorize
+from swarmlab.traces.formats.kubernetes_files import KubernetesObjects, read_objects
+from swarmlab.traces.trace import (
+    ENDLESS,
+    SkippedRows,
+    TaskKind,
+    Trace,
+    TraceMachine,
+    build_trace,
+    deduplicate_names,
+    factorize,
+)
 
-#: Label of Kubernetes whose domains are single nodes.
-HOSTNAME = "kubernetes.io/hostname"
 #: Controllers whose pods are replicas of one service.
 REPLICATED = ("ReplicaSet", "StatefulSet", "ReplicationController", "DaemonSet")
-#: Maximum length of the name of a service, without a number at its end.
-MAX_NAME = 55
 #: Arrival of the pods that do not belong to a node, if others do.
 LATER = api.SECOND
-#: Labels of services that the strategy `kube` reads.
-REQUESTS, SPREAD, IMAGES = "swarmlab.kube.requests", "swarmlab.kube.spread", "swarmlab.kube.images"
+#: Label of nodes, and annotation of pods, with models of GPUs in Alibaba's cluster of 2023.
+MODEL = f"{ALIBABA}card-model"
 
 
 class Workload(NamedTuple):
@@ -46,18 +56,7 @@ class Workload(NamedTuple):
 
     #: One of the pods.
     pod: Pod
-    #: Node of each pod; empty while it waits.
-    node_names: list[str]
-
-    @property
-    def name(self) -> str:
-        """Name of the service: that of the Deployment, not of its ReplicaSet, after the namespace as in a stack."""
-        metadata = self.pod.metadata
-        name = self.pod.owner.name or metadata.name
-        name = name.removesuffix(f"-{metadata.labels.get('pod-template-hash', '')}")
-        if metadata.namespace != "default":
-            name = f"{metadata.namespace}_{name}"
-        return name.replace(".", "-")[:MAX_NAME].strip("-")
+    pods: list[Pod]
 
     @property
     def belongs_to_nodes(self) -> bool:
@@ -73,15 +72,29 @@ def read_kubernetes(path: Path) -> Trace:
         InvalidSpec: A document or an object is invalid.
     """
     report = SkippedRows()
-    objects = read_objects(path, report)
+    return _to_trace(read_objects(read_documents(path), path, report), str(path), report)
+
+
+def to_trace(documents: Iterable[Mapping[str, Any]], name: str) -> Trace:
+    """Return the trace of objects, or lists of objects, in memory. `name` stands for their file. Raises InvalidSpec."""
+    report, path = SkippedRows(), Path(name)
+    return _to_trace(read_objects(((path, document) for document in documents), path, report), name, report)
+
+
+def _to_trace(objects: KubernetesObjects, file: str, report: SkippedRows) -> Trace:
     pods = _select_pods(objects.pods, report)
-    number, _ = factorize(map(_workload_key, pods))
+    known = ClusterKnowledge(namespaces=objects.namespaces or None, replica_labels=_selected_replica_labels(pods))
+    _note_unmodelled(pods, objects, known, report)
+    number, _ = factorize(workload_key(pod, known) for pod in pods)
     workloads = [Workload(pods[place], []) for place in np.unique(number, return_index=True)[1]]
     for kind, pod in zip(number.tolist(), pods, strict=True):
-        workloads[kind].node_names.append(pod.spec.node_name)
-    machines = Machines(objects.nodes, [workload.pod for workload in workloads], len(pods))
-    kinds = _task_kinds(workloads, machines, report)
-    running = {kind.name: Counter(filter(None, each.node_names)) for kind, each in zip(kinds, workloads, strict=True)}
+        workloads[kind].pods.append(pod)
+    inventory = _Inventory(objects.nodes, workloads, known)
+    kinds = deduplicate_names(map(inventory.task_kind, workloads))
+    running = {
+        kind.name: Counter(pod.spec.node_name for pod in workload.pods if pod.spec.node_name)
+        for kind, workload in zip(kinds, workloads, strict=True)
+    }
     at = np.array([0 if workload.belongs_to_nodes else LATER for workload in workloads], np.int64)[number]
     return build_trace(
         "kubernetes",
@@ -90,8 +103,8 @@ def read_kubernetes(path: Path) -> Trace:
         number,
         np.full(len(pods), ENDLESS, np.int64),
         np.arange(len(pods)),
-        machines=machines.convert(),
-        about={"format": "kubernetes", "file": str(path), "running": running, **report.about()},
+        machines=[inventory.machine(node) for node in objects.nodes],
+        about={"format": "kubernetes", "file": file, "running": running, **report.about()},
     )
 
 
@@ -109,159 +122,130 @@ def _select_pods(pods: Iterable[Pod], report: SkippedRows) -> list[Pod]:
             found.append(pod)
     for reason, number in sorted(left_out.items()):
         report.note(f"pods left out that {reason}: {number:,}")
-    for what, ignored in (
-        ("claimed devices (resourceClaims)", sum(bool(pod.spec.resource_claims) for pod in found)),
-        ("persistent volumes", sum(pod.spec.has_persistent_volume for pod in found)),
-    ):
-        if ignored:
-            report.note(f"pods whose {what} are left out, so that they may go to nodes without them: {ignored:,}")
-    running = sum(bool(pod.spec.node_name) and pod.owner.kind not in ("DaemonSet", "Node") for pod in found)
-    if running:
-        report.note(f"running pods that are placed again: {running:,}")
     return sorted(found, key=lambda pod: str(pod.metadata.creation_timestamp or ""))
 
 
-def _workload_key(pod: Pod) -> bytes:
-    """Return a key that equal pods of one controller share."""
-    # Each pod has volumes and claims of its own.
-    owner, spec = pod.owner, replace(pod.spec, volumes=(), resource_claims=())
-    if owner.kind != "Node":
-        spec = replace(spec, node_name="")
-    if owner.kind == "DaemonSet":
-        # The controller adds the name of the node to the affinity of each pod.
-        spec = replace(spec, affinity=replace(spec.affinity, node_affinity=NodeAffinity()))
-    labels = {} if owner.name else pod.metadata.labels
-    gpus = {key: value for key, value in pod.metadata.annotations.items() if key.startswith(ALIBABA)}
-    return msgspec.json.encode((pod.metadata.namespace, owner, spec, labels, gpus))
+def _note_unmodelled(
+    pods: Sequence[Pod], objects: KubernetesObjects, known: ClusterKnowledge, report: SkippedRows
+) -> None:
+    unmodelled = Counter(what for pod in pods for what in find_unmodelled(pod, known) if what != DAEMON_NODE)
+    if number := unmodelled.pop(NAMESPACE_TERMS, 0):
+        remedy = "add them with kubectl get nodes,pods,namespaces -A -o json"
+        report.note(f"pods with {NAMESPACE_TERMS}, which are not among the objects ({remedy}): {number:,}")
+    for what, number in sorted(unmodelled.items()):
+        report.note(f"pods whose {what} are left out, so that they may go to nodes without them: {number:,}")
+    for name, number in sorted(objects.unknown_fields.items()):
+        report.note(f"pods whose field spec.{name} is left out, since Kubernetes 1.34 does not have it: {number:,}")
+    unnamed = sum(HOSTNAME not in node.metadata.labels for node in objects.nodes)
+    if unnamed and any(term.key == HOSTNAME for rules in _rules_with_terms(pods) for term in rules.terms):
+        report.note(f"nodes that are in no domain of the terms by {HOSTNAME}, since they lack that label: {unnamed:,}")
+    running = sum(bool(pod.spec.node_name) and pod.owner.kind not in ("DaemonSet", "Node") for pod in pods)
+    if running:
+        report.note(f"running pods that are placed again: {running:,}")
 
 
-def _task_kinds(workloads: Sequence[Workload], machines: Machines, report: SkippedRows) -> list[TaskKind]:
-    """Return a kind of tasks for each workload."""
-    neighbours = PodSelections(workloads, machines)
-    terms = [[*_node_terms(workload.pod, machines), *neighbours.terms(workload.pod)] for workload in workloads]
-    kinds = []
-    for workload, own_terms, selections in zip(workloads, terms, neighbours.labels, strict=True):
-        labels = {f"{AFFINITY_LABEL}{number}": term for number, term in enumerate(own_terms, 1)}
-        try:
-            kinds.append(_task_kind(workload, machines, labels | selections))
-        except api.InvalidSpec as error:
-            raise api.InvalidSpec(f"pod {workload.pod.metadata.name}: {error}") from error
-    rules = [workload.pod.spec.topology_spread_constraints for workload in workloads]
-    required = sum(any(rule.when_unsatisfiable == "DoNotSchedule" for rule in some) for some in rules)
-    if required:
-        report.note(f"workloads whose spread constraints with DoNotSchedule are left out: {required:,}")
-    return deduplicate_names(kinds)
-
-
-def _task_kind(workload: Workload, machines: Machines, labels: Mapping[str, str]) -> TaskKind:
-    pod = workload.pod
-    labels = {**labels, **_kube_labels(pod, machines)}
-    has_host_port = any(port.host_port for container in pod.spec.containers for port in container.ports)
-    one_each = has_host_port or pod.owner.kind == "DaemonSet"
-    replicated = pod.owner.kind in REPLICATED
-    if (labels or one_each) and not replicated:
-        # The tasks become a service. Kubernetes would not spread them.
-        labels.setdefault(SPREAD, "none")
-    cpu, memory = _requests(pod)
-    return TaskKind(
-        name=workload.name,
-        resources=api.Resources(cpu * 10**6, memory, machines.requests(pod)),
-        constraints=tuple(_constraints(workload, machines)),
-        max_replicas=int(one_each),
-        labels=labels,
-        service=replicated,
+def _rules_with_terms(pods: Iterable[Pod]) -> Iterable[PodRules]:
+    """Return the rules of the pods that may have terms about pods."""
+    return (
+        to_pod_rules(pod) for pod in pods if pod.spec.topology_spread_constraints or pod.spec.affinity != Affinity()
     )
 
 
-def _requests(pod: Pod, cpu: str = "0", memory: str = "0") -> tuple[int, int]:
-    """Return the requests in thousandths of a core and bytes; `cpu` and `memory` for containers without one."""
-    return math.ceil(pod.spec.request("cpu", cpu) * 1000), math.ceil(pod.spec.request("memory", memory))
+def _selected_replica_labels(pods: Sequence[Pod]) -> tuple[str, ...]:
+    """Return the labels of single replicas that a term is about."""
+    keys = {each.key for rules in _rules_with_terms(pods) for term in rules.terms for each in term.pods.labels}
+    return tuple(key for key in REPLICA_LABELS if key in keys)
 
 
-def _kube_labels(pod: Pod, machines: Machines) -> dict[str, str]:
-    """Return the labels that the strategy `kube` reads."""
-    labels = {}
-    scored = _requests(pod, "100m", "200Mi")
-    if scored != _requests(pod) or 0 in scored:
-        labels[REQUESTS] = f"{scored[0]}/{scored[1]}"
-    if pod.spec.topology_spread_constraints:
-        # They replace the default constraints, also if none is soft.
-        soft = [rule for rule in pod.spec.topology_spread_constraints if rule.when_unsatisfiable == "ScheduleAnyway"]
-        keys = ["node" if rule.topology_key == HOSTNAME else machines.label(rule.topology_key) for rule in soft]
-        pairs = [f"{key}={rule.max_skew}" for key, rule in zip(keys, soft, strict=True)]
-        labels[SPREAD] = ",".join(pairs) or "none"
-    images = [full_image_name(container.image) for container in pod.spec.all_containers]
-    if machines.images.intersection(images):
-        labels[IMAGES] = ",".join(images)
-    return labels
+class _Inventory:
+    """Converts the nodes and workloads of one cluster. What cannot matter for any of them is left out of the trace."""
 
-
-def _constraints(workload: Workload, machines: Machines) -> Iterator[str]:
-    """Yield the conditions for a machine: names, selectors, required affinity, taints."""
-    pod = workload.pod
-    if pod.owner.kind == "Node":
-        yield f"node.hostname=={pod.spec.node_name}"
-        return
-    if pod.owner.kind == "DaemonSet":
-        if len(set(workload.node_names)) < len(machines):
-            yield machines.one_of(workload.node_names)
-        return
-    for key, value in pod.spec.node_selector.items():
-        yield machines.with_label(key, value)
-    terms = pod.spec.affinity.node_affinity.required_during_scheduling_ignored_during_execution.node_selector_terms
-    if terms:
-        yield machines.matching(terms)
-    models = tuple(filter(None, str(pod.metadata.annotations.get(f"{ALIBABA}card-model", "")).split("|")))
-    if models:
-        model = Expression(key=f"{ALIBABA}card-model", operator="In", values=models)
-        yield machines.matching((NodeSelectorTerm(match_expressions=(model,)),))
-    for taint in machines.taints:
-        if taint.is_hard and not pod.spec.tolerates(taint):
-            yield machines.without_taint(taint)
-
-
-def _node_terms(pod: Pod, machines: Machines) -> list[str]:
-    """Return the affinity terms for preferred nodes, and for taints that the pod avoids where it can."""
-    preferred = pod.spec.affinity.node_affinity.preferred_during_scheduling_ignored_during_execution
-    terms = [f"{machines.matching((each.preference,))} weight={each.weight}" for each in preferred]
-    soft = [taint for taint in machines.taints if not taint.is_hard and not pod.spec.tolerates(taint)]
-    return terms + [f"{machines.without_taint(taint)} weight=1" for taint in soft]
-
-
-class PodSelections:
-    """Affinity terms about other pods. Each set of workloads that a term is about gets a label."""
-
-    def __init__(self, workloads: Sequence[Workload], machines: Machines) -> None:
-        self._workloads, self._machines = workloads, machines
-        #: Labels of each workload.
-        self.labels: list[dict[str, str]] = [{} for _ in workloads]
-        self._sets: dict[frozenset[int], str] = {}
-
-    def terms(self, pod: Pod) -> list[str]:
-        """Return the terms of a pod."""
-        found: list[str] = []
-        for sign, affinity in (("==", pod.spec.affinity.pod_affinity), ("!=", pod.spec.affinity.pod_anti_affinity)):
-            required = affinity.required_during_scheduling_ignored_during_execution
-            preferred = affinity.preferred_during_scheduling_ignored_during_execution
-            found += [self._term(sign, term, pod) for term in required]
-            found += [f"{self._term(sign, each.pod_affinity_term, pod)} weight={each.weight}" for each in preferred]
-        return found
-
-    def _term(self, sign: str, term: PodAffinityTerm, pod: Pod) -> str:
-        own = pod.metadata.namespace
-        aims = frozenset(
-            place
-            for place, workload in enumerate(self._workloads)
-            if term.accepts(workload.pod.metadata.labels, workload.pod.metadata.namespace, own)
+    def __init__(self, nodes: Sequence[KubernetesNode], workloads: Sequence[Workload], known: ClusterKnowledge) -> None:
+        self._nodes, self._known = nodes, known
+        pods = [workload.pod for workload in workloads]
+        #: {resource of Kubernetes: generic kind}
+        self._kinds = _generic_kinds(nodes, pods)
+        self._pod_count = sum(len(workload.pods) for workload in workloads)
+        limits = (parse_quantity(node.status.allocatable.get("pods", self._pod_count), "pods") for node in nodes)
+        if any(limit < self._pod_count for limit in limits):
+            self._kinds["pods"] = "pods"
+        used = {full_image_name(container.image) for pod in pods for container in pod.spec.all_containers}
+        self._images = used.intersection(name for node in nodes for image in node.status.images for name in image.names)
+        self._models = sorted({node.metadata.labels.get(MODEL, "") for node in nodes} - {""})
+        rules = [to_pod_rules(pod, known) for pod in pods]
+        self._controllers = Counter((each.namespace, each.controller) for each in rules if each.controller)
+        #: Whether pods without rules of their own need the label, too. Without nodes, others may have taints.
+        self._all_have_rules = (
+            not nodes
+            or any(node.spec.taints or node.spec.unschedulable for node in nodes)
+            or any(each.terms for each in rules)
         )
-        if aims not in self._sets:
-            self._sets[aims] = f"selection-{len(self._sets) + 1}"
-            for place in aims:
-                self.labels[place][self._sets[aims]] = "yes"
-        domain = (
-            "" if term.topology_key == HOSTNAME else f" domain=node.labels.{self._machines.label(term.topology_key)}"
+
+    def machine(self, node: KubernetesNode) -> TraceMachine:
+        """Return the machine of a node. One that states no limit of pods has none."""
+        status = replace(node.status, allocatable={"pods": self._pod_count, **node.status.allocatable})
+        node = replace(node, status=status)
+        labels = to_node(node, self._kinds).spec.annotations.labels
+        unused = {f"{IMAGE}{name}" for image in status.images for name in image.names if name not in self._images}
+        return TraceMachine(
+            name=node.metadata.name,
+            resources=node_resources(node, self._kinds),
+            labels={key: value for key, value in labels.items() if key not in unused},
         )
-        return f"service.labels.{self._sets[aims]}{sign}yes{domain}"
+
+    def task_kind(self, workload: Workload) -> TaskKind:
+        """Return the kind of a workload's tasks. Those of a Job, or of no controller, need no service."""
+        pod = workload.pod
+        spec, rules = to_service_spec(pod, self._known, self._kinds), to_pod_rules(pod, self._known)
+        labels = dict(spec.annotations.labels)
+        if self._images.isdisjoint(labels.get(IMAGES, "").split(",")):
+            labels.pop(IMAGES, None)
+        constraints = self._model_constraints(pod)
+        if pod.owner.kind == "DaemonSet":
+            own = set(map(daemon_node, workload.pods))
+            rules = pinned_rules(rules, [node.metadata.name for node in self._nodes if node.metadata.name not in own])
+        elif pod.owner.kind == "Node":
+            rules, constraints = pinned_rules(rules, ()), (f"node.hostname=={pod.spec.node_name or pod.owner.name}",)
+        labels[POD_LABEL] = to_label(rules)
+        if not self._needs_rules(rules):
+            del labels[POD_LABEL]
+            if labels and pod.owner.kind not in REPLICATED:
+                # The tasks become a service. Kubernetes would not spread them.
+                labels[SPREAD] = "none"
+        return TaskKind(
+            name=spec.annotations.name,
+            resources=reservations(spec.task),
+            constraints=constraints,
+            max_replicas=int(pod.owner.kind == "DaemonSet"),
+            labels=labels,
+            service=pod.owner.kind in REPLICATED,
+        )
+
+    def _needs_rules(self, rules: PodRules) -> bool:
+        has_own = rules.nodes.selector or rules.nodes.terms or rules.ports or rules.preferred_nodes
+        return bool(self._all_have_rules or has_own or self._controllers[rules.namespace, rules.controller] > 1)
+
+    def _model_constraints(self, pod: Pod) -> tuple[str, ...]:
+        """Return the constraints for the models of GPUs that an annotation names. Kubernetes has no such rule."""
+        wanted = tuple(filter(None, str(pod.metadata.annotations.get(MODEL, "")).split("|")))
+        key = f"node.labels.{to_label_name(MODEL)}"
+        if len(wanted) == 1:
+            return (f"{key}=={wanted[0]}",)
+        return tuple(f"{key}!={model}" for model in self._models if wanted and model not in wanted)
+
+
+def _generic_kinds(nodes: Sequence[KubernetesNode], pods: Sequence[Pod]) -> dict[str, str]:
+    """Return {resource of Kubernetes: generic kind} for devices, and for all else that pods request.
+
+    A kind has no prefix if that leaves it unique.
+    """
+    names = {name for node in nodes for name in node.status.allocatable if "/" in name}
+    names |= {name for pod in pods for name in requested_names(pod.spec)}
+    names |= {f"{ALIBABA}count" for pod in pods if f"{ALIBABA}count" in pod.metadata.annotations}
+    names -= {"cpu", "memory", "pods", f"{ALIBABA}milli"}
+    short = {name: "gpu" if is_gpu(name) else to_kind(name.rpartition("/")[2]) for name in sorted(names)}
+    uses = Counter((*short.values(), "pods"))
+    return {name: kind if uses[kind] == 1 else to_kind(name) for name, kind in short.items()}
 
 
 READERS = {

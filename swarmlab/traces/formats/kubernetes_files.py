@@ -1,14 +1,16 @@
-"""Reads the objects of Kubernetes from JSON and YAML files."""
+"""Reads the objects of Kubernetes from the documents of JSON and YAML files."""
 
 from collections import Counter
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 
 from swarmlab import api
-from swarmlab.kubernetes.objects import KubernetesNode, Pod
-from swarmlab.traces.documents import ObjectFilter, read_documents
+from swarmlab.kubernetes.objects import KubernetesNode, KubernetesValue, Labels, ObjectMeta, Pod
+from swarmlab.kubernetes.pod_terms import SPEC_FIELDS
+from swarmlab.traces.documents import ObjectFilter
 from swarmlab.traces.trace import SkippedRows
 
 _Object = TypeVar("_Object")
@@ -19,17 +21,24 @@ class KubernetesObjects(NamedTuple):
 
     nodes: list[KubernetesNode]
     pods: list[Pod]
+    #: {namespace: its labels}
+    namespaces: dict[str, Labels]
+    #: {field of a spec that Kubernetes 1.34 does not have: number of pods with it}
+    unknown_fields: Counter[str]
 
 
-def read_objects(path: Path, report: SkippedRows) -> KubernetesObjects:
-    """Read the objects in a file, or in all JSON and YAML files of a folder. `report` gets what is left out.
+class _Namespace(KubernetesValue, frozen=True, kw_only=True):
+    metadata: ObjectMeta
+
+
+def read_objects(documents: Iterable[tuple[Path, Any]], path: Path, report: SkippedRows) -> KubernetesObjects:
+    """Read objects, and lists of objects, each with its file. `report` gets what is left out of `path`.
 
     Raises:
-        NotFound: The file does not exist.
-        InvalidSpec: A document or an object is invalid.
+        InvalidSpec: An object is invalid.
     """
-    found, others, seen = KubernetesObjects([], []), Counter[str](), ObjectFilter()
-    for file, document in read_documents(path):
+    found, others, seen = KubernetesObjects([], [], {}, Counter()), Counter[str](), ObjectFilter()
+    for file, document in documents:
         kind = str(document.get("kind", ""))
         items = document["items"] or () if "items" in document else (document,)
         for item in items:
@@ -45,13 +54,16 @@ def read_objects(path: Path, report: SkippedRows) -> KubernetesObjects:
                     found.nodes.append(_convert(item, KubernetesNode))
                 elif item_kind == "Pod":
                     found.pods.append(_convert(item, Pod))
+                    found.unknown_fields.update(str(key) for key in item.get("spec") or () if key not in SPEC_FIELDS)
+                elif item_kind == "Namespace":
+                    found.namespaces[name] = _convert(item, _Namespace).metadata.labels
                 else:
                     others[item_kind or "objects without a kind"] += 1
             except msgspec.ValidationError as error:
                 raise api.InvalidSpec(f"{file}: {item_kind} {name or 'without a name'}: {error}") from error
     if others:
         kinds = ", ".join(f"{number} {kind}" for kind, number in sorted(others.items()))
-        report.note(f"{path}: only nodes and pods are read, not {kinds}")
+        report.note(f"{path}: only nodes, pods and namespaces are read, not {kinds}")
     seen.report(path, report)
     return found
 

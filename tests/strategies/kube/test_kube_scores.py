@@ -29,7 +29,11 @@ def amounts(found: dict[str, int]) -> dict[str, str]:
 
 
 def node_object(node: dict[str, Any]) -> dict[str, Any]:
-    labels = node.get("labels", {}) | ({ZONE: node["zone"]} if "zone" in node else {})
+    labels = (
+        {"kubernetes.io/hostname": node["name"]}
+        | node.get("labels", {})
+        | ({ZONE: node["zone"]} if "zone" in node else {})
+    )
     images = [{"names": [name], "sizeBytes": size} for name, size in node.get("images", {}).items()]
     return {
         "kind": "Node",
@@ -62,8 +66,14 @@ def pod_spec(pod: dict[str, Any]) -> dict[str, Any]:
         return {"preferredDuringSchedulingIgnoredDuringExecution": weighted}
 
     required = "requiredDuringSchedulingIgnoredDuringExecution"
+    own = {"matchLabels": {"app": pod.get("workload") or ""}}
     spread = [
-        {"topologyKey": rule["key"], "maxSkew": rule["skew"], "whenUnsatisfiable": "ScheduleAnyway"}
+        {
+            "topologyKey": rule["key"],
+            "labelSelector": own,
+            "maxSkew": rule["skew"],
+            "whenUnsatisfiable": "ScheduleAnyway",
+        }
         for rule in pod.get("spread", ())
     ]
     preferences = [{"weight": term["weight"], "preference": nodes(term)} for term in pod.get("prefer_nodes", ())]

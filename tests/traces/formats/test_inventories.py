@@ -7,11 +7,12 @@ from typing import Any
 
 import pytest
 
-from swarmlab.api import InvalidSpec, NodeId, Resources, generic_amount
-from swarmlab.experiment.players.trace_objects import node_of
+from swarmlab.api import InvalidSpec, NodeId, Resources, Service, ServiceId, generic_amount
+from swarmlab.experiment.players.trace_objects import node_of, service_spec
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate
 from swarmlab.manager.constraint import Constraints
+from swarmlab.testing import SchedulerHarness
 from swarmlab.traces import TaskKind, Trace
 from swarmlab.traces.formats.docker_swarm import read_docker
 from swarmlab.traces.formats.kubernetes import read_kubernetes
@@ -51,6 +52,13 @@ def numbers(trace: Trace) -> dict[str, int]:
     return {kind.name: int((trace.kind == place).sum()) for place, kind in enumerate(trace.kinds)}
 
 
+def allowed_machines(trace: Trace, kind: TaskKind) -> list[str]:
+    """Return the machines on which a task of the kind may run while all are empty."""
+    service = Service(id=ServiceId(kind.name), spec=service_spec(kind, 1))
+    view = SchedulerHarness([node_of(machine, NodeId(machine.name)) for machine in trace.machines], service).seen()
+    return [node for node, room in zip(view.nodes.ids, view.capacity(view.group_of(service.id)), strict=True) if room]
+
+
 def test_pods_become_services_and_tasks(tmp_path: Path) -> None:
     """Replicas of one controller are a service. Pods that have ended are left out, others are placed again."""
     trace = imported(
@@ -65,8 +73,8 @@ def test_pods_become_services_and_tasks(tmp_path: Path) -> None:
         TaskKind(name="web", resources=Resources(5 * 10**8, GIB), service=True),
         TaskKind(name="alone-x", resources=Resources(5 * 10**8, GIB)),
     )
-    assert [(machine.name, machine.resources, machine.labels) for machine in trace.machines] == [
-        ("n1", Resources(3_920_000_000, 16 * GIB), {"zone": "a"})
+    assert [(machine.name, machine.resources, machine.labels["zone"]) for machine in trace.machines] == [
+        ("n1", Resources(3_920_000_000, 16 * GIB), "a")
     ]
     assert trace.about["notes"] == ["pods left out that have ended: 1", "running pods that are placed again: 3"]
 
@@ -81,8 +89,7 @@ def test_pods_of_a_node_return_there_before_others_arrive(tmp_path: Path) -> Non
         a_pod("Node n2", "n2"),
     )
     logs, static, web = trace.kinds
-    assert (logs.name, logs.max_replicas, logs.constraints) == ("logs", 1, ("node.labels.excluded-1!=yes",))
-    assert [machine.labels for machine in trace.machines] == [{}, {"excluded-1": "yes"}, {}]
+    assert (logs.name, logs.max_replicas, allowed_machines(trace, logs)) == ("logs", 1, ["n1", "n3"])
     assert static.constraints == ("node.hostname==n2",)
     assert (web.constraints, (trace.at > 0).tolist()) == ((), [False, False, False, True])
 
@@ -100,7 +107,7 @@ def test_pods_of_a_node_return_there_before_others_arrive(tmp_path: Path) -> Non
         ({"affinity": [{"key": "cores", "operator": "Gt", "values": ["4"]}]}, "3"),
     ],
 )
-def test_selectors_and_taints_become_constraints(tmp_path: Path, spec: dict[str, Any], allowed: str) -> None:
+def test_selectors_and_taints_exclude_machines(tmp_path: Path, spec: dict[str, Any], allowed: str) -> None:
     """n1 has a taint, n4 is cordoned."""
     if "affinity" in spec:
         terms = {"nodeSelectorTerms": [{"matchExpressions": spec["affinity"]}]}
@@ -114,9 +121,7 @@ def test_selectors_and_taints_become_constraints(tmp_path: Path, spec: dict[str,
         a_kube_node("4", unschedulable=True),
         a_pod("ReplicaSet web", **spec),
     )
-    constraints = Constraints.parse(trace.kinds[0].constraints)
-    nodes = [node_of(machine, NodeId(machine.name)) for machine in trace.machines]
-    assert "".join(node.id for node in nodes if constraints.match(node)) == allowed
+    assert "".join(allowed_machines(trace, trace.kinds[0])) == allowed
 
 
 def test_devices_and_other_resources(tmp_path: Path) -> None:
@@ -315,7 +320,7 @@ def test_an_object_in_several_files_counts_once(uids: bool, tmp_path: Path) -> N
     assert [machine.name for machine in trace.machines] == ["n1", "n2"]
     assert numbers(trace) == {"web": 2, "other_web-2": 1}
     assert trace.about["notes"][:2] == [
-        f"{tmp_path}: only nodes and pods are read, not 1 ConfigMap",
+        f"{tmp_path}: only nodes, pods and namespaces are read, not 1 ConfigMap",
         f"{tmp_path}: objects left out that are there more than once: 10",
     ]
 

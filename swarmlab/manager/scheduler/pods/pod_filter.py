@@ -1,0 +1,310 @@
+"""The filters of kube-scheduler for one workload: its own rules, and those of others about it.
+
+Resources are left to the filter that all tasks have. Source: Kubernetes 1.34, `pkg/scheduler/framework/plugins`:
+nodeunschedulable, tainttoleration, nodeaffinity, nodeports, interpodaffinity and podtopologyspread.
+"""
+
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+from typing import Final, NamedTuple
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.kubernetes.rules import (
+    ANY_ADDRESS,
+    HOSTNAME,
+    POD_LABEL,
+    HostPort,
+    PodRules,
+    PodSelector,
+    SpreadTerm,
+    format_expressions,
+    pod_rules,
+)
+from swarmlab.manager.scheduler.node_table import BaseColumns, BranchNodeTable
+from swarmlab.manager.scheduler.pods.node_traits import NODE_SELECTOR, TAINTS, LabelDomains, TraitColumns
+from swarmlab.manager.scheduler.pods.pod_counts import PodCounter
+from swarmlab.manager.scheduler.pods.service_index import PodServiceIndex, ServiceSet
+from swarmlab.plugin import Flags, Group, Ints, Refusals, read_only
+
+#: Names of the filters.
+POD_AFFINITY: Final = "pod-affinity"
+TOPOLOGY_SPREAD: Final = "topology-spread"
+HOST_PORTS: Final = "host-ports"
+#: Those whose refusals have the code of constraints.
+RULE_FILTERS = (NODE_SELECTOR, TAINTS, POD_AFFINITY, TOPOLOGY_SPREAD)
+#: Unit of `need` and `have` in the refusals of a spread constraint.
+PODS_ALLOWED = "pods allowed"
+_NO_SERVICES = ServiceSet()
+_UNLIMITED = np.iinfo(np.int32).max
+
+
+class BoundTerm(NamedTuple):
+    """A term, with the services and domains that it is about."""
+
+    services: ServiceSet
+    topology: LabelDomains
+    #: Whether the pods of the workload itself count.
+    counts_self: bool
+    reason: str
+
+
+class BoundSpread(NamedTuple):
+    """A spread constraint, with the services and nodes that it is about."""
+
+    term: SpreadTerm
+    services: ServiceSet
+    topology: LabelDomains
+    #: Nodes whose pods count, and the codes of their domains.
+    counted: Flags
+    domains: Ints
+    #: Whether a further pod of the workload counts for its domain.
+    counts_self: bool
+
+    def pods(self, counter: PodCounter) -> Ints:
+        """Return the pods that count on each node."""
+        return counter.running(self.services) * self.counted
+
+    def allowed(self, there: Ints) -> int:
+        """Return the most pods that a domain may have. `there`: the pods in each domain."""
+        least = int(there[self.domains].min()) if len(self.domains) >= max(self.term.min_domains, 1) else 0
+        return least + self.term.max_skew
+
+
+class DomainLimit(NamedTuple):
+    """Further pods of a workload that each domain can take, in any order."""
+
+    spare: Ints
+    codes: Ints
+
+
+class PodFilter:
+    """The rules about one workload, resolved against one set of nodes and one version of the services."""
+
+    def __init__(self, rules: PodRules, index: PodServiceIndex, traits: TraitColumns) -> None:
+        self.rules, self._index, self._traits = rules, index, traits
+        self.version = index.version
+        self.nodes = traits.allowed(rules.nodes)
+        self._ports = [(port, services) for port in rules.ports for services in index.port_users(port)]
+        self.near = self._bind_affinity()
+        self.apart = [
+            BoundTerm(
+                index.selection(term.pods).members,
+                traits.topology(term.key),
+                term.pods.selects(rules),
+                f"must be apart from {format_pods(term.pods, rules)}{format_domain(term.key)}",
+            )
+            for term in rules.anti_affinity
+        ]
+        self.selected_by = index.selecting(rules)
+        own = {(term.pods, term.key) for term in rules.anti_affinity}
+        avoided = (
+            BoundTerm(
+                services,
+                traits.topology(key),
+                counts_self=False,
+                reason=f"other pods must be apart from {format_pods(selection.selector, rules)}{format_domain(key)}",
+            )
+            for selection in self.selected_by
+            for key, services in selection.avoiding.items()
+            # If the selector selects them, too, the pod's own term refuses the same nodes.
+            if (selection.selector, key) not in own or not services.weights.keys() <= selection.members.weights.keys()
+        )
+        # The order of the index depends on its history.
+        self._avoided = sorted(avoided, key=lambda term: (term.reason, sorted(term.services.weights)))
+        self.spread = self.bind_spread(rules.hard_spread)
+
+    def _bind_affinity(self) -> list[BoundTerm]:
+        """Return the required affinity terms. Only pods count that all of them select."""
+        rules, terms = self.rules, self.rules.affinity
+        if not terms:
+            return []
+        first, *others = (self._index.selection(term.pods).members for term in terms)
+        if others:
+            first = ServiceSet({each: 1 for each in first.weights if all(each in some.weights for some in others)})
+        counts_self = all(term.pods.selects(rules) for term in terms)
+        pods = " that are also ".join(dict.fromkeys(format_pods(term.pods, rules) for term in terms))
+        return [
+            BoundTerm(
+                first, self._traits.topology(term.key), counts_self, f"must be near {pods}{format_domain(term.key)}"
+            )
+            for term in terms
+        ]
+
+    def bind_spread(self, terms: Sequence[SpreadTerm]) -> list[BoundSpread]:
+        """Return the hard, or the soft, constraints. Only nodes count that have the labels of all."""
+        topologies = [self._traits.topology(term.key) for term in terms]
+        found = []
+        for term, topology in zip(terms, topologies, strict=True):
+            masks = [each.labelled for each in topologies]
+            masks += [self.nodes.selected] * term.honors_selectors + [self.nodes.tolerated] * term.honors_taints
+            counted: Flags = np.logical_and.reduce(masks)
+            domains = np.flatnonzero(np.bincount(topology.codes[counted]))
+            # A selector without conditions counts no pods.
+            services = self._index.selection(term.pods).members if term.pods.labels else _NO_SERVICES
+            counts_self = bool(term.pods.labels) and term.pods.selects(self.rules)
+            found.append(BoundSpread(term, services, topology, counted, domains, counts_self))
+        return found
+
+    @cached_property
+    def reads(self) -> frozenset[api.ServiceId]:
+        """The services whose new pods may change the refusals."""
+        sets = [services for _, services in self._ports] + [each.services for each in self.spread]
+        sets += [term.services for term in (*self.near, *self.apart, *self._avoided)]
+        return frozenset().union(*(services.weights for services in sets))
+
+    def refusals(self, table: BranchNodeTable) -> list[Refusals]:
+        """Return the refusals for the next pod.
+
+        While pods move, a node must suit both before and after the old ones have stopped.
+        """
+        found = list(self._pod_refusals(PodCounter(table)))
+        if table.replaced:
+            after = list(self._pod_refusals(PodCounter(table, with_replaced=False)))
+            found += [
+                Refusals(later.mask & ~now.mask, later.reason, later.need, later.have, later.unit, later.plugin)
+                for now, later in zip(found, after, strict=True)
+            ]
+            found += self._unevenly_moved(table)
+        return [*self.nodes.refusals, *(refusal for refusal in found if np.count_nonzero(refusal.mask))]
+
+    def _pod_refusals(self, counter: PodCounter) -> Iterator[Refusals]:
+        for port, services in self._ports:
+            reason = f"host port {_format_port(port)} already in use"
+            yield Refusals(read_only(counter.present(services) > 0), reason, plugin=HOST_PORTS)
+        if self.near:
+            around = self._near_pods(counter)
+            for number, term in enumerate(self.near):
+                mask = around[number] <= 0 if around else ~term.topology.labelled
+                yield Refusals(read_only(mask), term.reason, plugin=POD_AFFINITY)
+        for term in (*self.apart, *self._avoided):
+            mask = term.topology.around(counter.present(term.services)) > 0
+            yield Refusals(read_only(mask), term.reason, plugin=POD_AFFINITY)
+        for spread, (unlabelled, reason) in zip(self.spread, self._spread_texts, strict=True):
+            yield unlabelled
+            there = spread.topology.sum(spread.pods(counter))
+            allowed, have = spread.allowed(there), there[spread.topology.codes]
+            mask = (have > allowed - spread.term.pods.selects(self.rules)) & spread.topology.labelled
+            need = np.full(len(have), allowed)
+            yield Refusals(read_only(mask), reason, need, have, PODS_ALLOWED, TOPOLOGY_SPREAD)
+
+    @cached_property
+    def _spread_texts(self) -> list[tuple[Refusals, str]]:
+        """For each constraint: the refusal of the nodes without its label, and the reason of the others."""
+        return [
+            (
+                Refusals(
+                    read_only(~spread.topology.labelled),
+                    f"the label {spread.term.key} to spread over is missing",
+                    plugin=TOPOLOGY_SPREAD,
+                ),
+                format_spread(spread.term, self.rules),
+            )
+            for spread in self.spread
+        ]
+
+    def _near_pods(self, counter: PodCounter) -> list[Ints]:
+        """Return the selected pods around each node, for each term; none for the first of pods that stay together."""
+        pods = counter.present(self.near[0].services)
+        around = [term.topology.around(pods) for term in self.near]
+        return [] if self.near[0].counts_self and not any(map(np.count_nonzero, around)) else around
+
+    def _unevenly_moved(self, table: BranchNodeTable) -> Iterator[Refusals]:
+        """Refuse the domains where a moved pod would leave a larger skew than there was, and than is allowed."""
+        for spread, (_, reason) in zip(self.spread, self._spread_texts, strict=True):
+            if not spread.counts_self or not len(spread.domains):
+                continue
+            before = spread.topology.sum(spread.pods(PodCounter(table)))
+            after = spread.topology.sum(spread.pods(PodCounter(table, with_replaced=False)))
+            excess = int(before.max()) - spread.allowed(before)
+            if int(after.max()) - spread.allowed(after) > max(excess, 0):
+                # The pod has left one of the emptiest domains, so its successor must go there.
+                mask = (after > after[spread.domains].min())[spread.topology.codes]
+                yield Refusals(read_only(mask), reason, plugin=TOPOLOGY_SPREAD)
+
+    def is_stepwise(self, table: BranchNodeTable) -> bool:
+        """Return whether a pod of the workload changes the refusals of other nodes than its own."""
+        return (
+            any(spread.counts_self for spread in self.spread)
+            or any(term.counts_self and not term.topology.is_by_node for term in self.apart)
+            or (bool(self.near) and not self._near_pods(PodCounter(table)))
+        )
+
+    def limits(self, room: Ints, table: BranchNodeTable) -> Iterator[DomainLimit]:
+        """Yield limits within which several pods keep the rules. One by one, more may fit.
+
+        `room`: the capacity without them.
+        """
+        counter = PodCounter(table)
+        if self.rules.ports:
+            yield DomainLimit(np.ones(len(room), np.int64), np.arange(len(room)))
+        if self.near and not self._near_pods(counter):
+            # The first pods go to the domains of the node with most room.
+            best = int(room.argmax())
+            inside = np.logical_and.reduce([term.topology.codes == term.topology.codes[best] for term in self.near])
+            yield DomainLimit(np.array([0, _UNLIMITED]), inside.astype(np.int64))
+        for term in self.apart:
+            if term.counts_self:
+                spare = np.ones(len(term.topology.values) + 1, np.int64)
+                spare[0] = _UNLIMITED
+                yield DomainLimit(spare, term.topology.codes)
+        for spread in self.spread:
+            if spread.counts_self:
+                there = spread.topology.sum(spread.pods(counter))
+                yield DomainLimit(np.maximum(spread.allowed(there) - there, 0), spread.topology.codes)
+
+
+def pod_filter(labels_text: str, base: BaseColumns) -> PodFilter:
+    """Return the filter for the value of a label `POD_LABEL`. Raises InvalidSpec."""
+    traits, index = base.traits, base.pod_services
+    slot: list[PodFilter] = traits.cached(labels_text, list)
+    if not slot or slot[0].version != index.version:
+        rules = pod_rules({POD_LABEL: labels_text})
+        assert rules is not None, "the label is there"
+        slot[:] = [PodFilter(rules, index, traits)]
+    return slot[0]
+
+
+def filter_of(group: Group, base: BaseColumns) -> PodFilter | None:
+    """Return the filter of a group; None if it has no rules, or invalid ones, for which `pod_refusals` has a reason."""
+    text = group.labels.get(POD_LABEL)
+    try:
+        return None if text is None else pod_filter(text, base)
+    except api.InvalidSpec:
+        return None
+
+
+def pod_refusals(group: Group, table: BranchNodeTable) -> list[Refusals]:
+    """Return the refusals of a group that has the label `POD_LABEL`."""
+    try:
+        return pod_filter(group.labels[POD_LABEL], table.base).refusals(table)
+    except api.InvalidSpec as error:
+        return [Refusals(read_only(np.ones(len(table), np.bool_)), f"invalid {error}", plugin=NODE_SELECTOR)]
+
+
+def format_pods(pods: PodSelector, own: PodRules) -> str:
+    """Return a set of pods in words. The namespace of the pod that reads them is left out."""
+    if not pods.namespaces and pods.namespace_labels is None:
+        return "no pods (the term has no selector)"
+    text = f"pods with {format_expressions(pods.labels)}" if pods.labels else "all pods"
+    if pods.namespace_labels == ():
+        return f"{text} in any namespace"
+    places = list(pods.namespaces)
+    places += [f"namespaces with {format_expressions(pods.namespace_labels)}"] if pods.namespace_labels else []
+    return text if places == [own.namespace] else f"{text} in {' or '.join(places)}"
+
+
+def format_domain(key: str) -> str:
+    """Return the end of a reason that names a topology key; nothing for single nodes."""
+    return "" if key == HOSTNAME else f" by {key}"
+
+
+def format_spread(term: SpreadTerm, own: PodRules) -> str:
+    """Return a spread constraint in words."""
+    by = format_domain(term.key) or " by node"
+    return f"{format_pods(term.pods, own)} must be spread{by} with a skew of at most {term.max_skew}"
+
+
+def _format_port(port: HostPort) -> str:
+    return f"{'' if port.address == ANY_ADDRESS else f'{port.address}:'}{port.port}/{port.protocol.lower()}"

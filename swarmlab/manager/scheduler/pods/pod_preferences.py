@@ -1,0 +1,132 @@
+"""What a pod prefers: the counts that kube-scheduler scores, and score parts for the other strategies."""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import numpy as np
+
+from swarmlab.kubernetes.rules import HOSTNAME, NodeRules
+from swarmlab.manager.scheduler.node_table import BranchNodeTable
+from swarmlab.manager.scheduler.pods.node_traits import LabelDomains, TraitColumns, format_node_term
+from swarmlab.manager.scheduler.pods.pod_counts import PodCounter
+from swarmlab.manager.scheduler.pods.pod_filter import PodFilter, format_domain, format_pods
+from swarmlab.manager.scheduler.pods.service_index import ServiceSet, scoring_terms, sibling_selector
+from swarmlab.plugin import POD_SCORES, AssumedRequests, Flags, Ints, PodPreferences, Scores, SoftSpread, read_only
+
+
+class _Attraction(NamedTuple):
+    """Pods that attract or repel the pod."""
+
+    services: ServiceSet
+    topology: LabelDomains
+    #: Factor of the weights of the services.
+    weight: int
+    name: str
+
+
+def assumed_requests(table: BranchNodeTable) -> AssumedRequests | None:
+    """Return `ClusterView.assumed_requests`."""
+    index = table.base.pod_services
+    if not index:
+        return None
+    cpu, memory = map(PodCounter(table).present, index.assumed)
+    return AssumedRequests(cpu, memory, is_complete=len(index) == table.base.service_count)
+
+
+def pod_preferences(pod: PodFilter, table: BranchNodeTable) -> PodPreferences:
+    """Return `ClusterView.pod_preferences`."""
+    rules, traits, counter = pod.rules, table.base.traits, PodCounter(table)
+    preferred = [weight * met for weight, met, _ in _preferred_nodes(pod, traits)]
+    attraction = [
+        each.weight * each.topology.around(counter.present(each.services)) for each in _attractions(pod, table)
+    ]
+    own = [*scoring_terms(rules), *((term, term.weight) for term in rules.preferred_pods)]
+    siblings = None
+    if rules.controller and not rules.hard_spread and not rules.soft_spread:
+        siblings = counter.running(table.base.pod_services.selection(sibling_selector(rules)).members)
+    spread = tuple(
+        SoftSpread(
+            domains=None if each.term.key == HOSTNAME else each.topology.codes,
+            labelled=each.topology.labelled,
+            max_skew=each.term.max_skew,
+            pods=each.pods(counter),
+            counts_self=each.counts_self,
+        )
+        for each in pod.bind_spread(rules.soft_spread)
+    )
+    return PodPreferences(
+        taints=_soft_taints(rules.nodes, traits),
+        preferred=np.sum(preferred, axis=0) if preferred else None,
+        attraction=np.sum(attraction, axis=0) if attraction else None,
+        own_attraction=tuple(
+            (traits.topology(term.key).codes, weight) for term, weight in own if term.pods.selects(rules)
+        ),
+        spread=spread,
+        siblings=siblings,
+        selected=pod.nodes.selected,
+    )
+
+
+def preference_scores(pod: PodFilter, table: BranchNodeTable) -> Iterator[Scores]:
+    """Yield a score part for each preference, as for a weighted affinity term; none for soft spread."""
+    traits, counter = table.base.traits, PodCounter(table)
+    for weight, met, name in _preferred_nodes(pod, traits):
+        yield Scores(read_only(met.astype(np.float64)), float(weight), f"{POD_SCORES}nodes with {name}")
+    taints = _soft_taints(pod.rules.nodes, traits)
+    if most := int(taints.max(initial=0)):
+        yield Scores(read_only(1.0 - taints / most), float(most), f"{POD_SCORES}nodes without taints")
+    for each in _attractions(pod, table):
+        values = each.weight * each.topology.around(counter.present(each.services))
+        weights = [each.weight * weight for weight in each.services.weights.values()]
+        low, high = int(values.min(initial=0)), int(values.max(initial=0))
+        share = (values - low) / (high - low) if high > low else np.full(len(values), float(max(weights) < 0))
+        yield Scores(read_only(share), float(max(map(abs, weights))), f"{POD_SCORES}{each.name}")
+
+
+def _preferred_nodes(pod: PodFilter, traits: TraitColumns) -> list[tuple[int, Flags, str]]:
+    """Return (weight, nodes, conditions in words) for each preferred node affinity term."""
+    terms = pod.rules.preferred_nodes
+    return traits.cached(
+        ("preferred", terms),
+        lambda: [
+            (each.weight, traits.meeting_term(each.preference), format_node_term(each.preference))
+            for each in terms
+            if each.weight > 0
+        ],
+    )
+
+
+def _soft_taints(rules: NodeRules, traits: TraitColumns) -> Ints:
+    """Return the number of taints with PreferNoSchedule on each node that the pod does not tolerate."""
+
+    def compute() -> Ints:
+        found = np.zeros(traits.n, np.int64)
+        for taint, places in traits.taints.items():
+            if not taint.is_hard and not rules.tolerates(taint):
+                found[places] += 1
+        return read_only(found)
+
+    return traits.cached(("soft taints", rules.tolerations), compute)
+
+
+def _attractions(pod: PodFilter, table: BranchNodeTable) -> list[_Attraction]:
+    """Return the preferred terms of the pod, and the terms of running pods about it."""
+    rules, traits, index = pod.rules, table.base.traits, table.base.pod_services
+    own = [
+        _Attraction(
+            index.selection(term.pods).members,
+            traits.topology(term.key),
+            term.weight,
+            f"{'near' if term.weight > 0 else 'apart from'} {format_pods(term.pods, rules)}{format_domain(term.key)}",
+        )
+        for term in rules.preferred_pods
+    ]
+    others = [
+        _Attraction(
+            services, traits.topology(key), 1, f"terms about {format_pods(each.selector, rules)}{format_domain(key)}"
+        )
+        for each in pod.selected_by
+        for key, services in each.preferring.items()
+    ]
+    others.sort(key=lambda each: (each.name, sorted(each.services.weights)))
+    return [each for each in (*own, *others) if each.services.weights]

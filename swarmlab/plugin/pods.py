@@ -1,0 +1,50 @@
+"""What a pod of Kubernetes prefers, as columns with one entry for each node. Provisional."""
+
+from swarmlab import api
+from swarmlab.plugin.decisions import Flags, Ints
+
+#: Beginning of the names of the score parts that the preferences of a pod give.
+POD_SCORES = "kubernetes: "
+
+
+class SoftSpread(api.Value, frozen=True, eq=False, kw_only=True):
+    """A topology spread constraint with `whenUnsatisfiable: ScheduleAnyway`."""
+
+    #: Domain of each node; None if the key is the hostname.
+    domains: Ints | None
+    #: Nodes that have the label.
+    labelled: Flags
+    max_skew: int
+    #: Selected pods on each node; 0 on the nodes that do not count.
+    pods: Ints
+    #: Whether it selects the pods of the group.
+    counts_self: bool
+
+
+class PodPreferences(api.Value, frozen=True, eq=False, kw_only=True):
+    """The counts that kube-scheduler scores for the next pod of a group."""
+
+    #: Taints with the effect PreferNoSchedule that the pod does not tolerate.
+    taints: Ints
+    #: Sum of the weights of the preferred node affinity terms that hold; None if it has none.
+    preferred: Ints | None
+    #: Sum of the weights of pod affinity terms, its own and those of running pods about it; None if there are none.
+    attraction: Ints | None
+    #: (domain of each node, weight): what each placed pod of the group adds to `attraction` in its domain. The nodes in
+    #: the domain 0 lack the label and get nothing.
+    own_attraction: tuple[tuple[Ints, int], ...]
+    spread: tuple[SoftSpread, ...]
+    #: Pods of its controller, if the default spread constraints apply to it; else None.
+    siblings: Ints | None
+    #: Nodes that its node selector and its required node affinity allow.
+    selected: Flags
+
+
+class AssumedRequests(api.Value, frozen=True, eq=False):
+    """What kube-scheduler's scores add to the reservations on each node, for containers without requests."""
+
+    #: Thousandths of a core.
+    milli_cpus: Ints
+    memory_bytes: Ints
+    #: Whether all services stand for pods. The tasks of others are not counted.
+    is_complete: bool
