@@ -25,15 +25,18 @@ RENEWAL_SECONDS = 1.0
 _EXEC_VERSIONS = ("client.authentication.k8s.io/v1", "client.authentication.k8s.io/v1beta1")
 #: Runs an exec plugin. lightkube would wait for it for ever, and quote its error output, which may have secrets.
 _EXEC_RUNNER = """
-import sys
-from subprocess import DEVNULL, TimeoutExpired, call
+import os, signal, sys
+from subprocess import DEVNULL, PIPE, Popen, TimeoutExpired
 try:
-    code = call(sys.argv[2:], stdin=DEVNULL, stderr=DEVNULL, timeout=float(sys.argv[1]))
-except TimeoutExpired:
-    sys.exit(f"has not ended after {sys.argv[1]}s")
+    plugin = Popen(sys.argv[2:], stdin=DEVNULL, stdout=PIPE, stderr=DEVNULL, start_new_session=True)
 except OSError as error:
     sys.exit(f"does not start ({error.strerror})")
-sys.exit(f"ended with exit code {code}" if code else 0)
+try:
+    sys.stdout.buffer.write(plugin.communicate(timeout=float(sys.argv[1]))[0])
+except (TimeoutExpired, KeyboardInterrupt):
+    os.killpg(plugin.pid, signal.SIGKILL)
+    sys.exit(f"has not ended after {sys.argv[1]}s")
+sys.exit(f"ended with exit code {plugin.returncode}" if plugin.returncode else 0)
 """
 
 
@@ -67,14 +70,18 @@ class KubernetesCredentials:
         """Replace the header `refused`, once for all who wait. Return whether there is another one now."""
         async with self._lock:
             if self.header == refused and time.monotonic() >= self._next_renewal:
-                try:
-                    self.header, self._failure = await asyncio.to_thread(self._fetch), None
-                except KubernetesError as error:
-                    self._failure = error
-                self._next_renewal = time.monotonic() + RENEWAL_SECONDS
+                await asyncio.to_thread(self._replace_header)
             if self._failure is not None:
                 raise KubernetesError(f"the token has expired, and {self._failure}", status=401, temporary=True)
             return self.header != refused
+
+    def _replace_header(self) -> None:
+        """Store the result in the thread, so that it is kept if the request that waits is cancelled."""
+        try:
+            self.header, self._failure = self._fetch(), None
+        except KubernetesError as error:
+            self._failure = error
+        self._next_renewal = time.monotonic() + RENEWAL_SECONDS
 
     def _to_runner(self, plugin: UserExec, cluster: Mapping[str, Any], fields: Mapping[str, Any]) -> UserExec:
         """Return the plugin as lightkube can run it. lightkube accepts only v1beta1, whose answer equals that of v1."""
@@ -112,7 +119,8 @@ class KubernetesCredentials:
             raise KubernetesError(f"cannot read the token file {self._user.token_file}; check {self._where}") from None
         except (ValueError, KeyError, TypeError):
             header = ""
-        if not (header.isascii() and header.isprintable() and header.partition(" ")[2]):
+        # lightkube formats a token that is null as `None`.
+        if not (header.isascii() and header.isprintable()) or header.partition(" ")[2] in ("", "None"):
             cause = "prints no token (client certificates of plugins are not supported)"
             raise KubernetesError(f"{source} {cause if self._command else 'is empty or not one line'}; {remedy}")
         return header

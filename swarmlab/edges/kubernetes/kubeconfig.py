@@ -4,6 +4,7 @@ lightkube decodes the entries and reads the service account. It ignores fields t
 them (`proxy-url`, `tls-server-name`, `disable-compression`, impersonation) or refuses them.
 """
 
+import base64
 import ipaddress
 import os
 import ssl
@@ -229,6 +230,11 @@ def _create_tls(config: SingleConfig, where: str) -> ssl.SSLContext:
         if path and not os.access(path, os.R_OK):
             raise KubernetesError(f"cannot read {path}, which {where} names; correct the path or its permissions")
     try:
+        # lightkube leaves a temporary file open after invalid base64, and OpenSSL would ask for a passphrase.
+        embedded = (cluster.certificate_auth_data, user.client_cert_data, user.client_key_data)
+        *_, key = (base64.b64decode(data or "") for data in embedded)
+        if b"ENCRYPTED" in (Path(user.client_key).read_bytes() if user.client_key and not key else key):
+            raise KubernetesError(f"the client key of {where} has a passphrase, which is not supported; remove it")
         context = verify_cluster(cluster, user, config.abs_file)
     except (OSError, ValueError):
         raise KubernetesError(

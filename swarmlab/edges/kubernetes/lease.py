@@ -71,6 +71,8 @@ class LeaderLease:
         self._identity = identity
         self._times = times
         self._held_until = -math.inf
+        #: How often `is_held` has become true.
+        self._terms = 0
         #: The last spec that was read (None: there was no Lease), and the instant from which it may be replaced.
         self._seen: _LeaseSpec | None = None
         self._free_at = -math.inf
@@ -116,13 +118,13 @@ class LeaderLease:
         """Take and renew the Lease for ever, and give it up when cancelled.
 
         `on_change` is called when `is_held`, `holder` or `error` has changed. That includes a Lease that ran out while
-        the loop was blocked, before it is renewed.
+        the loop was blocked, and was then renewed.
         """
-        reported = (False, "", str(None))
+        reported = (False, self._terms, "", str(None))
 
         def report() -> None:
             nonlocal reported
-            if (state := (self.is_held, self.holder, str(self.error))) != reported:
+            if (state := (self.is_held, self._terms, self.holder, str(self.error))) != reported:
                 reported = state
                 on_change()
 
@@ -206,4 +208,5 @@ class LeaderLease:
         method, path = ("PUT", self._path) if lease else ("POST", self._leases)
         await self._client.request(method, path, body, is_urgent=True)
         self._observe(spec)
+        self._terms += not self.is_held
         self._held_until = began + self._times.validity

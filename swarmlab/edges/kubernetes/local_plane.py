@@ -116,10 +116,7 @@ class ControlPlanePrograms:
                 start_new_session=True,
             )
         (self.directory / f"{program}.pid").write_text(str(child.pid))
-        # The pipe closes when this process ends, also by SIGKILL.
-        words = ["sh", "-c", f"read _; kill -9 {child.pid}"]
-        guard = subprocess.Popen(words, stdin=subprocess.PIPE, start_new_session=True)  # noqa: S603 - fixed words
-        self._children[program] = [guard, child]
+        self._children[program] = [start_guard(child.pid), child]
         while self.pid(program) is None and child.poll() is None:  # its command line appears shortly after the start
             time.sleep(0.001)
 
