@@ -3,6 +3,7 @@
 Each chapter places a burst of pods in both ways, on two pools of nodes that are too small for them.
 """
 
+import json
 import signal
 import time
 from collections import Counter
@@ -37,18 +38,20 @@ def create_pools(plane: KubernetesPlane) -> None:
 
 
 def begin_burst(plane: KubernetesPlane) -> None:
-    """Create the pods, and return when the first are placed."""
+    """Create two thirds of the pods, and return when the first are placed."""
     plane.create(
-        deployment("hinted", PODS, cpu=1, gated=True, nodeSelector={"pool": "hint"}),
-        deployment("bound", PODS, cpu=1, schedulerName="swarmlab", nodeSelector={"pool": "bind"}),
+        deployment("hinted", 2 * PODS // 3, cpu=1, gated=True, nodeSelector={"pool": "hint"}),
+        deployment("bound", 2 * PODS // 3, cpu=1, schedulerName="swarmlab", nodeSelector={"pool": "bind"}),
     )
     placed = {"fieldSelector": "spec.nodeName!=", "labelSelector": "app=bound", "limit": 1}
     wait_until(lambda: plane.list("pods", **placed), lambda: "no pod is bound")
 
 
 def check_burst(plane: KubernetesPlane) -> None:
-    """Wait until the nodes are full, and each other pod has the reason."""
+    """Create the other pods. Wait until the nodes are full, and each pod without room has the reason."""
     began = time.monotonic()
+    for name in ("hinted", "bound"):
+        plane.patch("deployments", name, {"spec": {"replicas": PODS}})
 
     def is_decided(found: dict) -> bool:
         reasons = [each.get("reason") for each in found["status"].get("conditions", ())]
@@ -72,7 +75,8 @@ def show(attach: AttachProcess, event: str, *words: str) -> None:
         return next(lines, "")
 
     wait_until(find, lambda: f"the log has no {event} with {words}:\n{attach.log}")
-    print(f"  {find().partition(event)[2].strip()}")
+    line = json.loads(find())
+    print(f"  {event}: {line.get('error') or line['why']}")
 
 
 def the_api_server_restarts(plane: KubernetesPlane) -> None:
@@ -146,10 +150,12 @@ def rights_are_taken_away(plane: KubernetesPlane) -> None:
             )
         ):
             plane.grant(kubeconfig.stem, *left)
-            if event != "write-failed":
-                show(attach, event, "lacks the right", right, "grant it")
-            check_gate_opens(plane, f"web-{number}", 3)
+            if event == "write-failed":
+                check_gate_opens(plane, "first", 3)
             show(attach, event, "lacks the right", right, "grant it")
+            if event == "lease-failed":
+                show(attach, "standing-by", right)
+            check_gate_opens(plane, f"web-{number}", 3)
 
 
 def the_strategy_hangs(plane: KubernetesPlane) -> None:
