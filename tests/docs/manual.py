@@ -22,6 +22,8 @@ ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
 #: Second word of a `sh` block whose commands a test cannot run.
 NOT_RUN = {"another-machine", "minutes", "registry", "root"}
+#: Second word of a block whose commands need a Kubernetes control plane.
+KUBERNETES = "kubernetes"
 #: {command: further arguments}. The samples of the manual are simple, so a few random clusters show their faults.
 FEWER_CASES = {("plugin", "check"): ("--cases", "6")}
 _BLOCK = re.compile(r"^```(?P<info>[^\n]*)\n(?P<body>.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -31,7 +33,7 @@ class DocCommand(NamedTuple):
     """One command of a page."""
 
     text: str
-    #: Why a test cannot run it. Empty: it can.
+    #: Why a test cannot run it, or `KUBERNETES`. Empty: it needs nothing.
     reason: str = ""
     exit_code: int = 0
 
@@ -51,7 +53,8 @@ def read_page(path: Path) -> Iterator[DocCommand | DocFile]:
             if name:
                 yield DocFile(name, block["body"])
             continue
-        assert name in {"", *NOT_RUN}, f"{path.name}: '```sh {name}', wanted one of {sorted(NOT_RUN)} after sh"
+        marks = sorted((KUBERNETES, *NOT_RUN))
+        assert name in {"", *marks}, f"{path.name}: '```sh {name}', wanted one of {marks} after sh"
         for line in block["body"].replace("\\\n", "").splitlines():
             text, _, comment = line.partition("  #")
             code = re.search(r"exit code (\d+)", comment)
@@ -101,6 +104,8 @@ class Reader:
             self.start_cluster(flags)
         elif step.text == "swarmlab" or step.text.startswith("swarmlab --"):
             self.start_cluster(shlex.split(step.text)[1:])
+        elif step.text.startswith("swarmlab attach --kube"):
+            self.attach(shlex.split(step.text)[1:])
         elif step.text.startswith("swarmlab "):
             words = with_timeout_flag(shlex.split(step.text)[1:])
             result = run_command([*words, *FEWER_CASES.get(tuple(words[:2]), ())])
@@ -119,11 +124,7 @@ class Reader:
 
     def start_cluster(self, flags: list[str]) -> None:
         """Run a cluster in the background, and wait until all its workers are ready."""
-        self.stop_cluster()
-        log = self._folder / "cluster.log"
-        with log.open("wb") as file:
-            self._cluster = subprocess.Popen([*SWARMLAB, *flags], stdout=file, stderr=file)
-        cluster = self._cluster
+        cluster, log = self._start(flags)
         workers = int(flags[flags.index("--workers") + 1]) if "--workers" in flags else 4
 
         def is_ready() -> bool:
@@ -133,6 +134,19 @@ class Reader:
             return states == ["ready"] * workers
 
         wait_until(is_ready, log.read_text, 0.1)
+
+    def attach(self, words: list[str]) -> None:
+        """Run `attach` in the background, and wait until it has read the cluster."""
+        process, log = self._start(words)
+        wait_until(lambda: "attached to" in log.read_text() or process.poll() is not None, log.read_text, 0.1)
+        assert process.poll() is None, log.read_text()
+
+    def _start(self, words: list[str]) -> tuple[subprocess.Popen[bytes], Path]:
+        self.stop_cluster()
+        log = self._folder / "cluster.log"
+        with log.open("wb") as file:
+            self._cluster = subprocess.Popen([*SWARMLAB, *words], stdout=file, stderr=file)
+        return self._cluster, log
 
     def stop_cluster(self) -> None:
         """Stop the cluster as Ctrl-C does."""
