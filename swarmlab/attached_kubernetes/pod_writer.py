@@ -70,7 +70,7 @@ class PodWriter:
         last = sent.get(write)
         if last is None:
             sent[write] = _SentWrite(pod.version, BACKOFF)
-        elif last.version == pod.version and last.again_at is not None and now < last.again_at:
+        elif (last.version == pod.version or not last.error) and last.again_at is not None and now < last.again_at:
             self._retry_times.append(last.again_at)
             return
         else:

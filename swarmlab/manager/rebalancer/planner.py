@@ -1,7 +1,7 @@
 """Makes a plan: tells the strategy what may move, checks its moves, and arranges them in rounds."""
 
 import random
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from types import MappingProxyType
 from typing import NamedTuple
 
@@ -169,7 +169,7 @@ def plan_moves(
         strategy=strategy.name,
         version=snapshot.version,
         moves=vetting.moves,
-        kept=wanted.kept,
+        kept=(*wanted.kept, *_find_unreplicated(scope, wanted, snapshot, rules)),
         refused=tuple(vetting.refused),
         bound=wanted.bound if whole else _bound(vetting.moves, view),
         before=wanted.imbalance_before,
@@ -187,6 +187,14 @@ def plan_moves(
             *write_usage_note(view),
         ),
     )
+
+
+def _find_unreplicated(scope: PlanScope, wanted: Moves, snapshot: Snapshot, rules: SlotRules) -> Iterator[UnmovedService]:
+    """Yield the mover's objection to each global service or job that the scope names. Strategies pass over these."""
+    listed = {each.service for each in wanted.kept}
+    for service in filter(None, map(snapshot.service, scope.services)):
+        if service.spec.replicated is None and service.id not in listed and (why := rules.promise_of(service.id).objection):
+            yield UnmovedService(service.id, why)
 
 
 def _strategy_view(context: VettingContext, host: Host, scope: PlanScope, rules: SlotRules) -> SchedulerView:

@@ -35,7 +35,7 @@ from swarmlab.manager.moves import (
 from swarmlab.manager.node_losses import LossTimes
 from swarmlab.manager.rebalancer.state import MoveRecord, RebalancerState
 from swarmlab.plugin import Group, Move, MoveRules, NodeTable, Refusals, ServiceView, TaskView, Trigger
-from swarmlab.plugin.move_rules import JOBS, ONE_REPLICA, ONLY_REPLICA, UNKNOWN_IMAGE, VOLUMES, split_list
+from swarmlab.plugin.move_rules import JOBS, NOT_REPLICATED, ONE_REPLICA, ONLY_REPLICA, UNKNOWN_IMAGE, VOLUMES, split_list
 from swarmlab.store import Snapshot
 
 #: A service that waits this long before each restart is a periodic job.
@@ -119,6 +119,8 @@ class SlotRules(MoveRules):
 
     def check_service(self, service: ServiceView, trigger: Trigger) -> api.Reason | None:
         why, found = super().check_service(service, trigger), self._snapshot.service(service.id)
+        if why == NOT_REPLICATED and (objection := self.promise_of(service.id).objection):
+            return api.Reason("policy", "{}", (objection,))
         if why not in (None, ONLY_REPLICA) or found is None:
             return why
         is_requested, promise = trigger.kind in self.ON_DEMAND, self.promise_of(service.id)

@@ -1,0 +1,243 @@
+"""What keeps a pod where it is, as a plan says it."""
+
+import msgspec
+import pytest
+from attached_kubernetes.kubernetes_model import HASH, Json, merge, name_of, node_of
+from attached_kubernetes.move_harness import PATHS, MoveHarness
+from attached_kubernetes.test_pod_mover import LONG, budget, select_hash, uneven
+from kubernetes_builders import node, pod
+
+from swarmlab import api
+from swarmlab.attached_kubernetes.released_pods import MOVE, ReleaseNote, is_released, to_owner_pod
+from swarmlab.kubernetes.objects import Pod
+from swarmlab.manager.moves import PROMISE_KIND
+from swarmlab.manager.rebalancer.planner import plan_moves
+from swarmlab.plugin import ClusterView, Host, Move, Moves, Trigger
+from strategies.rebalance import Rebalance
+
+ALLOW, ORDER = "swarmlab.rebalance.allow", "swarmlab.rebalance.order"
+
+
+def why_staying(harness: MoveHarness, **order: object) -> str:
+    if not harness.processes:
+        harness.start()
+    harness.run(10)
+    plan = harness.plan(**order)
+    assert not plan.moves
+    return "; ".join(each.reason for each in plan.kept)
+
+
+def mounting(volume: Json, *, read_only: bool = False) -> Json:
+    """Return the fields of a pod with this volume at /data."""
+    mount = {"name": "data", "mountPath": "/data", "readOnly": read_only}
+    return {"volumes": [{"name": "data", **volume}], "containers": [{"name": "main", "volumeMounts": [mount]}]}
+
+
+@pytest.mark.parametrize(
+    ("fields", "why"),
+    [
+        ({"gated": False}, "to opt in, add 'schedulingGates: [{name: swarmlab.io/placement}]' to the pod template"),
+        ({"schedulerName": "swarmlab"}, "it has schedulerName swarmlab"),
+        (mounting({"persistentVolumeClaim": {"claimName": "db"}}), "it has the claim db"),
+        (mounting({"ephemeral": {}}), "its volume data is of the kind ephemeral"),
+        (mounting({"csi": {"driver": "disk"}}), "its volume data is of the kind csi"),
+        ({"resourceClaims": [{"name": "gpu"}]}, "it has a resource claim"),
+        (mounting({"emptyDir": {}}), f"a local emptyDir at /data; mount shared storage there, or {ALLOW}=volumes"),
+        (mounting({"hostPath": {"path": "/srv"}}, read_only=True), "it has a local hostPath at /data (/srv); --shared"),
+        (mounting({"nfs": {"server": "nas", "path": "/a"}}), f"the annotation {ORDER}=start-first"),
+        ({"annotations": {ORDER: "stop-first"}}, "pods are moved only by starting the new one first"),
+        ({"spec": {"strategy": {"type": "Recreate"}}}, "the strategy Recreate or maxSurge 0"),
+        ({"spec": {"strategy": {"rollingUpdate": {"maxSurge": "0%"}}}}, "the strategy Recreate or maxSurge 0"),
+        ({"annotations": {"cluster-autoscaler.kubernetes.io/safe-to-evict": "false"}}, "safe-to-evict=false"),
+        ({"annotations": {"karpenter.sh/do-not-disrupt": "true"}}, "karpenter.sh/do-not-disrupt=true"),
+        ({"annotations": {"descheduler.alpha.kubernetes.io/prefer-no-eviction": ""}}, "prefer-no-eviction"),
+        ({"labels": {"swarmlab.rebalance": "never"}}, "the service says swarmlab.rebalance=never"),
+        ({"annotations": {"swarmlab.stateful": "true"}}, "the service says swarmlab.stateful=true"),
+    ],
+)
+def test_what_in_a_template_keeps_its_pods(fields: Json, why: str) -> None:
+    assert why in why_staying(uneven(**fields))
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        mounting({"emptyDir": {"medium": "Memory"}}),
+        mounting({"configMap": {"name": "settings"}}),
+        mounting({"csi": {"driver": "secrets", "readOnly": True}}),
+        mounting({"hostPath": {"path": "/etc/localtime"}}),
+        mounting({"nfs": {"server": "nas", "path": "/a", "readOnly": True}}),
+        {**mounting({"emptyDir": {}}), "annotations": {ALLOW: "volumes"}},
+        {
+            **mounting({"hostPath": {"path": "/srv"}}, read_only=True),
+            "annotations": {"swarmlab.rebalance.shared": "/srv"},
+        },
+        {"spec": {"strategy": {"type": "Recreate"}}, "annotations": {ORDER: "start-first"}},
+        {"annotations": {"cluster-autoscaler.kubernetes.io/safe-to-evict": "true"}},
+    ],
+)
+def test_what_does_not(fields: Json) -> None:
+    harness = uneven(**fields)
+    harness.start()
+    assert len(harness.apply().moves) == 1
+    harness.run(LONG)
+    assert len(harness.model.evicted) == 1
+
+
+def test_notes_name_lost_data_and_a_missing_probe_but_no_image() -> None:
+    harness = uneven(**mounting({"emptyDir": {}}), annotations={ALLOW: "volumes"})
+    harness.start()
+    assert harness.plan().notes == (
+        "data on the old node stays behind, as the label allows: web",
+        "without a readiness probe, a new pod counts as soon as it runs: web",
+    )
+    harness = uneven(containers=[{"name": "main", "readinessProbe": {"tcpSocket": {"port": 80}}}])
+    harness.start()
+    assert (len(harness.plan().moves), harness.plan().notes) == (1, ())
+    assert not harness.process.core.rebalance_status().unknown_images
+
+
+@pytest.mark.parametrize(
+    ("kind", "why"),
+    [
+        ("", "it is a bare pod"),
+        ("StatefulSet", "it belongs to a StatefulSet"),
+        ("DaemonSet", "it belongs to a DaemonSet"),
+        ("Job", "it belongs to a Job"),
+        ("Workflow", "it belongs to a Workflow, and only pods of Deployments are moved"),
+        ("ReplicaSet", "its ReplicaSet does not exist"),
+    ],
+)
+def test_pods_of_other_controllers_stay(kind: str, why: str) -> None:
+    owners = [{"kind": kind, "name": "db", "uid": "other", "controller": True}] if kind else []
+    pods = [merge(pod(f"db-{n}", nodeName="n1"), {"metadata": {"ownerReferences": owners}}) for n in range(3)]
+    harness = MoveHarness(node("n1"), node("n2"), *pods)
+    harness.model.stopped.add("controllers")
+    for each in pods:
+        ready = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
+        harness.model.patch("Pod", name_of(each), {"status": ready})
+    services = tuple(each.id for each in harness.start().core.view.services())
+    assert why in why_staying(harness, services=services)
+
+
+@pytest.mark.parametrize(
+    ("budgets", "why"),
+    [
+        ([budget(minAvailable=4)], "the disruption budget web needs 4 ready pods, and has fewer"),
+        ([budget(minAvailable="100%")], "the disruption budget web forbids all evictions"),
+        ([budget("a", minAvailable=1), budget("b", minAvailable=1)], "the disruption budgets a and b both select it"),
+    ],
+)
+def test_budgets_that_would_refuse_the_eviction(budgets: list[Json], why: str) -> None:
+    harness = uneven(*budgets)
+    assert why in why_staying(harness)
+    harness.model.delete("PodDisruptionBudget", name_of(budgets[0]))
+    harness.run(1)
+    assert harness.plan().moves
+
+
+def test_a_budget_that_is_not_computed() -> None:
+    harness = uneven()
+    harness.model.stopped.add("controllers")
+    harness.model.create(budget(maxUnavailable=1))
+    assert "has not been computed yet" in why_staying(harness)
+    failure = {"type": "DisruptionAllowed", "reason": "SyncFailed", "message": "daemonsets.apps has no scale"}
+    harness.model.patch("PodDisruptionBudget", "web", {"status": {"conditions": [failure]}})
+    assert "cannot be computed: daemonsets.apps has no scale" in why_staying(harness)
+
+
+def test_selectors_of_the_hash() -> None:
+    harness = uneven()
+    model = harness.model
+    model.create({"kind": "Service", "metadata": {"name": "other"}, "spec": {"selector": {HASH: "other"}}})
+    harness.start()
+    assert harness.plan().moves
+    select_hash(model)
+    assert "the Service canary selects it by pod-template-hash" in why_staying(harness)
+    model.delete("Service", "canary")
+    model.create(budget(minAvailable=1, selector=model.all("ReplicaSet")[0]["spec"]["selector"]))
+    assert "the disruption budget web selects by pod-template-hash" in why_staying(harness)
+
+
+def test_the_state_of_the_deployment() -> None:
+    harness = uneven()
+    model = harness.model
+    model.patch("Deployment", "web", {"metadata": {"labels": {"swarmlab.rebalance": "never"}}})
+    assert "its Deployment says swarmlab.rebalance=never" in why_staying(harness)
+    model.patch("Deployment", "web", {"metadata": {"labels": {"swarmlab.rebalance": "auto"}}})
+    model.quota = 3
+    model.patch("Deployment", "web", {"spec": {"replicas": 4}})
+    assert "its ReplicaSet cannot create a pod: exceeded quota" in why_staying(harness)
+    model.patch("Deployment", "web", {"spec": {"replicas": 3, "template": {"metadata": {"annotations": {"a": "b"}}}}})
+    assert "a rollout of its Deployment is under way" in why_staying(harness)
+
+
+def test_one_protected_pod_leaves_its_neighbour_to_move() -> None:
+    for protected in (0, 1):
+        harness = uneven()
+        names = [name_of(each) for each in harness.model.all("Pod") if node_of(each) == "n1"]
+        harness.start()
+        annotations = {"cluster-autoscaler.kubernetes.io/safe-to-evict": "false"}
+        harness.model.patch("Pod", names.pop(protected), {"metadata": {"annotations": annotations}})
+        harness.run(1)
+        harness.apply()
+        harness.run(LONG)
+        assert harness.model.evicted == names
+
+
+@pytest.mark.parametrize("kind", PATHS)
+def test_nothing_moves_while_a_kind_cannot_be_read(kind: str) -> None:
+    harness = uneven()
+    harness.start().break_watch(kind, "forbidden")
+    plural = PATHS[kind].rpartition("/")[2]
+    assert why_staying(harness) == f"nothing moves without the rights to list and watch {plural}: forbidden"
+    harness.process.relist(kind)
+    assert harness.plan().moves
+
+
+def test_a_list_replaces_what_was_known() -> None:
+    harness = uneven(budget(maxUnavailable=0))
+    harness.start().break_watch("PodDisruptionBudget", "gone")
+    harness.model.delete("PodDisruptionBudget", "web")
+    harness.process.relist("PodDisruptionBudget")
+    assert harness.plan().moves
+
+
+def test_the_old_pod_counts_for_its_own_anti_affinity() -> None:
+    """With the old pod still in the zone, kube-scheduler would refuse every node of it."""
+    term = {"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": "web"}}}
+    affinity = {"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}
+    harness = uneven(replicas=2, affinity=affinity)
+    for name, zone in (("n1", "a"), ("n2", "b"), ("n3", "a")):
+        harness.model.patch("Node", name, {"metadata": {"labels": {"zone": zone}}})
+    context = harness.start().core._rebalancer.vetting_context(Trigger("manual"), harness.model.now)
+    [task] = context.snapshot.tasks_on(api.NodeId("n1"))
+
+    class WithinTheZone(Rebalance):
+        def rebalance(self, view: ClusterView, trigger: Trigger) -> Moves:
+            return Moves(moves=(Move(task.id, api.NodeId("n3"), "a test"),))
+
+    plan = plan_moves(context, Host.load("rebalance"), WithinTheZone())
+    assert [str(move.why).partition(":")[0] for move in plan.refused] == ["the target cannot take it now"]
+
+
+def test_a_promise_goes_with_its_service() -> None:
+    harness = uneven()
+    harness.start()
+
+    def count() -> int:
+        return sum(each.kind == PROMISE_KIND for each in harness.process.core.view.all(api.Resource))
+
+    assert count() == 1
+    harness.model.delete("Deployment", "web")
+    harness.run(LONG)
+    assert count() == 0
+
+
+@pytest.mark.parametrize("text", ["", "{}", "[1]", "copy"])
+def test_a_foreign_annotation_releases_no_pod(text: str) -> None:
+    names = dict.fromkeys(("template_hash", "replica_set", "replica_set_uid", "deployment_uid", "target"), "x")
+    text = msgspec.json.encode(ReleaseNote(pod="original", **names)).decode() if text == "copy" else text
+    found = msgspec.convert(merge(pod("web", annotations={MOVE: text}), {"metadata": {"uid": "copy"}}), Pod)
+    assert not is_released(found)
+    assert to_owner_pod(found) is found
