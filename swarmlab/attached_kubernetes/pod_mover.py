@@ -55,7 +55,6 @@ from swarmlab.manager.moves import (
     MOVE_FAILED,
     MOVED,
     REBALANCER,
-    STOP_FIRST,
     TASK_GONE,
     MoveBegun,
     MoveEnded,
@@ -211,8 +210,7 @@ class PodMover:
         if pod is None or pod.is_stopping:
             return Obstacle(TASK_GONE)
         promise = make_promise(pod, self._pods, self._workloads, is_moving=is_moving)
-        why = promise.objection or pod.objection or (promise.refused_orders[STOP_FIRST] * (move.order == STOP_FIRST))
-        if why:
+        if why := promise.objection or pod.objection or promise.refused_orders.get(move.order):
             return Obstacle(api.Reason("policy", "{}", (why,)))
         return None if self._around.is_up(move.to) else Obstacle(api.Reason("target", "the target takes no tasks"))
 

@@ -251,17 +251,19 @@ class KubernetesModel:
             sets = [each for each in self.all("ReplicaSet") if controller_of(each) == deployment["metadata"]["uid"]]
             label = f"{crc32(json.dumps(spec['template']).encode()):08x}"
             new = self.objects["ReplicaSet"].get(f"{name}-{label}")
+            older = [each for each in sets if each is not new and each["spec"]["replicas"]]
+            left = sum(each["spec"]["replicas"] for each in older)
+            wanted = max(0, min(spec["replicas"], spec["replicas"] + 1 - left))
             if new is None:
                 revision = {"annotations": {REVISION: str(len(sets) + 1)}}
                 metadata = {"name": f"{name}-{label}", "ownerReferences": [_owned_by(deployment)], **revision}
                 own = {"selector": {"matchLabels": {HASH: label}}, "template": {"metadata": {"labels": {HASH: label}}}}
-                self.create({"kind": "ReplicaSet", "metadata": metadata, "spec": merge(spec, {**own, "replicas": 0})})
+                self.create(
+                    {"kind": "ReplicaSet", "metadata": metadata, "spec": merge(spec, {**own, "replicas": wanted})}
+                )
                 self.patch("Deployment", name, {"metadata": revision})
                 yield True
                 return
-            older = [each for each in sets if each is not new and each["spec"]["replicas"]]
-            left = sum(each["spec"]["replicas"] for each in older)
-            wanted = max(0, min(spec["replicas"], spec["replicas"] + 1 - left))
             yield self.patch("ReplicaSet", name_of(new), {"spec": {"replicas": wanted}})
             for old in older:
                 if left + sum(map(is_ready, self._pods_of(new))) > spec["replicas"]:

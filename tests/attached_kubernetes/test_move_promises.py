@@ -6,6 +6,7 @@ from attached_kubernetes.kubernetes_model import HASH, Json, merge, name_of, nod
 from attached_kubernetes.move_harness import PATHS, MoveHarness
 from attached_kubernetes.test_pod_mover import LONG, budget, select_hash, uneven
 from kubernetes_builders import node, pod
+from swarmlab_strategies.rebalance.strategy import Rebalance
 
 from swarmlab import api
 from swarmlab.attached_kubernetes.released_pods import MOVE, ReleaseNote, is_released, to_owner_pod
@@ -13,7 +14,6 @@ from swarmlab.kubernetes.objects import Pod
 from swarmlab.manager.moves import PROMISE_KIND
 from swarmlab.manager.rebalancer.planner import plan_moves
 from swarmlab.plugin import ClusterView, Host, Move, Moves, Trigger
-from strategies.rebalance import Rebalance
 
 ALLOW, ORDER = "swarmlab.rebalance.allow", "swarmlab.rebalance.order"
 
@@ -219,6 +219,17 @@ def test_the_old_pod_counts_for_its_own_anti_affinity() -> None:
 
     plan = plan_moves(context, Host.load("rebalance"), WithinTheZone())
     assert [str(move.why).partition(":")[0] for move in plan.refused] == ["the target cannot take it now"]
+
+
+@pytest.mark.parametrize(("replicas", "moves"), [(4, 1), (5, 0)])
+def test_the_old_pod_counts_for_its_own_hard_spread(replicas: int, moves: int) -> None:
+    """n1 and n3 are one zone. With five replicas, it has one more than the other, and takes no further pod."""
+    rule = {"topologyKey": "zone", "maxSkew": 1, "labelSelector": {"matchLabels": {"app": "web"}}}
+    harness = uneven(replicas=replicas, topologySpreadConstraints=[rule])
+    for name, zone in (("n1", "a"), ("n2", "b"), ("n3", "a")):
+        harness.model.patch("Node", name, {"metadata": {"labels": {"zone": zone}}})
+    harness.start()
+    assert len(harness.plan().moves) == moves
 
 
 def test_a_promise_goes_with_its_service() -> None:

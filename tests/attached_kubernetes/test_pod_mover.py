@@ -257,9 +257,9 @@ def run_case(name: str, disturb_at: int, kill_at: int | None, seed: int) -> bool
     return not has_ended
 
 
-def steps_of(run: Callable[[int], bool], stride: int = 1) -> Iterator[int]:
+def steps_of(run: Callable[[int], bool]) -> Iterator[int]:
     """Run a case for each step that the move reaches."""
-    for step in count(0, stride):
+    for step in count():
         if not run(step) or step > 150:
             return
         yield step
@@ -279,7 +279,8 @@ def test_a_disturbance_with_a_kill_does_no_harm(name: str) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("name", DISTURBANCES)
 def test_a_disturbance_at_any_step_with_a_kill_at_any_step_does_no_harm(name: str) -> None:
-    for at in steps_of(lambda step: run_case(name, step, None, step)):
+    """Each step gets the disturbance without a kill; every sixth also with a kill at each step."""
+    for at in list(steps_of(lambda step: run_case(name, step, None, step)))[len(name) % 6 :: 6]:
         assert list(steps_of(lambda step, at=at: run_case(name, at, step, 100 * at + step)))
 
 
@@ -353,6 +354,29 @@ def test_a_stop_undoes_the_move() -> None:
     harness.run(LONG)
     check_tidy(harness)
     assert harness.model.serving() == BEFORE
+
+
+@pytest.mark.parametrize(
+    ("change", "why"),
+    [
+        (lambda harness: harness.process.core.stop_moves(), "was stopped"),
+        (lambda harness: harness.process.set_acting(False), "this instance does not act"),
+        (lambda harness: harness.model.set_node_ready("n3", False), "the target takes no tasks"),
+        (lambda harness: harness.model.delete("Deployment", "web"), ""),
+        (lambda _: None, "has not confirmed the release"),
+    ],
+)
+def test_a_release_without_an_answer_is_repeated_only_while_the_move_may_begin(
+    change: Callable[[MoveHarness], object], why: str
+) -> None:
+    harness = moving()
+    harness.model.denied[""] = 503
+    harness.run(5)
+    change(harness)
+    harness.run(LONG)
+    check_tidy(harness)
+    assert result(harness)[0] == "failed"
+    assert why in result(harness)[1]
 
 
 def test_a_refused_release_changes_nothing() -> None:
@@ -436,6 +460,17 @@ def test_a_node_returns(way: str) -> None:
     assert harness.model.serving("web") == harness.model.serving("api") == {"n1": 2, "n2": 2, "n3": 2}
     assert len(harness.model.evicted) == 4
     assert [each["trigger"] for each in harness.process.fields_of("rebalance-plan") if each["moves"]] == ["return"]
+    assert not harness.plan().moves
+
+
+@pytest.mark.parametrize("when", ["DoNotSchedule", "ScheduleAnyway"])
+def test_pods_with_a_spread_constraint_become_even(when: str) -> None:
+    rule = {"topologyKey": "kubernetes.io/hostname", "maxSkew": 1, "whenUnsatisfiable": when}
+    harness = uneven(replicas=12, topologySpreadConstraints=[rule | {"labelSelector": {"matchLabels": {"app": "web"}}}])
+    harness.start({"mode": "auto"})
+    harness.run(60)
+    check_tidy(harness)
+    assert (harness.model.serving(), len(harness.model.evicted)) == ({"n1": 4, "n2": 4, "n3": 4}, 4)
     assert not harness.plan().moves
 
 

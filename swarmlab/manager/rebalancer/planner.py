@@ -189,11 +189,17 @@ def plan_moves(
     )
 
 
-def _find_unreplicated(scope: PlanScope, wanted: Moves, snapshot: Snapshot, rules: SlotRules) -> Iterator[UnmovedService]:
+def _find_unreplicated(
+    scope: PlanScope, wanted: Moves, snapshot: Snapshot, rules: SlotRules
+) -> Iterator[UnmovedService]:
     """Yield the mover's objection to each global service or job that the scope names. Strategies pass over these."""
     listed = {each.service for each in wanted.kept}
     for service in filter(None, map(snapshot.service, scope.services)):
-        if service.spec.replicated is None and service.id not in listed and (why := rules.promise_of(service.id).objection):
+        if (
+            service.spec.replicated is None
+            and service.id not in listed
+            and (why := rules.promise_of(service.id).objection)
+        ):
             yield UnmovedService(service.id, why)
 
 

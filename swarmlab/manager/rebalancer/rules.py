@@ -35,7 +35,15 @@ from swarmlab.manager.moves import (
 from swarmlab.manager.node_losses import LossTimes
 from swarmlab.manager.rebalancer.state import MoveRecord, RebalancerState
 from swarmlab.plugin import Group, Move, MoveRules, NodeTable, Refusals, ServiceView, TaskView, Trigger
-from swarmlab.plugin.move_rules import JOBS, NOT_REPLICATED, ONE_REPLICA, ONLY_REPLICA, UNKNOWN_IMAGE, VOLUMES, split_list
+from swarmlab.plugin.move_rules import (
+    JOBS,
+    NOT_REPLICATED,
+    ONE_REPLICA,
+    ONLY_REPLICA,
+    UNKNOWN_IMAGE,
+    VOLUMES,
+    split_list,
+)
 from swarmlab.store import Snapshot
 
 #: A service that waits this long before each restart is a periodic job.
