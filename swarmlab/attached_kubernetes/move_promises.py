@@ -47,8 +47,8 @@ _NO_SURGE = (
 )
 _NO_PROBE = "without a readiness probe, a new pod counts as soon as it runs"
 
-#: The part that all promises share. A kubelet gives a volume of an image a new folder at each start of a container.
-_COMMON = MovePromise(default_order=START_FIRST, counts_old_task=True, keeps_image_volumes=False)
+#: The part that all promises share.
+_COMMON = MovePromise(default_order=START_FIRST, counts_old_task=True)
 
 
 def find_protection(pod: PodFacts, workloads: WorkloadIndex) -> str:

@@ -69,8 +69,6 @@ class MovePromise(api.Value, frozen=True, kw_only=True):
     picks_task: bool = False
     #: Rules about the number of tasks in a domain count the old task while the new one is placed.
     counts_old_task: bool = False
-    #: A volume that only the image declares has lasting data.
-    keeps_image_volumes: bool = True
     #: Why it cannot move single tasks: {task: reason}.
     staying_tasks: Mapping[str, str] = {}
     #: What the owner has to know before a move.

@@ -204,7 +204,6 @@ class SlotRules(MoveRules):
     def waits_for_image(self, task: api.Task, service: ServiceView) -> bool:
         """Return whether the task's image may declare a volume, and nobody has accepted that."""
         is_unknown = runs_containers(self._snapshot.node(task.node_id)) and find_image(task) is None
-        is_unknown = is_unknown and self.promise_of(service.id).keeps_image_volumes
         return is_unknown and not self.allows(service, UNKNOWN_IMAGE) and not self.allows(service, VOLUMES)
 
     # --- targets
@@ -272,7 +271,10 @@ def is_closed(node: api.Node) -> bool:
 
 
 def runs_containers(node: api.Node | None) -> bool:
-    """Return whether the node's tasks have images. Processes and simulated tasks have none."""
+    """Return whether the node is a Docker Engine, whose images may declare volumes with lasting data.
+
+    Processes and simulated tasks have no images. On Kubernetes, such a volume is new at each start of a container.
+    """
     engine = node.description.engine if node is not None and node.description is not None else None
     version = engine.engine_version if engine is not None else ""
     return version not in ("", "sim") and not version.startswith(api.PROCESS_ENGINE)
