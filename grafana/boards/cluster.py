@@ -17,7 +17,7 @@ from promql import ALWAYS, first_of, fresh, or_zero, sentence
 from boards.status import NOT_ATTACHED, TARGETS, cluster_board
 
 _DAY = 86_400
-#: `swarmlab attach` counts the commits to its copy of the state, which say nothing about Docker's consensus.
+#: `swarmlab attach` counts the commits to its copy of the state, which say nothing about the cluster's consensus.
 _OWN_MANAGERS = " unless on () swarmlab_attach_connected{@}"
 #: {legend: colour}. On this dashboard only the present state is green, never the past of a graph.
 _COLOURS = {
@@ -46,6 +46,7 @@ def create_board() -> Dashboard:
             "Cluster and control plane",
             "Is the cluster well, and if not, which part of it?",
             "Docker does not export its consensus, ports, sessions and certificates, so their panels are empty.",
+            "The panels about consensus, ports, sessions and certificates do not apply to it.",
         )
         .with_panel(
             sentences(
@@ -92,7 +93,8 @@ def create_board() -> Dashboard:
                 "Leading managers",
                 "Has to be 1. With 0, the state cannot change until a leader is elected; running tasks continue.",
                 "short",
-                "sum(" + fresh("swarmlab_raft_leader{@}") + ' or swarmlab_raft_leader{@,run!=""})',
+                "sum(" + fresh("swarmlab_raft_leader{@}") + ' or swarmlab_raft_leader{@,run!=""})'
+                " or max(swarmlab_attach_connected{@} == 1)",
                 ((None, "red"), (1, "green"), (2, "red")),
                 needs_leader=False,
             )

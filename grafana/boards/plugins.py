@@ -25,6 +25,7 @@ def create_board() -> Dashboard:
             "Plugin author",
             "What does a plugin or strategy cost, and does it fail?",
             "Docker places its tasks; the calls are those of swarmlab's explanations and moves.",
+            "The calls are those for the pods that opt in, for explanations and for moves.",
             [with_all(label_variable("plugin", "Plugin", "swarmlab_plugin_call_duration_seconds_count{@}", "plugin"))],
         )
         .with_panel(

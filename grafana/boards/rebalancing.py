@@ -23,6 +23,7 @@ def create_board() -> Dashboard:
             "Rebalancing",
             "What did the rebalancer do, what did it improve, and what limits it?",
             "All panels apply: swarmlab moves its tasks.",
+            "All panels apply: swarmlab moves the pods of Deployments that opt in.",
             [with_all(label_variable("service", "Service", "swarmlab_service_skew_tasks{@}", "service"))],
         )
         .annotation(

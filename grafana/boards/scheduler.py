@@ -22,6 +22,7 @@ def create_board() -> Dashboard:
             "Scheduler",
             "Where do tasks go, why do some wait, and how full and how even are the nodes?",
             "Docker's managers place its tasks: the nodes are as shown, and the decisions are swarmlab's explanations.",
+            "The nodes have all pods; the decisions are about those that opt in.",
         )
         .with_panel(
             number(

@@ -16,7 +16,7 @@ from boards.status import cluster_board
 _LIVE = '@,run="live"'
 _IMBALANCE = f'swarmlab_arm_measure{{{_LIVE},measure="imbalance_tasks"}}'
 #: A former leader keeps its counters.
-_OF_LEADER = "and on (instance) swarmlab_raft_leader{@} == 1"
+_OF_LEADER = "and on (instance) (swarmlab_raft_leader{@} == 1 or swarmlab_attach_connected{@})"
 _NO_PLACEMENT = "No shadow repeated a placement in this time range."
 
 
@@ -28,6 +28,7 @@ def create_board() -> Dashboard:
             "Shadow",
             "What would another strategy make of the same nodes and services? Start the cluster with --shadow NAME.",
             "The live arm is what Docker and the moves of swarmlab have made.",
+            "The live arm is what kube-scheduler and swarmlab have made.",
             [arm_variable(_LIVE)],
             sentence(
                 f"{IS_SCRAPED} unless on () swarmlab_shadow_decisions_total{{@}}",

@@ -8,12 +8,18 @@ from promql import ALWAYS, IS_SCRAPED, any_of, first_of, fresh, number_sentence,
 
 _UP = 'up{job="swarmlab",@}'
 TARGETS = fresh(_UP)
-#: Text of panels that are empty for an attached swarm and for other reasons.
-NOT_ATTACHED = "Not measured in this time range. An attached swarm does not export it."
+#: Text of panels that are empty for an attached cluster and for other reasons.
+NOT_ATTACHED = "Not measured in this time range. An attached cluster does not export it."
 
 
 def cluster_board(
-    uid: str, title: str, about: str, attached: str, variables: Sequence[QueryVariable] = (), note: str = ""
+    uid: str,
+    title: str,
+    about: str,
+    attached: str,
+    kubernetes: str,
+    variables: Sequence[QueryVariable] = (),
+    note: str = "",
 ) -> Dashboard:
     """Return a dashboard with the choice of the cluster and its status.
 
@@ -22,6 +28,7 @@ def cluster_board(
         title: Its title.
         about: The question that it answers.
         attached: Says what it shows of an attached swarm.
+        kubernetes: Says what it shows of a Kubernetes cluster.
         variables: Its further variables.
         note: A sentence that replaces the status of a healthy cluster, if it has a value.
     """
@@ -35,7 +42,7 @@ def cluster_board(
     status = sentences(
         "Status",
         "Whether Prometheus receives the series of this cluster, at the end of the time range.",
-        _status(attached, note),
+        _status(attached, kubernetes, note),
     )
     return board(uid, title, about, [clusters, *variables, window_variable()], CLUSTER_TAG).with_panel(status)
 
@@ -45,7 +52,7 @@ def present(name: str) -> str:
     return f"max by (hostname) ({name}{{@}} unless on (node) swarmlab_node_down{{@}} == 1)"
 
 
-def _status(attached: str, note: str) -> str:
+def _status(attached: str, kubernetes: str, note: str) -> str:
     down = f"count({TARGETS} == 0)"
     # After a restart, Prometheus has no targets of a cluster that has ended.
     silent = f"last_over_time({_UP}[$__range]) unless on () {TARGETS} == 1"
@@ -59,6 +66,11 @@ def _status(attached: str, note: str) -> str:
             ),
         ),
         sentence(
+            "swarmlab_attach_connected{@} == 0 and on () last_over_time(swarmlab_kubernetes_acting{@}[$__range])",
+            "red",
+            "'swarmlab attach' runs, but the API server of Kubernetes does not answer. 'swarmlab doctor' shows why.",
+        ),
+        sentence(
             "swarmlab_attach_connected{@} == 0",
             "red",
             "'swarmlab attach' runs, but its Docker Swarm does not answer. Check 'docker node ls' on that manager.",
@@ -70,6 +82,7 @@ def _status(attached: str, note: str) -> str:
             f"{TARGETS} unless on () {IS_SCRAPED}", "red", "No leader is scraped, so the cluster's state is unknown."
         ),
         *([note] if note else []),
+        sentence("swarmlab_kubernetes_acting{@}", "blue", f"An attached Kubernetes cluster. {kubernetes}"),
         sentence("swarmlab_attach_connected{@}", "blue", f"An attached Docker Swarm. {attached}"),
         number_sentence(f"count({TARGETS})", "green", "All targets answer: $1."),
         sentence('swarmlab_nodes{@,run!=""}', "blue", "A simulated run, in its virtual time."),

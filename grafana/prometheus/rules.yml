@@ -26,8 +26,18 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: The attached Docker Swarm does not answer
-          description: Its Engine is down, or its managers have no leader. Run `docker node ls` on that manager.
+          summary: The attached cluster does not answer
+          description: Its API is down, or its managers have no leader. The log of `swarmlab attach` has the error.
+
+      - alert: SwarmlabHintsIgnored
+        expr: >-
+          sum by (cluster) (increase(swarmlab_kubernetes_hints_total{result="followed"}[30m]))
+          / (sum by (cluster) (increase(swarmlab_kubernetes_hints_total[30m])) >= 10) < 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: kube-scheduler follows only {{ $value | humanizePercentage }} of the hints
+          description: Pods still get nodes, but not those of the strategy. `swarmlab doctor` shows possible causes.
 
       - alert: SwarmlabQuorumAtRisk
         expr: >-

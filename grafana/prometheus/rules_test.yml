@@ -56,6 +56,8 @@ tests:
         values: 3x20
       - series: swarmlab_rebalance_stopped{by="itself"}
         values: 0x20
+      - {series: 'swarmlab_kubernetes_hints_total{result="followed"}', values: 0+19x20}
+      - {series: 'swarmlab_kubernetes_hints_total{result="not-followed"}', values: 0+1x20}
     promql_expr_test:
       - expr: count(ALERTS) or vector(0)
         eval_time: 15m
@@ -101,11 +103,14 @@ tests:
         values: 0+1x20
       - series: swarmlab_rebalance_stopped{by="itself"}
         values: 0x5 1x15
+      - {series: 'swarmlab_kubernetes_hints_total{result="followed"}', values: 0+8x20}
+      - {series: 'swarmlab_kubernetes_hints_total{result="not-followed"}', values: 0+2x20}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 10m
         exp_samples:
           - {labels: '{alertname="SwarmlabCertificateExpires"}', value: 1}
+          - {labels: '{alertname="SwarmlabHintsIgnored"}', value: 1}
           - {labels: '{alertname="SwarmlabNodeDown"}', value: 1}
           - {labels: '{alertname="SwarmlabPluginFaults"}', value: 1}
           - {labels: '{alertname="SwarmlabRebalanceHalted"}', value: 1}

@@ -53,7 +53,9 @@ class LiveWorkload:
         if self.kind == "DaemonSet":
             spec = replace(spec, global_=api.GlobalService())
         elif self.kind == "Job":
-            spec = replace(spec, replicated_job=api.ReplicatedJob(total_completions=self.replicas))
+            spec = replace(
+                spec, replicated_job=api.ReplicatedJob(max_concurrent=self.replicas, total_completions=self.replicas)
+            )
             status = api.JobStatus(SPEC_VERSION, self.created)
         else:
             spec = replace(spec, replicated=api.ReplicatedService(self.replicas))

@@ -16,6 +16,7 @@ from swarmlab.manager.recording.frames import AnyFrame, PluginHostConfig
 from swarmlab.manager.recording.history import RecordedHistory
 from swarmlab.manager.scheduler.demand import is_active, occupies_node, reservations
 from swarmlab.manager.scheduler.run_times import RUN_TIMES_KIND
+from swarmlab.manager.simulated_pods import repeat_pod
 from swarmlab.manager.virtual_cluster import DecisionState, VirtualCluster
 from swarmlab.metrics.quality import imbalance, percentile
 from swarmlab.plugin import Host
@@ -203,6 +204,8 @@ def repeat_request(change: api.Change, before: Snapshot, after: Snapshot, target
         target: The other cluster.
     """
     new, old = change.object, change.old
+    if (pod := repeat_pod(change, target)) is not None:
+        yield pod
     if isinstance(new, api.Task) or (isinstance(new, api.Resource) and new.kind == RUN_TIMES_KIND):
         return
     if isinstance(new, api.Resource) and new.id == RESOURCE_ID:

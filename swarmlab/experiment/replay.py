@@ -86,7 +86,7 @@ class _ReplayRun:
     """Counters of one replay."""
 
     def __init__(self) -> None:
-        self._replayer = FrameReplayer(self._create_hosts)
+        self._replayer = FrameReplayer(self._create_hosts, with_observed=False)
         self._strategy = ""
         self._first: api.Instant | None = None
         self._last = api.Instant(0)

@@ -109,6 +109,7 @@ def simulate(
     watch: Watcher | None = None,
     strategy: type[Strategy] | None = None,
     queue: object = None,
+    trace: Trace | None = None,
 ) -> RunResult:
     """Run a workload or scenario, and return its metrics.
 
@@ -119,6 +120,7 @@ def simulate(
         watch: Called with the cluster and the duration of the run before it begins. It must not change the cluster.
         strategy: A class that replaces the strategy which `run` names.
         queue: A plugin that replaces the queue which `run` names.
+        trace: The workload which `run` names, if it is loaded already.
 
     Raises:
         LimitExceeded: A strategy or plugin reached one of `run.limits`. It ended with its process.
@@ -148,7 +150,8 @@ def simulate(
             if what := _what_needs_jobs(run, host):
                 raise api.InvalidSpec(f"{run.workload}: a scenario has no jobs for {what}")
             return simulate_scenario(run, host, log, progress, watch)
-        trace = open_trace(as_pool(run.workload) if run.queue and not run.cluster else run.workload, run.seed)
+        if trace is None:
+            trace = open_trace(as_pool(run.workload) if run.queue and not run.cluster else run.workload, run.seed)
         machines, notes = open_machines(run.cluster) if run.cluster else (trace.machines, [])
         notes = [*report_notes(trace.about), *notes]
         return simulate_trace(run, trace, machines, host, log=log, progress=progress, watch=watch, notes=notes)

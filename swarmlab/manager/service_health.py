@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Collection, Sequence
 
 from swarmlab import api
+from swarmlab.kubernetes.store_labels import WORKLOAD
 from swarmlab.manager.job_labels import has_slot_number
 
 #: Time for a new task to start. A missing task is reported after it, or as soon as a task of its slot has failed.
@@ -58,6 +59,11 @@ def logs_command(pod: api.Task) -> str:
     """Return the command that shows the output of a pod."""
     namespace, _, name = pod.annotations.name.partition("/")
     return f"kubectl logs -n {namespace} {name}"
+
+
+def counts_completions(service: api.Service) -> bool:
+    """Return whether the service is a job whose completed tasks are known. Pods that have ended are not."""
+    return api.mode_of(service.spec).is_job and WORKLOAD not in service.spec.annotations.labels
 
 
 def place_of(task: api.Task) -> tuple[int, str]:

@@ -14,11 +14,16 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.component import Component, derived_rng
 from swarmlab.component.virtual_time import EPOCH, EventQueue, ScheduledEvent, Timers
+from swarmlab.kubernetes.store_labels import is_kubernetes
 from swarmlab.manager.bootstrap import bootstrap_cluster, control_plane_components
+from swarmlab.manager.orchestrator.cleanup import ConstraintEnforcer
+from swarmlab.manager.orchestrator.jobs import JobsOrchestrator
+from swarmlab.manager.orchestrator.services import GlobalOrchestrator
 from swarmlab.manager.orchestrator.slots import node_is_lost
 from swarmlab.manager.scheduler import Scheduler
 from swarmlab.manager.scheduler.node_columns import FailureHistory
 from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.manager.simulated_pods import take_over_pods
 from swarmlab.manager.wiring import ManagerWiring
 from swarmlab.plugin import Host
 from swarmlab.store import BecameLeader, Committed, ImmediateProposer, Snapshot, Store
@@ -38,6 +43,8 @@ HORIZON = api.Duration(24 * api.HOUR)
 MOST_EVENTS = 20_000
 # Read for every task of every commit: a name of the module is faster than one of the class.
 _ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, api.TaskState.COMPLETE
+#: Components of a swarm that would create or stop tasks where Kubernetes does not.
+_NOT_FOR_PODS = (GlobalOrchestrator, JobsOrchestrator, ConstraintEnforcer)
 
 
 class DecisionState(NamedTuple):
@@ -171,10 +178,12 @@ class VirtualCluster(VirtualManager):
         self._open_tasks: dict[api.TaskId, None] = {}
         #: Time of the last commit that changed a task.
         self.last_change = state.now
+        has_pods = is_kubernetes(state.snapshot.cluster())
         super().__init__(
             [
                 wrap_scheduler(component) if component is self.scheduler else component
                 for component in control_plane_components(rng, self.scheduler, self.rebalancer, host)
+                if not (has_pods and isinstance(component, _NOT_FOR_PODS))
             ],
             on_record,
             state.now,
@@ -184,6 +193,8 @@ class VirtualCluster(VirtualManager):
             self._check_task(task)
             self._schedule_end(task)
         self.runner.broadcast(BecameLeader(state.snapshot))
+        if has_pods and (changes := take_over_pods(self.view)):
+            self.commit(changes)
 
     @property
     def is_busy(self) -> bool:

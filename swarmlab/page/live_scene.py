@@ -7,7 +7,6 @@ from typing import NamedTuple, Protocol, TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.store_labels import is_kubernetes
 from swarmlab.page.scene import Beat, PageNode, PageService, Scene, SceneNews, StrategyPanel, forget_before
 from swarmlab.page.scene_recorder import SceneRecorder
 from swarmlab.page.waiting_moves import WaitingMoves
@@ -138,8 +137,7 @@ class LiveScene:
         """Return all that was recorded, as of the last news."""
         scene = self._recorder.scene("", now)
         panels = (*scene.panels, *self._shadows.values())
-        scene = replace(scene, panels=panels, waiting=self.waiting, began=self.began / api.SECOND, version=self.version)
-        return replace(scene, kubernetes=is_kubernetes(self._view.cluster()))
+        return replace(scene, panels=panels, waiting=self.waiting, began=self.began / api.SECOND, version=self.version)
 
     def news(self, now: api.Instant) -> SceneNews | None:
         """Return what was recorded since the last call; None if nothing was."""

@@ -8,7 +8,9 @@ from swarmlab import api
 from swarmlab.api.quantities import count_of
 from swarmlab.manager.job_labels import has_slot_number
 from swarmlab.manager.moves import MOVE_FROM, MOVE_REASON
+from swarmlab.manager.node_availability import shown_availability
 from swarmlab.manager.rebalancer.state import find_move_of
+from swarmlab.manager.service_health import is_pod
 from swarmlab.store import Committed, Snapshot
 
 FAILED = (api.TaskState.FAILED, api.TaskState.REJECTED)
@@ -62,7 +64,7 @@ def node_state(node: api.Node) -> str:
         return "stopped" if api.is_stopped_by_user(node) else "lost"
     if node.status.state == api.NodeState.DISCONNECTED:
         return "silent"
-    return {api.Availability.DRAIN: "drained", api.Availability.PAUSE: "paused"}.get(node.spec.availability, "ready")
+    return {api.Availability.DRAIN: "drained", api.Availability.PAUSE: "paused"}.get(shown_availability(node), "ready")
 
 
 def slot_label(task: api.Task, view: Snapshot) -> str:
@@ -72,6 +74,8 @@ def slot_label(task: api.Task, view: Snapshot) -> str:
         return f"{service}.{task.slot}"
     if not task.service_id:
         return f"{service}.{task.id}"
+    if is_pod(task):  # That of a DaemonSet has no node at first.
+        return f"{service}.{task.annotations.name.rpartition('-')[2].replace('.', _DOT)}"
     node = view.node(task.node_id)
     # The last dot of a slot's name ends that of its service.
     return f"{service}.{(api.node_name(node) if node is not None else task.node_id).replace('.', _DOT)}"

@@ -208,6 +208,7 @@ class SceneRecorder:
             panels=(self._whole_panel(),),
             start=self._first,
             end=self._seconds(end),
+            kubernetes=is_kubernetes(self.history.view.cluster()),
         )
 
     def _whole_panel(self) -> StrategyPanel:

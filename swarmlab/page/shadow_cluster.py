@@ -16,6 +16,7 @@ from swarmlab.manager.recording.frames import (
     decode_frame,
     snapshot_of,
 )
+from swarmlab.manager.simulated_pods import repeat_pod
 from swarmlab.manager.virtual_cluster import DecisionState, VirtualCluster
 from swarmlab.metrics.arm_sample import ArmSample
 from swarmlab.plugin import parse_choice
@@ -79,7 +80,7 @@ class ShadowCluster:
     def _mirrored(self, change: api.Change) -> api.Action | None:
         live = change.object
         if isinstance(live, api.Task):
-            return self._mirrored_end(live, change.old)
+            return repeat_pod(change, self.cluster.view) or self._mirrored_end(live, change.old)
         own: Any = self.cluster.view.get(type(live), live.id)
         if change.kind is api.ChangeKind.REMOVED:
             return api.Delete(type(live), live.id) if own is not None else None

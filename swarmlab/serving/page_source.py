@@ -6,6 +6,8 @@ from functools import partial
 
 from swarmlab import api
 from swarmlab.edges.grpc.cluster_server import LogReader
+from swarmlab.kubernetes.store_labels import is_kubernetes
+from swarmlab.manager.service_health import is_pod, logs_command, slot_name
 from swarmlab.node import DecisionCore
 from swarmlab.page import CommitWatch, Detail, PageSource, find_waiting_moves, strategy_rule
 from swarmlab.page.placement_history import slot_label
@@ -31,7 +33,8 @@ def page_source(
 
     def strategy() -> tuple[str, str]:
         name = core.plugin_admin.cluster_strategy_name(core.view)
-        return name, strategy_rule(name, moves=core.plugin_admin.moves_tasks)
+        rule = strategy_rule(name, moves=core.plugin_admin.moves_tasks)
+        return name, f"{rule} That holds for the pods that opt in." if is_kubernetes(core.view.cluster()) else rule
 
     async def details(kind: str, name: str, logs: bool) -> Sequence[Detail]:
         view = core.view
@@ -52,7 +55,8 @@ def page_source(
             found = _about_task(core.explain(newest.id), is_next=is_next)
             # Why a slot fails is in the log of its earlier tasks.
             selector = api.LogSelector(task_ids=tuple(task.id for task in tasks if task.node_id))
-        if any(task.node_id for task in tasks):
+            found += [("Its pod", f"{slot_name(newest)}\n{logs_command(newest)}", "code")] if is_pod(newest) else []
+        if any(task.node_id and not is_pod(task) for task in tasks):
             names = {task.id: slot_label(task, view) for task in tasks} if kind == "service" else {}
             found.append(await _last_lines(read_logs, selector, names) if logs else _KEY_MISSING)
         return found

@@ -25,7 +25,7 @@ def test_they_are_what_the_generator_writes() -> None:
         [sys.executable, GRAFANA / "generate.py", "--check"], capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, f"{done.stdout}{done.stderr}run: python grafana/generate.py"
-    assert len(BOARDS) == 6
+    assert len(BOARDS) == 7
 
 
 @each_board

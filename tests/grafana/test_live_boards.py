@@ -265,7 +265,7 @@ def test_an_attached_swarm_is_on_all_boards_without_an_alert(tmp_path: Path) -> 
             swarm.type("service scale --wait web=6")
 
             def all_boards_have_it() -> None:
-                for name in BOARDS:
+                for name in sorted(BOARDS.keys() - {"kubernetes"}):
                     board = OpenBoard(server, name, start)
                     empty = board.empty_panels()
                     assert empty <= NOT_OF_AN_ATTACHED_SWARM.get(name, set()), name

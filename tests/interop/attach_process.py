@@ -18,7 +18,8 @@ class AttachProcess:
         self._folder = Path(tempfile.mkdtemp(dir=plane.directory))
         #: With it, other commands use this process.
         self.environment = plane.environment(kubeconfig) | {"SWARMLAB_SOCKET": str(self._folder / "control.sock")}
-        self._words = ["attach", "--kube", "--metrics=off", f"--state-dir={self._folder / 'state'}", *flags]
+        self._words = ["attach", "--kube", f"--state-dir={self._folder / 'state'}", *flags]
+        self._words += [] if any(flag.startswith("--metrics") for flag in flags) else ["--metrics=off"]
 
     def __enter__(self) -> Self:
         with (self._folder / "log").open("wb") as log:

@@ -10,7 +10,7 @@ from zlib import crc32
 
 from swarmlab import api
 from swarmlab.cli.connection.paths import socket_path, state_directory
-from swarmlab.cli.exit_codes import Exit, Unreachable
+from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.parser import call_with_flags, labels
 from swarmlab.cli.run.arguments import shadow_names
@@ -67,23 +67,23 @@ async def _swarm(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIt
 async def _kubernetes(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIterator["AttachedCluster"]:
     """Attach to a Kubernetes cluster, and print what happens there. `shared`: fields of every configuration."""
     from swarmlab.attached_kubernetes import AttachedKubernetes, KubernetesConfig
-    from swarmlab.edges.kubernetes import KubernetesError, connect_kubernetes
+    from swarmlab.cli.connection.kubernetes_attachment import as_unreachable
+    from swarmlab.edges.kubernetes import connect_kubernetes
 
     async with AsyncExitStack() as stack:
-        try:
+        with as_unreachable():
             client = await connect_kubernetes(options.kube)
             stack.push_async_callback(client.close)
             state_dir = state_directory(options.state_dir or str(server_directory(client.server)))
             own = {"state_dir": state_dir, "context": options.kube, "acts": not options.read_only}
             config = call_with_flags(KubernetesConfig, options, **own, **shared)
             cluster = await stack.enter_async_context(AttachedKubernetes(config, client))
-        except KubernetesError as error:
-            raise Unreachable(str(error)) from error
         _say(f"attached to {cluster.description}, socket {config.socket}")
         if config.acts:
             pods = "pods with the gate swarmlab.io/placement or with 'schedulerName: swarmlab'"
             _say(f"strategy {config.strategy} places {pods}")
-            _say(f"pods move {_when_moves(options)}")
+            conflict = cluster.core.rebalance_status().conflict
+            _say(f"no pod is moved: {conflict}" if conflict else f"pods move {_when_moves(options)}")
             for text in _limits(cluster.status, config.queue):
                 _say(text)
         else:

@@ -8,8 +8,8 @@ from swarmlab.cli.parser import Parser
 KUBE = "--kube"
 #: Why the other commands do not have the flag.
 ELSEWHERE = (
-    "it is a flag of attach, status, explain, top, doctor, rebalance and 'sim place'; other commands use the socket of "
-    "a running 'swarmlab attach --kube'"
+    "it follows attach, status, explain, top, doctor, a command of rebalance, or 'sim place'; other commands use the "
+    "socket of a running 'swarmlab attach --kube'"
 )
 
 

@@ -22,6 +22,9 @@ _INSTEAD = {
     "secret": "use kubectl for its secrets, which swarmlab never reads",
     "config": "use kubectl for its config maps, which swarmlab never reads",
     "swarm": "'swarmlab status' shows the cluster, and the tool that made it, such as kubeadm, changes it",
+    "docker-env": "use kubectl",
+    "strategy set": "start 'swarmlab attach --kube' again with another --strategy",
+    "strategy unset": "start 'swarmlab attach --kube' again with another --strategy",
     "plan": "its controllers are not simulated; 'swarmlab sim place --kube' shows where strategies would put its pods",
 }
 

@@ -1,8 +1,8 @@
 """Finds the control socket for a command with --kube: that of a running `attach`, or one for this command alone."""
 
 import argparse
-from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
 from swarmlab import api
@@ -26,7 +26,7 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
         Unreachable: The API server does not answer, or refuses this user.
     """
     async with AsyncExitStack() as stack:
-        try:
+        with as_unreachable():
             client = await connect_kubernetes(options.kube)
             stack.push_async_callback(client.close)
             options.namespace = client.namespace
@@ -44,9 +44,19 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
                 )
                 cluster = await stack.enter_async_context(AttachedKubernetes(config, client))
                 print_line(f"This is {cluster.description}; 'swarmlab attach' does not run here for it.", error=True)
-        except KubernetesError as error:
-            raise Unreachable(str(error)) from error
         yield path
+
+
+@contextmanager
+def as_unreachable() -> Iterator[None]:
+    """Raise `Unreachable` for an error of the connection to Kubernetes, which may come in an exception group."""
+    try:
+        yield
+    except (KubernetesError, ExceptionGroup) as raised:
+        error = api.single_exception(raised)
+        if not isinstance(error, KubernetesError):
+            raise
+        raise Unreachable(str(error)) from error
 
 
 async def _attached_server(path: Path) -> str:

@@ -33,7 +33,7 @@ async def explain(options: argparse.Namespace) -> None:
     found: list[AnyExplanation] = []
     async with connect(options) as client:
         services = await client.list_services()
-        pods = await read_pod_names(client, options, services)
+        pods = await read_pod_names(client, options, services, options.tasks)
         for word in options.tasks:
             named = await _find_named(client, word, services, pods)
             if named is None:

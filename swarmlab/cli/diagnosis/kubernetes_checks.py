@@ -60,7 +60,7 @@ def _rights(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
         return f"all that {'placing and moving need' if status.acts else 'reading needs'} are granted"
     remedy = f"grant them with the roles in {_MANIFEST}, which 'swarmlab demo examples' writes"
     remedy += "; or attach with --read-only" if status.acts else ""
-    return [problem(f"missing: {', '.join(status.missing_rights)}", remedy, severe=status.acts)]
+    return [problem(f"not granted in all namespaces: {', '.join(status.missing_rights)}", remedy)]
 
 
 def _lease(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:

@@ -90,9 +90,9 @@ class PodNames:
 
 
 async def read_pod_names(
-    client: Client, options: argparse.Namespace, services: Sequence[api.Service], *, with_pods: bool = True
+    client: Client, options: argparse.Namespace, services: Sequence[api.Service], words: Sequence[str] = ()
 ) -> PodNames | None:
-    """Return the names of the workloads, and `with_pods` of the pods; None unless the cluster is Kubernetes."""
+    """Return the names of the workloads, and of the pods that `words` may name; None unless it is Kubernetes."""
     if services and not any(WORKLOAD in service.spec.annotations.labels for service in services):
         return None
     status = (await client.status()).kubernetes
@@ -100,4 +100,6 @@ async def read_pod_names(
         return None
     # With --kube, the context may differ from that of the process behind the socket.
     namespace = getattr(options, "namespace", status.namespace)
-    return PodNames(services, await client.list_tasks() if with_pods else (), namespace)
+    namespaces = {service.spec.annotations.labels[WORKLOAD].partition("/")[0] for service in services}
+    names = tuple(f"{each}/{word.rpartition('/')[2]}" for each in sorted(namespaces) for word in words)
+    return PodNames(services, await client.list_tasks(api.Filters(names=names)) if names else (), namespace)

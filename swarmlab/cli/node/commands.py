@@ -36,6 +36,7 @@ from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import should_wait
 from swarmlab.cli.service.item_types import ITEM_TYPES, ListFlags
 from swarmlab.cli.service.ps import ps  # noqa: F401
+from swarmlab.manager.node_availability import shown_availability
 from swarmlab.settings import SettingType
 
 
@@ -90,7 +91,7 @@ def _columns(flapping: Mapping[api.NodeId, api.FlappingNode]) -> tuple[Column[ap
 
 
 _MORE_COLUMNS: tuple[Column[api.Node], ...] = (
-    Column("AVAILABILITY", lambda node: node.spec.availability.name.capitalize(), style=state_style),
+    Column("AVAILABILITY", lambda node: shown_availability(node).name.capitalize(), style=state_style),
     Column("MANAGER STATUS", _manager),
     Column("CERT EXPIRES", certificate_age, style=lambda text: "red" if text.endswith(" ago") else ""),
     Column("CPUS", lambda node: api.format_cpus(_resources(node).nano_cpus), field="CPUs"),
@@ -130,7 +131,7 @@ _FILTERS = {
     "label": lambda node, value: has_label(_engine(node).labels, value),
     "node.label": lambda node, value: has_label(node.spec.annotations.labels, value),
     "role": enum_filter(lambda node: node.role, api.NodeRole),
-    "availability": enum_filter(lambda node: node.spec.availability, api.Availability),
+    "availability": enum_filter(shown_availability, api.Availability),
     "status": enum_filter(lambda node: node.status.state, api.NodeState),
 }
 

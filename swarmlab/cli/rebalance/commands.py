@@ -171,7 +171,7 @@ async def _find_services(client: Client, options: argparse.Namespace, words: Seq
     if not words:
         return []
     services = await client.list_services()
-    workloads = await read_pod_names(client, options, services, with_pods=False)
+    workloads = await read_pod_names(client, options, services)
     found = []
     for word in words:
         named = [one for one in workloads.find(word) if isinstance(one, api.Service)] if workloads else []

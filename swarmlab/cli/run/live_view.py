@@ -1,6 +1,7 @@
 """The live view of `run`, and its parts, which `top` has too: nodes, services, pending tasks and events."""
 
 import json
+import re
 import time
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
@@ -17,6 +18,8 @@ from swarmlab.cli.diagnosis.events import format_fields, replace_ids
 from swarmlab.cli.output.formats import count_text, state_style
 from swarmlab.edges.terminal import printable
 from swarmlab.manager.job_labels import place_of_reason
+from swarmlab.manager.node_availability import shown_availability
+from swarmlab.manager.service_health import counts_completions
 from swarmlab.store import Snapshot
 
 #: Colours of services, in the order in which they were created.
@@ -48,8 +51,8 @@ def is_shown(task: api.Task, node: api.Node) -> bool:
 def status_text(node: api.Node, *, flapping: bool = False) -> Text:
     """Return the state of the node, whether it is flapping, and its availability if that is not active."""
     word = node.status.state.name.lower() + (", flapping" if flapping else "")
-    if node.spec.availability.name != "ACTIVE":
-        return Text(f"{word}, {node.spec.availability.name.lower()}", style="yellow")
+    if (availability := shown_availability(node)) is not api.Availability.ACTIVE:
+        return Text(f"{word}, {availability.name.lower()}", style="yellow")
     return Text(word, style="yellow" if flapping else state_style(word))
 
 
@@ -190,7 +193,7 @@ def services_table(view: Snapshot, rows: int) -> tuple[RenderableType, int]:
         table.add_row(
             Text.assemble((f"{_RUNS} ", colour[service.id]), printable(api.name_of(service))),
             api.mode_of(service.spec).value,
-            Text(f"{running}/{wanted}{' completed' if api.mode_of(service.spec).is_job else ''}", style=style),
+            Text(f"{running}/{wanted}{' completed' if counts_completions(service) else ''}", style=style),
             _update(service),
         )
     if len(services) > len(shown):
@@ -203,6 +206,8 @@ def count_running(view: Snapshot, service: api.Service) -> tuple[int, int]:
     tasks = view.tasks_of(service.id)
     running = sum(is_serving(view, task) for task in tasks)
     spec = service.spec
+    if spec.replicated_job is not None and not counts_completions(service):
+        return running, spec.replicated_job.total_completions
     match api.mode_of(spec):
         case api.Mode.REPLICATED:
             return running, spec.replicated.replicas if spec.replicated else 0
@@ -261,8 +266,9 @@ _SENTENCES = {
     "port-taken": "port {port} does not answer on {node}: {error}",
     "port-opened": "port {port} is open on {node} again",
     **dict.fromkeys(("session-opened", "network-keys-made", "network-allocated", "ports-allocated"), ""),
-    **dict.fromkeys(("pending", "state", "rebalance-plan", "rebalance-move", "move-placed"), ""),
+    **dict.fromkeys(("pending", "state", "rebalance-plan", "rebalance-move", "move-placed", "move-begun"), ""),
 }
+_UID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 #: Other states of tasks are steps between these, or visible in the tables.
 _ENDS = ("COMPLETE", "FAILED", "REJECTED", "ORPHANED")
 
@@ -290,6 +296,8 @@ def _sentence(event: api.LabEvent, names: Mapping[str, str]) -> str:
     fields = {key: replace_ids(value, names) for key, value in json.loads(event.fields).items()}
     if event.name == "task-state" and (fields.get("to") not in _ENDS or fields.get("desired") == "SHUTDOWN"):
         return ""
+    if _UID.fullmatch(str(fields.get("task"))) and "service" in fields:
+        fields["task"] = f"a pod of {fields['service']}"  # It is gone, and its name with it.
     try:
         words = {key: _words(key, value) for key, value in fields.items()}
         return _SENTENCES[event.name].format_map({"error": "", "message": "", **words}).strip(" :")

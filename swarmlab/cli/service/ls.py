@@ -10,7 +10,7 @@ from swarmlab.cli.output.filters import OBJECT_FILTERS, enum_filter, filtered
 from swarmlab.cli.output.formats import format_labels, plain, show_list
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.service.ports import format_ports
-from swarmlab.manager.service_health import FAILED_UPDATES
+from swarmlab.manager.service_health import FAILED_UPDATES, counts_completions
 
 #: Ends of the column REPLICAS after a failed update.
 _FAILED_UPDATE_ENDS = tuple(f"({text})" for text in FAILED_UPDATES.values())
@@ -30,7 +30,7 @@ def _replicas(row: ServiceRow) -> str:
     mode = api.mode_of(spec)
     if mode is api.Mode.REPLICATED and spec.task.placement is not None and spec.task.placement.max_replicas:
         text += f" (max {spec.task.placement.max_replicas} per node)"
-    if mode is api.Mode.REPLICATED_JOB and spec.replicated_job is not None:
+    if counts_completions(row.service) and spec.replicated_job is not None:
         text += f" ({status.completed_tasks}/{spec.replicated_job.total_completions} completed)"
     if mode is api.Mode.GLOBAL_JOB:
         text += f" ({status.completed_tasks}/{status.desired_tasks + status.completed_tasks} completed)"

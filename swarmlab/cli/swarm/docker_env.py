@@ -1,6 +1,7 @@
 """`docker-env`: the variable by which Docker's clients find the cluster."""
 
 import argparse
+import asyncio
 import shlex
 import sys
 
@@ -12,9 +13,20 @@ def docker_env(options: argparse.Namespace) -> None:
     """Print the line for a shell."""
     from swarmlab.docker_api.process import DOCKER_SOCKET
 
-    path = socket_path(options.socket).with_name(DOCKER_SOCKET)
+    control = socket_path(options.socket)
+    path = control.with_name(DOCKER_SOCKET)
     if not path.is_socket():
+        if control.is_socket():
+            asyncio.run(_check_command(options))
         raise Unreachable(f"no cluster serves Docker's API at {path}; start one with 'swarmlab'")
     print(f"export DOCKER_HOST={shlex.quote(f'unix://{path}')}")
     if sys.stdout.isatty():
         print('# To set it in this shell: eval "$(swarmlab docker-env)"')
+
+
+async def _check_command(options: argparse.Namespace) -> None:
+    """Raise an error if no cluster answers at the control socket, or if it is Kubernetes."""
+    from swarmlab.cli.connection.client import connect
+
+    async with connect(options):
+        pass

@@ -28,6 +28,7 @@ from swarmlab.cli.shadow.commands import moved_share
 from swarmlab.cli.top.state import TopState
 from swarmlab.edges.terminal import printable
 from swarmlab.manager.job_labels import has_slot_number
+from swarmlab.manager.node_availability import shown_availability
 from swarmlab.manager.service_health import is_pod
 from swarmlab.store import Snapshot
 
@@ -234,7 +235,7 @@ def _map(
             text.append("\n" if number % columns == 0 else "  ")
         load = max(row.reserved, row.running / most)
         style = "red" if not is_heard_from(row.node) else heat(load)
-        if row.node.spec.availability is not api.Availability.ACTIVE or row.node.id in flapping:
+        if shown_availability(row.node) is not api.Availability.ACTIVE or row.node.id in flapping:
             style = "yellow"
         block = "✕" if not is_heard_from(row.node) else _EIGHTHS[min(8, round(load * 8))]
         cell = f"{row.name[:name]:<{name}} {block} {row.running:>{digits}}"

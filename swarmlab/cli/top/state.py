@@ -9,6 +9,7 @@ from swarmlab.cli.connection.client import is_heard_from
 from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.run.live_view import NodeRow, node_row
 from swarmlab.edges.terminal import printable
+from swarmlab.manager.node_availability import shown_availability
 from swarmlab.manager.service_health import logs_command, slot_name
 from swarmlab.store import Snapshot
 
@@ -26,7 +27,7 @@ _ORDER: Mapping[Sort, Callable[[NodeRow], object]] = {
     Sort.NAME: lambda _: 0,
     Sort.TASKS: lambda row: -row.running,
     Sort.RESERVED: lambda row: -row.reserved,
-    Sort.STATUS: lambda row: (is_heard_from(row.node), row.node.spec.availability is api.Availability.ACTIVE),
+    Sort.STATUS: lambda row: (is_heard_from(row.node), shown_availability(row.node) is api.Availability.ACTIVE),
 }
 
 
@@ -218,7 +219,7 @@ def _target(key: str, place: int, count: int, page: int) -> int | None:
 def _words(row: NodeRow) -> str:
     """Return the text that the filter searches."""
     node = row.node
-    words = [row.name, node.status.state.name, node.spec.availability.name]
+    words = [row.name, node.status.state.name, shown_availability(node).name]
     words += [f"{key}={value}" for key, value in node.spec.annotations.labels.items()]
     words += sorted({task.service_annotations.name for task in row.tasks})
     return "\n".join(words).lower()

@@ -18,6 +18,7 @@ from swarmlab.manager.recording.frames import (
     snapshot_of,
 )
 from swarmlab.manager.recording.shadow_scheduler import RoundResult, ShadowScheduler
+from swarmlab.manager.scheduler.pending_tasks import OBSERVED
 from swarmlab.plugin import Host, Samples
 from swarmlab.store import Snapshot, apply_entry
 
@@ -70,9 +71,13 @@ class FrameReplayer:
     Args:
         create_hosts: Creates the plugin hosts of the shadow schedulers; called for each snapshot.
         clock: Returns seconds, to measure the time of decisions.
+        with_observed: Include the tasks that another scheduler has placed, such as kube-scheduler.
     """
 
-    def __init__(self, create_hosts: ShadowFactory, clock: Callable[[], float] = float) -> None:
+    def __init__(
+        self, create_hosts: ShadowFactory, clock: Callable[[], float] = float, *, with_observed: bool = True
+    ) -> None:
+        self._with_observed = with_observed
         self._create_hosts = create_hosts
         self._clock = clock
         self._snapshot_start: SnapshotStart | None = None
@@ -140,7 +145,9 @@ class FrameReplayer:
         self._chunks = []
         self._rounds = {}
         self.shadows = {
-            name: ShadowScheduler(host, self.view, start.memory, _scheduler_rng(start, name))
+            name: ShadowScheduler(
+                host, self.view, start.memory, _scheduler_rng(start, name), with_observed=self._with_observed
+            )
             for name, host in self._create_hosts(start).items()
         }
         self._decided = {name: {} for name in self.shadows}
@@ -148,7 +155,8 @@ class FrameReplayer:
 
     def _commit(self, frame: CommitFrame) -> Iterator[ReplayedCommit]:
         self.view, changes = apply_entry(self.current_snapshot(), frame.data)
-        placed = tuple(self._to_placement(frame.at, change) for change in changes if _is_assignment(change))
+        assigned = (change for change in changes if _is_assignment(change, with_observed=self._with_observed))
+        placed = tuple(self._to_placement(frame.at, change) for change in assigned)
         if placed:
             yield ReplayedCommit(placed, self._rounds)
         for change in changes:
@@ -178,7 +186,7 @@ class FrameReplayer:
         )
 
 
-def _is_assignment(change: api.Change) -> bool:
+def _is_assignment(change: api.Change, *, with_observed: bool) -> bool:
     task, old = change.object, change.old
     return (
         isinstance(task, api.Task)
@@ -186,6 +194,7 @@ def _is_assignment(change: api.Change) -> bool:
         and change.kind is api.ChangeKind.UPDATED
         and old.status.state == api.TaskState.PENDING
         and task.status.state == api.TaskState.ASSIGNED
+        and (with_observed or OBSERVED not in task.annotations.labels)
     )
 
 

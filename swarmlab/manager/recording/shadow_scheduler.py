@@ -53,9 +53,12 @@ class ShadowScheduler:
         view: The state at the beginning.
         memory: Failures and losses that the live scheduler had recorded then.
         rng: Random generator in the state of the live scheduler's.
+        with_observed: Also decide about the tasks that another scheduler places, which the live one does not.
     """
 
-    def __init__(self, host: Host, view: Snapshot, memory: FailureHistory, rng: random.Random) -> None:
+    def __init__(
+        self, host: Host, view: Snapshot, memory: FailureHistory, rng: random.Random, *, with_observed: bool = True
+    ) -> None:
         host.real_time = False
         host.caller.on_call = self._on_hook_call
         self.host = host
@@ -65,7 +68,7 @@ class ShadowScheduler:
         self._columns = SchedulerColumns()
         self._columns.reset(view)
         self._columns.restore_failure_history(memory)
-        self._pending_tasks = PendingTasks(with_observed=True)
+        self._pending_tasks = PendingTasks(with_observed=with_observed)
         for task in view.tasks():
             self._update_pending(task)
         self._select_strategies(view.cluster())

@@ -332,7 +332,8 @@ class Scheduler:
         if self.is_following:
             pending = self._pending_tasks.tasks.values()
             if self._on_round is not None and any(OBSERVED in task.annotations.labels for task in pending):
-                self._on_round(now, (), None)  # Shadows decide about these tasks before they get their nodes.
+                # Shadows decide about these tasks before they get their nodes, and about the others later.
+                self._on_round(now, tuple(batch.id for batch in self._pending_tasks.for_round().unassigned), None)
             return ()
         self._dirty = False
         if not len(self._pending_tasks):

@@ -1,6 +1,9 @@
 """Flags of the sim commands."""
 
-from swarmlab.cli.exit_codes import Exit
+import argparse
+
+from swarmlab.cli.connection.kube_flag import add_kube
+from swarmlab.cli.exit_codes import Exit, UsageError
 from swarmlab.cli.laboratory.sim.export import add_export
 from swarmlab.cli.parser import (
     Parser,
@@ -64,6 +67,10 @@ def place_arguments(parser: Parser) -> None:
 
       kubectl get nodes,pods -A -o json > cluster.json
       swarmlab sim place cluster.json --strategy kube --strategy binpack --service web
+
+    With --kube, the command itself lists the nodes and pods, and writes nothing to the cluster.
+
+      swarmlab sim place --kube --strategy kube --strategy binpack
     """
     parser.many("--strategy", "NAME|FILE:CLASS", "strategy to try; may be repeated (default spread)")
     parser.value("--queue", "NAME|FILE", "queue that starts the jobs; only those without an end are counted")
@@ -71,7 +78,16 @@ def place_arguments(parser: Parser) -> None:
     parser.value("--cluster", "MACHINES", "machines, such as 20x8cpu/32GiB (default: the machines of the workload)")
     parser.value("--seed", "N", "seed of all random choices (default 0)", count)
     add_results(parser)
-    parser.argument("workload", "WORKLOAD", "inventory, trace or generator: see docs/laboratory/workloads.md")
+    add_kube(parser, "instead of a WORKLOAD, read")
+    parser.argument("workload", "WORKLOAD", "inventory, trace or generator: see docs/laboratory/workloads.md", "?")
+    parser.checks.append(_has_one_workload)
+
+
+def _has_one_workload(options: argparse.Namespace) -> None:
+    if options.kube is None and not options.workload:
+        raise UsageError("WORKLOAD is missing; --kube reads a running Kubernetes cluster", "swarmlab sim place")
+    if options.kube is not None and options.workload:
+        raise UsageError(f"--kube cannot be combined with the WORKLOAD {options.workload!r}", "swarmlab sim place")
 
 
 def soak_arguments(parser: Parser) -> None:

@@ -3,12 +3,16 @@
 import argparse
 from collections import Counter
 from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit, suggest_names
 from swarmlab.cli.output.formats import print_line, progress_bar, show
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags
+
+if TYPE_CHECKING:
+    from swarmlab.traces.trace import Trace
 
 #: Column of the placement that the source reports.
 NOW = "now"
@@ -28,7 +32,12 @@ def place(options: argparse.Namespace) -> int:
     """Simulate the workload with each strategy, and show the tasks on each node."""
     from swarmlab.traces.sources import open_trace
 
-    trace = open_trace(options.workload, options.seed or 0)
+    live = None
+    if options.kube is not None:
+        from swarmlab.cli.laboratory.sim.live_inventory import read_live_cluster
+
+        options.workload, live = read_live_cluster(options.kube)
+    trace = open_trace(options.workload, options.seed or 0) if live is None else live
     services = {kind.name for kind in trace.kinds}
     for name in options.service:
         if name not in services:
@@ -38,7 +47,7 @@ def place(options: argparse.Namespace) -> int:
         found[NOW] = _sum_services(trace.about["running"], options.service)
     notes: dict[str, None] = {}
     for strategy in dict.fromkeys(options.strategy or ("spread",)):
-        placed, remarks = _simulate(options, strategy)
+        placed, remarks = _simulate(options, strategy, live)
         found[strategy] = _sum_services(placed, options.service)
         notes |= dict.fromkeys(remarks)
     nodes = sorted({node for tasks in found.values() for node in tasks}, key=api.natural_sort_key)
@@ -63,15 +72,17 @@ def _sum_services(placed: Mapping[str, Mapping[str, int]], services: Collection[
     return total
 
 
-def _simulate(options: argparse.Namespace, strategy: str) -> tuple[dict[str, Counter[str]], tuple[str, ...]]:
-    """Return {service: {node: tasks}} at the end of a simulation, and its notes."""
+def _simulate(
+    options: argparse.Namespace, strategy: str, live: "Trace | None"
+) -> tuple[dict[str, Counter[str]], tuple[str, ...]]:
+    """Return {service: {node: tasks}} at the end of a simulation, and its notes. `live`: the trace of --kube."""
     from swarmlab.experiment.runs import Run
     from swarmlab.experiment.simulate import simulate
 
     clusters = []
     run = call_with_flags(Run, options, strategy=strategy, metrics=("placed",))
     with progress_bar(f"{strategy} on {options.workload}"[:40], quiet=bool(options.quiet)) as progress:
-        result = simulate(run, progress=progress, watch=lambda cluster, _: clusters.append(cluster))
+        result = simulate(run, trace=live, progress=progress, watch=lambda cluster, _: clusters.append(cluster))
     view = clusters[0].view
     placed: dict[str, Counter[str]] = {}
     for task in view.tasks():

@@ -53,7 +53,9 @@ function nodeArgument(scene, id) {
  * @param {Task} task
  */
 function taskArgument(scene, { slot, stop, service }) {
-  if (/\.\d+$/.test(slot) || !stop.node) return quoteForShell(slot);
+  // The pods of a DaemonSet are named by the random ends of their names.
+  const isNumbered = /\.\d+$/.test(slot) && !(scene.isKubernetes && /\.\d{5}$/.test(slot));
+  if (isNumbered || !stop.node) return quoteForShell(slot);
   const node = nodeArgument(scene, stop.node);
   return quoteForShell(`${service.name}.${node.includes(".") ? stop.node : node}`);
 }
@@ -182,7 +184,8 @@ function placesOfService(scene, census, service) {
     if (slots) rows.push([node ? [{ kind: "node", name: node.name }] : "no node", taskLinks(census, slots)]);
   }
   const { strategy } = census.arm;
-  const heading = census.isShadow ? `With the shadow strategy ${strategy}` : `Tasks on each node, ${strategy}`;
+  const own = scene.isKubernetes ? "Tasks on each node" : `Tasks on each node, ${strategy}`;
+  const heading = census.isShadow ? `With the shadow strategy ${strategy}` : own;
   return rowsSection(heading, truncateRows(rows, MOST_NODE_ROWS));
 }
 

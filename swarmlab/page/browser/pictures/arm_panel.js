@@ -45,7 +45,8 @@ export class ArmPanel {
       : new CratePicture(this.stage, view, census, actions);
     this.stage.append(this.#forecastText);
     const { strategy } = census.arm;
-    const role = census.isShadow ? "shadow strategy " : "strategy ";
+    const liveRole = view.scene.isKubernetes ? "kube-scheduler and strategy " : "strategy ";
+    const role = census.isShadow ? "shadow strategy " : liveRole;
     const name = createElement("small", {}, role, createElement("code", {}, strategy));
     const offer = createElement("p", { className: "offer", hidden: !view.scene.isLive });
     this.#offer = new Container(offer);
@@ -80,7 +81,7 @@ export class ArmPanel {
     const where = targets.length > MOST_NAMED_TARGETS || count > moves.length ? "" : ` to ${targets.join(", ")}`;
     const label = moves.length ? `${countOf(count, "move")}${where}` : "";
     const command = rebalanceCommand(scene, "apply");
-    const hasHint = isFollowing && !this.census.isShadow && this.census.arm.size > 0;
+    const hasHint = isFollowing && !scene.isKubernetes && !this.census.isShadow && this.census.arm.size > 0;
     this.#offer.update([label, command, hasHint], () => {
       const hint = hasHint ? [createElement("span", { className: "hint" }, POINTING_HINT)] : [];
       if (!label) return hint;

@@ -107,7 +107,8 @@ export class Arm {
     const existed = previous !== undefined && !previous.gone;
     if (existed) this.#leavePile(previous, position, !node && !gone);
     const pile = gone || !this.#piles ? [] : getOrCreate(this.#piles, node, () => []);
-    const from = track.findLast((stop) => stop.node)?.node ?? null;
+    // A slot that was gone and is used again comes from nowhere.
+    const from = track.findLast((stop) => stop.node || stop.gone)?.node ?? null;
     const isFirst = !from || !existed;
     const travelSeconds = node ? FLIGHT_SECONDS : RISE_SECONDS;
     /** @type {Stop} */

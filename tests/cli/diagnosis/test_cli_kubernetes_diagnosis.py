@@ -1,0 +1,124 @@
+"""The checks of `doctor` for Kubernetes, and the names that `explain` takes there."""
+
+import pytest
+from cli_harness import NOW, a_node, a_service, a_task
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Level, run_checks
+from swarmlab.cli.diagnosis.kubernetes_checks import KUBERNETES_CHECKS
+from swarmlab.cli.diagnosis.pod_names import PodNames
+from swarmlab.cli.exit_codes import CommandError
+from swarmlab.kubernetes.store_labels import WORKLOAD
+
+ACTING = api.KubernetesStatus(
+    version="v1.34.3-eks", acts=True, is_acting=True, lease="ns/swarmlab", lease_holder="me", deadline=api.seconds(30)
+)
+READING = replace(ACTING, acts=False, is_acting=False, lease_holder="")
+GATED = {"gated": ("a/w1", "a/w2", "a/w3", "a/w4"), "gated_count": 25}
+WARNING, ERROR = Level.WARNING, Level.ERROR
+
+
+def problems(status: api.KubernetesStatus, **facts: object) -> list[tuple[str, Level, str]]:
+    found = run_checks(ClusterFacts(now=NOW, kubernetes=status, **facts), KUBERNETES_CHECKS)
+    assert not [one for one in found if "docker" in f"{one.text} {one.remedy}".lower()]
+    return [(one.check, one.level, f"{one.text}: {one.remedy}") for one in found if one.level is not Level.OK]
+
+
+@pytest.mark.parametrize(
+    "status",
+    [
+        ACTING,
+        READING,
+        replace(ACTING, **GATED, released=("a/w0",), hints=100, followed_hints=90),
+        replace(ACTING, hints=3, followed_hints=2),
+        replace(READING, **GATED, released=("a/w0",), lease_holder="other"),
+        replace(READING, lease_error="lacks the right to get leases"),
+    ],
+)
+def test_all_is_well(status: api.KubernetesStatus) -> None:
+    assert problems(status) == []
+
+
+@pytest.mark.parametrize(
+    ("status", "check", "level", "words"),
+    [
+        (
+            replace(ACTING, watch_error="refused"),
+            "server",
+            ERROR,
+            "out of date, so nothing is placed or moved: refused",
+        ),
+        (replace(ACTING, write_error="patch failed"), "server", WARNING, "patch failed"),
+        (replace(ACTING, version="v1.35.0"), "versions", WARNING, "v1.35.0 was not tested, only 1.34"),
+        (replace(ACTING, version="v1.340.0"), "versions", WARNING, "was not tested"),
+        (
+            replace(ACTING, missing_rights=("patch pods",)),
+            "rights",
+            WARNING,
+            "patch pods: grant them with the roles in",
+        ),
+        (replace(ACTING, is_acting=False, lease_error="403"), "lease", ERROR, "ns/swarmlab cannot be held: 403"),
+        (replace(READING, **GATED), "gate", ERROR, "and no instance acts: a/w1, a/w2, a/w3 and 22 more"),
+        (replace(READING, **GATED, lease_error="403"), "gate", WARNING, "perhaps no instance acts"),
+        (replace(READING, unbound=("a/b",), unbound_count=1), "binding", ERROR, "1 pod waits for 'schedulerName"),
+        (replace(ACTING, hints=1000, followed_hints=899), "hints", WARNING, "899 of 1000 hints (89 %)"),
+        (
+            replace(ACTING, late_gates=2),
+            "hints",
+            WARNING,
+            "2 pods left the gate without a hint, at the deadline of 30s",
+        ),
+        (replace(ACTING, unmodelled={"a/db": "volumes"}), "unmodelled", WARNING, "can judge volumes: a/db"),
+        (replace(READING, released=("a/w0",)), "released", WARNING, "a/w0: 'swarmlab rebalance apply --kube'"),
+    ],
+)
+def test_a_problem_is_named_with_its_remedy(status: api.KubernetesStatus, check: str, level: Level, words: str) -> None:
+    [found] = problems(status)
+    assert found[:2] == (check, level)
+    assert words in found[2]
+
+
+def test_a_node_that_is_not_ready_is_left_to_kubectl() -> None:
+    node = replace(a_node("n1", api.NodeState.DOWN), id=api.NodeId("n1"))
+    [(_, _, text)] = problems(ACTING, nodes=(node,))
+    assert text == "1 of 1 nodes are not ready: n1: 'kubectl describe node n1' shows why"
+
+
+def names(namespace: str) -> PodNames:
+    workloads = {
+        "web": "default/deployment/web",
+        "web-new": "default/deployment/web",
+        "shop_web": "shop/deployment/web",
+        "shop_db": "shop/statefulset/db",
+        "shop_db-job": "shop/job/db",
+        "solo": "default/pod/solo",
+    }
+    services = [a_service(name, labels={WORKLOAD: workload}) for name, workload in workloads.items()]
+    tasks = [a_task(services[0], 1, annotations=api.Annotations(name)) for name in ("default/solo", "shop/db-0")]
+    return PodNames(services, tasks, namespace)
+
+
+@pytest.mark.parametrize(
+    ("word", "namespace", "found"),
+    [
+        *((word, "default", {"web", "web-new"}) for word in ("web", "deploy/web", "Deployments.apps/web")),
+        *((word, "default", {"shop_web"}) for word in ("shop/web", "shop/deployment/web")),
+        ("web", "shop", {"shop_web"}),
+        ("sts/db", "default", {"shop_db"}),
+        *((word, "default", {"shop/db-0"}) for word in ("db-0", "pod/db-0", "shop/db-0", "shop/po/db-0")),
+        ("solo", "other", {"default/solo"}),
+        *((word, "default", set()) for word in ("pod/web", "default/db-0", "a/b/c/web", "")),
+    ],
+)
+def test_names_are_those_of_kubectl(word: str, namespace: str, found: set[str]) -> None:
+    assert set(map(api.name_of, names(namespace).find(word))) == found
+
+
+def test_an_ambiguous_or_unknown_name_lists_the_full_ones() -> None:
+    with pytest.raises(CommandError, match="use one of these: default/deployment/web, shop/deployment/web"):
+        names("other").find("web")
+    with pytest.raises(CommandError, match="shop/job/db, shop/statefulset/db"):
+        names("shop").find("db")
+    assert str(names("shop").not_found("deploy/db")).endswith("there is shop/job/db, shop/statefulset/db")
+    assert str(names("shop").not_found("wbe")).endswith('did you mean "web"?')
