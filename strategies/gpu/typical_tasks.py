@@ -74,6 +74,7 @@ class TypicalTaskStrategy(Strategy, ABC):
             parse_typical_tasks(typical, self.name, with_memory=self.counts_memory) if typical.strip() else None
         )
         self._weights: Weights = {}
+        self._batched: tuple[Group, ...] = ()
         #: Version of the cluster that the typical tasks were compared with, and its nodes.
         self._version = -1
         self._ids: Sequence[NodeId] = ()
@@ -84,7 +85,11 @@ class TypicalTaskStrategy(Strategy, ABC):
 
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
         """Return a plan that places one task after the other, each with its device."""
-        self._update_typical(self._weights_of(groups, view), view)
+        batched = view.batched_groups
+        if not batched or batched is not self._batched:
+            # All batches of a round have the same typical tasks.
+            self._update_typical(self._weights_of(batched or groups, view), view)
+        self._batched = batched
         return self._in_turn(groups, view, self._place_group)
 
     @abstractmethod

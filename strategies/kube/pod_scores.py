@@ -67,7 +67,10 @@ class PodScores:
     ) -> None:
         nodes = view.nodes
         self._fit_function, self._scores_change = fit, scores_change
-        self._need, self._assumed_need = np.array([real_requests(group), scored_requests(group)], np.int64)[:, :, None]
+        pod, scored = view.pod_preferences(group), scored_requests(group)
+        needs = [real_requests(group), scored, scored if pod is None else pod.placed_requests or scored]
+        #: The reservations of a task; what NodeResourcesFit scores for the next one, and for each that is placed.
+        self._need, self._assumed_need, self._placed_need = np.array(needs, np.int64)[:, :, None]
         cpu_used = -((nodes.cpu_free - nodes.cpu_total) // MILLI)
         self._requested = np.stack((cpu_used, nodes.memory_total - nodes.memory_free))
         self._assumed_requested = self._requested + additions
@@ -89,7 +92,6 @@ class PodScores:
         self._preferred: Floats | None = None
         self._attraction: Floats | None = None
         self._read_terms(group, view)
-        pod = view.pod_preferences(group)
         if pod is None:
             self._constraints, self._optional = _spread_constraints(group, view, zone)
         else:
@@ -130,7 +132,8 @@ class PodScores:
 
     def _score_resources(self, placed: int) -> Ints:
         """Return the scores that depend only on the requests on a node, if `placed` tasks are already on each."""
-        fit = self._fit_function(self._assumed_requested + (placed + 1) * self._assumed_need, self._allocatable)
+        assumed = self._assumed_requested + placed * self._placed_need + self._assumed_need
+        fit = self._fit_function(assumed, self._allocatable)
         before, after = (self._requested + number * self._need for number in (placed, placed + 1))
         balance = kube_scores.balance(after, self._allocatable)
         if self._scores_change:
@@ -145,7 +148,7 @@ class PodScores:
         self._attraction = _add(self._attraction, pod.attraction)
         self._own_attraction = pod.own_attraction
         self._optional = pod.siblings is not None
-        self._constraints = _default_constraints(zone, nodes) if self._optional else []
+        self._constraints = _default_constraints(zone, nodes, pod.named) if self._optional else []
         if pod.siblings is not None:
             self._tasks = self._counting[0] = pod.siblings.copy()
         for each in pod.spread:
@@ -227,11 +230,11 @@ def _spread_constraints(group: Group, view: ClusterView, zone: str) -> tuple[lis
     service = view.services.get(group.service)
     if service is None or service.mode != "replicated":
         return [], True
-    return _default_constraints(zone, view.nodes), True
+    return _default_constraints(zone, view.nodes, np.ones(len(view.nodes), np.bool_)), True
 
 
-def _default_constraints(zone: str, nodes: NodeTable) -> list[SpreadConstraint]:
-    return [_constraint(HOST, 3, nodes), _constraint(zone, 5, nodes)]
+def _default_constraints(zone: str, nodes: NodeTable, named: Flags) -> list[SpreadConstraint]:
+    return [SpreadConstraint(None, named, 3), _constraint(zone, 5, nodes)]
 
 
 def _constraint(key: str, max_skew: int, nodes: NodeTable) -> SpreadConstraint:

@@ -17,6 +17,7 @@ from swarmlab.kubernetes.objects import (
     SpreadRule,
     Toleration,
 )
+from swarmlab.kubernetes.resources import placed_requests
 from swarmlab.kubernetes.rules import (
     ANY_ADDRESS,
     NAMESPACE_NAME,
@@ -91,6 +92,7 @@ def to_pod_rules(pod: Pod, known: ClusterKnowledge = NO_KNOWLEDGE) -> PodRules:
             for each in affinity.preferred_during_scheduling_ignored_during_execution
         ),
         soft_spread=tuple(_spread(rule, pod) for rule in spread if rule.when_unsatisfiable == "ScheduleAnyway"),
+        placed_requests=placed_requests(pod),
         unmodelled=find_unmodelled(pod, known),
     )
 

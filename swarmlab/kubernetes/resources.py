@@ -101,9 +101,22 @@ def _annotated(pod: Pod, key: str, default: Fraction) -> Fraction:
 
 
 def scored_requests(pod: Pod) -> tuple[int, int]:
-    """Return the thousandths of a core and the bytes that NodeResourcesFit scores for a pod."""
-    spec = resized_spec(pod)
+    """Return the thousandths of a core and the bytes that NodeResourcesFit scores for a pod without a node.
+
+    It reads the containers alone, also if the pod has requests of its own.
+    """
+    spec = replace(resized_spec(pod), resources=Requirements())
     cpu, memory = (request(spec, name, missing) for name, missing in ASSUMED.items())
+    return _nano_cpus(cpu) // _NANO_PER_MILLI, _whole(memory)
+
+
+def placed_requests(pod: Pod) -> tuple[int, int] | None:
+    """Return the same for a pod on a node, if it has requests of its own; else None, since they stay the same."""
+    if not (pod.spec.resources.requests or pod.spec.resources.limits):
+        return None
+    spec = resized_spec(pod)
+    named = requested_names(spec)
+    cpu, memory = (request(spec, name, 0 if name in named else missing) for name, missing in ASSUMED.items())
     return _nano_cpus(cpu) // _NANO_PER_MILLI, _whole(memory)
 
 
@@ -119,11 +132,8 @@ def request(spec: PodSpec, resource: str, missing: Quantity = 0) -> Fraction:
     A limit stands for a missing request. Requests of the pod itself replace those of its containers.
     """
     own = spec.resources.requests.get(resource)
-    if own is None and resource in spec.resources.limits:
-        if any(_request_of(container, resource) is not None for container in spec.all_containers):
-            missing = 0
-        else:
-            own = spec.resources.limits[resource]
+    if own is None and all(_request_of(container, resource) is None for container in spec.all_containers):
+        own = spec.resources.limits.get(resource)
     total = _containers_request(spec, resource, missing) if own is None else parse_quantity(own, resource)
     return total + parse_quantity(spec.overhead.get(resource, 0), resource)
 

@@ -156,6 +156,8 @@ class PodRules(KubernetesValue, frozen=True, kw_only=True):
     preferred_nodes: tuple[PreferredNodes, ...] = ()
     preferred_pods: tuple[PodTerm, ...] = ()
     soft_spread: tuple[SpreadTerm, ...] = ()
+    #: Result of `resources.placed_requests`.
+    placed_requests: tuple[int, int] | None = None
     #: What only kube-scheduler can judge, in words.
     unmodelled: tuple[str, ...] = ()
 

@@ -36,8 +36,12 @@ class PodPreferences(api.Value, frozen=True, eq=False, kw_only=True):
     spread: tuple[SoftSpread, ...]
     #: Pods of its controller, if the default spread constraints apply to it; else None.
     siblings: Ints | None
+    #: Nodes with the label `kubernetes.io/hostname`, which one of these constraints is about.
+    named: Flags
     #: Nodes that its node selector and its required node affinity allow.
     selected: Flags
+    #: (thousandths of a core, bytes) that NodeResourcesFit counts for the pod once it has a node; None: as before that.
+    placed_requests: tuple[int, int] | None
 
 
 class AssumedRequests(api.Value, frozen=True, eq=False):

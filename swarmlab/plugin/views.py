@@ -175,6 +175,11 @@ class ClusterView(RenamedMembers, ABC):
         """
         return (tuple(groups),)
 
+    @property
+    def batched_groups(self) -> tuple[Group, ...]:
+        """All groups of the latest `batches`, if there were several; else none. Provisional."""
+        return ()
+
     def pod_preferences(self, group: Group) -> PodPreferences | None:  # noqa: ARG002
         """Return what the next pod of the group prefers; None if its tasks are no pods of Kubernetes. Provisional."""
         return None

@@ -224,6 +224,7 @@ class SharedViewState:
         self.groups: dict[str, Group] = {}
         #: {group id: the group of one of its tasks} of the groups that are placed one by one.
         self.singles: dict[str, Group] = {}
+        self.batched: tuple[Group, ...] = ()
         #: {group id: (group, terms that apply to it)}
         self.binding_terms: dict[str, tuple[Group, tuple[ResolvedTerm, ...]]] = {}
         self.branches: BranchCache = BranchCache()
@@ -483,7 +484,13 @@ class SchedulerView(ClusterView):
     def batches(self, groups: Sequence[Group]) -> tuple[tuple[Group, ...], ...]:
         if not self._root.base.pod_services:
             return (tuple(groups),)
-        return tuple(split_batch(groups, self.table, self._to_single))
+        found = tuple(split_batch(groups, self.table, self._to_single))
+        self._root.batched = tuple(groups) if len(found) > 1 else ()
+        return found
+
+    @property
+    def batched_groups(self) -> tuple[Group, ...]:
+        return self._root.batched
 
     def _to_single(self, group: Group) -> Group:
         single = self._root.singles[group.id] = replace(group, count=1)

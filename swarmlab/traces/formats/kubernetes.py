@@ -178,6 +178,7 @@ class _Inventory:
         self._all_have_rules = (
             not nodes
             or any(node.spec.taints or node.spec.unschedulable for node in nodes)
+            or 0 < sum(HOSTNAME in node.metadata.labels for node in nodes) < len(nodes)
             or any(each.terms for each in rules)
         )
 
@@ -222,7 +223,7 @@ class _Inventory:
         )
 
     def _needs_rules(self, rules: PodRules) -> bool:
-        has_own = rules.nodes.selector or rules.nodes.terms or rules.ports or rules.preferred_nodes
+        has_own = rules.nodes.selector or rules.nodes.terms or rules.ports or rules.preferred_nodes or rules.placed_requests
         return bool(self._all_have_rules or has_own or self._controllers[rules.namespace, rules.controller] > 1)
 
     def _model_constraints(self, pod: Pod) -> tuple[str, ...]:

@@ -63,7 +63,9 @@ def pod_preferences(pod: PodFilter, table: BranchNodeTable) -> PodPreferences:
         ),
         spread=spread,
         siblings=siblings,
+        named=traits.topology(HOSTNAME).labelled,
         selected=pod.nodes.selected,
+        placed_requests=rules.placed_requests,
     )
 
 

@@ -195,9 +195,12 @@ def _read_service(service: api.Service) -> _Indexed | None:
     assert rules is not None, "the service has the label"
     wanted = reservations(service.spec.task)
     cpu, _, memory = labels.get(REQUESTS, "").partition("/")
-    if not all(text.isascii() and text.isdecimal() and len(text) < 19 for text in (cpu, memory)):
+    scored = rules.placed_requests
+    if scored is None and all(text.isascii() and text.isdecimal() and len(text) < 19 for text in (cpu, memory)):
+        scored = int(cpu), int(memory)
+    if scored is None:
         return _Indexed(rules, (0, 0))
-    return _Indexed(rules, (int(cpu) + -wanted.nano_cpus // 10**6, int(memory) - wanted.memory_bytes))
+    return _Indexed(rules, (scored[0] + -wanted.nano_cpus // 10**6, scored[1] - wanted.memory_bytes))
 
 
 def _anchors_of_pod(rules: PodRules) -> Iterable[_Anchor]:
