@@ -6,6 +6,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 import numpy as np
+from kubernetes_builders import node as a_node
+from kubernetes_builders import pod as a_pod
 from msgspec.structs import replace
 
 from swarmlab import api
@@ -43,6 +45,18 @@ def spread(key: str = ZONE, skew: int = 1, when: str = "DoNotSchedule", **labels
     return {**term(key, **labels), "maxSkew": skew, "whenUnsatisfiable": when}
 
 
+def replicas(name: str, nodes: Iterable[str] | int, **fields: Any) -> list[dict[str, Any]]:
+    """Return the pods of a ReplicaSet with the label app=NAME: one on each of `nodes`, or that many without a node."""
+    labels = {"app": name, **fields.pop("labels", {})}
+    places = [""] * nodes if isinstance(nodes, int) else nodes
+    return [owned(a_pod(f"{name}-{n}", labels=labels, nodeName=at, **fields), name) for n, at in enumerate(places)]
+
+
+def zoned(*names: str) -> list[dict[str, Any]]:
+    """Return nodes whose zones are the first letters of their names; those with an x have none."""
+    return [a_node(name, 64, "256Gi", {} if name[0] == "x" else {ZONE: name[0]}) for name in names]
+
+
 def owned(pod: dict[str, Any], name: str, kind: str = "ReplicaSet") -> dict[str, Any]:
     """Return the pod with a controller."""
     owner = {"apiVersion": "apps/v1", "kind": kind, "name": name, "uid": name, "controller": True}
@@ -73,7 +87,7 @@ class PodCluster(SchedulerHarness):
         super().__init__(host=Host.load(strategy, strict=True))
         self._known, self._units = known or ClusterKnowledge(), _Units()
         self._services: dict[bytes, api.Service] = {}
-        self._slots = Counter[str]()
+        self._slots, self._names = Counter[str](), Counter[str]()
         self.add(*objects)
 
     def add(self, *objects: dict[str, Any]) -> None:
@@ -97,12 +111,28 @@ class PodCluster(SchedulerHarness):
         if key not in self._services:
             spec = to_service_spec(pod, self._known)
             name = spec.annotations.name
-            if any(service.id == name for service in self._services.values()):
-                name += f"-{len(self._services)}"
+            self._names[name] += 1
+            name += f"-{self._names[name]}" if self._names[name] > 1 else ""
             spec = replace(spec, annotations=replace(spec.annotations, name=name))
             self._services[key] = api.Service(id=api.ServiceId(name), spec=spec, spec_version=api.Version(1))
             made.append(self._services[key])
         return self._services[key]
+
+    def run(self) -> None:
+        """Make the pods that have a node running, and each service as large as its pods are many."""
+        for task in self.view.tasks():
+            if task.node_id and task.status.state != api.TaskState.RUNNING:
+                self.report(task.id, api.TaskState.RUNNING)
+        for service in self.view.services():
+            replicated = api.ReplicatedService(len(self.view.tasks_of(service.id)))
+            self.change(api.Service, service.id, spec=replace(service.spec, replicated=replicated))
+
+    def remove_workload(self, service: api.ServiceId) -> None:
+        """Remove a service with its pods."""
+        self.propose(
+            *(api.Delete(api.Task, task.id) for task in self.view.tasks_of(service)), api.Delete(api.Service, service)
+        )
+        self._services = {key: each for key, each in self._services.items() if each.id != service}
 
     def stop(self, pod: str) -> None:
         """Make a pod one that is stopping."""

@@ -46,7 +46,7 @@ from .refusal_texts import format_count, format_names, shortage
 from .skew import ServiceSkew, codes_of_pairs
 
 #: Filters that refuse a node for lack of room, or refuse moves to it for a time.
-ROOM_FILTERS = frozenset({"resources", "host-ports", "max-replicas", "moves"})
+ROOM_FILTERS = frozenset({"resources", "host-ports", "max-replicas", "topology-spread", "moves"})
 
 
 def spread_branches(group: Group, nodes: NodeTable) -> Iterator[Ints]:
@@ -117,8 +117,10 @@ class ServicePlan:
     ) -> None:
         self.service, self.group, self.tasks = service, group, tasks
         self._state, self._all_tasks, self._least_gain = state, all_tasks, least_gain
-        #: Ranked choice that each node belongs to. Each choice is levelled separately.
+        #: Ranked choice that each node belongs to, or domain of hard spread. Each is levelled separately.
         self.tiers = state.ranks(group)
+        if (domains := state.move_domains(group)).any():
+            self.tiers = self.tiers * (int(domains.max()) + 1) + domains
         #: Tasks on each node, at the start and planned.
         self.start = self.numbers = state.nodes.tasks_of(service.id).astype(np.int64)
         #: Whether all tasks stay where they are.
@@ -308,7 +310,10 @@ def capacity_for(branch: ClusterView, group: Group, tiers: Ints) -> Ints:
     A worse choice accepts none while a better one has room for a single task.
     """
     nodes = branch.nodes
-    room = np.where(nodes.ready & ~nodes.on_hold, branch.capacity(group), 0)
+    # Moves within the domains of hard spread use none of their room.
+    is_within = tiers.any() and branch.move_domains(group).any()
+    room = branch.capacity_without_affinity(group) if is_within else branch.capacity(group)
+    room = np.where(nodes.ready & ~nodes.on_hold, room, 0)
     if tiers.any():
         room = np.where(branch.capacity(branch.group_of(group.service)) > 0, room, 0)
     return room

@@ -32,6 +32,8 @@ from .refusal_texts import format_count, shortage
 RETURN = "swarmlab.rebalance.return"
 #: Maximum number of passes over tasks that make room for each other.
 PASSES = 8
+#: Part of the cause of a pod that breaks its hard spread.
+SPREAD = ": topology-spread: "
 
 
 class MisplacedTasks(NamedTuple):
@@ -135,10 +137,14 @@ class RestoringPlan:
     def restore(self, find: Callable[["RestoringPlan"], Iterator[MisplacedTasks]]) -> None:
         """Move the misplaced tasks that `find` returns. Each pass may enable further ones."""
         kept = self.unmoved
-        for _ in range(PASSES):
+        passes = 0
+        while passes < PASSES:
             self.unmoved = dict(kept)
-            if not sum(self._restore(misplaced) for misplaced in find(self)):
+            restored = [misplaced for misplaced in find(self) if self._restore(misplaced)]
+            if not restored:
                 break
+            # Several empty domains take only as many pods in one pass as the skew allows. No task moves twice.
+            passes += not any(SPREAD in cause for misplaced in restored for cause in misplaced.causes.values())
 
     def _restore(self, misplaced: MisplacedTasks) -> bool:
         """Move misplaced tasks of one service. Return whether any of them moves."""

@@ -447,9 +447,9 @@ def _wanted_moves(plan: ServicePlan, branch: ClusterView) -> Iterator[tuple[int,
 def constrained_services(view: ClusterView) -> frozenset[ServiceId]:
     """Return the services in hard terms of others that are not checked when their tasks are placed.
 
-    These are terms to stay near their tasks, terms with choices, and terms that are not symmetric.
+    These are terms to stay near their tasks, terms with choices, terms that are not symmetric, and hard spread.
     """
-    found: set[ServiceId] = set()
+    found = set(view.depended_services)
     for owner in view.services:
         for term in view.terms(owner):
             for choice in (term, *term.otherwise):

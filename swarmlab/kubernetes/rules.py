@@ -9,6 +9,7 @@ from typing import NamedTuple, TypeVar
 
 import msgspec
 from msgspec import field
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.kubernetes.objects import (
@@ -92,6 +93,15 @@ class PodSelector(KubernetesValue, frozen=True, kw_only=True):
             self.selects_unknown if each.key in pod.unknown_labels else each.accepts(pod.labels) for each in self.labels
         )
 
+    def widened(self) -> "PodSelector":
+        """Return the set that kube-scheduler 1.34 takes for a term of the pod that it places.
+
+        If a namespace without labels would meet the conditions, such as those with NotIn, every namespace does.
+        """
+        if self.namespace_labels and all(each.accepts({}) for each in self.namespace_labels):
+            return replace(self, namespace_labels=())
+        return self
+
     def _has_namespace(self, pod: "PodRules") -> bool:
         if pod.namespace in self.namespaces:
             return True
@@ -165,6 +175,14 @@ class PodRules(KubernetesValue, frozen=True, kw_only=True):
     def is_about_pods(self) -> bool:
         """Whether it has required pod affinity, anti-affinity or hard spread."""
         return bool(self.affinity or self.anti_affinity or self.hard_spread)
+
+    def widened(self) -> "PodRules":
+        """Return the rules with `PodSelector.widened` in each term."""
+        affinity, anti_affinity, preferred = (
+            tuple(replace(term, pods=term.pods.widened()) for term in terms)
+            for terms in (self.affinity, self.anti_affinity, self.preferred_pods)
+        )
+        return replace(self, affinity=affinity, anti_affinity=anti_affinity, preferred_pods=preferred)
 
     @property
     def terms(self) -> tuple[PodTerm | SpreadTerm, ...]:

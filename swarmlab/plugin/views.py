@@ -147,6 +147,8 @@ class ClusterView(RenamedMembers, ABC):
     def capacity_without_affinity(self, group: Group) -> Ints:
         """Return the capacity without regard to affinity terms about tasks. The caller must satisfy these terms.
 
+        The same holds for the room that hard spread leaves to pods in a domain of several nodes.
+
         A plan may distribute tasks differently from `capacity`, as long as its placements, applied in order, break no
         hard term of `binding_terms`; `why_infeasible` checks that. Provisional.
         """
@@ -178,6 +180,18 @@ class ClusterView(RenamedMembers, ABC):
     @property
     def batched_groups(self) -> tuple[Group, ...]:
         """All groups of the latest `batches`, if there were several; else none. Provisional."""
+        return ()
+
+    def move_domains(self, group: Group) -> Ints:  # noqa: ARG002
+        """Return a number for each node. Moves between nodes with the same number do not change hard spread over zones.
+
+        All are 0 unless the pods of the group have such a constraint about each other. Provisional.
+        """
+        return read_only(np.zeros(len(self.nodes), np.int64))
+
+    @property
+    def depended_services(self) -> tuple[api.ServiceId, ...]:
+        """Services whose moves may break the required affinity or hard spread of other pods, sorted. Provisional."""
         return ()
 
     def pod_preferences(self, group: Group) -> PodPreferences | None:  # noqa: ARG002

@@ -280,6 +280,7 @@ class _Vetting:
                     move, why = other, None
                 self.returning += bool(why and self._checks.rules.check_return(move))
             why = why or budget.exceeded_budget(move.service, move.source, move.to)
+            why = why or _breaks_rule(self._view, waiting, move)
             if why:
                 self.refused.append(replace(move, outcome=outcome, why=why))
             else:
@@ -320,12 +321,12 @@ class _Vetting:
         """
         made: list[Move] = []
         while waiting:
-            begun, left = [], []
+            begun, left = list[Move](), list[Move]()
             branch = done
             for move in waiting:
                 counts = self._checks.rules.promise_of(move.service).counts_old_task
                 replaced = branch if counts else branch.with_replaced(move.task)
-                why = _lack(replaced, move)
+                why = _lack(replaced, move) or _breaks_rule(done, begun, move)
                 if why:
                     left.append(replace(move, outcome="refused", why=why))
                 else:
@@ -464,6 +465,18 @@ def _lack(branch: SchedulerView, move: Move) -> api.Reason | None:
         return None
     reasons = dict.fromkeys(refusal.reason for refusal in branch.refusals(group) if refusal.mask[at])
     return api.Reason("room", "the target cannot take it now: {}", (", ".join(reasons) or "no room",))
+
+
+def _breaks_rule(done: SchedulerView, begun: Sequence[Move], move: Move) -> api.Reason | None:
+    """Return which rule of another pod the move would break, after those that have begun; None if it breaks none."""
+    if move.service not in done.depended_services:
+        return None
+    before = done.after(Moves(moves=tuple(begun)))
+    old, new = before.violations(), before.after(Moves(moves=(move,))).violations()
+    if len(new) <= len(old):
+        return None
+    broken = next(each for each in new if each not in old)
+    return api.Reason("room", "it would break a rule of {}: {}", (broken.service_name, broken.reason))
 
 
 def _single_placement(view: SchedulerView, move: Move) -> Placement:

@@ -252,6 +252,10 @@ class SharedViewState:
         return self.host.preset_run_times or load_run_times(self.base.view)
 
     @cached_property
+    def depended_services(self) -> tuple[api.ServiceId, ...]:
+        return tuple(self.base.pod_services.depended_services())
+
+    @cached_property
     def constrained_services(self) -> Set[api.ServiceId]:
         """Ids of the services with placement constraints."""
         return {
@@ -472,12 +476,14 @@ class SchedulerView(ClusterView):
                 room = affinity.cap_per_domain(room, np.maximum(limit.room, 0), limit.places, group, table)
         return room
 
-    def _limit_pods(self, room: Ints, group: Group) -> Ints:
+    def _limit_pods(self, room: Ints, group: Group, *, with_spread: bool = True) -> Ints:
         """Return `room`, reduced so that pods of the group keep the rules about each other, however it is filled."""
         pod = filter_of(group, self._root.base) if group.count > 1 and POD_LABEL in group.labels else None
         if pod is not None and room.any():
             # Narrow domains first: the wider ones distribute what these leave.
-            for spare, codes in sorted(pod.limits(room, self.table), key=lambda limit: -len(limit.spare)):
+            for spare, codes in sorted(
+                pod.limits(room, self.table, with_spread=with_spread), key=lambda limit: -len(limit.spare)
+            ):
                 room = affinity.cap_per_domain(room, spare, codes, group, self.table)
         return room
 
@@ -499,6 +505,14 @@ class SchedulerView(ClusterView):
     def node_conditions(self, group: Group) -> tuple[str, ...]:
         pod = filter_of(group, self._root.base) if POD_LABEL in group.labels else None
         return (*group.constraints, to_label(pod.rules.nodes)) if pod is not None else group.constraints
+
+    def move_domains(self, group: Group) -> Ints:
+        pod = filter_of(group, self._root.base)
+        return super().move_domains(group) if pod is None else read_only(pod.move_domains())
+
+    @property
+    def depended_services(self) -> tuple[api.ServiceId, ...]:
+        return self._root.depended_services
 
     def pod_preferences(self, group: Group) -> PodPreferences | None:
         pod = filter_of(group, self._root.base)
@@ -526,7 +540,7 @@ class SchedulerView(ClusterView):
             return self.capacity(group)
         refused = filters.refusals(group, self.table)
         refused += self._filter(group)
-        room = self._limit_pods(filters.capacity(group, self.table, refused), group)
+        room = self._limit_pods(filters.capacity(group, self.table, refused), group, with_spread=False)
         for mask in affinity.excluded_nodes(self.binding_terms(group), self.table):
             room[mask] = 0
         return read_only(room)
@@ -625,7 +639,7 @@ class SchedulerView(ClusterView):
         """Return a node on which the placement, as a whole, puts more tasks than it can take; None if there is none."""
         counts = np.zeros(len(self.table), np.int64)
         counts[placement.nodes] = placement.counts
-        over = np.flatnonzero(counts > self.capacity_without_affinity(group))
+        over = np.flatnonzero(counts > self._limit_pods(self.capacity_without_affinity(group), group))
         if len(over):
             return int(over[0])
         return affinity.find_broken_node(counts, group, self.binding_terms(group), self.table)

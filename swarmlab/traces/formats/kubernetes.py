@@ -223,7 +223,9 @@ class _Inventory:
         )
 
     def _needs_rules(self, rules: PodRules) -> bool:
-        has_own = rules.nodes.selector or rules.nodes.terms or rules.ports or rules.preferred_nodes or rules.placed_requests
+        has_own = (
+            rules.nodes.selector or rules.nodes.terms or rules.ports or rules.preferred_nodes or rules.placed_requests
+        )
         return bool(self._all_have_rules or has_own or self._controllers[rules.namespace, rules.controller] > 1)
 
     def _model_constraints(self, pod: Pod) -> tuple[str, ...]:

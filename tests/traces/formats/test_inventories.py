@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from pod_cluster import apart, term
 
 from swarmlab.api import InvalidSpec, NodeId, Resources, Service, ServiceId, generic_amount
 from swarmlab.experiment.players.trace_objects import node_of, service_spec
@@ -182,6 +183,19 @@ def test_what_may_keep_a_pod_on_some_nodes_has_a_note(tmp_path: Path) -> None:
         f"pods whose claimed devices (resourceClaims) {end}",
         f"pods whose persistent volumes {end}",
     ]
+
+
+def test_all_else_that_is_not_modelled_has_a_note(tmp_path: Path) -> None:
+    by_team = term(app="db") | {"namespaceSelector": {"matchLabels": {"team": "x"}}}
+    objects = a_kube_node("n1"), a_pod("ReplicaSet web", affinity=apart(by_team), workloadRef={})
+    notes = [
+        "pods with terms about labels of namespaces, which are not among the objects "
+        "(add them with kubectl get nodes,pods,namespaces -A -o json): 1",
+        "pods whose field spec.workloadRef is left out, since Kubernetes 1.34 does not have it: 1",
+        "nodes that are in no domain of the terms by kubernetes.io/hostname, since they lack that label: 1",
+    ]
+    assert imported(tmp_path, *objects).about["notes"] == notes
+    assert imported(tmp_path, *objects, {"kind": "Namespace", "metadata": {"name": "a"}}).about["notes"] == notes[1:]
 
 
 # Docker

@@ -36,6 +36,8 @@ HOST_PORTS: Final = "host-ports"
 RULE_FILTERS = (NODE_SELECTOR, TAINTS, POD_AFFINITY, TOPOLOGY_SPREAD)
 #: Unit of `need` and `have` in the refusals of a spread constraint.
 PODS_ALLOWED = "pods allowed"
+#: Versions with `PodSelector.widened`. Nodes without a version count as those of 1.34.
+WIDENING_VERSIONS = ("1.34", "")
 _NO_SERVICES = ServiceSet()
 _UNLIMITED = np.iinfo(np.int32).max
 
@@ -71,6 +73,15 @@ class BoundSpread(NamedTuple):
         least = int(there[self.domains].min()) if len(self.domains) >= max(self.term.min_domains, 1) else 0
         return least + self.term.max_skew
 
+    def spare(self, there: Ints) -> Ints:
+        """Return the further pods that each domain can take, whatever the others get."""
+        spare: Ints = np.maximum(self.allowed(there) - there, 0)
+        if len(self.domains) >= self.term.min_domains and len(self.domains):
+            # The emptiest domain raises the limit with each pod, until another one is the emptiest.
+            emptiest, *others = self.domains[np.argsort(there[self.domains], kind="stable")[:2]]
+            spare[emptiest] += there[others[0]] - there[emptiest] if others else _UNLIMITED
+        return spare
+
 
 class DomainLimit(NamedTuple):
     """Further pods of a workload that each domain can take, in any order."""
@@ -80,10 +91,20 @@ class DomainLimit(NamedTuple):
 
 
 class PodFilter:
-    """The rules about one workload, resolved against one set of nodes and one version of the services."""
+    """The rules about one workload, resolved against one set of nodes and one version of the services.
 
-    def __init__(self, rules: PodRules, index: PodServiceIndex, traits: TraitColumns) -> None:
-        self.rules, self._index, self._traits = rules, index, traits
+    Args:
+        declared: Its rules.
+        index: The services.
+        traits: The nodes.
+        may_widen: Whether its terms select what they do in the cluster's kube-scheduler, if that is more.
+    """
+
+    def __init__(
+        self, declared: PodRules, index: PodServiceIndex, traits: TraitColumns, *, may_widen: bool = True
+    ) -> None:
+        rules = declared.widened() if may_widen and traits.version in WIDENING_VERSIONS else declared
+        self.declared, self.rules, self._index, self._traits = declared, rules, index, traits
         self.version = index.version
         self.nodes = traits.allowed(rules.nodes)
         self._ports = [(port, services) for port in rules.ports for services in index.port_users(port)]
@@ -145,6 +166,23 @@ class PodFilter:
             services = self._index.selection(term.pods).members if term.pods.labels else _NO_SERVICES
             counts_self = bool(term.pods.labels) and term.pods.selects(self.rules)
             found.append(BoundSpread(term, services, topology, counted, domains, counts_self))
+        return found
+
+    def as_declared(self) -> "PodFilter":
+        """Return the filter whose terms are not widened."""
+        return (
+            self
+            if self.rules == self.declared
+            else PodFilter(self.declared, self._index, self._traits, may_widen=False)
+        )
+
+    def move_domains(self) -> Ints:
+        """Return `ClusterView.move_domains`."""
+        found = np.zeros(self._traits.n, np.int64)
+        for spread in self.spread:
+            if spread.counts_self and not spread.topology.is_by_node:
+                pairs = found * (len(spread.topology.values) + 1) + spread.topology.codes
+                found = np.unique(pairs, return_inverse=True)[1] + 1
         return found
 
     @cached_property
@@ -231,7 +269,7 @@ class PodFilter:
             or (bool(self.near) and not self._near_pods(PodCounter(table)))
         )
 
-    def limits(self, room: Ints, table: BranchNodeTable) -> Iterator[DomainLimit]:
+    def limits(self, room: Ints, table: BranchNodeTable, *, with_spread: bool) -> Iterator[DomainLimit]:
         """Yield limits within which several pods keep the rules. One by one, more may fit.
 
         `room`: the capacity without them.
@@ -250,9 +288,8 @@ class PodFilter:
                 spare[0] = _UNLIMITED
                 yield DomainLimit(spare, term.topology.codes)
         for spread in self.spread:
-            if spread.counts_self:
-                there = spread.topology.sum(spread.pods(counter))
-                yield DomainLimit(np.maximum(spread.allowed(there) - there, 0), spread.topology.codes)
+            if spread.counts_self and (with_spread or spread.topology.is_by_node):
+                yield DomainLimit(spread.spare(spread.topology.sum(spread.pods(counter))), spread.topology.codes)
 
 
 def pod_filter(labels_text: str, base: BaseColumns) -> PodFilter:

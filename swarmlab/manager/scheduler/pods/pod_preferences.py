@@ -40,7 +40,7 @@ def pod_preferences(pod: PodFilter, table: BranchNodeTable) -> PodPreferences:
     attraction = [
         each.weight * each.topology.around(counter.present(each.services)) for each in _attractions(pod, table)
     ]
-    own = [*scoring_terms(rules), *((term, term.weight) for term in rules.preferred_pods)]
+    own = [*scoring_terms(pod.declared), *((term, term.weight) for term in rules.preferred_pods)]
     siblings = None
     if rules.controller and not rules.hard_spread and not rules.soft_spread:
         siblings = counter.running(table.base.pod_services.selection(sibling_selector(rules)).members)

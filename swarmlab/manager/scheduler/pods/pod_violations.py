@@ -37,7 +37,7 @@ def find_pod_violations(table: BranchNodeTable, node_of: Callable[[api.Task], ap
         if service is None or not (rules.is_about_pods or rules.nodes.selector or rules.nodes.terms):
             continue
         own = table.tasks_of(service_id).astype(np.int64)
-        pod = pod_filter(service.spec.annotations.labels[POD_LABEL], base)
+        pod = pod_filter(service.spec.annotations.labels[POD_LABEL], base).as_declared()
         broken = [surplus for surplus in _find_surplus(pod, own, table) if surplus[3].any()]
         if not broken:
             continue
@@ -67,12 +67,8 @@ def _find_surplus(pod: PodFilter, own: Ints, table: BranchNodeTable) -> Iterator
         if refusal.plugin == NODE_SELECTOR:
             yield NODE_SELECTOR, refusal.reason, nodes, own * refusal.mask
     for term in pod.near:
-        there, mine = term.topology.sum(counter.running(term.services)), term.topology.sum(own)
-        others = there - mine * term.counts_self
-        if term.counts_self and not others.any():
-            # The pods must be together: the domain with most of them is the right one.
-            others = (np.arange(len(mine)) == mine.argmax()) * mine
-        yield POD_AFFINITY, term.reason, nodes, own * (others[term.topology.codes] <= 0)
+        # A pod that its own term selects is its own neighbour: Kubernetes lets the first one go anywhere.
+        yield POD_AFFINITY, term.reason, nodes, own * (term.topology.around(counter.running(term.services)) <= 0)
     for term in pod.apart:
         there, mine = term.topology.sum(counter.running(term.services)), term.topology.sum(own)
         surplus = np.clip(there - 1, 0, mine) if term.counts_self else mine * (there > 0)

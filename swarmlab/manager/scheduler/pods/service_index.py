@@ -165,6 +165,15 @@ class PodServiceIndex:
         candidates = (selection for anchor in _anchors_of_pod(rules) for selection in self._anchored.get(anchor, ()))
         return [selection for selection in candidates if selection.selector.selects(rules)]
 
+    def depended_services(self) -> list[api.ServiceId]:
+        """Return the services that the required affinity or the hard spread of another one selects, sorted."""
+        owners: dict[PodSelector, list[api.ServiceId]] = {}
+        for service, (rules, _) in self._indexed.items():
+            for pods in {*(term.pods for term in rules.affinity), *(term.pods for term in rules.hard_spread)}:
+                owners.setdefault(pods, []).append(service)
+        members = ((some, self._selections[pods].members.weights) for pods, some in owners.items())
+        return sorted({service for some, services in members for service in services if some != [service]})
+
     def port_users(self, port: HostPort) -> list[ServiceSet]:
         """Return the services with a host port that excludes this one."""
         return [services for other, services in self._ports.get(port[:2], {}).items() if port.overlaps(other)]
@@ -181,7 +190,7 @@ def sibling_selector(rules: PodRules) -> PodSelector:
 
 
 def _selectors(rules: PodRules) -> tuple[PodSelector, ...]:
-    own = tuple(term.pods for term in rules.terms)
+    own = tuple(pods for term in rules.terms for pods in (term.pods, term.pods.widened()))
     return (*own, sibling_selector(rules)) if rules.controller else own
 
 
