@@ -48,7 +48,7 @@ _NO_SURGE = (
 _NO_PROBE = "without a readiness probe, a new pod counts as soon as it runs"
 
 #: The part that all promises share.
-_COMMON = MovePromise(default_order=START_FIRST, counts_old_task=True)
+_COMMON = MovePromise(default_order=START_FIRST)
 
 
 def find_protection(pod: PodFacts, workloads: WorkloadIndex) -> str:

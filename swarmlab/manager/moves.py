@@ -67,8 +67,6 @@ class MovePromise(api.Value, frozen=True, kw_only=True):
     prepares_first: bool = True
     #: The cluster's own controllers pick the old or the new task. So it moves one task of the service at a time.
     picks_task: bool = False
-    #: Rules about the number of tasks in a domain count the old task while the new one is placed.
-    counts_old_task: bool = False
     #: Why it cannot move single tasks: {task: reason}.
     staying_tasks: Mapping[str, str] = {}
     #: What the owner has to know before a move.

@@ -324,8 +324,7 @@ class _Vetting:
             begun, left = list[Move](), list[Move]()
             branch = done
             for move in waiting:
-                counts = self._checks.rules.promise_of(move.service).counts_old_task
-                replaced = branch if counts else branch.with_replaced(move.task)
+                replaced = branch.with_replaced(move.task)
                 why = _lack(replaced, move) or _breaks_rule(done, begun, move)
                 if why:
                     left.append(replace(move, outcome="refused", why=why))

@@ -706,7 +706,10 @@ class SchedulerView(ClusterView):
         return SchedulerView(self._root, table, self._root.branches.new_branch(), self._moved_tasks, self._added)
 
     def with_replaced(self, task_id: api.TaskId) -> "SchedulerView":
-        """Return the branch in which a newer task replaces this one, which keeps its resources until that runs."""
+        """Return the branch in which a newer task replaces this one, which keeps its resources until that runs.
+
+        The rules of Kubernetes must hold both with and without it.
+        """
         task = self.snapshot.task(task_id)
         place = self.table.index(self.node_of(task)) if task is not None else None
         if task is None or place is None:
