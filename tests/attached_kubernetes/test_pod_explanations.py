@@ -63,6 +63,13 @@ def test_a_pod_without_a_node_waits_for_its_own_scheduler_or_gate():
     assert explain(cluster, "nominated")[1] == "nominated for n1, where kube-scheduler will try it first"
 
 
+def test_a_pod_that_waits_for_something_that_is_not_modelled_has_the_reason_of_its_scheduler():
+    waiting = pod("db", volumes=[{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}])
+    waiting["status"] = {"conditions": [{"type": "PodScheduled", "status": "False", "message": "no such claim"}]}
+    summary = explain(PlacerHarness(node("n1"), waiting), "db")[1]
+    assert summary.endswith("now; not modelled: persistent volumes; its scheduler reports: no such claim")
+
+
 def test_nothing_is_predicted():
     core = PlacerHarness(node("n1"), pod("web", nodeName="n1")).core
     with pytest.raises(api.Unsupported, match="nothing is predicted for Kubernetes"):

@@ -6,7 +6,7 @@ from swarmlab.cli.connection.kube_flag import add_kube
 from swarmlab.cli.exit_codes import Exit, UsageError
 from swarmlab.cli.parser import Parser, span
 from swarmlab.cli.rebalance.arguments import add_allowances
-from swarmlab.cli.run.arguments import add_log, add_metrics, add_queue, add_strategies
+from swarmlab.cli.run.arguments import add_log, add_metrics, add_strategies
 
 _COMMAND = "swarmlab attach"
 _DOCKER_FLAGS = ("--docker", "--rollback-time")
@@ -75,8 +75,10 @@ def attach_arguments(parser: Parser) -> None:
     )
     parser.value("--socket", "PATH", "control socket to create (default $SWARMLAB_SOCKET, else one for this user)")
     add_strategies(parser, " in shadow and in forecasts; with --kube, the pods that opt in", "rebalance")
+    parser.value(
+        "--queue", "NAME|FILE", "with --kube: queue that starts the pods of Jobs that opt in; none is preempted"
+    )
     parser.checks.append(_check_kind_of_cluster)
-    add_queue(parser, " (only with --kube)")
     add_metrics(parser, "127.0.0.1:9377, or the next free port")
     add_log(parser)
 

@@ -30,8 +30,11 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
             client = await connect_kubernetes(options.kube)
             stack.push_async_callback(client.close)
             options.namespace = client.namespace
-            if await _attached_server(usual) == client.server:
+            running = await _read_status(usual)
+            if running is not None and running.kubernetes is not None and running.attached == client.server:
                 path = usual
+                if running.kubernetes.watch_error:
+                    print_line(f"Warning: the state is out of date: {running.kubernetes.watch_error}", error=True)
             else:
                 from swarmlab.attached_kubernetes import AttachedKubernetes, KubernetesConfig
 
@@ -59,17 +62,12 @@ def as_unreachable() -> Iterator[None]:
         raise Unreachable(str(error)) from error
 
 
-async def _attached_server(path: Path) -> str:
-    """Return the API server that the process at this socket is attached to; empty if there is none."""
+async def _read_status(path: Path) -> api.LabStatus | None:
+    """Return the status of the cluster at this socket; None if there is none."""
     if not is_alive(path):
-        return ""
+        return None
     async with Client(path) as client:
         try:
-            status = await client.status()
-        except (
-            api.NotLeader,
-            api.Precondition,
-            api.Unsupported,
-        ):  # A node of a swarm, which has no leader or no swarm.
-            return ""
-    return status.attached if status.kubernetes is not None else ""
+            return await client.status()
+        except (api.NotLeader, api.Precondition, api.Unsupported):  # A node without a leader, or without a swarm.
+            return None

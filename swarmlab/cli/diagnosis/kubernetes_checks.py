@@ -135,9 +135,13 @@ def _released(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     return [problem(text, "'swarmlab rebalance apply --kube' or 'swarmlab attach --kube' ends these moves")]
 
 
-def _with_status(check: Callable[[ClusterFacts, api.KubernetesStatus], CheckResult]) -> Check:
+def _with_status(check: Callable[[ClusterFacts, api.KubernetesStatus], CheckResult], *, is_live: bool = False) -> Check:
+    """Return a check. One that `is_live` needs the present state of the cluster."""
+
     def run(facts: ClusterFacts) -> CheckResult:
         assert facts.kubernetes is not None, "these checks are for Kubernetes"
+        if is_live and facts.kubernetes.watch_error:
+            return "not checked: the state is out of date"
         return check(facts, facts.kubernetes)
 
     return run
@@ -148,12 +152,12 @@ KUBERNETES_CHECKS: Mapping[str, Check] = {
     "server": _with_status(_server),
     "versions": _with_status(_version),
     "rights": _with_status(_rights),
-    "lease": _with_status(_lease),
-    "nodes": _with_status(_nodes),
-    "gate": _with_status(_gate),
-    "binding": _with_status(_binding),
+    "lease": _with_status(_lease, is_live=True),
+    "nodes": _with_status(_nodes, is_live=True),
+    "gate": _with_status(_gate, is_live=True),
+    "binding": _with_status(_binding, is_live=True),
     "hints": _with_status(_hints),
     "unmodelled": _with_status(_unmodelled),
-    "released": _with_status(_released),
+    "released": _with_status(_released, is_live=True),
     **{name: CHECKS[name] for name in ("plugins", "rebalancer", "services", "tasks", "metrics")},
 }

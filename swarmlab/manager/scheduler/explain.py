@@ -22,7 +22,7 @@ from swarmlab.manager.scheduler.decision_history import (
 from swarmlab.manager.scheduler.demand import is_active, occupies_node, to_group
 from swarmlab.manager.scheduler.filters import count_shortages, pending_reason, refusal_texts
 from swarmlab.manager.scheduler.gangs import GANG
-from swarmlab.manager.scheduler.pending_tasks import OBSERVED
+from swarmlab.manager.scheduler.observed_pods import describe_observed_pod, describe_unknown_causes, other_scheduler
 from swarmlab.manager.scheduler.suggestions import suggest_changes
 from swarmlab.manager.scheduler.view import SchedulerView, to_service_view
 from swarmlab.manager.service_health import is_pod
@@ -30,8 +30,6 @@ from swarmlab.plugin import Group, Ints, Proof, Refusals
 
 #: Most nodes that an explanation lists.
 NODES = 50
-#: {`schedulerName` of a pod: the scheduler in words}
-_SCHEDULERS = {"default-scheduler": "kube-scheduler", "swarmlab": "another process of swarmlab"}
 
 
 def explain_task(task_id: api.TaskId, view: SchedulerView, record: DecisionRecord | None) -> api.Explanation:
@@ -80,22 +78,6 @@ def explain_observed_task(task_id: api.TaskId, view: SchedulerView, record: Deci
     return replace(found, summary=summary, story=tuple(_task_history(task, view, None)))
 
 
-def _other_scheduler(task: api.Task) -> str:
-    """Return the scheduler that chooses the node of a pod; empty if that is this one."""
-    name = task.annotations.labels.get(OBSERVED)
-    return "" if name is None else _SCHEDULERS.get(name, f"the scheduler {name}")
-
-
-def _describe_observed_pod(task: api.Task, where: str) -> str:
-    """Return who has chosen the node of a pod about which no decision is recorded."""
-    scheduler, hint = _other_scheduler(task), task.annotations.labels.get(HINT)
-    if task.status.state is api.TaskState.ASSIGNED and scheduler:
-        return f"nominated for {where}, where {scheduler} will try it first"
-    if hint is not None:
-        return f"on {where}, which kube-scheduler chose; it did not follow the hint to {hint}"
-    return f"on {where}, which {scheduler} chose" if scheduler else f"on {where}; the reasons are no longer known"
-
-
 def explain_service(
     service_id: api.ServiceId,
     view: SchedulerView,
@@ -133,7 +115,7 @@ def explain_service(
     records = filter(None, (find_record(task.id) for task in tasks))
     others = sorted({record.strategy for record in records if record.placed} - {strategy, ""})
     parts += [f"strategy {' and '.join(others)} placed tasks of it, not {strategy}"] if others else []
-    schedulers = set(map(_other_scheduler, tasks))
+    schedulers = set(map(other_scheduler, tasks))
     if schedulers and "" not in schedulers and not any(HINT in task.annotations.labels for task in tasks):
         strategy, formula = f"none of this process; {' or '.join(sorted(schedulers))} chooses the nodes", ""
     status = service.update_status
@@ -249,10 +231,12 @@ def _explain_pending(
         verdict, summary = "forbidden", f"waits for all of {gang[0].text}; {candidates} alone"
         found = (*gang, *found)
     elif open_.any():
-        verdict, summary = "pending", f"waits for {_other_scheduler(task) or 'the next round'}; {candidates} now"
+        verdict, summary = "pending", f"waits for {other_scheduler(task) or 'the next round'}; {candidates} now"
         if record is not None and record.shortages and not record.shortages[0].nodes:
             # The round itself recorded this: nodes had room, but the strategy used none.
             verdict, summary = "throttled", f"{record.shortages[0].text}; {candidates} now"
+    if is_pod(task) and open_.any():
+        summary += describe_unknown_causes(task)
     order = np.concatenate((places[open_], places[~open_]))
     return replace(
         _to_explanation(task, verdict, summary),
@@ -299,7 +283,7 @@ def _explain_assigned(task: api.Task, view: SchedulerView, record: DecisionRecor
 def _explain_decision(task: api.Task, view: SchedulerView, record: DecisionRecord | None) -> api.Explanation:
     where = _hostname(view, task.node_id)
     if is_pod(task) and (record is None or not record.placed or HINT in task.annotations.labels):
-        return _to_explanation(task, "placed", _describe_observed_pod(task, where))
+        return _to_explanation(task, "placed", describe_observed_pod(task, where))
     if record is None or not record.placed:
         return _to_explanation(
             task, "placed", f"on {where}; placed before this manager became leader, so the reasons are not known"

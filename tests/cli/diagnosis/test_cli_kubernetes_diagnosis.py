@@ -44,7 +44,7 @@ def test_all_is_well(status: api.KubernetesStatus) -> None:
     ("status", "check", "level", "words"),
     [
         (
-            replace(ACTING, watch_error="refused"),
+            replace(READING, **GATED, watch_error="refused"),
             "server",
             ERROR,
             "out of date, so nothing is placed or moved: refused",
