@@ -83,8 +83,10 @@ class _Units:
 class PodCluster(SchedulerHarness):
     """Translates each object by itself, as a live cluster does. A task has the name of its pod."""
 
-    def __init__(self, *objects: dict[str, Any], strategy: str = "kube", known: ClusterKnowledge | None = None) -> None:
-        super().__init__(host=Host.load(strategy, strict=True))
+    def __init__(
+        self, *objects: dict[str, Any], strategy: str | Host = "kube", known: ClusterKnowledge | None = None
+    ) -> None:
+        super().__init__(host=strategy if isinstance(strategy, Host) else Host.load(strategy, strict=True))
         self._known, self._units = known or ClusterKnowledge(), _Units()
         self._services: dict[bytes, api.Service] = {}
         self._slots, self._names = Counter[str](), Counter[str]()

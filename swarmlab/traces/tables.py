@@ -26,6 +26,8 @@ from swarmlab.traces.trace import SkippedRows
 TOP = 10
 #: Number of rows that are read at a time.
 CHUNK = 4096
+#: Most characters of a cell. The rules of a DaemonSet may name thousands of nodes.
+MAX_CELL = 1 << 24
 #: Bytes that show the form of a table of which only a part is kept.
 START = 1 << 16
 #: Supported separators of columns.
@@ -297,6 +299,7 @@ def read_table(
     has_words = numbered and not any(delimiter in line for line in top)
     if has_words:
         delimiter, source = " ", (" ".join(line.split()) + "\n" for line in source)
+    csv.field_size_limit(max(csv.field_size_limit(), MAX_CELL))
     chunks = _chunks(path, csv.reader(source, delimiter=delimiter, strict=True))
     rows, lines = next(chunks, ([], []))
     if not rows:

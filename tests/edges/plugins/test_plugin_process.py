@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from pod_cluster import HOST, PREFERRED, PodCluster, replicas, spread, term, zoned
 
 from swarmlab.api import MILLISECOND, SECOND, Duration, Instant
 from swarmlab.edges.plugins.plugin_process import PluginProcess
@@ -150,6 +151,20 @@ def test_it_decides_as_inside_the_manager(name: str, folder: Path, process: Plug
         assert sum(harness.on().values()) == 7
         assert bool(moves.moves) == (name == "Careful")
     assert found[0] == found[1]
+
+
+@pytest.mark.parametrize("base", ["kube import Kube", "gpu.fgd import Fgd"])
+def test_it_reads_the_rules_of_pods_as_inside_the_manager(base: str, tmp_path: Path, process: PluginProcess) -> None:
+    (tmp_path / "own.py").write_text(f"from swarmlab_strategies.{base} as Base\nclass Own(Base):\n    name = 'own'\n")
+    avoided = {"podAntiAffinity": {PREFERRED: [{"weight": 5, "podAffinityTerm": term(app="web")}]}}
+    rules = [spread(app="web"), spread(HOST, when="ScheduleAnyway", app="web")]
+    pods = [*replicas("web", 5, affinity=avoided, topologySpreadConstraints=rules), *replicas("db", 2, containers=[{}])]
+    found = []
+    for watch in (None, process):
+        host = Host.load(f"{tmp_path}/own.py:Own", watch=watch)
+        found.append((PodCluster(*zoned("a1", "a2", "b1"), *pods, strategy=host).on(), host.caller.pop_faults()))
+    assert found[0] == found[1]
+    assert (sum(found[0][0].values()), found[0][1]) == (7, ())
 
 
 @pytest.mark.parametrize(

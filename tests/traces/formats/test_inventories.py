@@ -15,6 +15,8 @@ from swarmlab.experiment.simulate import simulate
 from swarmlab.manager.constraint import Constraints
 from swarmlab.testing import SchedulerHarness
 from swarmlab.traces import TaskKind, Trace
+from swarmlab.traces.column_names import TableSettings
+from swarmlab.traces.formats.csv_format import read_csv, write_csv
 from swarmlab.traces.formats.docker_swarm import read_docker
 from swarmlab.traces.formats.kubernetes import read_kubernetes
 from swarmlab.traces.sources import is_scenario
@@ -196,6 +198,16 @@ def test_all_else_that_is_not_modelled_has_a_note(tmp_path: Path) -> None:
     ]
     assert imported(tmp_path, *objects).about["notes"] == notes
     assert imported(tmp_path, *objects, {"kind": "Namespace", "metadata": {"name": "a"}}).about["notes"] == notes[1:]
+
+
+def test_the_rules_survive_tables_of_a_trace(tmp_path: Path) -> None:
+    """The DaemonSet is absent from so many nodes that its label is longer than the usual limit of a cell."""
+    names = [f"{number:0200}" for number in range(700)]
+    pods = a_pod("DaemonSet logs", names[1]), a_pod("ReplicaSet web", nodeSelector={"a/b": ""})
+    trace = imported(tmp_path, *(a_kube_node(name, labels={"a/b": name.strip("0")}) for name in names), *pods)
+    write_csv(trace, tmp_path / "tables")
+    again = read_csv(tmp_path / "tables", TableSettings())
+    assert [allowed_machines(again, kind) for kind in again.kinds] == [[names[1]], [names[0]]]
 
 
 # Docker
