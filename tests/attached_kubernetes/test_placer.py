@@ -5,6 +5,7 @@ import random
 import pytest
 from attached_kubernetes.placer_harness import ACTING, PlacerHarness, owned
 from kubernetes_builders import node, pod
+from pod_cluster import HOST, spread
 
 from swarmlab import api
 from swarmlab.attached_kubernetes.admission import WINDOW
@@ -399,6 +400,15 @@ def test_a_gang_waits_until_it_is_whole_and_has_room(way, kind, queue):
     cluster.settle()
     assert cluster.per_node() == {"n1": 1, "n2": 1, "n3": 1}
     assert len(list(cluster.core.view.tasks())) == 3
+
+
+@pytest.mark.parametrize("queue", ["", "fcfs"])
+def test_a_gang_with_hard_spread_starts(queue):
+    """Each node takes its second pod only after the other has its first."""
+    rules = {"labels": {"app": "train", **gang(6)}, "topologySpreadConstraints": [spread(HOST, app="train")]}
+    cluster = PlacerHarness(*nodes(2), *pods("train", 6, "Job", **rules, **BINDING), queue=queue)
+    cluster.settle(70)
+    assert cluster.per_node() == {"n1": 3, "n2": 3}
 
 
 def test_a_gang_has_pods_of_several_workloads():

@@ -77,10 +77,7 @@ def _plan_with_jobs(requested: Sequence[Group], view: SchedulerView, host: Host)
         first = next((job for job in jobs if 0 < found[job] < sizes[job]), None)
         if first is None:
             break
-        room = {
-            job: sum(min(int(view.capacity(group).sum()), group.count) for group in groups)
-            for job, groups in jobs.items()
-        }
+        room = {job: sum(min(view.total_room(group), group.count) for group in groups) for job, groups in jobs.items()}
         room[first] = found[first]
         for job in [job for job in jobs if room[job] < sizes[job]]:
             waiting |= {group.id: job_shortage(job, room[job], sizes[job]) for group in jobs.pop(job)}

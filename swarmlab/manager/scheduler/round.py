@@ -220,7 +220,7 @@ class SchedulingRound:
                 code: api.PendingCode | None = None
                 if group.id in held:
                     found, code = (held[group.id], *found), GANG
-                elif group.job and 0 < (room := int(self._view.capacity(group).sum())) < group.count:
+                elif group.job and 0 < (room := self._view.total_room(group)) < group.count:
                     found, code = (job_shortage(group.job, room, group.count), *found), GANG
                 elif self._view.capacity(group).any():
                     found = (api.Shortage(strategy.name, f"strategy {strategy.name} held it back", 0), *found)

@@ -78,7 +78,7 @@ def register_groups(job: str, index: JobIndex, view: SchedulerView) -> list[Grou
 def why_no_room(job: str, index: JobIndex, view: SchedulerView) -> str:
     """Return why the nodes have no room for the job; empty if they have."""
     for group in register_groups(job, index, view):
-        room = int(view.capacity(group).sum())
+        room = view.total_room(group)
         if not room:
             return str(pending_reason(count_shortages(view.refusals(group))))
         if room < group.count:

@@ -476,6 +476,18 @@ class SchedulerView(ClusterView):
                 room = affinity.cap_per_domain(room, np.maximum(limit.room, 0), limit.places, group, table)
         return room
 
+    def total_room(self, group: Group) -> int:
+        """Return the room of all nodes for the group. Pods that are placed one by one may have more than `capacity`."""
+        room = int(self.capacity(group).sum())
+        pod = filter_of(group, self._root.base) if 0 < room < group.count else None
+        if pod is None or not pod.is_stepwise(self.table):
+            return room
+        view, one, placed = self, self._to_single(group), 0
+        while placed < group.count and (allowed := view.capacity(one)).any():
+            node = allowed.argmax()
+            view, placed = view.after(Placement(one.id, np.array([node]), np.ones(1, np.int64))), placed + 1
+        return max(room, placed)
+
     def _limit_pods(self, room: Ints, group: Group, *, with_spread: bool = True) -> Ints:
         """Return `room`, reduced so that pods of the group keep the rules about each other, however it is filled."""
         pod = filter_of(group, self._root.base) if group.count > 1 and POD_LABEL in group.labels else None
