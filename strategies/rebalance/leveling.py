@@ -123,8 +123,8 @@ class ServicePlan:
             self.tiers = self.tiers * (int(domains.max()) + 1) + domains
         #: Tasks on each node, at the start and planned.
         self.start = self.numbers = state.nodes.tasks_of(service.id).astype(np.int64)
-        #: Whether all tasks stay where they are.
-        self.forbidden = False
+        #: Why all tasks stay where they are; empty if they need not.
+        self.forbidden = ""
         self._why = ""
 
     @cached_property
@@ -174,7 +174,7 @@ class ServicePlan:
     def forbid(self, why: str) -> None:
         """Leave all tasks where they are if there is a reason: `why`, or a task that is being replaced."""
         why = why or ("one of its tasks is being replaced" if self.tasks.doubled else "")
-        self.forbidden = bool(why)
+        self.forbidden = why
         if why and self.has_moves:
             self._why, self.numbers = why, self.start
 
@@ -300,7 +300,7 @@ class ServicePlan:
             if moves_between(self.numbers, self._solve(distribution)):
                 return "what is left to gain is less than what the moves cost"
         fullest = np.argsort(-self.numbers, kind="stable")[: np.count_nonzero(self.numbers)].tolist()
-        why = "; ".join(texts) or self.tasks.why_staying(nodes.ids[at] for at in fullest)
+        why = "; ".join(texts) or self.forbidden or self.tasks.why_staying(nodes.ids[at] for at in fullest)
         return why or "no move makes it more even"
 
 

@@ -21,7 +21,7 @@ from swarmlab.attached_kubernetes.messages import (
 )
 from swarmlab.attached_kubernetes.workload_index import BUDGETS, DEPLOYMENTS, REPLICA_SETS, SERVICES
 from swarmlab.kubernetes.objects import KubernetesNode, Pod
-from swarmlab.manager.rebalancer.state import configure_start
+from swarmlab.manager.rebalancer.state import configure_start, encode_state, restore_state
 from swarmlab.node import Ports
 from swarmlab.plugin import Host
 
@@ -36,7 +36,7 @@ def _load_host() -> Host:
 class SwarmlabProcess:
     """One run of the program. It has a watch for each kind, and each lags by itself."""
 
-    def __init__(self, model: KubernetesModel, settings: Mapping[str, str], *, is_acting: bool = True) -> None:
+    def __init__(self, model: KubernetesModel, settings: Mapping[str, str], state: bytes, *, is_acting: bool) -> None:
         self._model = model
         self.records: list[tuple[str, Mapping[str, Any]]] = []
         self.timers: dict[tuple[str, str], api.Instant] = {}
@@ -51,6 +51,8 @@ class SwarmlabProcess:
         self.core = KubernetesCore(0, _load_host(), ports, own, "cluster", api.seconds(30))
         lists = self._to_changes([event for kind in ("Node", "Pod") for event in self._list(kind)])
         self.core.load(lists)
+        if state:
+            self.core.store.commit(restore_state(self.core.view, state))
         self.core.store.commit(configure_start(self.core.view, settings))
         self.core.begin(lists)
         for kind in PATHS:
@@ -144,6 +146,7 @@ class MoveHarness:
         self.model.create(*objects)
         self.processes: list[SwarmlabProcess] = []
         self._rng = random.Random(seed)
+        self._state = b""
         #: The requests that were carried out.
         self.handled: list[KubernetesRequest] = []
         #: The share of requests whose answer is lost, before or after their effect.
@@ -158,11 +161,14 @@ class MoveHarness:
 
     def start(self, settings: Mapping[str, str] | None = None, *, is_acting: bool = True) -> SwarmlabProcess:
         """Start a further process. By default, it moves on request only."""
-        self.processes.append(SwarmlabProcess(self.model, {"mode": "plan", **(settings or {})}, is_acting=is_acting))
+        self.processes.append(
+            SwarmlabProcess(self.model, {"mode": "plan", **(settings or {})}, self._state, is_acting=is_acting)
+        )
         return self.processes[-1]
 
-    def kill(self) -> None:
-        """End all processes at once."""
+    def kill(self, *, keeps_state: bool = False) -> None:
+        """End all processes at once. `keeps_state`: the next one has the state file of the first."""
+        self._state = encode_state(self.process.core.view) if keeps_state else b""
         self.processes.clear()
 
     def plan(self, **order: Any) -> api.RebalancePlan:

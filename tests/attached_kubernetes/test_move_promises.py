@@ -3,8 +3,8 @@
 import msgspec
 import pytest
 from attached_kubernetes.kubernetes_model import HASH, Json, merge, name_of, node_of
+from attached_kubernetes.move_cases import LONG, budget, select_hash, uneven
 from attached_kubernetes.move_harness import PATHS, MoveHarness
-from attached_kubernetes.test_pod_mover import LONG, budget, select_hash, uneven
 from kubernetes_builders import node, pod
 from swarmlab_strategies.rebalance.strategy import Rebalance
 
@@ -37,6 +37,7 @@ def mounting(volume: Json, *, read_only: bool = False) -> Json:
     ("fields", "why"),
     [
         ({"gated": False}, "to opt in, add 'schedulingGates: [{name: swarmlab.io/placement}]' to the pod template"),
+        ({"gated": False, **mounting({"emptyDir": {}})}, "to opt in"),
         ({"schedulerName": "swarmlab"}, "it has schedulerName swarmlab"),
         (mounting({"persistentVolumeClaim": {"claimName": "db"}}), "it has the claim db"),
         (mounting({"ephemeral": {}}), "its volume data is of the kind ephemeral"),

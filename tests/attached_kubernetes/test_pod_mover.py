@@ -4,81 +4,27 @@ from collections.abc import Callable, Iterator
 from itertools import count
 
 import pytest
-from attached_kubernetes.kubernetes_model import COST, HASH, Json, KubernetesModel, is_active, merge, name_of, node_of
+from attached_kubernetes.kubernetes_model import COST, merge
+from attached_kubernetes.move_cases import (
+    AFTER,
+    BEFORE,
+    DISTURBANCES,
+    LONG,
+    UNREADY,
+    budget,
+    check_tidy,
+    failures,
+    moving,
+    on_n2,
+    on_pod,
+    released,
+    result,
+    uneven,
+)
 from attached_kubernetes.move_harness import MoveHarness
-from kubernetes_builders import deployment, node
+from kubernetes_builders import deployment
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.released_pods import MOVE, RELEASED, SURPLUS
-
-#: The progress deadline of the Deployment, and a time after which every move has ended.
-DEADLINE, LONG = 120, 600
-BEFORE, AFTER = {"n1": 2, "n2": 1}, {"n1": 1, "n2": 1, "n3": 1}
-
-
-def budget(name: str = "web", **spec: object) -> Json:
-    spec = {"selector": {"matchLabels": {"app": "web"}}, **spec}
-    return {"kind": "PodDisruptionBudget", "metadata": {"name": name}, "spec": spec}
-
-
-def uneven(*more: Json, seed: int = 0, replicas: int = 3, spec: Json | None = None, **pod: object) -> MoveHarness:
-    """Return `web` on n1 and n2, and n3 that has just lost its cordon. No process runs."""
-    web = deployment("web", replicas, **{"gated": True, **pod})
-    web = merge(web, {"spec": {"progressDeadlineSeconds": DEADLINE, **(spec or {})}})
-    harness = MoveHarness(node("n1"), node("n2"), node("n3", unschedulable=True), web, *more, seed=seed)
-    model = harness.model
-    while model.step():
-        for each in model.all("Pod"):
-            model.patch("Pod", name_of(each), {"spec": {"schedulingGates": None}})
-    harness.run(60)
-    model.patch("Node", "n3", {"spec": {"unschedulable": None}})
-    return harness
-
-
-def moving(*more: Json, **options: object) -> MoveHarness:
-    """Return the same with a process that has begun the move from n1 to n3."""
-    harness = uneven(*more, **options)
-    harness.start()
-    assert [(move.source, move.target) for move in harness.apply().moves] == [("n1", "n3")]
-    return harness
-
-
-def find_pod(model: KubernetesModel, holds: Callable[[Json], object]) -> str | None:
-    return next((name_of(pod) for pod in model.all("Pod") if is_active(pod) and holds(pod)), None)
-
-
-def released(model: KubernetesModel) -> str | None:
-    return find_pod(model, lambda pod: RELEASED in pod["metadata"]["labels"])
-
-
-def replacement(model: KubernetesModel) -> str | None:
-    return find_pod(model, lambda pod: node_of(pod) in ("", "n3"))
-
-
-def check_tidy(harness: MoveHarness) -> None:
-    """No move has done harm, and nothing of one is left."""
-    model = harness.model
-    assert not model.harms or harness.is_excused
-    assert not any(process.core.is_moving for process in harness.processes)
-    pods = list(filter(is_active, model.all("Pod")))
-    assert len(pods) == sum(each["spec"]["replicas"] for each in model.all("Deployment"))
-    for pod in pods:
-        metadata = pod["metadata"]
-        assert [(each["kind"], each["controller"]) for each in metadata["ownerReferences"]] == [("ReplicaSet", True)]
-        assert HASH in metadata["labels"]
-        assert {RELEASED, MOVE, SURPLUS, COST}.isdisjoint({*metadata["labels"], *metadata["annotations"]})
-        assert not pod["spec"].get("schedulingGates")
-
-
-def result(harness: MoveHarness) -> tuple[str, str]:
-    [fields] = harness.process.fields_of("rebalance-move")
-    return fields["outcome"], fields["why"]
-
-
-def failures(harness: MoveHarness) -> list[str]:
-    """Return the targets that take no further move; "" stands for all."""
-    return [each.target for each in harness.process.core.rebalance_status().failures]
-
 
 # --- a move without trouble
 
@@ -133,72 +79,6 @@ def test_the_only_replica_moves_under_a_budget_that_needs_it() -> None:
 
 
 # --- the family of disturbances
-
-
-def on_pod(find: Callable[[KubernetesModel], str | None], patch: Json | None) -> Callable[[KubernetesModel], None]:
-    """Return a disturbance that changes a pod, if it exists; without a patch, it deletes it."""
-
-    def disturb(model: KubernetesModel) -> None:
-        if name := find(model):
-            model.delete("Pod", name) if patch is None else model.patch("Pod", name, patch)
-
-    return disturb
-
-
-def on_web(spec: Json) -> Callable[[KubernetesModel], object]:
-    return lambda model: model.patch("Deployment", "web", {"spec": spec})
-
-
-def on_n2(model: KubernetesModel) -> str | None:
-    return find_pod(model, lambda pod: node_of(pod) == "n2")
-
-
-def relabel(model: KubernetesModel) -> None:
-    label = model.all("ReplicaSet")[0]["spec"]["selector"]["matchLabels"]
-    on_pod(released, {"metadata": {"labels": label}})(model)
-
-
-def select_hash(model: KubernetesModel) -> None:
-    selector = model.all("ReplicaSet")[0]["spec"]["selector"]["matchLabels"]
-    model.create({"kind": "Service", "metadata": {"name": "canary"}, "spec": {"selector": selector}})
-
-
-_UNREADY = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
-_PROTECTED = {"metadata": {"annotations": {"karpenter.sh/do-not-disrupt": "true"}}}
-#: {name: (what happens; the result if it does so right after the release: a part of the reason, or None for a move;
-#: the targets that are closed then)}
-DISTURBANCES: dict[str, tuple[Callable[[KubernetesModel], object], str | None, list[str]]] = {
-    "nothing": (lambda _: None, None, []),
-    "another node": (lambda model: model.refusing.update({"n1", "n3"}), "has put the new pod on n2", ["n3"]),
-    "the same node": (lambda model: model.refusing.update({"n2", "n3"}), "has put the new pod on n1", ["n3"]),
-    "no node": (lambda model: model.refusing.update({"n1", "n2", "n3"}), "no node for the new pod: 0/3", ["n3"]),
-    "never ready": (lambda model: model.broken.add("n3"), "was not ready within 2m", ["n3"]),
-    "quota": (lambda model: setattr(model, "quota", 3), "cannot create a pod: exceeded quota", [""]),
-    "no controllers": (lambda model: model.stopped.add("controllers"), "does kube-controller-manager run?", [""]),
-    "no scheduler": (lambda model: model.stopped.add("scheduler"), "does kube-scheduler run", [""]),
-    "old pod deleted": (on_pod(released, None), None, []),
-    "old pod unready": (on_pod(released, _UNREADY), None, []),
-    "old pod relabelled": (relabel, "its label pod-template-hash again", []),
-    "old pod protected": (on_pod(released, _PROTECTED), "karpenter.sh/do-not-disrupt=true", []),
-    "new pod deleted": (on_pod(replacement, None), "the new pod is gone", []),
-    "new pod failed": (on_pod(replacement, {"status": {"phase": "Failed"}}), "the new pod is gone", []),
-    "other pod unready": (on_pod(on_n2, _UNREADY), "other pods of its Deployment are not ready", []),
-    "other pod deleted": (on_pod(on_n2, None), None, []),
-    "deleted": (lambda model: model.delete("Deployment", "web"), "its Deployment was deleted", []),
-    "ReplicaSet deleted": (lambda model: model.delete("ReplicaSet", name_of(model.all("ReplicaSet")[0])), "", []),
-    "rollout": (on_web({"template": {"metadata": {"annotations": {"a": "b"}}}}), "a rollout", []),
-    "scaled up": (on_web({"replicas": 5}), None, []),
-    "scaled down": (on_web({"replicas": 2}), "scaled down", []),
-    "scaled to 0": (on_web({"replicas": 0}), "scaled down", []),
-    "budget short": (lambda model: model.create(budget(minAvailable=4)), "the disruption budget web allows none", []),
-    "budget of none": (lambda model: model.create(budget(maxUnavailable=0)), "forbids all evictions", []),
-    "Service of the hash": (select_hash, "the Service canary selects it", []),
-    "source dies": (lambda model: model.set_node_ready("n1", False), None, []),
-    "target dies": (lambda model: model.set_node_ready("n3", False), "the node n3 is down", []),
-    "hint denied": (lambda model: model.denied.update(status=403), "cannot be sent to the target: status 403", [""]),
-    "eviction denied": (lambda model: model.denied.update(eviction=403), "old pod was refused: status 403", [""]),
-    "eviction fails": (lambda model: model.denied.update(eviction=500), "old pod was refused: status 500", [""]),
-}
 
 
 @pytest.mark.parametrize("name", DISTURBANCES)
@@ -411,7 +291,7 @@ def test_a_pod_that_its_replica_set_keeps_gets_its_deletion_cost_back() -> None:
     )
     model = harness.model
     assert harness.run(LONG, until=lambda: harness.process.fields_of("move-begun"))
-    on_pod(on_n2, _UNREADY)(model)
+    on_pod(on_n2, UNREADY)(model)
     harness.run(LONG)
     assert model.serving() == {"n1": 2, "n3": 1}
     assert [pod["metadata"]["annotations"] for pod in model.all("Pod")] == [{COST: "7"}] * 3
@@ -428,96 +308,3 @@ def test_a_move_waits_a_while_for_a_broken_watch(seconds: int, outcome: str) -> 
     harness.run(LONG)
     check_tidy(harness)
     assert result(harness)[0] == outcome
-
-
-# --- automatic moves
-
-_TAINT = {"key": "maintenance", "effect": "NoSchedule"}
-#: {way: the patch of a node that is away, and the one that brings it back}
-RETURNS = {
-    "cordon": ({"spec": {"unschedulable": True}}, {"spec": {"unschedulable": None}}),
-    "taint": ({"spec": {"taints": [_TAINT]}}, {"spec": {"taints": None}}),
-    "ready": tuple({"status": {"conditions": [{"type": "Ready", "status": each}]}} for each in ("Unknown", "True")),
-}
-
-
-def returning(way: str = "cordon", **settings: str) -> MoveHarness:
-    """Return two Deployments of six pods under `--auto`, at the moment at which n3 returns."""
-    harness = uneven(deployment("api", 6, gated=True), replicas=6)
-    harness.model.patch("Node", "n3", RETURNS[way][0])
-    harness.start({"mode": "auto", **settings})
-    harness.run(LONG)
-    assert not harness.handled
-    harness.model.patch("Node", "n3", RETURNS[way][1])
-    return harness
-
-
-@pytest.mark.parametrize("way", RETURNS)
-def test_a_node_returns(way: str) -> None:
-    harness = returning(way)
-    harness.run(30)
-    check_tidy(harness)
-    assert harness.model.serving("web") == harness.model.serving("api") == {"n1": 2, "n2": 2, "n3": 2}
-    assert len(harness.model.evicted) == 4
-    assert [each["trigger"] for each in harness.process.fields_of("rebalance-plan") if each["moves"]] == ["return"]
-    assert not harness.plan().moves
-
-
-@pytest.mark.parametrize("when", ["DoNotSchedule", "ScheduleAnyway"])
-def test_pods_with_a_spread_constraint_become_even(when: str) -> None:
-    rule = {"topologyKey": "kubernetes.io/hostname", "maxSkew": 1, "whenUnsatisfiable": when}
-    harness = uneven(replicas=12, topologySpreadConstraints=[rule | {"labelSelector": {"matchLabels": {"app": "web"}}}])
-    harness.start({"mode": "auto"})
-    harness.run(60)
-    check_tidy(harness)
-    assert (harness.model.serving(), len(harness.model.evicted)) == ({"n1": 4, "n2": 4, "n3": 4}, 4)
-    assert not harness.plan().moves
-
-
-def test_return_wait_holds_for_a_lost_taint() -> None:
-    harness = returning("taint", **{"return-wait": "2m"})
-    harness.run(119)
-    assert not harness.handled
-    harness.run(30)
-    assert len(harness.model.evicted) == 4
-
-
-def test_a_pulled_image_triggers_no_plan() -> None:
-    harness = returning()
-    harness.run(LONG)
-    plans = len(harness.process.fields_of("rebalance-plan"))
-    harness.model.patch("Node", "n1", {"status": {"images": [{"names": ["app:2"], "sizeBytes": 5}]}})
-    harness.run(60)
-    assert len(harness.process.fields_of("rebalance-plan")) == plans
-    harness.model.patch("Node", "n1", {"metadata": {"labels": {"disk": "ssd"}}})
-    harness.run(60)
-    assert harness.process.fields_of("rebalance-plan")[-1]["trigger"] == "labels"
-
-
-@pytest.mark.parametrize("name", ["rollout", "scaled up", "scaled down", "budget short", "new pod deleted"])
-def test_the_pods_become_even_after_a_disturbance(name: str) -> None:
-    harness = uneven(replicas=6)
-    model = harness.model
-    harness.start({"mode": "auto"})
-    assert harness.run(LONG, until=lambda: harness.process.fields_of("move-begun"))
-    {"budget short": lambda model: model.create(budget(minAvailable=7))}.get(name, DISTURBANCES[name][0])(model)
-    harness.run(60)
-    if name == "budget short":
-        assert model.serving() == {"n1": 3, "n2": 3}
-        assert len(harness.process.fields_of("move-failed")) == 1
-        model.delete("PodDisruptionBudget", "web")
-        harness.run(60)
-    check_tidy(harness)
-    counts = [model.serving()[each] for each in ("n1", "n2", "n3")]
-    assert max(counts) - min(counts) <= 1
-
-
-def test_automatic_moves_wait_for_the_lease() -> None:
-    harness = uneven()
-    harness.start({"mode": "auto"}, is_acting=False)
-    harness.run(60)
-    assert harness.plan().moves
-    assert not harness.process.fields_of("rebalance-move")
-    harness.process.set_acting(True)
-    harness.run(20)
-    assert harness.model.serving() == AFTER

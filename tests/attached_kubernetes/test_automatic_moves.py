@@ -1,0 +1,115 @@
+"""`--auto` on a model of Kubernetes: what triggers a plan, and how plans go on after a disturbance."""
+
+import pytest
+from attached_kubernetes.move_cases import AFTER, DISTURBANCES, LONG, budget, check_tidy, uneven
+from attached_kubernetes.move_harness import MoveHarness
+from kubernetes_builders import deployment
+
+from swarmlab import api
+
+_TAINT = {"key": "maintenance", "effect": "NoSchedule"}
+#: {way: the patch of a node that is away, and the one that brings it back}
+RETURNS = {
+    "cordon": ({"spec": {"unschedulable": True}}, {"spec": {"unschedulable": None}}),
+    "taint": ({"spec": {"taints": [_TAINT]}}, {"spec": {"taints": None}}),
+    "ready": tuple({"status": {"conditions": [{"type": "Ready", "status": each}]}} for each in ("Unknown", "True")),
+}
+
+
+def returning(way: str = "cordon", **settings: str) -> MoveHarness:
+    """Return two Deployments of six pods under `--auto`, at the moment at which n3 returns."""
+    harness = uneven(deployment("api", 6, gated=True), replicas=6)
+    harness.model.patch("Node", "n3", RETURNS[way][0])
+    harness.start({"mode": "auto", **settings})
+    harness.run(LONG)
+    assert not harness.handled
+    harness.model.patch("Node", "n3", RETURNS[way][1])
+    return harness
+
+
+@pytest.mark.parametrize("way", RETURNS)
+def test_a_node_returns(way: str) -> None:
+    harness = returning(way)
+    harness.run(30)
+    check_tidy(harness)
+    assert harness.model.serving("web") == harness.model.serving("api") == {"n1": 2, "n2": 2, "n3": 2}
+    assert len(harness.model.evicted) == 4
+    assert [each["trigger"] for each in harness.process.fields_of("rebalance-plan") if each["moves"]] == ["return"]
+    assert not harness.plan().moves
+
+
+@pytest.mark.parametrize("when", ["DoNotSchedule", "ScheduleAnyway"])
+def test_pods_with_a_spread_constraint_become_even(when: str) -> None:
+    rule = {"topologyKey": "kubernetes.io/hostname", "maxSkew": 1, "whenUnsatisfiable": when}
+    harness = uneven(replicas=12, topologySpreadConstraints=[rule | {"labelSelector": {"matchLabels": {"app": "web"}}}])
+    harness.start({"mode": "auto"})
+    harness.run(60)
+    check_tidy(harness)
+    assert (harness.model.serving(), len(harness.model.evicted)) == ({"n1": 4, "n2": 4, "n3": 4}, 4)
+    assert not harness.plan().moves
+
+
+def test_return_wait_holds_for_a_lost_taint() -> None:
+    harness = returning("taint", **{"return-wait": "2m"})
+    harness.run(119)
+    assert not harness.handled
+    harness.run(30)
+    assert len(harness.model.evicted) == 4
+
+
+def test_a_pulled_image_triggers_no_plan() -> None:
+    harness = returning()
+    harness.run(LONG)
+    plans = len(harness.process.fields_of("rebalance-plan"))
+    harness.model.patch("Node", "n1", {"status": {"images": [{"names": ["app:2"], "sizeBytes": 5}]}})
+    harness.run(60)
+    assert len(harness.process.fields_of("rebalance-plan")) == plans
+    harness.model.patch("Node", "n1", {"metadata": {"labels": {"disk": "ssd"}}})
+    harness.run(60)
+    assert harness.process.fields_of("rebalance-plan")[-1]["trigger"] == "labels"
+
+
+@pytest.mark.parametrize("name", ["rollout", "scaled up", "scaled down", "budget short", "new pod deleted"])
+def test_the_pods_become_even_after_a_disturbance(name: str) -> None:
+    harness = uneven(replicas=6)
+    model = harness.model
+    harness.start({"mode": "auto"})
+    assert harness.run(LONG, until=lambda: harness.process.fields_of("move-begun"))
+    {"budget short": lambda model: model.create(budget(minAvailable=7))}.get(name, DISTURBANCES[name][0])(model)
+    harness.run(60)
+    if name == "budget short":
+        assert model.serving() == {"n1": 3, "n2": 3}
+        assert len(harness.process.fields_of("move-failed")) == 1
+        model.delete("PodDisruptionBudget", "web")
+        harness.run(60)
+    check_tidy(harness)
+    counts = [model.serving()[each] for each in ("n1", "n2", "n3")]
+    assert max(counts) - min(counts) <= 1
+
+
+def test_automatic_moves_wait_for_the_lease() -> None:
+    harness = uneven()
+    harness.start({"mode": "auto"}, is_acting=False)
+    harness.run(60)
+    assert harness.plan().moves
+    assert not harness.process.fields_of("rebalance-move")
+    harness.process.set_acting(True)
+    harness.run(20)
+    assert harness.model.serving() == AFTER
+
+
+@pytest.mark.parametrize("stride", [13, pytest.param(1, marks=pytest.mark.long)])
+def test_a_restart_with_the_state_file_ends_with_the_fewest_moves(stride: int) -> None:
+    for steps in range(0, 200, stride):
+        harness = returning()
+        end = api.after(harness.model.now, api.seconds(30))
+        for _ in range(steps):
+            harness.step(end)
+        harness.kill(keeps_state=True)
+        harness.start({"mode": "auto"}, is_acting=False)
+        harness.run(15)
+        harness.process.set_acting(True)
+        harness.run(45)
+        check_tidy(harness)
+        assert harness.model.serving("web") == harness.model.serving("api") == {"n1": 2, "n2": 2, "n3": 2}, steps
+        assert len(harness.model.evicted) == 4, steps
