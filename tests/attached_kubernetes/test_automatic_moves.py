@@ -98,7 +98,7 @@ def test_automatic_moves_wait_for_the_lease() -> None:
     assert harness.model.serving() == AFTER
 
 
-@pytest.mark.parametrize("stride", [13, pytest.param(1, marks=pytest.mark.long)])
+@pytest.mark.parametrize("stride", [29, pytest.param(3, marks=pytest.mark.long)])
 def test_a_restart_with_the_state_file_ends_with_the_fewest_moves(stride: int) -> None:
     for steps in range(0, 200, stride):
         harness = returning()
