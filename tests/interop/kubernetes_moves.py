@@ -80,9 +80,7 @@ def in_the_middle(plane: KubernetesPlane, fewest: int = 4, **spec: object) -> It
             yield attach
         assert witness.fewest["web"] == fewest, f"only {witness.fewest} pods were ready"
         check_plan_is_empty(attach)
-        print(
-            f"  never fewer than {fewest} ready pods; moves: {len(find_events(attach, 'moved'))}; the next plan is empty"
-        )
+        print(f"  never fewer than {fewest} ready pods; moves: {len(find_events(attach, 'moved'))}; no further move")
 
 
 def a_node_returns(plane: KubernetesPlane) -> None:
