@@ -95,7 +95,17 @@ class FakeKubelets:
                 now = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
                 kinds = ("PodScheduled", "Initialized", "ContainersReady", "Ready")
                 conditions = [{"type": kind, "status": "True", "lastTransitionTime": now} for kind in kinds]
-                status = {"phase": "Running", "startTime": now, "conditions": conditions}
+                running = {"ready": True, "started": True, "restartCount": 0, "state": {"running": {"startedAt": now}}}
+                containers = [
+                    {"name": each["name"], "image": each["image"], "imageID": "", **running}
+                    for each in pod["spec"]["containers"]
+                ]
+                status = {
+                    "phase": "Running",
+                    "startTime": now,
+                    "conditions": conditions,
+                    "containerStatuses": containers,
+                }
                 change = [{"op": "test", "path": "/metadata/uid", "value": metadata["uid"]}]
                 change += [{"op": "add", "path": f"/status/{key}", "value": value} for key, value in status.items()]
                 self._admin.patch("pods/status", name, change, namespace)

@@ -11,17 +11,16 @@ import yaml
 from kubernetes_plane import API_SERVER, GATE, MANIFEST, pod
 from waiting import wait_until
 
+from swarmlab.attached_kubernetes import rights
+from swarmlab.attached_kubernetes.pod_mover import PodMover
+
 OBJECTS = list(yaml.safe_load_all(MANIFEST.read_text()))
 HELD = {"swarmlab.io/held": "its gang is not complete"}
-READING = {
-    *(f"{verb} {kind}" for verb in ("list", "watch") for kind in ("nodes", "pods", "services")),
-    *(
-        f"{verb} {kind}"
-        for verb in ("list", "watch")
-        for kind in ("deployments", "replicasets", "poddisruptionbudgets")
-    ),
-}
-WRITING = {"patch pods", "patch pods/status", "create pods/binding", "create pods/eviction", "create events"}
+#: The rights that swarmlab checks at its start.
+READING, WRITING = (
+    {f"{right.verb} {right.resource}" for right in needed}
+    for needed in (rights.to_reading_rights(("/api/v1/nodes", "/api/v1/pods", *PodMover.FOLLOWED)), rights.WRITING)
+)
 
 
 def rights_of(plane, account, namespace):
