@@ -26,6 +26,16 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Iterator[None]:
         items[first:] = [*users, *(item for item in items[first:] if not _uses_plane(item))]
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Skip here, since pytest prints one line for each place that skips. A fixture would count as each test."""
+    if _uses_plane(item):
+        from kubernetes_plane import MISSING, find_programs
+
+        if find_programs() is None:
+            pytest.skip(f"Kubernetes tests skipped: {MISSING}")
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
     """Stop the control plane after its last test. Other tests check for remaining processes."""
@@ -50,10 +60,8 @@ def kubernetes(
 
     Programs that an earlier test has stopped run again.
     """
-    from kubernetes_plane import MISSING, KubernetesPlane, find_programs
+    from kubernetes_plane import KubernetesPlane
 
-    if find_programs() is None:
-        pytest.skip(f"Kubernetes tests skipped: {MISSING}")
     is_new = _PLANE not in pytestconfig.stash
     if is_new:
         pytestconfig.stash[_PLANE] = KubernetesPlane(tmp_path_factory.mktemp("kubernetes"))

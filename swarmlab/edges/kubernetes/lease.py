@@ -30,8 +30,9 @@ class LeaseTimes:
     #: Pause between two attempts of the holder, and of a contender.
     renewal: float = 2.0
     retry: float = 1.0
-    #: Limit for one attempt.
+    #: Limits for one attempt, and for giving the Lease up.
     attempt: float = 5.0
+    release: float = 2.0
 
 
 class _LeaseSpec(msgspec.Struct, rename="camel", omit_defaults=True, frozen=True):
@@ -144,7 +145,7 @@ class LeaderLease:
         if self._seen is not None and self.holder not in ("", self._identity):
             return
         try:
-            async with asyncio.timeout(self._times.renewal):
+            async with asyncio.timeout(self._times.release):
                 while not await self._write_release():
                     pass
         except KubernetesError as error:

@@ -13,7 +13,7 @@ from fake_api_server import never, until
 from swarmlab.edges.kubernetes import LeaderLease, LeaseTimes, lease
 
 #: Limits that a busy machine does not reach, and short pauses.
-TIMES = LeaseTimes(duration=1200, validity=900, renewal=0.02, retry=0.02, attempt=120)
+TIMES = LeaseTimes(duration=1200, validity=900, renewal=0.02, retry=0.02, attempt=120, release=120)
 
 
 class StoppedClock:
@@ -112,7 +112,7 @@ async def test_the_rights_of_the_manifest_suffice_and_missing_ones_are_named(kub
 async def test_the_loss_is_reported_although_the_server_does_not_answer(server, connect):
     server.answers = [web.Response(status=404), web.json_response({})]
     server.default = never
-    times = LeaseTimes(validity=2, renewal=0.02, attempt=1000)
+    times = LeaseTimes(validity=2, renewal=0.02, attempt=1000, release=0.02)
     contender = LeaderLease(await connect(server.kubeconfig()), "default", identity="a", times=times)
     async with holding(contender) as changes:
         await until(lambda: contender.error and not changes[-1])
