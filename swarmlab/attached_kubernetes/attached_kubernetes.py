@@ -111,6 +111,7 @@ class AttachedKubernetes(AttachedCluster):
         config = self.config
         client = self._client = self._given_client or await connect_kubernetes(config.context)
         stack.push_async_callback(client.close)
+        self._watches.version = await _read_version(client)
         host, ports = await self._open(stack)
         cluster_id = hashlib.sha256(client.server.encode()).hexdigest()[: api.ID_LENGTH]
         own_ports = KubernetesPorts(
@@ -215,7 +216,7 @@ class AttachedKubernetes(AttachedCluster):
         facts = replace(old, context=client.context, namespace=client.namespace, acts=config.acts, lease=lease)
         rights = to_reading_rights(("/api/v1/nodes", "/api/v1/pods", *PodMover.FOLLOWED))
         try:
-            facts = replace(facts, version=msgspec.json.decode(await client.request("GET", "/version"))["gitVersion"])
+            facts = replace(facts, version=await _read_version(client))
             missing = await find_missing_rights(client, (*rights, *(WRITING if config.acts else ())))
             facts = replace(facts, missing_rights=missing)
             if not config.acts:
@@ -292,6 +293,18 @@ class AttachedKubernetes(AttachedCluster):
 
     def _own_metrics(self) -> MetricsSnapshot:
         return self.core.placing_metrics()
+
+
+class _ServerVersion(msgspec.Struct, rename="camel"):
+    git_version: str
+
+
+async def _read_version(client: KubernetesClient) -> str:
+    try:
+        return msgspec.json.decode(await client.request("GET", "/version"), type=_ServerVersion).git_version
+    except msgspec.DecodeError as error:
+        remedy = "check `server` in the kubeconfig"
+        raise KubernetesError(f"{client.server} is no API server, as its version shows ({error}); {remedy}") from error
 
 
 def _refuse_logs(_: api.LogSelector, __: api.LogSubscriptionOptions) -> AsyncGenerator[api.SubscribeLogsMessage, None]:

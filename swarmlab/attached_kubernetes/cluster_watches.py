@@ -5,6 +5,7 @@ from contextlib import aclosing
 from typing import Generic, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from swarmlab.attached_kubernetes.asking_pod import way_of
 from swarmlab.attached_kubernetes.kubernetes_core import ClusterChanges
@@ -90,8 +91,10 @@ class ClusterWatches:
     """The watches of nodes and of pods. `on_change`: as for `KindWatch`."""
 
     def __init__(self, on_change: Callable[[], None]) -> None:
-        self.nodes = KindWatch("/api/v1/nodes", {}, _read_node, on_change)
+        self.nodes = KindWatch("/api/v1/nodes", {}, self._read_node, on_change)
         self.pods = KindWatch("/api/v1/pods", _LIVE_PODS, self._read_pod, on_change)
+        #: That of the API server. A node without a kubelet gets it, since the strategy `kube` reads it from the nodes.
+        self.version = ""
         self._unknown_fields: dict[str, tuple[str, ...]] = {}
 
     @property
@@ -115,7 +118,9 @@ class ClusterWatches:
             self._unknown_fields[pod.metadata.uid] = fields
         return pod.metadata.uid, pod
 
-
-def _read_node(raw: msgspec.Raw) -> tuple[str, KubernetesNode]:
-    node = _NODE.decode(raw)
-    return node.metadata.name, node
+    def _read_node(self, raw: msgspec.Raw) -> tuple[str, KubernetesNode]:
+        node = _NODE.decode(raw)
+        info = node.status.node_info
+        if not info.kubelet_version.startswith("v1."):
+            node = replace(node, status=replace(node.status, node_info=replace(info, kubelet_version=self.version)))
+        return node.metadata.name, node

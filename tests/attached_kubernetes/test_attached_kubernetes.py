@@ -51,9 +51,10 @@ async def test_one_of_two_instances_places_in_both_ways_and_the_other_takes_over
 
 
 async def test_reading_needs_only_list_and_watch(kubernetes, tmp_path, monkeypatch):
-    kubernetes.create(node("n1"), pod("web", gated=True))
+    kubernetes.create(node("n1") | {"status": {}}, pod("web", gated=True))
     monkeypatch.setenv("KUBECONFIG", str(kubernetes.user("list,watch nodes,pods")))
     async with attached(tmp_path, acts=False) as cluster:
+        assert "v1.34" in cluster.core.view.node("n1").spec.annotations.labels["swarmlab.kube.node"]
         [task] = cluster.core.view.tasks()
         assert task.status.err == "waits at the scheduling gate swarmlab.io/placement"
         assert (cluster.status.gated, cluster.status.version[:5]) == (("default/web",), "v1.34")
