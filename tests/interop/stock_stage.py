@@ -96,7 +96,9 @@ class Stage(NamedTuple):
         with self.third_worker_drained():
             words = ("--name", name, "--replicas", str(replicas), *QUICK, *options, image, *command)
             service = self.docker("service", "create", *words)
-            self.swarm.wait_spread(name, replicas // 2, replicas - replicas // 2, 0)
+            # Docker gives an odd replica to either worker.
+            wanted = [0, replicas // 2, replicas - replicas // 2]
+            until(lambda: sorted(self.swarm.spread(name)) == wanted, what=f"{name} runs on two workers")
         return service
 
     def create_on(self, worker: str, name: str, *words: str) -> None:
