@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.kubernetes.store_labels import WORKLOAD
+from swarmlab.kubernetes.store_labels import INVALID_LABELS, PLACED_BY, WORKLOAD
 from swarmlab.kubernetes.workloads import is_about_pods
 from swarmlab.manager.job_labels import GANG_LABEL
 from swarmlab.manager.scheduler.demand import is_active
@@ -87,7 +87,7 @@ class PodAdmission:
         grown, self._grown = self._grown, {}
         for gang, service in grown.items():
             pods = [uid for uid in self._gangs.pop(gang) if uid in self._tickets]
-            if why := _why_incomplete(gang, service, view):
+            if why := _why_incomplete(gang, service, len(pods), view):
                 self._gangs[gang] = dict.fromkeys(pods)
                 held += (uid for uid in pods if self.incomplete.get(uid) != why)
                 self.incomplete |= dict.fromkeys(pods, why)
@@ -124,28 +124,33 @@ class PodAdmission:
 
 
 def gang_of(service: api.Service) -> str:
-    """Return a name that the services of one gang share; empty if the service belongs to none."""
+    """Return a name that the services of one gang share, also during a rollout; empty if it belongs to none."""
     labels = service.spec.annotations.labels
     name = parse_switch(labels.get(GANG_LABEL, ""))
     if isinstance(name, bool):
-        return service.id if name else ""
-    return f"{labels[WORKLOAD].partition('/')[0]}/{name}"
+        return labels[WORKLOAD] if name else ""
+    return name
 
 
-def find_gang_fault(labels: Mapping[str, str]) -> str:
-    """Return why the labels of a service describe no gang although they name one; empty if they are right."""
+def find_label_fault(labels: Mapping[str, str]) -> str:
+    """Return why the labels of a service are invalid; empty if they are right."""
     size = labels.get(GANG_SIZE, "")
     if not parse_switch(labels.get(GANG_LABEL, "")) or (size.isascii() and size.isdigit() and len(size) < 10):
-        return ""
+        return labels.get(INVALID_LABELS, "")
     return f"its label {GANG_SIZE} is {size!r}, wanted: the number of pods of its gang"
 
 
-def _why_incomplete(gang: str, service: api.Service, view: Snapshot) -> str:
-    """Return how many pods the gang lacks. It lacks none once it has begun: a later pod replaces one that has ended."""
-    services = [service] if gang == service.id else [other for other in view.services() if gang_of(other) == gang]
+def _why_incomplete(gang: str, service: api.Service, waiting: int, view: Snapshot) -> str:
+    """Return how many pods the gang lacks, beside those `waiting` for admission. Pods that are refused do not count.
+
+    It lacks none while one has a node: a later pod then replaces another.
+    """
+    services = (other for other in view.services() if gang_of(other) == gang)
     tasks = [task for member in services for task in view.tasks_of(member.id) if is_active(task)]
-    size = int(service.spec.annotations.labels[GANG_SIZE])
-    if len(tasks) >= size or any(task.node_id for task in tasks):
+    labels = service.spec.annotations.labels
+    count, size = waiting + sum(PLACED_BY in task.annotations.labels for task in tasks), int(labels[GANG_SIZE])
+    if count >= size or any(task.node_id for task in tasks):
         return ""
-    name = service.spec.annotations.name if gang == service.id else service.spec.annotations.labels[GANG_LABEL]
-    return f"gang {name}: {len(tasks)} of {size} tasks have come"
+    name = service.spec.annotations.name if gang == labels[WORKLOAD] else gang
+    others = "; the others are refused, or do not ask for swarmlab" if len(tasks) > count else ""
+    return f"gang {name}: {count} of {size} tasks have come{others}"

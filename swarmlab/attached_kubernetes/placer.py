@@ -5,7 +5,7 @@ assigns it as in any cluster. The placer writes that node, as a binding, or as a
 
 **Why no gated pod waits long.** Each has a deadline from the moment it is seen, at which its gate opens without a hint.
 That needs neither a strategy, nor a current watch, nor the Lease. The only exceptions are pods that a gang, a queue or
-a quota holds back. If no node has room, the gate opens at once: kube-scheduler may preempt, and autoscalers react.
+a quota applies to. For others the gate opens at once if no node has room: kube-scheduler may preempt then.
 
 **Why no binding overfills a node.** Nothing checks a binding, so the store has to. An assigned task holds its room
 until the watch shows the pod, also while the result of its request is unknown. A decision that is not sent yet is taken
@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 
 from swarmlab import api
-from swarmlab.attached_kubernetes.admission import PodAdmission, find_gang_fault, gang_of
+from swarmlab.attached_kubernetes.admission import PodAdmission, find_label_fault, gang_of
 from swarmlab.attached_kubernetes.asking_pod import AskingPod, PlacingStep, was_rejected, way_of
 from swarmlab.attached_kubernetes.messages import (
     SCHEDULER_NAME,
@@ -118,7 +118,7 @@ class PodPlacer:
             case Committed(view, changes):
                 self._view = view
                 if self.pods:
-                    self._on_changes(changes)
+                    self._on_changes(changes, now)
             case BecameLeader(view):
                 self._view = view
             case ActingChanged():
@@ -231,17 +231,22 @@ class PodPlacer:
             self._set_aside(asking, CLAIMED)
         elif is_hinted and (pod.spec.scheduler_name == SCHEDULER_NAME or pod.owner.kind == "DaemonSet"):
             self._open_without_hint(asking, "")  # It asks for a binding next, or its node is no choice.
-        elif why := find_gang_fault(service.spec.annotations.labels) or ("" if is_hinted else _why_unbindable(asking)):
+        elif why := find_label_fault(service.spec.annotations.labels) or ("" if is_hinted else _why_unbindable(asking)):
             self._set_aside(asking, REFUSED)
-            self._release(asking)
-            if self._set_note(asking, PendingNote("Unsupported", why)):
+            note = PendingNote("Unsupported", why)
+            if note != asking.note:
                 self._records.append(Record("pod-refused", {"pod": pod_name(pod), "why": why}))
+            if gang_of(service):
+                self._hold(asking, note)
+            else:
+                self._release(asking)
+                self._set_note(asking, note)
         else:
             self._admission.add(pod.metadata.uid, service, pod.spec.priority, age_key(pod), is_hinted=is_hinted)
 
     # --- decisions
 
-    def _on_changes(self, changes: Iterable[api.Change]) -> None:
+    def _on_changes(self, changes: Iterable[api.Change], now: api.Instant) -> None:
         #: Nodes that have changed, or have a task that no strategy has put there; and the services of these tasks.
         nodes, services = set[str](), set[api.ServiceId]()
         for change in changes:
@@ -255,11 +260,11 @@ class PodPlacer:
                         nodes.add(new.node_id)
                         services.add(new.service_id)
                 elif asking is not None and asking.step is OFFERED:
-                    self._on_decision(asking, new)
+                    self._on_decision(asking, new, now)
         if nodes and self._binding:
             self._take_back_bindings(nodes, services)
 
-    def _on_decision(self, asking: AskingPod, task: api.Task) -> None:
+    def _on_decision(self, asking: AskingPod, task: api.Task, now: api.Instant) -> None:
         if task.node_id:
             asking.step, asking.node = DECIDED, task.node_id
             self._release(asking)
@@ -272,11 +277,15 @@ class PodPlacer:
             return
         self._admission.remove(task.id)
         service, code = self._view.service(task.service_id), self._scheduler.pending_code(task.id)
+        assert service is not None, "the mirror commits a task with its service"
         limits = {hook.plugin for hook in self._host.hooks.limits}
-        is_queued = task.status.message == QUEUED and not why.startswith(NOT_QUEUED)
-        if is_queued or any(shortage.filter in limits for shortage in self._scheduler.shortages(task.id)):
+        is_queued = task.status.message == QUEUED
+        if (is_queued and not why.startswith(NOT_QUEUED)) or any(
+            shortage.filter in limits for shortage in self._scheduler.shortages(task.id)
+        ):
             self._hold(asking, PendingNote("Waiting", why))
-        elif code == GANG or (service is not None and gang_of(service)):
+        elif is_queued or code == GANG or gang_of(service) or self._scheduler.has_limits(service.id, now):
+            # It only lacks room. Once there is some, kube-scheduler would start it without its gang, queue or quota.
             self._hold(asking, PendingNote("Unschedulable", why))
         elif asking.way == BY_BINDING:
             self._set_note(asking, PendingNote("Waiting" if code == "strategy" else "Unschedulable", why))

@@ -9,8 +9,9 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.kubernetes.objects import Pod
-from swarmlab.kubernetes.store_labels import WORKLOAD
+from swarmlab.kubernetes.store_labels import INVALID_LABELS, WORKLOAD
 from swarmlab.kubernetes.workloads import to_service_spec, workload_key
+from swarmlab.manager.controlapi.services import find_invalid_labels
 
 #: The spec of a workload never changes: pods with another one are another workload.
 SPEC_VERSION = api.Version(1)
@@ -26,7 +27,10 @@ class LiveWorkload:
         self.kind = pod.owner.kind
         spec = to_service_spec(pod)
         self.wanted_name = spec.annotations.name
-        self.annotations = replace(spec.annotations, labels={**spec.annotations.labels, WORKLOAD: _controller(pod)})
+        invalid = find_invalid_labels(spec.annotations.labels)
+        labels = {key: value for key, value in spec.annotations.labels.items() if key not in invalid}
+        labels |= {WORKLOAD: _controller(pod)} | ({INVALID_LABELS: "; ".join(invalid.values())} if invalid else {})
+        self.annotations = replace(spec.annotations, labels=labels)
         self.spec = spec
         self.created = created
         #: Numbers of all its pods, and of those that count as replicas.

@@ -6,6 +6,8 @@ from swarmlab import api
 KUBERNETES = "swarmlab.io/kubernetes"
 #: Label of a service: NAMESPACE/KIND/NAME of the controller of its pods, as kubectl names it.
 WORKLOAD = "swarmlab.io/workload"
+#: Label of a service: why labels of its pods are invalid, and were left out.
+INVALID_LABELS = "swarmlab.io/invalid-labels"
 #: Label of a task whose node a strategy chooses, and its values: how the choice reaches Kubernetes.
 PLACED_BY = "swarmlab.io/placed-by"
 BY_HINT, BY_BINDING = "hint", "binding"

@@ -1,5 +1,6 @@
 """Hints and bindings, with every order of watch and answers that matters."""
 
+import itertools
 import random
 
 import pytest
@@ -14,6 +15,7 @@ from swarmlab.attached_kubernetes.messages import ActingChanged
 from swarmlab.attached_kubernetes.placing_writes import HELD, MOST_SENT
 from swarmlab.kubernetes.store_labels import HINT
 from swarmlab.plugin import Plan, Strategy
+from swarmlab.traces.formats.kubernetes import to_trace
 
 GATED, BINDING = {"gated": True}, {"schedulerName": "swarmlab"}
 both_ways = pytest.mark.parametrize("way", [GATED, BINDING], ids=["hint", "binding"])
@@ -424,11 +426,59 @@ def test_a_gang_has_pods_of_several_workloads():
 
 def test_a_gang_without_a_size_is_refused():
     cluster = PlacerHarness(*nodes(), pod("train", labels={"swarmlab.gang": "true"}, **GATED))
-    cluster.settle(29)
+    cluster.settle(70)
     why = "its label swarmlab.gang.size is '', wanted: the number of pods of its gang"
     assert (cluster.gated(), cluster.events) == (["train"], [("train", "FailedScheduling", why)])
-    cluster.settle(1)
-    assert cluster.gated() == []
+
+
+def test_a_gang_with_a_refused_pod_does_not_start():
+    labels = {"swarmlab.gang": "mpi", "swarmlab.gang.size": "3"}
+    claim = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+    cluster = PlacerHarness(*nodes(), *pods("worker", 2, "Job", labels=labels, **BINDING))
+    cluster.create(*pods("master", 1, "Job", labels=labels, volumes=claim, **BINDING))
+    cluster.settle()
+    assert cluster.per_node() == {"": 3}
+    assert cluster.condition("worker-1")[1].startswith("gang default/mpi: 2 of 3 tasks have come")
+
+
+@both_ways
+@pytest.mark.parametrize("order", list(itertools.permutations("abc")))
+def test_a_gang_starts_whichever_of_its_pods_must_be_near_others(way, order):
+    def near(app):
+        term = {"topologyKey": "zone", "labelSelector": {"matchLabels": {"app": app}}}
+        return {"affinity": {"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}}}
+
+    rules, labels = {"a": {}, "b": near("a"), "c": near("b")}, {"swarmlab.gang": "mpi", "swarmlab.gang.size": "3"}
+    cluster = PlacerHarness(*nodes(), *(pods(app, 1, "Job", labels=labels, **rules[app], **way)[0] for app in order))
+    cluster.settle()
+    assert list(cluster.per_node().values()) == [3]
+    assert "" not in cluster.per_node()
+
+
+def test_a_running_gang_can_be_rolled_out():
+    def replicas(version, count):
+        labels = gang(3) | {"pod-template-hash": version}
+        return pods(f"web-{version}", count, labels=labels, **GATED)
+
+    cluster = PlacerHarness(*nodes(), *replicas("old", 3))
+    cluster.settle()
+    cluster.create(*replicas("new", 1))
+    cluster.settle()
+    assert cluster.status.followed_hints == 4
+
+
+@pytest.mark.parametrize("label", ["swarmlab.priority", "swarmlab.runtime", "swarmlab.affinity.1"])
+def test_an_invalid_label_is_named_and_harms_no_other_pod(label):
+    wrong = {"annotations": {label: "((("}}
+    cluster = PlacerHarness(*nodes(), pod("bound", **wrong, **BINDING), pod("gated", **wrong, **GATED))
+    cluster.create(pod("good", **BINDING))
+    cluster.settle(30)
+    assert [name for name, each in cluster.pods.items() if "nodeName" not in each["spec"]] == ["bound"]
+    assert [(name, label in text) for name, _, text in cluster.events] == [("bound", True), ("gated", True)]
+    assert cluster.records_of("plugin-failed") == []
+    trace = to_trace([*cluster.nodes.values(), *cluster.pods.values()], "cluster")
+    assert not any(label in kind.labels for kind in trace.kinds)
+    assert f"pod default/bound: left out: label {label}" in str(trace.about)
 
 
 def test_a_gang_is_placed_once_its_label_is_corrected():
@@ -480,3 +530,23 @@ def test_a_quota_keeps_the_gate_closed():
     cluster.delete("web-1")
     cluster.settle()
     assert cluster.gated() == []
+
+
+def test_a_lack_of_room_does_not_let_pods_pass_their_quota():
+    quota = {"quota.label": "swarmlab.team", "quota.limits": "a tasks=2"}
+    cluster = PlacerHarness(*nodes(1, cpu=0), plugins=["quota"], parameters=quota)
+    cluster.create(*pods("web", 3, labels={"swarmlab.team": "a"}, **GATED), pod("free", **GATED))
+    cluster.settle(70)
+    assert cluster.gated() == ["web-1", "web-2", "web-3"]
+    cluster.create(node("late"))
+    cluster.settle()
+    assert cluster.gated() == ["web-3"]
+
+
+def test_a_lack_of_room_does_not_let_a_job_pass_its_queue():
+    cluster = PlacerHarness(*nodes(1), *pods("big", 1, "Job", cpu=5, **GATED), queue="fcfs")
+    cluster.settle(70)
+    assert cluster.gated() == ["big-1"]
+    cluster.create(node("late", 8))
+    cluster.settle()
+    assert cluster.status.followed_hints == 1

@@ -123,11 +123,26 @@ def list_service_statuses(view: Snapshot, service_ids: Sequence[api.ServiceId]) 
 
 def _check(spec: api.ServiceSpec) -> None:
     check_service_spec(spec)
-    parse_run_time(spec.annotations.labels)
-    parse_priority(spec.annotations.labels)
     if spec.task.placement is not None:
         Constraints.parse(spec.task.placement.constraints)
-    for name, term in affinity_terms(spec.annotations.labels).items():
+    _check_labels(spec.annotations.labels)
+
+
+def find_invalid_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return {label: its error} of those for which a service would be refused. Kubernetes stores them all the same."""
+    found = {}
+    for key, value in labels.items():
+        try:
+            _check_labels({key: value})
+        except api.InvalidSpec as error:
+            found[key] = str(error)
+    return found
+
+
+def _check_labels(labels: Mapping[str, str]) -> None:
+    parse_run_time(labels)
+    parse_priority(labels)
+    for name, term in affinity_terms(labels).items():
         for choice in (term, *term.otherwise):
             try:
                 Constraints.parse((choice.node,) if choice.node else ())

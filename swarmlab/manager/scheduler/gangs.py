@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from swarmlab import api
+from swarmlab.kubernetes.rules import pod_rules
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Group, Host, Plan, StrategyPlan
 
@@ -35,7 +36,7 @@ def plan_with_gangs(requested: Sequence[Group], view: SchedulerView, host: Host)
         if name:
             gangs.setdefault(name, []).append(group)
     waiting: dict[str, api.Shortage] = {}
-    all_groups = requested
+    all_groups, attempts = requested, Counter[str]()
     incomplete = {name: why for name, why in _incomplete(gangs, view, host).items() if why}
     while True:
         for name, why in incomplete.items():
@@ -48,8 +49,26 @@ def plan_with_gangs(requested: Sequence[Group], view: SchedulerView, host: Host)
             wanted, found = sum(group.count for group in groups), sum(placed[group.id] for group in groups)
             if found < wanted:
                 incomplete[name] = f"room for {found} of {wanted} tasks"
-        if not incomplete:
+        if behind := _find_dependent((gangs[name] for name in incomplete), placed, attempts):
+            requested = sorted(requested, key=lambda group: group.id in behind)
+            incomplete = {}
+        elif not incomplete:
             return GangPlan((*parts, *_empty_plans(all_groups, waiting, host)), {**waiting_jobs, **waiting})
+
+
+def _find_dependent(gangs: Iterable[Sequence[Group]], placed: Counter[str], attempts: Counter[str]) -> set[str]:
+    """Return the groups of pods that may fit after the others of their gang, since they must be near pods.
+
+    `attempts` counts how often each was returned: at most once for each other group of its gang.
+    """
+    found = set()
+    for groups in gangs:
+        for group in groups:
+            rules = pod_rules(group.labels)
+            if rules is not None and rules.affinity and not placed[group.id] and attempts[group.id] < len(groups) - 1:
+                attempts[group.id] += 1
+                found.add(group.id)
+    return found
 
 
 def job_shortage(job: str, room: int, tasks: int) -> api.Shortage:

@@ -197,6 +197,13 @@ class Scheduler:
         """Return the number of tasks without a node by the reason of the last decision."""
         return self._pending_tasks.count_codes()
 
+    def has_limits(self, service: api.ServiceId, now: api.Instant) -> bool:
+        """Return whether a plugin limits the tasks of the service, as a quota does, whether or not that is used up."""
+        if self._view is None or not self._host.hooks.limits:
+            return False
+        view = self.current_view(self._view, now)
+        return bool(view.limits(view.group_of(service)))
+
     def pending_code(self, task_id: api.TaskId) -> api.ReasonCode:
         """Return the kind of reason for which the last decision left the task without a node."""
         return self._pending_tasks.code_of(task_id)

@@ -28,6 +28,7 @@ from swarmlab.kubernetes.workloads import (
     to_service_spec,
     workload_key,
 )
+from swarmlab.manager.controlapi.services import find_invalid_labels
 from swarmlab.manager.scheduler.demand import reservations
 from swarmlab.traces.documents import is_kubernetes, read_documents
 from swarmlab.traces.formats.detection import TraceReader
@@ -90,7 +91,7 @@ def _to_trace(objects: KubernetesObjects, file: str, report: SkippedRows) -> Tra
     for kind, pod in zip(number.tolist(), pods, strict=True):
         workloads[kind].pods.append(pod)
     inventory = _Inventory(objects.nodes, workloads, known)
-    kinds = deduplicate_names(map(inventory.task_kind, workloads))
+    kinds = deduplicate_names(inventory.task_kind(workload, report) for workload in workloads)
     running = {
         kind.name: Counter(pod.spec.node_name for pod in workload.pods if pod.spec.node_name)
         for kind, workload in zip(kinds, workloads, strict=True)
@@ -194,11 +195,14 @@ class _Inventory:
             labels={key: value for key, value in labels.items() if key not in unused},
         )
 
-    def task_kind(self, workload: Workload) -> TaskKind:
+    def task_kind(self, workload: Workload, report: SkippedRows) -> TaskKind:
         """Return the kind of a workload's tasks. Those of a Job, or of no controller, need no service."""
         pod = workload.pod
         spec, rules = to_service_spec(pod, self._known, self._kinds), to_pod_rules(pod, self._known)
         labels = dict(spec.annotations.labels)
+        for key, error in find_invalid_labels(labels).items():
+            report.note(f"pod {pod.metadata.namespace}/{pod.metadata.name}: left out: {error}")
+            del labels[key]
         if self._images.isdisjoint(labels.get(IMAGES, "").split(",")):
             labels.pop(IMAGES, None)
         constraints = self._model_constraints(pod)
