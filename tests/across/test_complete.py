@@ -37,6 +37,9 @@ ELSEWHERE = dict.fromkeys(("--socket", "--wait", "--timeout", "--detach", "--qui
     "swarmlab.cluster": "Engine: tests/executors/docker",
     "swarmlab.service": "a file name",
     "swarmlab.sock": "a file name",
+    **dict.fromkeys(("swarmlab.gang.size", "swarmlab.io", "swarmlab.team"), "Kubernetes: tests/attached_kubernetes"),
+    **dict.fromkeys(("swarmlab.kube.node", "swarmlab.kube.pod"), "Kubernetes: tests/manager/scheduler/pods"),
+    "swarmlab.yml": "a file name",
     "swarmlab.tar.gz": "a file name",
 }
 
