@@ -164,8 +164,9 @@ spec:
 
               # The uid protects a new pod with the same name. Other gates stay.
               open_gate() {
-                kubectl patch pod "$3" --namespace "$2" --patch \
-                  '{"metadata": {"uid": "'"$1"'"}, "spec": {"schedulingGates": [{"name": "'$gate'", "$patch": "delete"}]}}'
+                kubectl patch pod "$3" --namespace "$2" --patch '{
+                  "metadata": {"uid": "'"$1"'", "annotations": {"swarmlab.io/held": null}},
+                  "spec": {"schedulingGates": [{"name": "'$gate'", "$patch": "delete"}]}}'
               }
 
               before=$(list_gated)

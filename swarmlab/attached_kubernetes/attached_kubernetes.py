@@ -33,6 +33,7 @@ from swarmlab.edges.kubernetes import (
 )
 from swarmlab.edges.loop_driver import cancel_and_wait, new_seed
 from swarmlab.edges.plugins.plugin_process import PluginProcess
+from swarmlab.manager.rebalancer.state import load_state, pause
 from swarmlab.metrics.registry import MetricsSnapshot
 from swarmlab.plugin import Host
 from swarmlab.plugin.host import LIMITS
@@ -41,6 +42,8 @@ from swarmlab.serving.attached_cluster import AttachedCluster, AttachmentConfig
 #: Seconds between two readings of the rights; and of the Lease, by a process that does not write.
 _FACTS_SECONDS = 30.0
 _LEASE_NAME = "swarmlab"
+#: Most characters of the reason of a pause in the Lease, which is written every few seconds.
+_LONGEST_NOTE = 200
 _KUBECTLS = (
     "Kubernetes keeps this cluster: create, change and remove its objects with kubectl; 'swarmlab rebalance apply' "
     "moves pods"
@@ -91,6 +94,8 @@ class AttachedKubernetes(AttachedCluster):
         self._acting = ActingChanged(is_acting=False)
         #: The Lease has been held since before the last list of pods.
         self._has_lease = False
+        #: It has acted since it took the Lease.
+        self._has_taken_over = False
         #: The errors that the log has.
         self._watch_error = self._lease_error = ""
 
@@ -118,7 +123,7 @@ class AttachedKubernetes(AttachedCluster):
             lambda source, request: self._run(self._send(source, request)), self._changed.set, config.acts
         )
         self.core = KubernetesCore(new_seed(), host, ports, own_ports, cluster_id, config.deadline)
-        self._lease = LeaderLease(client, config.lease_namespace, _LEASE_NAME, self._identity)
+        self._lease = LeaderLease(client, config.lease_namespace, _LEASE_NAME, self._identity, note=self._pause_note)
         if config.acts:
             # Before the first list, which then has all that an earlier holder has written.
             stack.push_async_callback(self._lease.release)
@@ -164,13 +169,13 @@ class AttachedKubernetes(AttachedCluster):
 
     async def _commit_changes(self) -> None:
         """Commit changes together: those of a burst, and at least as many as came during the last commit."""
-        time, pause = asyncio.get_running_loop().time, 0.0
+        time, last_seconds = asyncio.get_running_loop().time, 0.0
         while True:
             await self._changed.wait()
-            await asyncio.sleep(max(pause, self.config.debounce / api.SECOND))
+            await asyncio.sleep(max(last_seconds, self.config.debounce / api.SECOND))
             begin = time()
             self._commit()
-            pause = min(time() - begin, 1.0)
+            last_seconds = min(time() - begin, 1.0)
 
     def _commit(self) -> None:
         if not self._may_act():
@@ -238,11 +243,23 @@ class AttachedKubernetes(AttachedCluster):
             self._watches.pods.is_current = False
             self._pod_watch = self._group.create_task(self._watches.pods.follow(self._client), name="pods")
         self._has_lease = lease.is_held
+        self._has_taken_over &= lease.is_held
         if (error := str(lease.error or "")) != self._lease_error:
             self._lease_error = error
             if error:
                 self.event_log.record("attach", "lease-failed", {"error": error})
         self._changed.set()
+
+    def _pause_note(self) -> str | None:
+        """Return why the rebalancer is paused, for the next holder of the Lease. None until this one has taken over."""
+        return load_state(self.core.view).paused[:_LONGEST_NOTE] if self._has_taken_over else None
+
+    def _take_over(self) -> None:
+        """Keep the pause of the last holder of the Lease."""
+        reason, self._lease.inherited_note = self._lease.inherited_note, ""
+        if reason and not load_state(self.core.view).paused:
+            self.core.store.commit(pause(self.core.view, reason)[0])
+        self._has_taken_over = True
 
     def _may_act(self) -> bool:
         return self._has_lease and self._lease.is_held and self._watches.is_current
@@ -265,6 +282,8 @@ class AttachedKubernetes(AttachedCluster):
                     "attach", *(("acting", {}) if acting.is_acting else ("standing-by", {"why": why}))
                 )
             self._acting = acting
+            if acting.is_acting:
+                self._take_over()
             self.core.set_acting(acting)
 
     async def _send(self, component: str, request: KubernetesRequest) -> None:

@@ -9,6 +9,7 @@ from waiting import wait_until
 from swarmlab import api
 from swarmlab.attached_kubernetes import AttachedKubernetes, KubernetesConfig
 from swarmlab.edges.kubernetes import KubernetesError
+from swarmlab.manager.rebalancer.state import load_state, pause, resume
 
 READ = "list,watch nodes,pods,replicasets,deployments,services,poddisruptionbudgets"
 LEASE = "get,create,update leases"
@@ -45,9 +46,22 @@ async def test_one_of_two_instances_places_in_both_ways_and_the_other_takes_over
         assert (second.status.hints, second.status.bindings, second.status.is_acting) == (0, 0, False)
         with pytest.raises(api.Precondition, match=f"{first.status.lease_holder} holds the Lease kube-system/swarmlab"):
             second.core.rebalance_apply(api.RebalanceOrder())
+        first.core.store.commit(pause(first.core.view, "release day")[0])
         await first.__aexit__()
         kubernetes.create(deployment("later", 4, schedulerName="swarmlab"))
         assert len(set(await placed(kubernetes, 4, labelSelector="app=later"))) == 4
+        assert load_state(second.core.view).paused == "release day"
+        second.core.store.commit(resume(second.core.view)[0])
+    async with attached(tmp_path, "third") as third:
+        assert (third.status.is_acting, load_state(third.core.view).paused) == (True, "")
+
+
+async def test_a_reader_sees_that_the_holder_of_the_lease_is_dead(kubernetes, tmp_path):
+    spec = {"holderIdentity": "killed", "leaseDurationSeconds": 12, "renewTime": "2020-01-01T00:00:00.000000Z"}
+    metadata = {"name": "swarmlab", "namespace": "kube-system"}
+    kubernetes.create({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": metadata, "spec": spec})
+    async with attached(tmp_path, acts=False) as cluster:
+        assert (cluster.status.lease_holder, cluster.status.lease_error) == ("", "")
 
 
 async def test_reading_needs_only_list_and_watch(kubernetes, tmp_path, monkeypatch):

@@ -19,7 +19,7 @@ MAYBE_A_CALL = re.compile(r"\b(time|datetime|date)\s*\.\s*(time|now|utcnow|today
 #: Modules that read the wall clock, with the reason. In none of them does it affect leaders, sessions or restarts.
 READ_THE_WALL_CLOCK = {
     "swarmlab/edges/docker/engine.py": "since when the Engine is asked for events; its clock is the same",
-    "swarmlab/edges/kubernetes/lease.py": "the time in a Lease, for people; contenders only see that it changes",
+    "swarmlab/edges/kubernetes/lease.py": "the time in a Lease, for people and for `doctor`, not for contenders",
     "swarmlab/edges/kubernetes/local_plane.py": "the validity of the certificates of a control plane for tests",
     "swarmlab/edges/loop_driver.py": "where the instants of a process begin; from there on the monotonic clock counts",
     "swarmlab/edges/tls/terminator.py": "whether a certificate that is shown has ended",

@@ -111,7 +111,11 @@ def _hints(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     if status.late_gates:
         deadline = api.format_duration(status.deadline)
         text = f"{count_text(status.late_gates, 'pod')} left the gate without a hint, at the deadline of {deadline}"
-        found.append(problem(text, "'swarmlab events' shows why; a slow strategy needs a longer --deadline"))
+        found.append(
+            problem(
+                text, "'swarmlab events' shows why; many pods at once, or a slow strategy, need a longer --deadline"
+            )
+        )
     return found or (followed_text(status) if status.hints else "this process has given none")
 
 

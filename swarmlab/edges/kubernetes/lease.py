@@ -18,6 +18,9 @@ import msgspec
 from swarmlab.edges.kubernetes.client import KubernetesClient
 from swarmlab.edges.kubernetes.errors import KubernetesError
 
+#: Annotation of the Lease with the holder's note.
+NOTE = "swarmlab.io/note"
+
 
 @dataclass(frozen=True)
 class LeaseTimes:
@@ -54,7 +57,10 @@ def _read_clock() -> float:
 
 
 class LeaderLease:
-    """One contender for a Lease. No two running contenders may have the same `identity`."""
+    """One contender for a Lease. No two running contenders may have the same `identity`.
+
+    A holder can leave a note for its successor. `note` returns it for each write; None leaves it as it is.
+    """
 
     def __init__(
         self,
@@ -63,6 +69,7 @@ class LeaderLease:
         name: str = "swarmlab",
         identity: str = "",
         times: LeaseTimes = LeaseTimes(),
+        note: Callable[[], str | None] = lambda: None,
     ) -> None:
         assert identity, "a contender needs an identity"
         self._client = client
@@ -71,6 +78,9 @@ class LeaderLease:
         self._name = name
         self._identity = identity
         self._times = times
+        self._note = note
+        #: The note in the Lease when this contender took it.
+        self.inherited_note = ""
         self._held_until = -math.inf
         #: How often `is_held` has become true.
         self._terms = 0
@@ -109,11 +119,20 @@ class LeaderLease:
     async def read_holder(self) -> str:
         """Return the identity in the Lease, without a write; '' if it is free or has run out. Raise `KubernetesError`.
 
-        Only repeated calls show that a Lease has run out. Before that, the identity of a dead holder is returned.
+        Later calls see whether it was renewed. The first has only the time in the Lease, which is that of another
+        clock: if it seems old, the Lease is read again after two renewals.
         """
-        lease = await self._read()
+        is_first, lease = self._seen is None, await self._read()
         self._observe(lease.spec if lease else None)
+        if is_first and lease is not None and self.holder and self._seems_old(lease.spec):
+            await asyncio.sleep(2 * self._times.renewal)
+            if (later := await self._read()) is None or later.spec == lease.spec:
+                return ""
         return self.holder if self.is_held or _read_clock() < self._free_at else ""
+
+    def _seems_old(self, spec: _LeaseSpec) -> bool:
+        age = datetime.now(UTC) - datetime.fromisoformat(spec.renew_time) if spec.renew_time else None
+        return age is None or age.total_seconds() > self._times.duration
 
     async def hold(self, on_change: Callable[[], None]) -> None:
         """Take and renew the Lease for ever, and give it up when cancelled.
@@ -157,7 +176,9 @@ class LeaderLease:
         """Return False after a conflict: a cancelled renewal may arrive between the read and the write."""
         lease = await self._read()
         if lease is not None and lease.spec.holder_identity == self._identity:
-            lease.spec = msgspec.structs.replace(lease.spec, holder_identity="")
+            lease = _LeaseObject(
+                self._with_note(lease.metadata), msgspec.structs.replace(lease.spec, holder_identity="")
+            )
             try:
                 await self._client.request("PUT", self._path, msgspec.json.encode(lease), is_urgent=True)
             except KubernetesError as error:
@@ -166,6 +187,12 @@ class LeaderLease:
                 return False
             self.holder = ""
         return True
+
+    def _with_note(self, metadata: dict[str, Any]) -> dict[str, Any]:
+        if (note := self._note()) is None:
+            return metadata
+        others = {key: value for key, value in metadata.get("annotations", {}).items() if key != NOTE}
+        return {**metadata, "annotations": others | ({NOTE: note} if note else {})}
 
     async def _read(self) -> _LeaseObject | None:
         try:
@@ -205,7 +232,12 @@ class LeaderLease:
             renew_time=now,
             lease_transitions=old.lease_transitions + (not is_renewal and old.renew_time is not None),
         )
-        body = msgspec.json.encode(_LeaseObject(lease.metadata if lease else {"name": self._name}, spec))
+        metadata: dict[str, Any] = lease.metadata if lease else {"name": self._name}
+        if is_renewal:
+            metadata = self._with_note(metadata)
+        else:
+            self.inherited_note = metadata.get("annotations", {}).get(NOTE, "")
+        body = msgspec.json.encode(_LeaseObject(metadata, spec))
         method, path = ("PUT", self._path) if lease else ("POST", self._leases)
         await self._client.request(method, path, body, is_urgent=True)
         self._observe(spec)
