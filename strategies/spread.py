@@ -28,6 +28,9 @@ class Spread(Strategy):
     come last, those with fewer failures first. Then come the nodes with the fewest tasks of the service; then, if score
     plugins are in use, the better score; then the fewest tasks; then the lower id. Spread preferences form a tree above
     this order, whose branches are counted again after each task.
+
+    For pods of Kubernetes, soft spread over zones is such a preference, and `ClusterView.preference_ranks` comes right
+    after the failures.
     """
 
     name = "spread"
@@ -38,7 +41,7 @@ class Spread(Strategy):
         return self._in_turn(groups, view, self._spread_group)
 
     def _spread_group(self, group: Group, view: ClusterView) -> Placement | None:
-        if group.count == 1 and not group.preferences:
+        if group.count == 1 and not view.spread_preferences(group):
             capacity, keys = view.capacity(group), _sort_keys(group, view)
             # Failures and own tasks are counted by service, so without one they are 0 on all nodes.
             return self._on_first_node(group, capacity, keys if group.service else keys[2:])
@@ -49,7 +52,7 @@ class Spread(Strategy):
         tasks = view.nodes.tasks.astype(np.int64)
         own = view.nodes.tasks_of(group.service).astype(np.int64)
         row, table = int(tasks.max(initial=0)) + 1, int(own.max(initial=0)) + 1
-        return (recent_failures(group, view) * table + own) * row + tasks
+        return (_setbacks(group, view) * table + own) * row + tasks
 
     def order(self, group: Group, view: ClusterView) -> tuple[Ints | Counts | Floats, ...]:
         """Return the sort keys: recent failures from five on, tasks of the service, score plugins, all tasks."""
@@ -64,7 +67,7 @@ class Spread(Strategy):
 
 def _sort_keys(group: Group, view: ClusterView) -> tuple[Ints | Counts | Floats, ...]:
     nodes = view.nodes
-    failures, own = recent_failures(group, view), nodes.tasks_of(group.service)
+    failures, own = _setbacks(group, view), nodes.tasks_of(group.service)
     if view.score_parts(group):
         return failures, own, -view.scores(group), nodes.tasks
     return failures, own, nodes.tasks
@@ -75,7 +78,7 @@ def spread(group: Group, view: ClusterView) -> Ints:
     nodes = view.nodes
     capacity = view.capacity(group)
     own = nodes.tasks_of(group.service)
-    faulty = recent_failures(group, view)
+    faulty, preferences = _setbacks(group, view), view.spread_preferences(group)
     # Each task adds one to both the service's and all tasks of a node. So the difference keeps the order of nodes with
     # the same number of tasks of the service.
     key: tuple[Counts | Floats, ...] = (nodes.tasks - own,)
@@ -83,7 +86,7 @@ def spread(group: Group, view: ClusterView) -> Ints:
         key = (-view.scores(group), *key)
 
     well = not np.count_nonzero(faulty)
-    if well and not group.preferences:
+    if well and not preferences:
         return level(own, capacity, group.count, key)
 
     def leaf(inside: Ints, count: int) -> Ints:
@@ -96,9 +99,15 @@ def spread(group: Group, view: ClusterView) -> Ints:
             counts += level(own[inside], room, count - int(counts.sum()), within)
         return counts
 
-    if not group.preferences:
+    if not preferences:
         return leaf(np.arange(len(nodes), dtype=np.int64), group.count)
-    return spread_over(group.preferences, nodes, own, capacity, group.count, leaf)
+    return spread_over(preferences, nodes, own, capacity, group.count, leaf)
+
+
+def _setbacks(group: Group, view: ClusterView) -> Ints | Counts:
+    """Return the first sort key: the recent failures, and then the rank by the preferences of a pod."""
+    failures, ranks = recent_failures(group, view), view.preference_ranks(group)
+    return failures if ranks is None else failures.astype(np.int64) * len(ranks) + ranks
 
 
 def recent_failures(group: Group, view: ClusterView) -> Ints | Counts:

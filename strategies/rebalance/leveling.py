@@ -121,6 +121,7 @@ class ServicePlan:
         self.tiers = state.ranks(group)
         if (domains := state.move_domains(group)).any():
             self.tiers = self.tiers * (int(domains.max()) + 1) + domains
+        self._preferences = state.spread_preferences(group)
         #: Tasks on each node, at the start and planned.
         self.start = self.numbers = state.nodes.tasks_of(service.id).astype(np.int64)
         #: Why all tasks stay where they are; empty if they need not.
@@ -134,7 +135,7 @@ class ServicePlan:
 
     @cached_property
     def _levels(self) -> tuple[Counts, ...]:
-        return tuple(self._state.nodes.domain(key)[0] for key in spread_keys(self.group.preferences))
+        return tuple(self._state.nodes.domain(key)[0] for key in spread_keys(self._preferences))
 
     @cached_property
     def _distribution(self) -> ServiceDistribution:
@@ -265,6 +266,21 @@ class ServicePlan:
         return now
 
     def _match_steps(self, have: Ints, numbers: Ints) -> list[tuple[int, int]]:
+        if self._preferences == self.group.preferences:
+            return self._match_in_tiers(have, numbers)
+        # No single move of a pod may make its spread worse. So it stays in the narrowest domain that has a target.
+        branches, steps, have = [self.tiers], list[tuple[int, int]](), have.copy()
+        for codes in self._levels:
+            branches.append(codes_of_pairs(branches[-1], codes))
+        for codes in reversed(branches):
+            for branch in np.unique(codes[have > numbers]).tolist():
+                for source, target in balancing_steps(have, np.where(codes == branch, numbers, have)):
+                    have[source] -= 1
+                    have[target] += 1
+                    steps.append((source, target))
+        return steps
+
+    def _match_in_tiers(self, have: Ints, numbers: Ints) -> list[tuple[int, int]]:
         if not self.tiers.any():
             return balancing_steps(have, numbers)
         steps = []

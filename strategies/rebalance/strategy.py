@@ -474,4 +474,4 @@ def _is_level(view: ClusterView, group: Group) -> bool:
     numbers, ready = view.nodes.tasks_of(group.service), view.nodes.ready
     if not ready.any():
         return True
-    return bool(np.ptp(numbers) <= 1 or np.ptp(numbers[ready]) <= 1) and not group.preferences
+    return bool(np.ptp(numbers) <= 1 or np.ptp(numbers[ready]) <= 1) and not view.spread_preferences(group)

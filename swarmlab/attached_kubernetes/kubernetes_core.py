@@ -65,7 +65,7 @@ class KubernetesCore(AttachedCore):
         self, seed: int, host: Host, ports: Ports, kubernetes: KubernetesPorts, cluster_id: str, deadline: api.Duration
     ) -> None:
         self._host, self._deadline, self._request_commit = host, deadline, kubernetes.request_commit
-        self._pod_mover = PodMover(acts=kubernetes.acts)
+        self._pod_mover = PodMover(lambda view, now: self._scheduler.current_view(view, now), acts=kubernetes.acts)
         #: Pods whose roles have changed since the last commit, as an ordered set.
         self._new_roles: dict[str, None] = {}
         self.is_acting = False
@@ -77,7 +77,9 @@ class KubernetesCore(AttachedCore):
 
     def _create_components(self, rng: Callable[[str], random.Random]) -> Sequence[Component]:
         self._placer = PodPlacer(self._scheduler, self._host, self._pod_mover.is_claimed, self._deadline)
-        return *super()._create_components(rng), self._placer
+        # The mover reads the scheduler's columns, so the scheduler gets each commit first.
+        others = (each for each in super()._create_components(rng) if each is not self._scheduler)
+        return self._scheduler, *others, self._placer
 
     def _refresh(self, _: str, effect: RefreshPods) -> None:
         self._new_roles |= dict.fromkeys(effect.uids)

@@ -13,13 +13,16 @@ which is then undone. The first row that applies counts.
 | the new pod was deleted, or is not needed after a scaling | none | a new plan |
 | the ReplicaSet cannot create a pod, as under a quota | none | none of the service |
 | it has created none | `ANSWER_TIME` | none of the service |
+| a further pod of the Deployment is at the gate | none | a new plan |
 | the hint was refused | none | none of the service |
 | the new pod has ended, or is on another node | none | none to the target |
 | the target, or the node of the new pod, is down | none | a new plan |
+| the target has no room for the gated pod, which differs from the old one | none | none of the service |
+| the target has lost its room | none | a new plan |
 | kube-scheduler finds no node | `UNSCHEDULABLE_TIME` | none to the target |
 | the new pod has no node | twice `ANSWER_TIME` | none of the service |
 | it is not ready, or not for `minReadySeconds` | the progress deadline | none to the target |
-| other pods are not ready, as after a scaling | the progress deadline | a new plan |
+| other pods are not ready | the progress deadline | a new plan |
 | a budget refuses the eviction | `EVICTION_TIME` | a new plan |
 | the eviction fails otherwise | `EVICTION_TIME` | none of the service |
 
@@ -97,6 +100,12 @@ class PodMove(Struct, kw_only=True):
     #: The uid of the replacement, and since when it is ready.
     new: str = ""
     ready_since: api.Instant | None = None
+    #: Why the target refuses it while it is at the gate, and the version of the store that showed this.
+    lack: str = ""
+    checked_version: int = -1
+    is_hinted: bool = False
+    #: Another pod of the Deployment is claimed.
+    has_further_pod: bool = False
     #: The errors of its hint, and of the last eviction.
     hint_error: str = ""
     eviction_error: str = ""
@@ -185,6 +194,8 @@ class PodMove(Struct, kw_only=True):
             return _failed("target", "the new pod {} has ended", new.name)
         if new is None or new.uid not in replicas:
             return _outdated("the new pod is gone: its Deployment was scaled down, or it was deleted")
+        if self.has_further_pod:
+            return _outdated("its Deployment needs a further pod: it was scaled up, or has lost one")
         if self.hint_error:
             return _failed("service", "the new pod cannot be sent to the target: {}", self.hint_error)
         needs_target = around.serves(around.pods.get(self.move.task))
@@ -192,6 +203,8 @@ class PodMove(Struct, kw_only=True):
             return _outdated("the node {} is down", new.node or self.note.target)
         if new.node and new.node != self.note.target and (needs_target or new.node == self.move.source):
             return _failed("target", "kube-scheduler has put the new pod on {}", new.node)
+        if self.lack and new.is_gated:
+            return self._to_lack(around.view)
         if new.unschedulable and not new.node:
             why = _failed("target", "kube-scheduler finds no node for the new pod: {}", new.unschedulable)
             return why._replace(patience=UNSCHEDULABLE_TIME)
@@ -204,6 +217,14 @@ class PodMove(Struct, kw_only=True):
             why = _failed("target", "the new pod was not ready within {}{}", format_duration(limit), cause)
             return why._replace(patience=limit)
         return None
+
+    def _to_lack(self, view: Snapshot) -> Obstacle:
+        old, new = view.task(self.move.task), view.task(api.TaskId(self.new))
+        if old is not None and new is not None and old.service_id != new.service_id:
+            # A new plan would count with the old pod again.
+            text = "the new pod differs from the old one, as after a new LimitRange or webhook, and {} refuses it: {}"
+            return _failed("service", text, self.note.target, self.lack)
+        return _outdated("{} cannot take the new pod any more: {}", self.note.target, self.lack)
 
     def _check_eviction(
         self, around: MoveSurroundings, replica_set: ReplicaSet, deployment: Deployment

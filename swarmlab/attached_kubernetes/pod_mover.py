@@ -7,7 +7,7 @@ killed between any two requests.
 **The steps.**
 
 1. *Release* the old pod (`released_pods`). It keeps serving, and its ReplicaSet creates another.
-2. *Hint* this new pod, which waits at the gate, and open the gate. kube-scheduler checks the target and binds it.
+2. *Hint* this new pod, which waits at the gate, and open the gate if the target has room (`pod_claims`).
 3. *Wait* until nothing is in the way (`pod_move`): the new pod is ready on the target, and so are all others.
 4. *Evict* the old pod. The API server checks its disruption budget.
 
@@ -20,7 +20,7 @@ and has all that is needed to end the move. Every later step follows from the ob
 a killed one has begun. Each write names the version of its pod. So a write whose answer was lost can be repeated, and
 a pod that another instance has restored is not evicted.
 
-**Invariants.** A pod has at most one request under way. The gate of each claimed pod is opened, however its move ends.
+**Invariants.** A pod has at most one request under way. A claimed pod passes the gate or returns to the placer.
 Each requested move gets one `MoveEnded`, after the promise of its service is up to date.
 
 **Limits.** The status of the Deployment does not count the released pod, so it shows one ready pod less during a move.
@@ -44,6 +44,7 @@ from swarmlab.attached_kubernetes.messages import (
     open_gate_request,
 )
 from swarmlab.attached_kubernetes.move_promises import NOT_ACTING, PromiseWriter, make_promise
+from swarmlab.attached_kubernetes.pod_claims import PodClaims, ViewFunction, find_lack
 from swarmlab.attached_kubernetes.pod_index import PodFacts, PodIndex
 from swarmlab.attached_kubernetes.pod_move import ANSWER_TIME, MoveSurroundings, Obstacle, PodMove
 from swarmlab.attached_kubernetes.pod_writer import PodWrite, PodWriter, is_refusal
@@ -78,6 +79,7 @@ class PodMover:
     `ReturnRequested` needs nothing: a move that fails leaves the old pod, and a ReplicaSet replaces its pods itself.
 
     Args:
+        to_view: Returns the cluster at a commit. It is called while a replacement is at the gate.
         acts: This instance was started to write. Then it makes no automatic plans while it may not.
     """
 
@@ -85,14 +87,13 @@ class PodMover:
     #: The further kinds that it needs.
     FOLLOWED = (REPLICA_SETS, DEPLOYMENTS, SERVICES, BUDGETS)
 
-    def __init__(self, *, acts: bool = True) -> None:
-        self._acts = acts
+    def __init__(self, to_view: ViewFunction, *, acts: bool = True) -> None:
+        self._to_view, self._acts = to_view, acts
         self._pods, self._workloads, self._view = PodIndex(), WorkloadIndex(), EMPTY
         self._promises, self._writer = PromiseWriter(self._pods, self._workloads), PodWriter()
         #: {uid of the old pod: its move}
         self._moves: dict[str, PodMove] = {}
-        #: {gated replacement: the node of its hint; empty once only its gate is left to open}
-        self._claims: dict[str, str] = {}
+        self._claims = PodClaims(self._pods, self._workloads)
         #: {surplus pod: when its mark goes at the latest; None while its move is under way}
         self._surplus: dict[str, api.Instant | None] = {}
         #: Events for the rebalancer that wait until the promises are stored.
@@ -109,7 +110,7 @@ class PodMover:
         return self._writer.is_idle and not self._reports and not (has_work and self._is_acting)
 
     def is_claimed(self, uid: str) -> bool:
-        """Return whether the pod is the replacement in a move. The mover hints it and opens its gate."""
+        """Return whether the placer has to leave the pod at its gate. It gets the pod anew if the claim ends."""
         return uid in self._claims
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
@@ -118,8 +119,9 @@ class PodMover:
         for moving in list(self._moves.values()):
             effects += self._advance(moving, now)
         if self._is_acting:
-            effects += self._open_gates(now)
             effects += self._remove_marks(now)
+        effects += self._claims.hand_back(self._moves.values(), now)
+        self._due += self._claims.deadlines
         return [*effects, *self._store_promises(), *self._set_timer(now)]
 
     @property
@@ -140,11 +142,13 @@ class PodMover:
                 self._is_proposing = False
             case PodsSeen(changed, gone):
                 self._has_pods = True
+                new = {pod.metadata.uid for pod in changed if self._pods.get(pod.metadata.uid) is None}
                 for pod in changed:
                     self._on_pod(self._pods.add(pod), now)
                 for facts in filter(None, map(self._pods.remove, gone)):
                     self._promises.mark_owner(facts.owner)
                     self._writer.forget(facts.uid)
+                self._claims.on_pods(event, new, self._moves.values(), now)
             case ObjectsSeen() | KindUnreadable():
                 error = self._workloads.error
                 self._promises.mark_objects(self._workloads.apply(event))
@@ -220,8 +224,6 @@ class PodMover:
         is_refused = is_refusal(answer)
         if is_new_error:
             yield Record("move-request-failed", {"task": uid, "request": write.value, "error": answer.error})
-        if write == PodWrite.HINT and uid in self._claims and (is_refused or not answer.error):
-            self._claims[uid] = ""
         if moving is None:
             return
         match write:
@@ -232,6 +234,8 @@ class PodMover:
                 moving.is_written = True
             case PodWrite.HINT if is_refused:
                 moving.hint_error = answer.error
+            case PodWrite.HINT if not answer.error:
+                moving.is_hinted = True
             case PodWrite.EVICT:
                 moving.eviction_error, moving.is_evicted = answer.error, not answer.error
             case PodWrite.MARK if is_refused:
@@ -261,7 +265,11 @@ class PodMover:
             if is_leaving and not moving.is_requested:
                 yield from self._end(moving, Obstacle(TASK_GONE), now)
             return
+        moving.has_further_pod = self._claims.has_further_pod(moving)
+        has_room = new is not None and new.uid in self._claims and self._check_room(moving, new, now)
         obstacle = self._judge(moving, now)
+        if new is not None and has_room and moving.failure is None:
+            yield from self._send_to_target(moving, new, now)
         if old is None or is_leaving:
             if moving.failure is not None:
                 yield from self._end(moving, moving.failure, now)
@@ -296,13 +304,11 @@ class PodMover:
             yield from self._writer.write(PodWrite.RELEASE, old, request, now)
 
     def _follow_replacement(self, moving: PodMove, now: api.Instant) -> PodFacts | None:
-        """Return the new pod; None before it has come, and after it is gone. Claim it if it is at the gate."""
+        """Return the new pod; None before it has come, and after it is gone."""
         if not moving.new and moving.failure is None:
             found = moving.find_replacement(self._pods, [each.new for each in self._moves.values()])
             if found is not None:
-                moving.new = found.uid
-                if found.is_gated:
-                    self._claims[found.uid] = "" if found.nominated == moving.note.target else moving.note.target
+                moving.new, moving.is_hinted = found.uid, found.nominated == moving.note.target
         new = self._pods.get(moving.new)
         if not self._around.serves(new):
             moving.ready_since = None
@@ -341,15 +347,22 @@ class PodMover:
         )
         yield from self._writer.write(PodWrite.RESTORE, old, request, now)
 
-    def _open_gates(self, now: api.Instant) -> Iterator[Effect]:
-        for uid, node in list(self._claims.items()):
-            pod = self._pods.get(uid)
-            if pod is None or pod.is_stopping or not pod.is_gated:
-                del self._claims[uid]
-            elif node and any(each.new == uid and each.failure is None for each in self._moves.values()):
-                yield from self._writer.write(PodWrite.HINT, pod, partial(hint_request, node=node), now)
-            else:
-                yield from self._writer.write(PodWrite.OPEN, pod, open_gate_request, now)
+    def _check_room(self, moving: PodMove, new: PodFacts, now: api.Instant) -> bool:
+        """Return whether the target is known to take the gated pod. If it does not, set the `lack` of the move."""
+        task = self._view.task(api.TaskId(new.uid))
+        if task is None or moving.failure is not None:
+            return False
+        if moving.checked_version != self._view.version:
+            hinted = (self._pods.get(each.new) for each in self._moves.values() if each is not moving)
+            moving.checked_version = self._view.version
+            moving.lack = find_lack(self._to_view(self._view, now), task, moving.note.target, filter(None, hinted))
+        return not moving.lack
+
+    def _send_to_target(self, moving: PodMove, new: PodFacts, now: api.Instant) -> Iterator[Effect]:
+        if moving.is_hinted:
+            yield from self._writer.write(PodWrite.OPEN, new, open_gate_request, now)
+        else:
+            yield from self._writer.write(PodWrite.HINT, new, partial(hint_request, node=moving.note.target), now)
 
     def _remove_marks(self, now: api.Instant) -> Iterator[Effect]:
         """Remove the marks of the surplus pods that their ReplicaSet has kept."""
@@ -381,6 +394,8 @@ class PodMover:
 
     def _end(self, moving: PodMove, failure: Obstacle | None, now: api.Instant) -> Iterator[Effect]:
         del self._moves[moving.move.task]
+        if failure is not None:
+            self._claims.on_failure(moving, now)
         self._promises.mark_owner(moving.owner)
         if moving.is_requested or moving.is_reported or self._is_acting:
             why, seconds = str(failure.why) if failure else "", api.between(moving.begun_at, now) / api.SECOND

@@ -198,6 +198,21 @@ class ClusterView(RenamedMembers, ABC):
         """Return what the next pod of the group prefers; None if its tasks are no pods of Kubernetes. Provisional."""
         return None
 
+    def spread_preferences(self, group: Group) -> tuple[str, ...]:
+        """Return the spread preferences of the group, outermost first. Provisional.
+
+        For pods, they are the labels of their soft spread, and of their preferred anti-affinity to each other.
+        """
+        return group.preferences
+
+    def preference_ranks(self, group: Group) -> Ints | None:  # noqa: ARG002
+        """Return the rank of each node by the other preferences of a pod, 0 for the best; None if all are equal.
+
+        `PreferNoSchedule` taints count first, then preferred nodes, then terms about pods. For pods that prefer to be
+        spread by node, only the taints count. Provisional.
+        """
+        return None
+
     def assumed_requests(self) -> AssumedRequests | None:
         """Return what kube-scheduler assumes for pods without requests; None if there are no pods. Provisional."""
         return None

@@ -142,9 +142,9 @@ def a_rollout_begins(plane: KubernetesPlane) -> None:
 
 
 def it_is_scaled_up(plane: KubernetesPlane) -> None:
-    with in_the_middle(plane):
+    with in_the_middle(plane) as attach:
         plane.kubectl("scale", "deployment/web", "--replicas=6")
-        plane.wait_for_pods(7, lambda pod: "nodeName" in pod["spec"])
+        wait_for_failure(attach, "needs a further pod")
         plane.kubelets.release()
         wait_for_counts(plane, "web", 3, 3)
 

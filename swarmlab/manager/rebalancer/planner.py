@@ -14,6 +14,7 @@ from swarmlab.manager.node_losses import NodeLosses
 from swarmlab.manager.orchestrator.slot_reconciler import blocking_reason
 from swarmlab.manager.orchestrator.slots import ServiceContexts, SlotKey, created_at, tasks_at
 from swarmlab.manager.rebalancer.notes import write_notes, write_shared_note, write_usage_note
+from swarmlab.manager.rebalancer.preference_guard import PreferenceGuard
 from swarmlab.manager.rebalancer.rules import ExcludedTasks, SlotRules, VettingContext
 from swarmlab.manager.rebalancer.settings import with_settings
 from swarmlab.manager.rebalancer.state import MoveBudget
@@ -212,7 +213,11 @@ def _strategy_view(context: VettingContext, host: Host, scope: PlanScope, rules:
     rng = random.Random(context.snapshot.version)
     view = columns.cluster_view(context.snapshot, context.now, rng, host, scope.services or None)
     view.move_rules = rules
-    if (closed := rules.closed_nodes(view.nodes)) is not None:
+    closed = rules.closed_nodes(view.nodes)
+    if view.table.base.pod_services:
+        guard = PreferenceGuard(view)
+        view.close_nodes(lambda group: [*(closed(group) if closed is not None else ()), *guard.refusals(group)])
+    elif closed is not None:
         view.close_nodes(closed)
     return view
 
@@ -253,6 +258,7 @@ class _Vetting:
         self._context, self._checks, self._view, self._host = context, checks, view, host
         #: The strategy that places tasks, if it may undo the moves.
         self._placing = placing
+        self._guard = PreferenceGuard(view)
         self._detours = 0
         #: {task that makes a detour or follows it: the move that was wanted}
         self._wanted: dict[api.TaskId, Move] = {}
@@ -270,6 +276,7 @@ class _Vetting:
         waiting: list[Move] = []
         state = self._context.state
         budget = MoveBudget(state.made, state.settings, self._context.now)
+        done, has_pods = self._view, bool(self._view.table.base.pod_services)
         for move in wanted:
             why, outcome = self._checks.permanent_objection(move), "refused"
             if not why:
@@ -280,12 +287,13 @@ class _Vetting:
                     move, why = other, None
                 self.returning += bool(why and self._checks.rules.check_return(move))
             why = why or budget.exceeded_budget(move.service, move.source, move.to)
-            why = why or _breaks_rule(self._view, waiting, move)
+            why = why or _breaks_rule(self._view, waiting, move) or self._guard.check(done, move)
             if why:
                 self.refused.append(replace(move, outcome=outcome, why=why))
             else:
                 budget.count_move(move.service, move.source, move.to)
                 waiting.append(move)
+                done = done.after(Moves(moves=(move,))) if has_pods else done
         if any(move.outcome == "later" for move in self.refused):
             frees_at = budget.frees_at or api.after(self._context.now, state.settings.window)
             self.next_movable = min(frees_at, self._checks.rules.next_movable or frees_at)
@@ -369,6 +377,8 @@ class _Vetting:
                     or self._checks.permanent_objection(first)
                     or self._checks.temporary_objection(first)
                     or budget.exceeded_budget(second.service, second.source, second.to)
+                    or self._guard.check(done, first)
+                    or self._guard.check(done.after(Moves(moves=(first,))), second)
                 ):
                     continue
                 self._wanted[first.task] = self._wanted[second.task] = self._wanted.get(move.task, move)

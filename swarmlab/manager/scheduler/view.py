@@ -22,6 +22,7 @@ from swarmlab.manager.scheduler.pods.pod_batches import split_batch
 from swarmlab.manager.scheduler.pods.pod_filter import filter_of
 from swarmlab.manager.scheduler.pods.pod_preferences import assumed_requests, pod_preferences, preference_scores
 from swarmlab.manager.scheduler.pods.pod_violations import find_pod_violations
+from swarmlab.manager.scheduler.pods.preference_costs import preference_ranks, spread_preferences
 from swarmlab.manager.scheduler.run_times import load_run_times, run_time
 from swarmlab.manager.scheduler.usage import MeasuredUsage, branch_usage, measure_usage, stale_nodes
 from swarmlab.plugin import (
@@ -529,6 +530,14 @@ class SchedulerView(ClusterView):
     def pod_preferences(self, group: Group) -> PodPreferences | None:
         pod = filter_of(group, self._root.base)
         return None if pod is None else pod_preferences(pod, self.table)
+
+    def spread_preferences(self, group: Group) -> tuple[str, ...]:
+        pod = filter_of(group, self._root.base) if POD_LABEL in group.labels else None
+        return group.preferences if pod is None else (*group.preferences, *spread_preferences(pod, self.table))
+
+    def preference_ranks(self, group: Group) -> Ints | None:
+        pod = filter_of(group, self._root.base) if POD_LABEL in group.labels else None
+        return None if pod is None else preference_ranks(pod, group.service, self.table)
 
     def assumed_requests(self) -> AssumedRequests | None:
         return assumed_requests(self.table)

@@ -14,7 +14,7 @@ from swarmlab.manager.scheduler.pods.service_index import ServiceSet, scoring_te
 from swarmlab.plugin import POD_SCORES, AssumedRequests, Flags, Ints, PodPreferences, Scores, SoftSpread, read_only
 
 
-class _Attraction(NamedTuple):
+class PodAttraction(NamedTuple):
     """Pods that attract or repel the pod."""
 
     services: ServiceSet
@@ -36,9 +36,9 @@ def assumed_requests(table: BranchNodeTable) -> AssumedRequests | None:
 def pod_preferences(pod: PodFilter, table: BranchNodeTable) -> PodPreferences:
     """Return `ClusterView.pod_preferences`."""
     rules, traits, counter = pod.rules, table.base.traits, PodCounter(table)
-    preferred = [weight * met for weight, met, _ in _preferred_nodes(pod, traits)]
+    preferred = [weight * met for weight, met, _ in preferred_nodes(pod, traits)]
     attraction = [
-        each.weight * each.topology.around(counter.present(each.services)) for each in _attractions(pod, table)
+        each.weight * each.topology.around(counter.present(each.services)) for each in attractions(pod, table)
     ]
     own = [*scoring_terms(pod.declared), *((term, term.weight) for term in rules.preferred_pods)]
     siblings = None
@@ -55,7 +55,7 @@ def pod_preferences(pod: PodFilter, table: BranchNodeTable) -> PodPreferences:
         for each in pod.bind_spread(rules.soft_spread)
     )
     return PodPreferences(
-        taints=_soft_taints(rules.nodes, traits),
+        taints=soft_taints(rules.nodes, traits),
         preferred=np.sum(preferred, axis=0) if preferred else None,
         attraction=np.sum(attraction, axis=0) if attraction else None,
         own_attraction=tuple(
@@ -72,12 +72,12 @@ def pod_preferences(pod: PodFilter, table: BranchNodeTable) -> PodPreferences:
 def preference_scores(pod: PodFilter, table: BranchNodeTable) -> Iterator[Scores]:
     """Yield a score part for each preference, as for a weighted affinity term; none for soft spread."""
     traits, counter = table.base.traits, PodCounter(table)
-    for weight, met, name in _preferred_nodes(pod, traits):
+    for weight, met, name in preferred_nodes(pod, traits):
         yield Scores(read_only(met.astype(np.float64)), float(weight), f"{POD_SCORES}nodes with {name}")
-    taints = _soft_taints(pod.rules.nodes, traits)
+    taints = soft_taints(pod.rules.nodes, traits)
     if most := int(taints.max(initial=0)):
         yield Scores(read_only(1.0 - taints / most), float(most), f"{POD_SCORES}nodes without taints")
-    for each in _attractions(pod, table):
+    for each in attractions(pod, table):
         values = each.weight * each.topology.around(counter.present(each.services))
         weights = [each.weight * weight for weight in each.services.weights.values()]
         low, high = int(values.min(initial=0)), int(values.max(initial=0))
@@ -85,7 +85,7 @@ def preference_scores(pod: PodFilter, table: BranchNodeTable) -> Iterator[Scores
         yield Scores(read_only(share), float(max(map(abs, weights))), f"{POD_SCORES}{each.name}")
 
 
-def _preferred_nodes(pod: PodFilter, traits: TraitColumns) -> list[tuple[int, Flags, str]]:
+def preferred_nodes(pod: PodFilter, traits: TraitColumns) -> list[tuple[int, Flags, str]]:
     """Return (weight, nodes, conditions in words) for each preferred node affinity term."""
     terms = pod.rules.preferred_nodes
     return traits.cached(
@@ -98,7 +98,7 @@ def _preferred_nodes(pod: PodFilter, traits: TraitColumns) -> list[tuple[int, Fl
     )
 
 
-def _soft_taints(rules: NodeRules, traits: TraitColumns) -> Ints:
+def soft_taints(rules: NodeRules, traits: TraitColumns) -> Ints:
     """Return the number of taints with PreferNoSchedule on each node that the pod does not tolerate."""
 
     def compute() -> Ints:
@@ -111,11 +111,11 @@ def _soft_taints(rules: NodeRules, traits: TraitColumns) -> Ints:
     return traits.cached(("soft taints", rules.tolerations), compute)
 
 
-def _attractions(pod: PodFilter, table: BranchNodeTable) -> list[_Attraction]:
+def attractions(pod: PodFilter, table: BranchNodeTable) -> list[PodAttraction]:
     """Return the preferred terms of the pod, and the terms of running pods about it."""
     rules, traits, index = pod.rules, table.base.traits, table.base.pod_services
     own = [
-        _Attraction(
+        PodAttraction(
             index.selection(term.pods).members,
             traits.topology(term.key),
             term.weight,
@@ -124,7 +124,7 @@ def _attractions(pod: PodFilter, table: BranchNodeTable) -> list[_Attraction]:
         for term in rules.preferred_pods
     ]
     others = [
-        _Attraction(
+        PodAttraction(
             services, traits.topology(key), 1, f"terms about {format_pods(each.selector, rules)}{format_domain(key)}"
         )
         for each in pod.selected_by

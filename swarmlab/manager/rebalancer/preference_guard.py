@@ -1,0 +1,52 @@
+"""Keeps moves from making a preference of a pod worse, whichever strategy plans them."""
+
+from functools import cached_property
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.kubernetes.rules import POD_LABEL
+from swarmlab.manager.scheduler.pods.pod_filter import PodFilter, filter_of
+from swarmlab.manager.scheduler.pods.preference_costs import find_worsened, preference_costs
+from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.plugin import Group, Move, Refusals, read_only
+
+
+class PreferenceGuard:
+    """The preferences of pods, for one plan. They do not count for a workload that violates a hard rule."""
+
+    def __init__(self, view: SchedulerView) -> None:
+        self._view = view
+        self._refusals: dict[api.ServiceId, list[Refusals]] = {}
+
+    @cached_property
+    def _violating(self) -> frozenset[api.ServiceId]:
+        return frozenset(each.service_id for each in self._view.violations())
+
+    def _filter_of(self, group: Group) -> PodFilter | None:
+        is_guarded = POD_LABEL in group.labels and group.service not in self._violating
+        return filter_of(group, self._view.table.base) if is_guarded else None
+
+    def refusals(self, group: Group) -> list[Refusals]:
+        """Return the nodes that are worse than one with the most pods of the group, so that strategies choose others.
+
+        Preferences that spread the group change with each move. Only `check` has them.
+        """
+        if group.service not in self._refusals:
+            found = self._refusals[group.service] = []
+            pod, counts = self._filter_of(group), self._view.nodes.tasks_of(group.service)
+            if pod is not None and counts.any():
+                for each in preference_costs(pod, group.service, self._view.table):
+                    worse = (each.costs > each.costs[counts == counts.max()].min()) & (not each.spreads)
+                    if np.any(worse):
+                        found.append(Refusals(read_only(worse), f"{each.name} is met less", plugin="moves"))
+        return self._refusals[group.service]
+
+    def check(self, done: SchedulerView, move: Move) -> api.Reason | None:
+        """Return which preference the move would make worse on this branch; None if it makes none worse."""
+        pod = self._filter_of(done.group_of(move.service)) if done.table.base.pod_services else None
+        source, target = done.nodes.index(move.source), done.nodes.index(move.to)
+        if pod is None or source is None or target is None:
+            return None
+        name = find_worsened(pod, move.service, done.without_tasks((move.task,)).table, source, target)
+        return api.Reason("policy", "{} is met less on the target", (name,)) if name else None

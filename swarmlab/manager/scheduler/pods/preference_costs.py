@@ -1,0 +1,96 @@
+"""The preferences of a pod as costs of nodes. `spread` places pods by them, and no move may raise one."""
+
+from collections.abc import Iterator
+from typing import NamedTuple
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.kubernetes.rules import HOSTNAME, PodRules, to_label_name
+from swarmlab.manager.scheduler.node_table import BranchNodeTable
+from swarmlab.manager.scheduler.pods.pod_counts import PodCounter
+from swarmlab.manager.scheduler.pods.pod_filter import BoundSpread, PodFilter, format_domain, format_pods
+from swarmlab.manager.scheduler.pods.pod_preferences import attractions, preferred_nodes, soft_taints
+from swarmlab.plugin import Ints, read_only
+
+#: Cost of a node that lacks the label of a soft spread constraint. kube-scheduler gives it the lowest score.
+_UNLABELLED = np.iinfo(np.int32).max
+
+
+class PreferenceCost(NamedTuple):
+    """One preference, for the next pod."""
+
+    #: Of each node; lower is better.
+    costs: Ints
+    name: str
+    #: Whether each pod of the workload raises the cost of its domain.
+    spreads: bool = False
+
+
+def preference_costs(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable) -> Iterator[PreferenceCost]:
+    """Yield the preferences of a pod and the affinity of others to it, the most important first."""
+    traits, counter = table.base.traits, PodCounter(table)
+    taints = soft_taints(pod.rules.nodes, traits)
+    if taints.any():
+        yield PreferenceCost(taints, "the preference for nodes without PreferNoSchedule taints")
+    if terms := preferred_nodes(pod, traits):
+        names = " or ".join(name for _, _, name in terms)
+        yield PreferenceCost(
+            -np.sum([weight * met for weight, met, _ in terms], axis=0), f"the preference for nodes with {names}"
+        )
+    for each in sorted(attractions(pod, table), key=lambda each: -abs(each.weight)):
+        costs = -each.weight * each.topology.around(counter.present(each.services))
+        spreads = each.weight * each.services.weights.get(service, 0) < 0
+        yield PreferenceCost(costs, f"the preference '{each.name}'", spreads)
+    for spread in pod.bind_spread(pod.rules.soft_spread):
+        yield _spread_cost(spread, pod.rules, counter)
+
+
+def foreign_spread(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable) -> list[BoundSpread]:
+    """Return the soft spread constraints of other workloads that count the pod."""
+    index, found = table.base.pod_services, list[BoundSpread]()
+    for other, rules in index.rules() if pod.selected_by else ():
+        if other != service and any(term.pods.selects(pod.rules) for term in rules.soft_spread):
+            terms = PodFilter(rules, index, table.base.traits).bind_spread(rules.soft_spread)
+            found += (each for each in terms if service in each.services.weights)
+    return found
+
+
+def find_worsened(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable, source: int, target: int) -> str:
+    """Return the preference that the target meets less than the source; empty if none. `table` lacks the pod."""
+    others = (_spread_cost(each, pod.rules, PodCounter(table)) for each in foreign_spread(pod, service, table))
+    found = (*preference_costs(pod, service, table), *others)
+    return next((each.name for each in found if each.costs[target] > each.costs[source]), "")
+
+
+def _spread_cost(spread: BoundSpread, rules: PodRules, counter: PodCounter) -> PreferenceCost:
+    costs = np.where(spread.topology.labelled, spread.topology.around(spread.pods(counter)), _UNLABELLED)
+    name = f"the soft spread of {format_pods(spread.term.pods, rules)}{format_domain(spread.term.key) or ' by node'}"
+    return PreferenceCost(costs, name, spread.counts_self)
+
+
+def _spread_labels(rules: PodRules) -> list[str]:
+    """Return the topology keys over which the pods of a workload prefer to be spread."""
+    terms = (*rules.soft_spread, *(term for term in rules.preferred_pods if term.weight < 0))
+    return list(dict.fromkeys(term.key for term in terms if term.pods.labels and term.pods.selects(rules)))
+
+
+def spread_preferences(pod: PodFilter, table: BranchNodeTable) -> tuple[str, ...]:
+    """Return `ClusterView.spread_preferences`: the keys with the fewest domains come first."""
+    sizes = {key: len(table.base.traits.topology(key).values) for key in _spread_labels(pod.rules) if key != HOSTNAME}
+    return tuple(f"node.labels.{to_label_name(key)}" for key in sorted(sizes, key=sizes.__getitem__))
+
+
+def preference_ranks(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable) -> Ints | None:
+    """Return `ClusterView.preference_ranks`."""
+    if HOSTNAME in _spread_labels(pod.rules):
+        # Ranks would put all pods on the best node.
+        columns = [soft_taints(pod.rules.nodes, table.base.traits)]
+    else:
+        columns = [each.costs for each in preference_costs(pod, service, table) if not each.spreads]
+    ranks = None
+    for costs in columns:
+        if len(costs) and np.ptp(costs):
+            codes = np.unique(costs, return_inverse=True)[1]
+            ranks = codes if ranks is None else np.unique(ranks * len(costs) + codes, return_inverse=True)[1]
+    return None if ranks is None else read_only(ranks.astype(np.int64))
