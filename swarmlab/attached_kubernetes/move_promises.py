@@ -112,6 +112,9 @@ def make_promise(pod: PodFacts, pods: PodIndex, workloads: WorkloadIndex, *, is_
         return replace(promise, objection=_NO_DEPLOYMENT)
     if not replica_set.spec.template.spec.has_gate:
         return replace(_COMMON, objection=_NO_GATE)
+    gates = (gate.get("name") for gate in replica_set.spec.template.spec.scheduling_gates)
+    if other := next((name for name in gates if name != GATE), None):
+        return replace(_COMMON, objection=f"its template has the further gate {other}, which may hold a new pod back")
     if why := _find_objection(pod, pods, workloads, replica_set, deployment, is_moving=is_moving):
         return replace(promise, objection=why)
     replicas = pods.replicas_of(pod.owner)

@@ -20,6 +20,7 @@ from swarmlab.attached_kubernetes.workload_index import WorkloadIndex
 from swarmlab.component import Effect, PostEvent
 from swarmlab.kubernetes.objects import Pod
 from swarmlab.manager.scheduler import filters
+from swarmlab.manager.scheduler.pods.node_traits import NODE_SELECTOR, TAINTS
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Placement
 from swarmlab.store import Snapshot
@@ -116,7 +117,7 @@ def find_lack(view: SchedulerView, task: api.Task, target: str, hinted: Iterable
     """Return why kube-scheduler would refuse the target for the task; empty if it would not.
 
     The task counts with its own requests, which admission may have made larger than those of the old pod. `hinted`:
-    other pods that are on their way to their nodes.
+    other pods that are on their way to their nodes. For a bound task, only taints, cordons and labels count.
     """
     for pod in hinted:
         other, node = view.snapshot.task(api.TaskId(pod.uid)), view.nodes.index(api.NodeId(pod.nominated))
@@ -126,4 +127,6 @@ def find_lack(view: SchedulerView, task: api.Task, target: str, hinted: Iterable
     if at is None:
         return "it is gone"
     refusals = filters.refusals(view.group_of(task.service_id), view.table)
+    if task.node_id:
+        refusals = [each for each in refusals if each.plugin in (TAINTS, NODE_SELECTOR)]
     return ", ".join(dict.fromkeys(each.reason for each in refusals if each.mask[at]))

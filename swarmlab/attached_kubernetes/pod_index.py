@@ -18,6 +18,7 @@ from swarmlab.attached_kubernetes.released_pods import (
     to_owner_pod,
 )
 from swarmlab.kubernetes.objects import Labels, ObjectMeta, Pod
+from swarmlab.plugin import MoveRules
 
 #: (namespace, uid). A pod may name any uid as its owner, but only one of its own namespace counts.
 OwnerKey: TypeAlias = tuple[str, str]
@@ -109,7 +110,7 @@ def to_facts(seen: Pod) -> PodFacts:
         return PodFacts(uid=metadata.uid, name=metadata.name, namespace=namespace, objection=why)
     refusals = {each.type: each for each in pod.status.conditions if each.status == "False"}
     scheduled, ready = refusals.get("PodScheduled"), refusals.get("Ready")
-    objection, protection = _find_objection(pod), _find_protection(pod)
+    objection, protection = _find_objection(pod), _find_protection(pod) or ("" if pod is seen else _find_veto(pod))
     costs = {key: str(metadata.annotations[key]) for key in (SURPLUS, DELETION_COST) if key in metadata.annotations}
     return PodFacts(
         uid=metadata.uid,
@@ -152,6 +153,15 @@ def _find_protection(pod: Pod) -> str:
         value = pod.metadata.annotations.get(key)
         if value is not None and str(value).lower() not in harmless:
             return f"it has the annotation {key}={value}"
+    return ""
+
+
+def _find_veto(pod: Pod) -> str:
+    """Return the label that forbids moves of a released pod. Before the release, the rebalancer reads these labels."""
+    for key, harmless in ((MoveRules.POLICY, ("auto", "plan")), (MoveRules.STATEFUL, ("false",))):
+        for value in (pod.metadata.labels.get(key), pod.metadata.annotations.get(key)):
+            if value is not None and str(value).lower() not in harmless:
+                return f"it has {key}={value}"
     return ""
 
 

@@ -18,7 +18,7 @@ which is then undone. The first row that applies counts.
 | the new pod has ended, or is on another node | none | none to the target |
 | the target, or the node of the new pod, is down | none | a new plan |
 | the target has no room for the gated pod, which differs from the old one | none | none of the service |
-| the target has lost its room | none | a new plan |
+| the target has lost its room, or has got a cordon, a taint or other labels | none | a new plan |
 | kube-scheduler finds no node | `UNSCHEDULABLE_TIME` | none to the target |
 | the new pod has no node | twice `ANSWER_TIME` | none of the service |
 | it is not ready, or not for `minReadySeconds` | the progress deadline | none to the target |
@@ -100,9 +100,9 @@ class PodMove(Struct, kw_only=True):
     #: The uid of the replacement, and since when it is ready.
     new: str = ""
     ready_since: api.Instant | None = None
-    #: Why the target refuses it while it is at the gate, and the version of the store that showed this.
+    #: Why the target refuses it; and what showed this: the version of the store at the gate, and later the node.
     lack: str = ""
-    checked_version: int = -1
+    checked: tuple[int, api.Node | None] | None = None
     is_hinted: bool = False
     #: Another pod of the Deployment is claimed.
     has_further_pod: bool = False
@@ -205,6 +205,8 @@ class PodMove(Struct, kw_only=True):
             return _failed("target", "kube-scheduler has put the new pod on {}", new.node)
         if self.lack and new.is_gated:
             return self._to_lack(around.view)
+        if self.lack and new.node and needs_target:
+            return _outdated("{} is no longer a node for the new pod: {}", new.node, self.lack)
         if new.unschedulable and not new.node:
             why = _failed("target", "kube-scheduler finds no node for the new pod: {}", new.unschedulable)
             return why._replace(patience=UNSCHEDULABLE_TIME)

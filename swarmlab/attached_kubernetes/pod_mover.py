@@ -79,7 +79,7 @@ class PodMover:
     `ReturnRequested` needs nothing: a move that fails leaves the old pod, and a ReplicaSet replaces its pods itself.
 
     Args:
-        to_view: Returns the cluster at a commit. It is called while a replacement is at the gate.
+        to_view: Returns the cluster at a commit. It is called to check the target of a move.
         acts: This instance was started to write. Then it makes no automatic plans while it may not.
     """
 
@@ -110,7 +110,7 @@ class PodMover:
         return self._writer.is_idle and not self._reports and not (has_work and self._is_acting)
 
     def is_claimed(self, uid: str) -> bool:
-        """Return whether the placer has to leave the pod at its gate. It gets the pod anew if the claim ends."""
+        """Return whether the placer has to leave the pod at its gate. It gets the pod again if the claim ends."""
         return uid in self._claims
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
@@ -266,7 +266,7 @@ class PodMover:
                 yield from self._end(moving, Obstacle(TASK_GONE), now)
             return
         moving.has_further_pod = self._claims.has_further_pod(moving)
-        has_room = new is not None and new.uid in self._claims and self._check_room(moving, new, now)
+        has_room = new is not None and self._check_target(moving, new, now) and new.uid in self._claims
         obstacle = self._judge(moving, now)
         if new is not None and has_room and moving.failure is None:
             yield from self._send_to_target(moving, new, now)
@@ -347,14 +347,16 @@ class PodMover:
         )
         yield from self._writer.write(PodWrite.RESTORE, old, request, now)
 
-    def _check_room(self, moving: PodMove, new: PodFacts, now: api.Instant) -> bool:
-        """Return whether the target is known to take the gated pod. If it does not, set the `lack` of the move."""
+    def _check_target(self, moving: PodMove, new: PodFacts, now: api.Instant) -> bool:
+        """Return whether the target is known to suit the new pod. If it does not, set the `lack` of the move."""
         task = self._view.task(api.TaskId(new.uid))
-        if task is None or moving.failure is not None:
+        if task is None or moving.failure is not None or not (new.is_gated or task.node_id):
             return False
-        if moving.checked_version != self._view.version:
+        node = self._view.node(api.NodeId(moving.note.target))
+        basis = (self._view.version, None) if new.is_gated else (0, node)
+        if moving.checked != basis:
             hinted = (self._pods.get(each.new) for each in self._moves.values() if each is not moving)
-            moving.checked_version = self._view.version
+            moving.checked = basis
             moving.lack = find_lack(self._to_view(self._view, now), task, moving.note.target, filter(None, hinted))
         return not moving.lack
 

@@ -94,6 +94,10 @@ def on_web(spec: Json) -> Callable[[KubernetesModel], object]:
     return lambda model: model.patch("Deployment", "web", {"spec": spec})
 
 
+def on_target(spec: Json) -> Callable[[KubernetesModel], object]:
+    return lambda model: model.patch("Node", "n3", {"spec": spec})
+
+
 def on_n2(model: KubernetesModel) -> str | None:
     return find_pod(model, lambda pod: node_of(pod) == "n2")
 
@@ -109,6 +113,7 @@ def select_hash(model: KubernetesModel) -> None:
 
 
 UNREADY = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
+_NEVER = {"metadata": {"labels": {"swarmlab.rebalance": "never"}}}
 _PROTECTED = {"metadata": {"annotations": {"karpenter.sh/do-not-disrupt": "true"}}}
 #: {name: (what happens; the result if it does so right after the release: a part of the reason, or None for a move;
 #: the targets that are closed then)}
@@ -125,6 +130,9 @@ DISTURBANCES: dict[str, tuple[Callable[[KubernetesModel], object], str | None, l
     "old pod unready": (on_pod(released, UNREADY), None, []),
     "old pod relabelled": (relabel, "its label pod-template-hash again", []),
     "old pod protected": (on_pod(released, _PROTECTED), "karpenter.sh/do-not-disrupt=true", []),
+    "old pod vetoes": (on_pod(released, _NEVER), "it has swarmlab.rebalance=never", []),
+    "new pod's node cordoned": (on_target({"unschedulable": True}), "n3 is no longer a node for the new pod", []),
+    "new pod's node tainted": (on_target({"taints": [{"key": "a", "effect": "NoExecute"}]}), "taint a:NoExecute", []),
     "new pod deleted": (on_pod(replacement, None), "the new pod is gone", []),
     "new pod failed": (on_pod(replacement, {"status": {"phase": "Failed"}}), "the new pod is gone", []),
     "other pod unready": (on_pod(on_n2, UNREADY), "other pods of its Deployment are not ready", []),

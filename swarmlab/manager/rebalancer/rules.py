@@ -34,6 +34,7 @@ from swarmlab.manager.moves import (
 )
 from swarmlab.manager.node_losses import LossTimes
 from swarmlab.manager.rebalancer.state import MoveRecord, RebalancerState
+from swarmlab.manager.scheduler.view import to_task_view
 from swarmlab.plugin import Group, Move, MoveRules, NodeTable, Refusals, ServiceView, TaskView, Trigger
 from swarmlab.plugin.move_rules import (
     JOBS,
@@ -141,7 +142,7 @@ class SlotRules(MoveRules):
         if why:
             return why
         if promise.refused_orders and (refusal := promise.refused_orders.get(self.order_of(found))):
-            return api.Reason("policy", "{}", (refusal,))
+            return self._find_local_data(service) or api.Reason("policy", "{}", (refusal,))
         if failure := self._failures.get(service.id, {}).get(api.NodeId("")):
             return api.Reason("policy", "a move has failed: {}; 'swarmlab rebalance resume' allows another", (failure,))
         if self._settings.only_labelled and not is_requested and self.POLICY not in service.labels:
@@ -149,6 +150,12 @@ class SlotRules(MoveRules):
         if promise.only_on_request and not is_requested:
             return api.Reason("recent", "{}", (promise.only_on_request,))
         return None
+
+    def _find_local_data(self, service: ServiceView) -> api.Reason | None:
+        """Return the volume that keeps a task of the service on its node, whatever the order of the move."""
+        tasks = (to_task_view(task, self._now) for task in self._snapshot.tasks_of(service.id) if task.node_id)
+        reasons = (MoveRules.check_task(self, task, service) for task in tasks)
+        return next((why for why in reasons if why and why.code == "volume"), None)
 
     def order_of(self, service: api.Service) -> str:
         """Return the order of the service's moves.

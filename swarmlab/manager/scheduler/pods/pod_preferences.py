@@ -111,8 +111,8 @@ def soft_taints(rules: NodeRules, traits: TraitColumns) -> Ints:
     return traits.cached(("soft taints", rules.tolerations), compute)
 
 
-def attractions(pod: PodFilter, table: BranchNodeTable) -> list[PodAttraction]:
-    """Return the preferred terms of the pod, and the terms of running pods about it."""
+def attractions(pod: PodFilter, table: BranchNodeTable, *, with_required: bool = True) -> list[PodAttraction]:
+    """Return the preferred terms of the pod, and the terms of running pods about it, also their required affinity."""
     rules, traits, index = pod.rules, table.base.traits, table.base.pod_services
     own = [
         PodAttraction(
@@ -128,7 +128,7 @@ def attractions(pod: PodFilter, table: BranchNodeTable) -> list[PodAttraction]:
             services, traits.topology(key), 1, f"terms about {format_pods(each.selector, rules)}{format_domain(key)}"
         )
         for each in pod.selected_by
-        for key, services in each.preferring.items()
+        for key, services in (each.scoring if with_required else each.preferring).items()
     ]
     others.sort(key=lambda each: (each.name, sorted(each.services.weights)))
     return [each for each in (*own, *others) if each.services.weights]

@@ -28,7 +28,7 @@ class PreferenceCost(NamedTuple):
 
 
 def preference_costs(pod: PodFilter, service: api.ServiceId, table: BranchNodeTable) -> Iterator[PreferenceCost]:
-    """Yield the preferences of a pod and the affinity of others to it, the most important first."""
+    """Yield the preferences of a pod and those of others about it, the most important first."""
     traits, counter = table.base.traits, PodCounter(table)
     taints = soft_taints(pod.rules.nodes, traits)
     if taints.any():
@@ -38,7 +38,7 @@ def preference_costs(pod: PodFilter, service: api.ServiceId, table: BranchNodeTa
         yield PreferenceCost(
             -np.sum([weight * met for weight, met, _ in terms], axis=0), f"the preference for nodes with {names}"
         )
-    for each in sorted(attractions(pod, table), key=lambda each: -abs(each.weight)):
+    for each in sorted(attractions(pod, table, with_required=False), key=lambda each: -abs(each.weight)):
         costs = -each.weight * each.topology.around(counter.present(each.services))
         spreads = each.weight * each.services.weights.get(service, 0) < 0
         yield PreferenceCost(costs, f"the preference '{each.name}'", spreads)

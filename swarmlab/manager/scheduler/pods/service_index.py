@@ -36,7 +36,7 @@ class ServiceSet:
 class Selection:
     """A selector, the services that it selects, and the services whose terms have it."""
 
-    __slots__ = ("anchors", "avoiding", "members", "preferring", "selector", "users")
+    __slots__ = ("anchors", "avoiding", "members", "preferring", "scoring", "selector", "users")
 
     def __init__(self, selector: PodSelector, anchors: tuple[_Anchor, ...], members: ServiceSet) -> None:
         self.selector, self.anchors, self.members = selector, anchors, members
@@ -44,7 +44,8 @@ class Selection:
         self.users = 0
         #: {topology key: the services with a required anti-affinity term}
         self.avoiding: dict[str, ServiceSet] = {}
-        #: {topology key: the services whose terms score, with their weights}
+        #: {topology key: the services whose terms score, with their weights}; and the same without required terms.
+        self.scoring: dict[str, ServiceSet] = {}
         self.preferring: dict[str, ServiceSet] = {}
 
 
@@ -123,7 +124,9 @@ class PodServiceIndex:
         for term in rules.anti_affinity:
             _count(self._selections[term.pods].avoiding, term.key, service, sign)
         for term, weight in scoring_terms(rules):
-            _count(self._selections[term.pods].preferring, term.key, service, sign * weight)
+            _count(self._selections[term.pods].scoring, term.key, service, sign * weight)
+        for term in rules.preferred_pods:
+            _count(self._selections[term.pods].preferring, term.key, service, sign * term.weight)
         for port in rules.ports:
             _count(self._ports.setdefault(port[:2], {}), port, service, sign)
             if not self._ports[port[:2]]:
