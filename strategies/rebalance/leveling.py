@@ -270,8 +270,8 @@ class ServicePlan:
             return self._match_in_tiers(have, numbers)
         # No single move of a pod may make its spread worse. So it stays in the narrowest domain that has a target.
         branches, steps, have = [self.tiers], list[tuple[int, int]](), have.copy()
-        for codes in self._levels:
-            branches.append(codes_of_pairs(branches[-1], codes))
+        for domains in self._levels:
+            branches.append(codes_of_pairs(branches[-1], domains))
         for codes in reversed(branches):
             for branch in np.unique(codes[have > numbers]).tolist():
                 for source, target in balancing_steps(have, np.where(codes == branch, numbers, have)):

@@ -11,7 +11,7 @@ VOLUME_KIND = "swarmlab.kind"
 
 
 def to_mounts(pod: Pod) -> tuple[api.Mount, ...]:
-    """Return the mounts of `emptyDir` (unless it is in memory), `hostPath` and `nfs`.
+    """Return the mounts of `emptyDir` (unless it is in memory), `gitRepo`, `hostPath` and `nfs`.
 
     If containers mount several at one path, each further one has that path with a slash more.
     """
@@ -38,13 +38,14 @@ def to_mounts(pod: Pod) -> tuple[api.Mount, ...]:
 
 def _to_options(volume: Mapping[str, Any]) -> tuple[api.VolumeOptions, bool] | None:
     """Return the options that Docker's driver `local` has for such a volume, and whether it is read-only."""
-    kind = next((key for key in ("emptyDir", "hostPath", "nfs") if key in volume), "")
+    kind = next((key for key in ("emptyDir", "gitRepo", "hostPath", "nfs") if key in volume), "")
     source = volume.get(kind)
     source = source if isinstance(source, Mapping) else {}
     if not kind or source.get("medium"):
         return None
     options = {
         "emptyDir": {},
+        "gitRepo": {},
         "hostPath": {"o": "bind", "device": str(source.get("path", ""))},
         "nfs": {"type": "nfs", "o": f"addr={source.get('server', '')}", "device": f":{source.get('path', '')}"},
     }[kind]

@@ -6,7 +6,7 @@ from typing import NamedTuple
 import numpy as np
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import HOSTNAME, PodRules, to_label_name
+from swarmlab.kubernetes.rules import HOSTNAME, PodRules, PodTerm, SpreadTerm, to_label_name
 from swarmlab.manager.scheduler.node_table import BranchNodeTable
 from swarmlab.manager.scheduler.pods.pod_counts import PodCounter
 from swarmlab.manager.scheduler.pods.pod_filter import BoundSpread, PodFilter, format_domain, format_pods
@@ -71,7 +71,10 @@ def _spread_cost(spread: BoundSpread, rules: PodRules, counter: PodCounter) -> P
 
 def _spread_labels(rules: PodRules) -> list[str]:
     """Return the topology keys over which the pods of a workload prefer to be spread."""
-    terms = (*rules.soft_spread, *(term for term in rules.preferred_pods if term.weight < 0))
+    terms: list[SpreadTerm | PodTerm] = [
+        *rules.soft_spread,
+        *(each for each in rules.preferred_pods if each.weight < 0),
+    ]
     return list(dict.fromkeys(term.key for term in terms if term.pods.labels and term.pods.selects(rules)))
 
 
