@@ -93,7 +93,12 @@ async def test_the_leader_is_demoted_and_promoted_again(fleet: FleetHarness) -> 
         others[0].cli("node", "demote", leader.name)
         await until_role(fleet, leader.name, NodeRole.WORKER)
         await writers.until_acknowledged(10)
-        assert not (leader.state_dir / "manager").exists()
+
+        async def has_no_log() -> bool:
+            return not (leader.state_dir / "manager").exists()
+
+        # The certificate comes first. The node then stops its manager, and deletes the log after that.
+        await fleet.until(has_no_log, "the demoted node has deleted its log")
         assert "not a swarm manager" in leader.cli("node", "ls", check=False)
         others[0].cli("node", "promote", leader.name)
         await until_role(fleet, leader.name, NodeRole.MANAGER)
