@@ -35,6 +35,7 @@ from swarmlab.attached_kubernetes.placing_writes import (
     to_decision_request,
     to_note_request,
 )
+from swarmlab.attached_kubernetes.pod_writer import is_refusal
 from swarmlab.component import Effect, Event, Record, SetTimer, TimerFired
 from swarmlab.kubernetes.objects import Pod
 from swarmlab.kubernetes.store_labels import BY_BINDING, BY_HINT, PLACED_BY
@@ -390,7 +391,7 @@ class PodPlacer:
         is_decision = write.kind in ("bind", "hint")
         if asking is None or (is_decision and asking.step is not DECIDED):
             return
-        is_refused = 400 <= status < 500 and status not in (401, 429) and not is_overtaken
+        is_refused = is_refusal(answer)
         if not answer.error:
             self._on_success(write, asking)
         elif is_decision and not self._acting.is_acting:

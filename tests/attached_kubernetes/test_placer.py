@@ -205,7 +205,7 @@ def test_an_instance_that_does_not_act_only_opens_late_gates(opens_gates, left):
     assert (cluster.status.followed_hints, cluster.status.bindings) == (left, 1)
 
 
-@pytest.mark.parametrize(("status", "seconds"), [(403, 0), (500, 30), (429, 30)])
+@pytest.mark.parametrize(("status", "seconds"), [(403, 0), (500, 30), (429, 30), (408, 30)])
 def test_the_gate_opens_if_hints_fail(status, seconds):
     cluster = PlacerHarness(*nodes(), *pods("web", 3, **GATED))
     cluster.failing["hint"] = status
@@ -290,6 +290,13 @@ def test_a_binding_without_an_answer_keeps_its_room():
     assert "nodeName" not in cluster.pods["second"]["spec"]
     cluster.core.follow(bound)
     assert cluster.status.bindings == 1
+
+
+def test_a_binding_that_times_out_keeps_its_room():
+    cluster = PlacerHarness(*nodes(1), pod("web", 4, **BINDING))
+    cluster.failing["bind"] = 408
+    cluster.settle(3)
+    assert cluster.task("web").node_id == "n1"
 
 
 def test_a_rejected_binding_frees_its_room_and_is_tried_again():
