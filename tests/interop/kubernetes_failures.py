@@ -91,7 +91,7 @@ def the_api_server_restarts(plane: KubernetesPlane) -> None:
 def the_acting_instance_is_killed(plane: KubernetesPlane) -> None:
     create_pools(plane)
     with AttachProcess(plane) as first, AttachProcess(plane, "--strategy=binpack") as second:
-        assert "holds the Lease" in second.log, second.log
+        wait_until(lambda: "holds the Lease" in second.log, lambda: second.log)
         begin_burst(plane)
         first.kill()
         check_burst(plane)
