@@ -89,7 +89,7 @@ class AttachedKubernetes(AttachedCluster):
         self._given_client = client
         self._identity = f"{socket.gethostname()}_{os.getpid()}_{secrets.token_hex(4)}"
         self._changed = asyncio.Event()
-        self._watches = ClusterWatches(self._changed.set)
+        self._watches = ClusterWatches(self._on_watch)
         self._facts = api.KubernetesStatus()
         self._acting = ActingChanged(is_acting=False)
         #: The Lease has been held since before the last list of pods.
@@ -183,7 +183,11 @@ class AttachedKubernetes(AttachedCluster):
         self._changed.clear()
         self.core.follow(self._watches.pop_changes())
         self._update_acting()
-        if (error := self._reading_error()) != self._watch_error:
+
+    def _on_watch(self) -> None:
+        """Request a commit, and log a broken watch at once: it may be current again before that commit."""
+        self._changed.set()
+        if self.core.is_leader and (error := self._reading_error()) != self._watch_error:
             self._watch_error = error
             self.event_log.record(
                 "attach", *(("kubernetes-unreachable", {"error": error}) if error else ("kubernetes-back", {}))
