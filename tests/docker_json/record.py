@@ -15,8 +15,7 @@ import docker
 FOLDER = Path(__file__).parent
 sys.path.append(str(FOLDER.parent))
 
-from interop.hosts import Host, Hosts, until  # noqa: E402
-from interop.stock_swarm import unpack_engine  # noqa: E402
+from interop.hosts import Host, Hosts, unpack_engine, until  # noqa: E402
 
 PATHS = ("nodes", "services", "tasks", "networks", "swarm", "secrets", "configs", "info")
 #: `/info` has also facts of the machine, which are not read.

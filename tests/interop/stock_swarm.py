@@ -9,15 +9,12 @@
 
 import os
 import signal
-import subprocess
-import tempfile
 from collections import Counter
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Any, Self
 
 from docker import APIClient
-from interop.hosts import Host, Hosts, tool, until
+from interop.hosts import Host, Hosts, unpack_engine, until
 
 IMAGE = "busybox:latest"
 #: Options of `docker service create` without a registry, and for tasks that ignore SIGTERM.
@@ -163,31 +160,3 @@ class StockSwarm:
                 words = ("--availability", availability, "--token", token, f"{address}:2377")
                 self.hosts[name].docker("swarm", "join", *words)
         until(lambda: len(self.nodes("ready")) == len(self.managers) + len(self.workers), what="all nodes ready")
-
-
-def unpack_engine(suite: str, folder: Path) -> Sequence[Path]:
-    """Download the Docker Engine of a Debian suite into the folder, and return the directories of its programs.
-
-    Nothing is installed. The machine's package mirror must have the suite.
-    """
-    with tempfile.TemporaryDirectory(prefix="swarmlab-apt-") as name:
-        work = Path(name)
-        (work / "lists" / "partial").mkdir(parents=True)
-        keys = "/usr/share/keyrings/debian-archive-keyring.gpg"
-        (work / "sources.list").write_text(f"deb [signed-by={keys}] http://deb.debian.org/debian {suite} main\n")
-        paths = {
-            "Dir::Etc::sourcelist": work / "sources.list",
-            "Dir::Etc::sourceparts": "-",
-            "Dir::State::lists": work / "lists",
-            "Dir::Cache": work,
-            "APT::Sandbox::User": "root",
-        }
-        apt = [tool("apt-get"), "-qq", *(word for key, value in paths.items() for word in ("-o", f"{key}={value}"))]
-        folder.mkdir()
-        for command in ([*apt, "update"], [*apt, "download", "docker.io", "docker-cli"]):
-            done = subprocess.run(command, cwd=work, capture_output=True, text=True, check=False)
-            if done.returncode != 0:
-                raise RuntimeError(f"{' '.join(command)} ended with {done.returncode}: {done.stderr.strip()}")
-        for package in work.glob("*.deb"):
-            subprocess.run([tool("dpkg"), "-x", package, folder], check=True)
-    return (folder / "usr" / "sbin", folder / "usr" / "bin")

@@ -19,6 +19,8 @@ from typing import Generic, Self, TypeVar
 #: A network that is unlikely to be in use.
 NETWORK = "10.213.77"
 STOP_SECONDS = 15.0
+#: Last byte of the address of the hosts' router and name server.
+ROUTER = 254
 _SEARCH = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"
 
 
@@ -60,7 +62,9 @@ class NetworkHost:
 
     def environment(self, more: Mapping[str, str] | None = None) -> dict[str, str]:
         """Return the environment variables of a command on this host."""
-        return {**os.environ, "PATH": _SEARCH, **(more or {})}
+        # The overlay is turned off to protect the network of this machine. A host has its own.
+        inherited = {name: value for name, value in os.environ.items() if name != "SWARMLAB_OVERLAY"}
+        return {**inherited, "PATH": _SEARCH, **(more or {})}
 
     def run(self, *command: str, check: bool = True, env: Mapping[str, str] | None = None, seconds: float = 60) -> str:
         """Return the output of `command` on this host.
@@ -140,18 +144,23 @@ class NetworkHosts(Generic[H]):
 
     Args:
         kind: Class of the hosts.
-        names: Their names.
+        names: Their names. The Nth has the address `NETWORK.N`.
+        network: The first three bytes of their addresses, such as "10.0.0".
+        mtu: That of their interfaces, and of the switch.
     """
 
     _numbers = itertools.count()
 
-    def __init__(self, kind: type[H], *names: str) -> None:
+    def __init__(self, kind: type[H], *names: str, network: str = NETWORK, mtu: int = 1500) -> None:
         self._kind = kind
+        self.network = network
+        self._mtu = mtu
         self._mark = f"swl{os.getpid()}x{next(self._numbers)}"
         # It contains sockets, whose paths may have at most 107 bytes.
         self._home = Path(tempfile.mkdtemp(prefix=f"{self._mark}-"))
         self._names = names
         self.hosts: dict[str, H] = {}
+        self._router: NetworkHost | None = None
 
     def __enter__(self) -> Self:
         clear_dead()
@@ -184,20 +193,48 @@ class NetworkHosts(Generic[H]):
         run_tool(ip, "-n", self._switch_namespace, "link", "set", "switch", "up")
 
     def _add(self, number: int, name: str) -> None:
-        ip = find_tool("ip")
-        namespace = f"{self._mark}h{number}"
         home = self._home / name
         home.mkdir(mode=0o700)
+        self.hosts[name] = self._kind(name, f"{self._mark}h{number}", f"{self.network}.{number}", home)
+        self._connect(self.hosts[name])
+
+    def _connect(self, host: NetworkHost) -> None:
+        """Create the namespace of a host, and connect it to the switch."""
+        ip, namespace, number = find_tool("ip"), host.namespace, self._number(host)
         run_tool(ip, "netns", "add", namespace)
         run_tool(ip, "-n", namespace, "link", "set", "lo", "up")
-        pair = ("type", "veth", "peer", "name", "eth0", "netns", namespace)
+        # A host keeps its MAC address through `reset`.
+        mtu, mac = ("mtu", str(self._mtu)), ("address", f"02:00:00:00:00:{number:02x}")
+        pair = (*mtu, "type", "veth", "peer", "name", "eth0", *mtu, *mac, "netns", namespace)
         run_tool(ip, "-n", self._switch_namespace, "link", "add", f"port{number}", *pair)
         run_tool(ip, "-n", self._switch_namespace, "link", "set", f"port{number}", "master", "switch", "up")
-        address = f"{NETWORK}.{number}"
-        run_tool(ip, "-n", namespace, "addr", "add", f"{address}/24", "dev", "eth0")
+        run_tool(ip, "-n", namespace, "addr", "add", f"{host.address}/24", "dev", "eth0")
         run_tool(ip, "-n", namespace, "link", "set", "eth0", "up")
-        run_tool(ip, "-n", namespace, "route", "add", "default", "via", f"{NETWORK}.254")
-        self.hosts[name] = self._kind(name, namespace, address, home)
+        run_tool(ip, "-n", namespace, "route", "add", "default", "via", f"{self.network}.{ROUTER}")
+        # As on a new machine. A namespace inherits the setting of this one.
+        host.run("sh", "-c", "echo 0 > /proc/sys/net/ipv4/ip_forward")
+
+    def _number(self, host: NetworkHost) -> int:
+        return self._names.index(host.name) + 1
+
+    def add_router(self) -> NetworkHost:
+        """Give the switch the address of the hosts' router and name server, and return it as a host.
+
+        It leads nowhere, and has no name server until one is started there.
+        """
+        if self._router is None:
+            home, address = self._home / "router", f"{self.network}.{ROUTER}"
+            home.mkdir(mode=0o700)
+            self._router = NetworkHost("router", self._switch_namespace, address, home)
+            self._router.run(find_tool("ip"), "addr", "add", f"{address}/24", "dev", "switch")
+            self._router.run(find_tool("ip"), "link", "set", "lo", "up")
+        return self._router
+
+    def reset(self, host: NetworkHost) -> None:
+        """Give a host without processes a new network, as a reboot does: its links, routes and rules are lost."""
+        run_tool(find_tool("ip"), "-n", self._switch_namespace, "link", "del", f"port{self._number(host)}")
+        run_tool(find_tool("ip"), "netns", "del", host.namespace)
+        self._connect(host)
 
     def cut(self, host: NetworkHost, cut: bool = True) -> None:
         """Disconnect a host, or connect it again."""
@@ -211,6 +248,8 @@ class NetworkHosts(Generic[H]):
             host.terminate()
         for host in self.hosts.values():
             host.close()
+        if self._router is not None:
+            self._router.close()
         for namespace in (*(host.namespace for host in self.hosts.values()), self._switch_namespace):
             run_tool(find_tool("ip"), "netns", "del", namespace, check=False)
         shutil.rmtree(self._home, ignore_errors=True)
