@@ -20,13 +20,17 @@ from swarmlab.cli.laboratory.ab.commands import WORKLOAD
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").rglob("*.md"))]
-#: Second word of a `sh` block whose commands a test cannot run.
-NOT_RUN = {"another-machine", "minutes", "registry", "root"}
+#: Second word of a `sh` block whose commands need hosts of their own. test_own_cluster.py types those of its pages.
+ON_HOSTS = {"another-machine", "root"}
+#: Second word of a `sh` block whose commands `Reader` cannot run.
+NOT_RUN = {"minutes", "registry", *ON_HOSTS}
 #: Second word of a block whose commands need a Kubernetes control plane.
 KUBERNETES = "kubernetes"
 #: {command: further arguments}. The samples of the manual are simple, so a few random clusters show their faults.
 FEWER_CASES = {("plugin", "check"): ("--cases", "6")}
-_BLOCK = re.compile(r"^```(?P<info>[^\n]*)\n(?P<body>.*?)^```$", re.MULTILINE | re.DOTALL)
+_HEADING_OR_BLOCK = re.compile(
+    r"^#+ (?P<heading>[^\n]+)$|^```(?P<info>[^\n]*)\n(?P<body>.*?)^```$", re.MULTILINE | re.DOTALL
+)
 
 
 class DocCommand(NamedTuple):
@@ -36,6 +40,8 @@ class DocCommand(NamedTuple):
     #: Why a test cannot run it, or `KUBERNETES`. Empty: it needs nothing.
     reason: str = ""
     exit_code: int = 0
+    #: The nearest heading above it.
+    heading: str = ""
 
 
 class DocFile(NamedTuple):
@@ -43,15 +49,20 @@ class DocFile(NamedTuple):
 
     name: str
     text: str
+    heading: str = ""
 
 
 def read_page(path: Path) -> Iterator[DocCommand | DocFile]:
     """Return the commands and files of a page in their order."""
-    for block in _BLOCK.finditer(path.read_text()):
+    heading = ""
+    for block in _HEADING_OR_BLOCK.finditer(path.read_text()):
+        if block["heading"]:
+            heading = block["heading"]
+            continue
         language, _, name = block["info"].partition(" ")
         if language != "sh":
             if name:
-                yield DocFile(name, block["body"])
+                yield DocFile(name, block["body"], heading)
             continue
         marks = sorted((KUBERNETES, *NOT_RUN))
         assert name in {"", *marks}, f"{path.name}: '```sh {name}', wanted one of {marks} after sh"
@@ -59,7 +70,7 @@ def read_page(path: Path) -> Iterator[DocCommand | DocFile]:
             text, _, comment = line.partition("  #")
             code = re.search(r"exit code (\d+)", comment)
             if text.strip():
-                yield DocCommand(text.strip(), name, int(code[1]) if code else 0)
+                yield DocCommand(text.strip(), name, int(code[1]) if code else 0, heading)
 
 
 #: Address of a cluster's page and metrics, if its port is free.

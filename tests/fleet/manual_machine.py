@@ -1,81 +1,199 @@
-"""A machine that is set up as docs/own-cluster/several-machines.md says, and on which its commands are typed."""
+"""A machine that is set up as docs/own-cluster/several-machines.md says, and on which commands are typed."""
 
 import asyncio
-import os
 import re
 import shlex
+import signal
 import subprocess
-from collections.abc import Mapping
-from pathlib import Path
+from collections.abc import Iterator, Mapping
+from typing import Self
 
 from command_line import CommandResult
-from interop.hosts import Host, run, tool
+from docs.manual import ROOT, DocCommand, DocFile, read_page
+from interop.hosts import Host, Hosts, run, tool
 from interop.swarmlab_host import SWARMLAB
 
-from fleet.fleet_harness import PATIENCE_SECONDS, TICKS, FleetNode, programs
+from fleet.fleet_harness import PATIENCE_SECONDS, FleetNode
 
-MANUAL = (Path(__file__).parents[2] / "docs/own-cluster/several-machines.md").read_text()
-#: The address that the manual gives to the machine at which the reader types.
-OWN_ADDRESS = "10.0.0.9"
+MANUAL = ROOT / "docs/own-cluster/several-machines.md"
+#: The network of the manual's examples. The first host has the address 10.0.0.1.
+NETWORK = "10.0.0"
+#: Router and name server of the hosts. It refuses every request at once.
+ROUTER = f"{NETWORK}.254"
+#: The address that the manual gives to a machine that is moved or restored.
+OWN_ADDRESS = f"{NETWORK}.9"
+UNIT_FILE = "/etc/systemd/system/swarmlab.service"
+#: Gives a host its own copy of each directory to which the manual, a node or an Engine writes. $0 is its name.
+_OWN_FILES = f"""
+mkdir lib layers
+mount --bind lib /var/lib
+mount -t tmpfs layers layers
+for folder in /etc /opt /usr/local/bin; do
+    layer=$PWD/layers$folder
+    mkdir -p "$layer/upper" "$layer/work"
+    mount -t overlay -o "lowerdir=$folder,upperdir=$layer/upper,workdir=$layer/work" overlay $folder
+done
+for folder in /run /dev/shm /etc/docker /etc/systemd/system /opt/swarmlab; do
+    mkdir -p $folder
+    mount -t tmpfs -o mode=755 tmpfs $folder
+done
+mkdir -p -m 700 /run/user/0
+rm -f /usr/local/bin/swarmlab /etc/resolv.conf
+echo nameserver {ROUTER} > /etc/resolv.conf
+echo "$0" > /proc/sys/kernel/hostname
+echo ready
+exec cat
+"""
 
 
 def blocks(heading: str, language: str = "sh") -> list[list[str]]:
     """Return the lines of each block of code below a heading of the manual."""
-    [section] = re.findall(rf"^## {heading}\n(.*?)(?=^## |\Z)", MANUAL, re.MULTILINE | re.DOTALL)
+    [section] = re.findall(rf"^## {heading}\n(.*?)(?=^## |\Z)", MANUAL.read_text(), re.MULTILINE | re.DOTALL)
     found = re.findall(r"^```(\w*)[^\n]*\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)
     return [body.splitlines() for kind, body in found if kind == language]
 
 
-def unit_setting(heading: str, key: str) -> str:
-    """Return the value of a key in the unit file below a heading of the manual."""
-    [value] = [line.partition("=")[2] for line in blocks(heading, "ini")[0] if line.startswith(f"{key}=")]
-    return value.replace("/usr/local/bin/swarmlab", SWARMLAB)
+def moved_exec_start() -> str:
+    """Return the `ExecStart` that the manual gives to a machine with a new address."""
+    [[line]] = blocks("Change an address", "ini")
+    return line.removeprefix("ExecStart=")
+
+
+class ManualHost(Host):
+    """A host with its own name and system directories, so that all default paths apply. Its /var/lib is `home/lib`."""
+
+    #: Holds the mount and UTS namespaces. It is outside the host's network, so it survives a loss of power.
+    _holder: subprocess.Popen[str] | None = None
+
+    @property
+    def docker_host(self) -> str:
+        return "unix:///var/run/docker.sock"
+
+    def separate_files(self) -> None:
+        """Create the namespaces. No command runs on the host before that."""
+        self._holder = subprocess.Popen(
+            (tool("unshare"), "--mount", "--uts", "sh", "-ec", _OWN_FILES, self.name),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            cwd=self.home,
+            text=True,
+        )
+        assert self._holder.stdout is not None
+        assert self._holder.stdout.readline() == "ready\n", f"{self.name}: cannot mount its own directories"
+
+    def words(self, *command: str) -> list[str]:
+        # Without these namespaces, `rm -rf /var/lib/swarmlab` would delete the directory of the real machine.
+        assert self._holder is not None
+        assert self._holder.poll() is None
+        return super().words(tool("nsenter"), f"--target={self._holder.pid}", "--mount", "--uts", "--wd", *command)
+
+    def environment(self, more: Mapping[str, str] | None = None) -> dict[str, str]:
+        own = {"HOME": str(self.home), "XDG_RUNTIME_DIR": "/run/user/0", "KUBECONFIG": str(self.home / "kubeconfig")}
+        inherited = super().environment(own)
+        kept = {key: value for key, value in inherited.items() if not key.startswith(("SWARMLAB_", "DOCKER_"))}
+        return {**kept, "PATH": f"{kept['PATH']}:/usr/local/bin", "DOCKER_HOST": self.docker_host, **(more or {})}
+
+    def set_address(self, address: str) -> None:
+        """Give the host another address."""
+        ip = (tool("ip"), "-n", self.namespace)
+        run(*ip, "-4", "addr", "flush", "dev", "eth0")
+        run(*ip, "addr", "add", f"{address}/24", "dev", "eth0")
+        run(*ip, "route", "replace", "default", "via", ROUTER)
+        self.address = address
+
+    def close(self) -> None:
+        super().close()
+        if self._holder is not None:
+            self._holder.communicate()
+            self._holder = None
+
+
+class ManualHosts(Hosts):
+    """Hosts with the addresses of the manual, in the order of their names. A context: all are deleted on exit."""
+
+    def __init__(self, *names: str) -> None:
+        super().__init__(*names)
+        self._kind = ManualHost
+
+    def __iter__(self) -> Iterator[ManualHost]:
+        return (host for host in self.hosts.values() if isinstance(host, ManualHost))
+
+    def __enter__(self) -> Self:
+        super().__enter__()
+        try:
+            run(tool("ip"), "-n", self._switch_namespace, "addr", "replace", f"{ROUTER}/24", "dev", "switch")
+            for number, host in enumerate(self, start=1):
+                host.separate_files()
+                host.set_address(f"{NETWORK}.{number}")
+        except BaseException:
+            self.close()
+            raise
+        return self
 
 
 class ManualMachine(FleetNode):
-    """A host with its own network and its own /var/lib. This class takes the place of systemd."""
+    """A host and the shell of its root. This class takes the place of systemd and of the package registries."""
 
-    host: Host
+    host: ManualHost
 
-    def __init__(self, host: Host) -> None:
-        super().__init__(host.name, host.home, host, ("--hostname", host.name, "--executor", "process", *TICKS))
+    def __init__(self, host: ManualHost) -> None:
+        super().__init__(host.name, host.home, host, ())
         self.state_dir = host.home / "lib/swarmlab"
-        self.state_dir.parent.mkdir()
-        self._environment = host.environment({"HOME": str(host.home), "SWARMLAB_SOCKET": str(self.socket)})
-        self._environment["PATH"] = f"{Path(SWARMLAB).parent}{os.pathsep}{self._environment['PATH']}"
+        self.log.touch()
+        #: Variables of the shell. `eval` and `export` change them.
+        self._environment = host.environment()
+        #: {key: value} of the unit file at the last `systemctl enable` or `daemon-reload`.
+        self._unit: dict[str, str] = {}
+
+    async def install(self, *, service: bool = True) -> None:
+        """Type the section "Install", except the slow creation of a virtual environment.
+
+        Args:
+            service: False stops before the unit file, so that no node process runs.
+        """
+        for step in read_page(MANUAL):
+            if step.heading != "Install":
+                continue
+            if isinstance(step, DocFile):
+                if not service:
+                    return
+                self.save(step)
+            elif "-m venv" not in step.text:
+                await self.type(step)
+
+    def save(self, file: DocFile) -> None:
+        """Write a file of the manual into the current directory."""
+        (self.home / file.name).write_text(file.text)
 
     def start(self) -> None:
         assert not self.runs, f"{self.name} runs"
-        command = unit_setting("Change an address", "ExecStart").replace(OWN_ADDRESS, self.host.address)
-        # A node finds its tasks in /proc by the path of its directory, and all hosts share /proc.
-        words = (*shlex.split(command.replace("/var/lib/swarmlab", str(self.state_dir))), *self.flags)
-        self.process = self.host.start(*words, log=self.log.name, env=self._environment)
+        (self.home / "lib" / self._unit["StateDirectory"]).mkdir(
+            int(self._unit["StateDirectoryMode"], 8), exist_ok=True
+        )
+        self.process = self.host.start(*shlex.split(self._exec_start()), log=self.log.name)
+
+    def _exec_start(self) -> str:
+        return self._unit["ExecStart"]
 
     def power_off(self) -> None:
-        """Kill the node process and its tasks."""
+        """Kill the node process, the Engine and all tasks."""
         self.kill()
+        self.host.stop_engine(signal.SIGKILL)
         self.host.kill_all()
 
-    def set_address(self, address: str) -> None:
-        """Give the host another address. The node process gets it at its next start."""
-        ip = (tool("ip"), "-n", self.host.namespace, "addr")
-        run(*ip, "del", f"{self.host.address}/24", "dev", "eth0")
-        run(*ip, "add", f"{address}/24", "dev", "eth0")
-        self.host.address = address
-
-    def task_pids(self, marker: str) -> frozenset[int]:
-        """Return the processes `sleep MARKER` of this host."""
-        return programs(marker) & frozenset(self.host.pids())
+    def type_in_second_terminal(self, line: str) -> None:
+        """Start a command that stays in the foreground. `stop` ends it, and its output goes to the log."""
+        assert not self.runs, f"{self.name} runs"
+        self._show(line)
+        self.process = self.host.start("sh", "-c", f"exec {line}", log=self.log.name, env=self._environment)
 
     async def attempt(self, line: str, text: str = "") -> CommandResult:
         """Run a line in a shell of this machine, with `text` as its input."""
-        own_files = 'mount --bind "$0" /var/lib && exec sh -c "$1"'
         process = await asyncio.create_subprocess_exec(
-            *self.words(tool("unshare"), "--mount", "sh", "-c", own_files, str(self.state_dir.parent), line),
+            *self.words("sh", "-c", line),
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
-            cwd=self.home,
             env=self._environment,
         )
         try:
@@ -84,22 +202,49 @@ class ManualMachine(FleetNode):
             raise AssertionError(f"{self.name}: `{line}` does not end\n{self.tail()}") from None
         return CommandResult(await process.wait(), out.decode(), err.decode())
 
-    async def type(self, line: str, names: Mapping[str, str] | None = None) -> str:
-        """Return the output of a line that has to succeed. `names` replace the examples of the manual."""
-        for example, name in {OWN_ADDRESS: self.host.address, **(names or {})}.items():
-            line = line.replace(example, name)
+    async def type(self, command: str | DocCommand, text: str = "") -> str:
+        """Return the output of a command that has to succeed, or to end with the exit code that its page names."""
+        line, code = (command, 0) if isinstance(command, str) else (command.text, command.exit_code)
+        self._show(line)
+        match line.split():
+            case ["systemctl", *words]:
+                await self._systemctl(words)
+            case ["apt", "install", *_]:
+                pass
+            case [pip, "install", "."] if pip.endswith("/pip"):
+                folder = pip.removesuffix("/pip")
+                await self._run(f"mkdir -p {folder} && ln -s {shlex.quote(SWARMLAB)} {folder}/swarmlab")
+            case ["eval" | "export", *_]:
+                variables = (await self._run(f"{line} && env -0")).split("\0")[:-1]
+                self._environment = dict(variable.split("=", 1) for variable in variables)
+            case _:
+                return await self._run(line, text, code)
+        return ""
+
+    def _show(self, line: str) -> None:
         print(f"      {self.name}$ {re.sub(r'SWMTKN[^ ]*', 'TOKEN', line)}", flush=True)
-        if line.startswith("systemctl "):
-            await self._systemctl(line.split()[1])
-            return ""
-        done = await self.attempt(line)
-        assert done.code == 0, f"{self.name}: `{line}`: exit code {done.code}\n{done.out}{done.err}"
+
+    async def _run(self, line: str, text: str = "", code: int = 0) -> str:
+        done = await self.attempt(line, text)
+        assert done.code == code, f"{self.name}: `{line}`: exit code {done.code}\n{done.out}{done.err}"
         return done.out
 
-    async def _systemctl(self, verb: str) -> None:
-        assert verb in ("start", "stop", "restart", "daemon-reload"), verb
-        if verb in ("stop", "restart"):
-            await asyncio.to_thread(self.stop)
-        if verb in ("start", "restart") and not self.runs:
-            self.start()
-            await self.attempt(unit_setting("Install", "ExecStartPost"))
+    async def _systemctl(self, words: list[str]) -> None:
+        match words:
+            case ["daemon-reload"]:
+                self._unit = dict(re.findall(r"^(\w+)=(.*)$", await self._run(f"cat {UNIT_FILE}"), re.MULTILINE))
+                assert self._unit["KillMode"] == "process", "`stop` ends only the node process"
+            case ["enable", "--now", "swarmlab"]:
+                await self._systemctl(["daemon-reload"])
+                await self._systemctl(["start", "swarmlab"])
+            case ["stop", "swarmlab"]:
+                await asyncio.to_thread(self.stop)
+            case ["start", "swarmlab"]:
+                if not self.runs:
+                    self.start()
+                    await self._run(self._unit["ExecStartPost"])
+            case ["restart", "swarmlab"]:
+                await self._systemctl(["stop", "swarmlab"])
+                await self._systemctl(["start", "swarmlab"])
+            case _:
+                raise AssertionError(f"no stand-in for `systemctl {' '.join(words)}`")

@@ -7,13 +7,11 @@ import re
 import shutil
 import time
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 
-from interop.hosts import Hosts
-
-from fleet.fleet_harness import PATIENCE_SECONDS, PORT, running
-from fleet.manual_machine import ManualMachine, blocks
+from fleet.fleet_harness import PATIENCE_SECONDS, PORT, TICKS, programs, running
+from fleet.manual_machine import OWN_ADDRESS, ManualHosts, ManualMachine, blocks, moved_exec_start
 from fleet.write_workload import WriteWorkload
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client
@@ -25,18 +23,37 @@ ARCHIVE = "swarmlab.tar.gz"
 ADVICE = re.compile(r"'(swarmlab swarm (?:leave|join)[^']*)'")
 
 
+class OperatedMachine(ManualMachine):
+    """A machine with short elections and plain processes as tasks. It takes the place of 10.0.0.9 in any procedure."""
+
+    def _exec_start(self) -> str:
+        command = moved_exec_start().replace(OWN_ADDRESS, self.host.address)
+        # A node finds its tasks in /proc by the path of its directory, and all hosts share /proc.
+        return " ".join((command.replace("/var/lib/swarmlab", str(self.state_dir)), "--executor process", *TICKS))
+
+    def task_pids(self, marker: str) -> frozenset[int]:
+        """Return the processes `sleep MARKER` of this host."""
+        return programs(marker) & frozenset(self.host.pids())
+
+    async def type_example(self, line: str, names: Mapping[str, str] | None = None) -> str:
+        """Type a line of the manual, with this machine's address and `names` in place of its examples."""
+        for example, name in {OWN_ADDRESS: self.host.address, **(names or {})}.items():
+            line = line.replace(example, name)
+        return await self.type(line)
+
+
 class OperatedCluster:
     """Three managers and two workers, which all run tasks, and clients that write through any of them.
 
     An operation changes the cluster and `managers`. Then `settle` does what the nodes advise, and checks the result.
     """
 
-    def __init__(self, hosts: Hosts) -> None:
-        self.machines = [ManualMachine(host) for host in hosts]
+    def __init__(self, hosts: ManualHosts) -> None:
+        self.machines = [OperatedMachine(host) for host in hosts]
         #: The machines that should be managers.
         self.managers = self.machines[:3]
         #: Those of them that a recovery has shut out, until they join again.
-        self._former: list[ManualMachine] = []
+        self._former: list[OperatedMachine] = []
         #: All unlock keys so far, and whether the last one is in use.
         self.keys: list[str] = []
         self.autolock = False
@@ -44,21 +61,21 @@ class OperatedCluster:
         #: {command that a node advised: how often it was typed}
         self.advice = Counter[str]()
         #: {machine: (its tasks, their processes)}, unless the operation had to end them.
-        self._tasks: dict[ManualMachine, tuple[set[str], frozenset[int]]] = {}
+        self._tasks: dict[OperatedMachine, tuple[set[str], frozenset[int]]] = {}
         #: Number of tasks that an operation had to leave alone, summed over all operations.
         self.tasks_kept = 0
 
     @property
-    def workers(self) -> list[ManualMachine]:
+    def workers(self) -> list[OperatedMachine]:
         return [machine for machine in self.machines if machine not in self.managers]
 
-    def other_manager(self, *machines: ManualMachine) -> ManualMachine:
+    def other_manager(self, *machines: OperatedMachine) -> OperatedMachine:
         """Return a running manager that is none of these."""
         return next(one for one in self.managers if one.runs and one not in (*machines, *self._former))
 
     async def found(self) -> None:
         first, *others = self.machines
-        await asyncio.gather(*(self.start(machine) for machine in self.machines))
+        await asyncio.gather(*(machine.install() for machine in self.machines))
         await first.type("swarmlab swarm init")
         await self._identify(first)
         for machine in others:
@@ -68,25 +85,25 @@ class OperatedCluster:
 
     # Single steps
 
-    def may_restart_tasks(self, machine: ManualMachine) -> None:
+    def may_restart_tasks(self, machine: OperatedMachine) -> None:
         """Allow that the tasks of this machine end in the present operation."""
         self._tasks.pop(machine, None)
 
-    def power_off(self, machine: ManualMachine) -> None:
+    def power_off(self, machine: OperatedMachine) -> None:
         print(f"      {machine.name} loses its power")
         self.may_restart_tasks(machine)
         machine.power_off()
 
-    def destroy(self, machine: ManualMachine) -> None:
+    def destroy(self, machine: OperatedMachine) -> None:
         """Replace the machine by an empty one, which is off."""
         self.power_off(machine)
         shutil.rmtree(machine.state_dir)
 
-    async def start(self, machine: ManualMachine) -> None:
+    async def start(self, machine: OperatedMachine) -> None:
         await machine.type("systemctl start swarmlab")
         await self.unlock(machine)
 
-    async def unlock(self, machine: ManualMachine) -> None:
+    async def unlock(self, machine: OperatedMachine) -> None:
         """Enter the keys if the node is locked, the newest first: a manager that was off needs an old one."""
         if not await machine.is_at(api.DaemonState.LOCKED):
             return
@@ -103,7 +120,7 @@ class OperatedCluster:
         assert advised, f"{machine.name} is locked, and no key opens it: {errors}"
         await self._follow(machine, advised[0])
 
-    async def command(self, line: str, *avoid: ManualMachine) -> str:
+    async def command(self, line: str, *avoid: OperatedMachine) -> str:
         """Type a command on a manager, as soon as the cluster takes changes."""
         await self.until_written()
         return await self.other_manager(*avoid).type(line)
@@ -116,28 +133,28 @@ class OperatedCluster:
         except TimeoutError:
             raise AssertionError(f"the cluster takes no writes\n{await self._describe()}") from None
 
-    async def join(self, machine: ManualMachine, through: ManualMachine) -> None:
+    async def join(self, machine: OperatedMachine, through: OperatedMachine) -> None:
         role = "manager" if machine in self.managers else "worker"
         await self._type_join(machine, await through.type(f"swarmlab swarm join-token {role}"))
 
-    async def _type_join(self, machine: ManualMachine, printed: str) -> None:
+    async def _type_join(self, machine: OperatedMachine, printed: str) -> None:
         [line] = re.findall(r"swarmlab swarm join .*", printed)
         await machine.type(line)
         await self._identify(machine)
         self._former = [one for one in self._former if one is not machine]
 
-    async def _identify(self, machine: ManualMachine) -> None:
+    async def _identify(self, machine: OperatedMachine) -> None:
         status = await machine.status()
         assert status is not None, machine.tail()
         machine.node_id = status.node_id
 
-    async def _nodes(self, through: ManualMachine) -> dict[str, api.Node]:
+    async def _nodes(self, through: OperatedMachine) -> dict[str, api.Node]:
         async with Client(through.socket, timeout=30) as client:
             return {node.id: node for node in await client.list_nodes()}
 
     # The procedures of the manual
 
-    async def replace(self, old: ManualMachine, new: ManualMachine) -> None:
+    async def replace(self, old: OperatedMachine, new: OperatedMachine) -> None:
         """Replace a node by a machine in no swarm, or by itself. For a worker, the steps are the same."""
         on_manager, [leave], [join] = blocks("Replace a manager")
         self.may_restart_tasks(old)
@@ -149,7 +166,7 @@ class OperatedCluster:
             if node is None and "m3" in line:
                 continue
             if "demote" not in line or (node is not None and node.manager_status is not None):
-                printed = await through.type(line, {"m3": old.node_id, " manager": f" {role}"})
+                printed = await through.type_example(line, {"m3": old.node_id, " manager": f" {role}"})
         status = await old.status() if old.runs else None
         # A node without its node.json is inactive, and has an error until it has left.
         if old.runs and (status is None or status.error or status.state is not api.DaemonState.INACTIVE):
@@ -159,26 +176,26 @@ class OperatedCluster:
         await self.start(new)
         await self._type_join(new, printed)
 
-    async def remove_worker(self, worker: ManualMachine) -> None:
+    async def remove_worker(self, worker: OperatedMachine) -> None:
         """Make a machine free for another use."""
         self.may_restart_tasks(worker)
         await worker.type("swarmlab swarm leave")
         await self.command(f"swarmlab node rm --force {worker.node_id}")
 
-    async def change_address(self, machine: ManualMachine, address: str) -> None:
+    async def change_address(self, machine: OperatedMachine, address: str) -> None:
         print(f"      {machine.name} gets the address {address}")
-        machine.set_address(address)
+        machine.host.set_address(address)
         await self._type_block(machine, "Change an address")
 
-    async def back_up(self, machine: ManualMachine) -> Path:
+    async def back_up(self, machine: OperatedMachine) -> Path:
         await self._type_block(machine, "Back up")
         return machine.home / ARCHIVE
 
-    async def restore_one(self, machine: ManualMachine) -> None:
+    async def restore_one(self, machine: OperatedMachine) -> None:
         """Restore a manager from the archive of its last backup."""
         await self._type_block(machine, "Restore one manager")
 
-    async def restore_all(self, machine: ManualMachine, archive: Path) -> None:
+    async def restore_all(self, machine: OperatedMachine, archive: Path) -> None:
         """Restore the cluster on an empty machine. The other former managers are empty, too, and join."""
         if archive.parent != machine.home:
             # A copy that stayed could be put back later. The manual forbids that: two machines would be the same node.
@@ -190,27 +207,27 @@ class OperatedCluster:
                 await self.start(manager)
                 await self.join(manager, machine)
 
-    async def recover(self, machine: ManualMachine) -> None:
+    async def recover(self, machine: OperatedMachine) -> None:
         """Make this manager the only one."""
         await self._type_block(machine, "Recover a lost quorum")
         self._former = [one for one in self.managers if one is not machine]
 
-    async def _remove_lost_managers(self, only: ManualMachine) -> None:
+    async def _remove_lost_managers(self, only: OperatedMachine) -> None:
         lost = [manager.node_id for manager in self.managers]
         await self._identify(only)
         [remove] = blocks("Recover a lost quorum")[1]
         for node_id in lost:
             if node_id != only.node_id:
-                await only.type(remove, {"m3": node_id})
+                await only.type_example(remove, {"m3": node_id})
 
-    async def _type_block(self, machine: ManualMachine, heading: str) -> None:
+    async def _type_block(self, machine: OperatedMachine, heading: str) -> None:
         """Type the first block below a heading. All of them stop the node, and with it its plain processes."""
         self.may_restart_tasks(machine)
         for line in blocks(heading)[0]:
             if line.startswith("swarmlab swarm unlock"):
                 await self.unlock(machine)
             else:
-                await machine.type(line)
+                await machine.type_example(line)
         await self.unlock(machine)
 
     # Checks
@@ -252,7 +269,7 @@ class OperatedCluster:
         _, _, gone = message.partition("if the swarm goes on without")
         return not any(f"{manager.host.address}:{PORT}" in gone for manager in self.managers)
 
-    async def _follow(self, machine: ManualMachine, message: str) -> None:
+    async def _follow(self, machine: OperatedMachine, message: str) -> None:
         """Let a node leave as its message advises, remove it from the list of nodes, and let it join again."""
         print(f"      {machine.name}: {message.strip()}")
         for line in ADVICE.findall(message):
@@ -314,7 +331,7 @@ class OperatedCluster:
         return "\n".join(lines)
 
 
-async def _applied_version(manager: ManualMachine) -> int:
+async def _applied_version(manager: OperatedMachine) -> int:
     async with Client(manager.socket, timeout=5) as client:
         return (await client.status()).version
 
@@ -322,7 +339,7 @@ async def _applied_version(manager: ManualMachine) -> int:
 @contextlib.asynccontextmanager
 async def operated_cluster(logs: Path) -> AsyncIterator[OperatedCluster]:
     """Return a whole cluster whose clients write. At the end, the logs of the nodes are copied to `logs`."""
-    with Hosts("n1", "n2", "n3", "n4", "n5") as hosts:
+    with ManualHosts("n1", "n2", "n3", "n4", "n5") as hosts:
         cluster = OperatedCluster(hosts)
         try:
             await cluster.found()

@@ -15,9 +15,8 @@ from pathlib import Path
 import pytest
 
 from fleet.fleet_harness import lacks_hosts
-from fleet.manual_machine import ManualMachine
-from fleet.operated_cluster import ARCHIVE, OperatedCluster, operated_cluster
-from swarmlab.bench.ports.hosts import NETWORK
+from fleet.manual_machine import NETWORK
+from fleet.operated_cluster import ARCHIVE, OperatedCluster, OperatedMachine, operated_cluster
 
 MINUTES = float(os.environ.get("OPERATIONS_MINUTES", "30"))
 #: Parts of a state directory that get lost.
@@ -110,18 +109,18 @@ class RandomOperator:
         self._cluster = cluster
         self._rng = random.Random(seed)
 
-    def _managers(self) -> list[ManualMachine]:
+    def _managers(self) -> list[OperatedMachine]:
         """Return the managers in a random order."""
         return self._rng.sample(self._cluster.managers, 3)
 
-    def _maybe_off(self, machine: ManualMachine) -> None:
+    def _maybe_off(self, machine: OperatedMachine) -> None:
         if self._rng.random() < 0.5:
             self._cluster.power_off(machine)
 
     async def _start_all(self) -> None:
         await asyncio.gather(*(self._cluster.start(one) for one in self._cluster.machines if not one.runs))
 
-    async def _crash_soon(self, machine: ManualMachine) -> None:
+    async def _crash_soon(self, machine: OperatedMachine) -> None:
         """Sometimes cut the power while the machine is still busy with the last command."""
         if self._rng.random() < 0.3:
             await asyncio.sleep(self._rng.random())
@@ -209,7 +208,7 @@ class RandomOperator:
         await self._crash_soon(restarted)
         await self._start_all()
 
-    async def _lose_quorum(self) -> ManualMachine:
+    async def _lose_quorum(self) -> OperatedMachine:
         """Switch two managers off. Return the third, which has all acknowledged writes, since they needed its vote."""
         first, second, left = self._managers()
         self._cluster.power_off(first)
