@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 from fleet.fleet_harness import PATIENCE_SECONDS
 from fleet.manual_machine import ManualHosts, ManualMachine
+from interop.hosts import engine_programs
 
 from swarmlab import api
 from swarmlab.edges.grpc.client import Client
@@ -20,7 +21,7 @@ _SERVICE_LABEL = "com.docker.swarm.service.name"
 @contextlib.asynccontextmanager
 async def manual_machines(*names: str) -> AsyncIterator[list[ManualMachine]]:
     """Return machines from 10.0.0.1 on, each with an Engine and the image `busybox`, and without swarmlab."""
-    with ManualHosts(*names) as hosts:
+    with ManualHosts(*names, programs=engine_programs()) as hosts:
         machines = [ManualMachine(host) for host in hosts]
         try:
             hosts.start_engines(*names)

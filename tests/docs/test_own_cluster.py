@@ -167,9 +167,9 @@ async def test_restore_one_manager_and_recover_a_lost_quorum() -> None:
             await until_restored()
 
         # This change needs the vote of m2, which therefore has the whole log afterwards.
-        m3.power_off()
+        m3.lose()
         await m1.type("echo blue | swarmlab secret create last -")
-        m1.power_off()
+        m1.lose()
         with ManualSection("several-machines.md", "Recover a lost quorum") as section:
             await section.type(m2, "swarmlab swarm init")
             await section.type(m2, "swarmlab node rm")
@@ -201,9 +201,8 @@ async def test_restore_all_managers() -> None:
         await until_nodes([m3, m1], [w1])
         await m3.type("echo green | swarmlab secret create after -")
 
-        m1.power_off()
-        m3.power_off()
-        m3.host.set_address(new.host.address)
+        m1.lose()
+        m3.lose()
         new.host.set_address(OWN_ADDRESS)
         # A real replacement takes longer than the worker caches the hardware address of 10.0.0.9.
         await w1.type("ip neighbour flush all")

@@ -5,7 +5,8 @@ import re
 import shlex
 import signal
 import subprocess
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Self
 
 from command_line import CommandResult
@@ -69,23 +70,24 @@ class ManualHost(Host):
     def docker_host(self) -> str:
         return "unix:///var/run/docker.sock"
 
-    def separate_files(self) -> None:
-        """Create the namespaces. No command runs on the host before that."""
-        self._holder = subprocess.Popen(
-            (tool("unshare"), "--mount", "--uts", "sh", "-ec", _OWN_FILES, self.name),
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            cwd=self.home,
-            text=True,
-        )
-        assert self._holder.stdout is not None
-        assert self._holder.stdout.readline() == "ready\n", f"{self.name}: cannot mount its own directories"
-
     def words(self, *command: str) -> list[str]:
-        # Without these namespaces, `rm -rf /var/lib/swarmlab` would delete the directory of the real machine.
-        assert self._holder is not None
-        assert self._holder.poll() is None
+        if self._holder is None:
+            self._holder = self._create_namespaces()
+        assert self._holder.poll() is None, f"{self.name} has lost its own directories"
         return super().words(tool("nsenter"), f"--target={self._holder.pid}", "--mount", "--uts", "--wd", *command)
+
+    def _create_namespaces(self) -> subprocess.Popen[str]:
+        command = (tool("unshare"), "--mount", "--uts", "sh", "-ec", _OWN_FILES, self.name)
+        holder = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=self.home, text=True)
+        # Without these mounts, `rm -rf /var/lib/swarmlab` would delete the directory of the real machine.
+        if holder.stdout is None or holder.stdout.readline() != "ready\n":
+            holder.communicate()
+            raise RuntimeError(f"{self.name}: cannot mount its own directories")
+        return holder
+
+    def with_own_files(self, *command: str) -> list[str]:
+        """Return the command unchanged: the Engine shares the namespaces of all commands."""
+        return list(command)
 
     def environment(self, more: Mapping[str, str] | None = None) -> dict[str, str]:
         own = {"HOME": str(self.home), "XDG_RUNTIME_DIR": "/run/user/0", "KUBECONFIG": str(self.home / "kubeconfig")}
@@ -111,23 +113,12 @@ class ManualHost(Host):
 class ManualHosts(Hosts):
     """Hosts with the addresses of the manual, in the order of their names. A context: all are deleted on exit."""
 
-    def __init__(self, *names: str) -> None:
-        super().__init__(*names)
+    def __init__(self, *names: str, programs: Sequence[Path] = ()) -> None:
+        super().__init__(*names, network=NETWORK, programs=programs)
         self._kind = ManualHost
 
-    def __iter__(self) -> Iterator[ManualHost]:
-        return (host for host in self.hosts.values() if isinstance(host, ManualHost))
-
     def __enter__(self) -> Self:
-        super().__enter__()
-        try:
-            run(tool("ip"), "-n", self._switch_namespace, "addr", "replace", f"{ROUTER}/24", "dev", "switch")
-            for number, host in enumerate(self, start=1):
-                host.separate_files()
-                host.set_address(f"{NETWORK}.{number}")
-        except BaseException:
-            self.close()
-            raise
+        super().__enter__().add_router()
         return self
 
 
@@ -180,6 +171,11 @@ class ManualMachine(FleetNode):
         self.kill()
         self.host.stop_engine(signal.SIGKILL)
         self.host.kill_all()
+
+    def lose(self) -> None:
+        """Disconnect the machine for good, and switch it off. Its peers get no reset."""
+        self.host.run(tool("ip"), "link", "set", "eth0", "down")
+        self.power_off()
 
     def type_in_second_terminal(self, line: str) -> None:
         """Start a command that stays in the foreground. `stop` ends it, and its output goes to the log."""
