@@ -21,6 +21,9 @@ os.environ.setdefault("NUMBA_CACHE_DIR", str(Path(__file__).parent.parent / ".py
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
+# Overlays change the links and rules of their machine. Only hosts in network namespaces of their own have them.
+os.environ["SWARMLAB_OVERLAY"] = "off"
+
 # A shell that starts pytest in the background makes it ignore Ctrl-C. Every process of a test would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)

@@ -33,20 +33,21 @@ ROWS = {
     "edges": 5,
     "relay": 5,
     "sim": 5,
-    "executors": 6,
-    "traces": 6,  # a recording of a live cluster is one
-    "docker_api": 7,
-    "serving": 7,
-    "daemon": 8,
-    "attached_swarm": 8,
-    "attached_kubernetes": 8,
-    "local_cluster": 9,
-    "experiment": 10,
-    "bench": 10,
-    "reproduce": 11,
-    "testing": 11,
-    "strategy_search": 12,
-    "cli": 13,
+    "overlay": 6,
+    "executors": 7,
+    "traces": 7,  # a recording of a live cluster is one
+    "docker_api": 8,
+    "serving": 8,
+    "daemon": 9,
+    "attached_swarm": 9,
+    "attached_kubernetes": 9,
+    "local_cluster": 10,
+    "experiment": 11,
+    "bench": 11,
+    "reproduce": 12,
+    "testing": 12,
+    "strategy_search": 13,
+    "cli": 14,
 }
 #: Packages that decide: no clock, no chance, no I/O.
 CORES = {
@@ -242,7 +243,13 @@ def test_the_distribution_lists_every_package() -> None:
 
 def test_the_distribution_requires_what_is_imported() -> None:
     """Each imported package is declared, and nothing else is."""
-    other_names = {"google": "protobuf", "grpc": "grpcio", "grpc_tools": "grpcio_tools", "yaml": "pyyaml"}
+    other_names = {
+        "dns": "dnspython",
+        "google": "protobuf",
+        "grpc": "grpcio",
+        "grpc_tools": "grpcio_tools",
+        "yaml": "pyyaml",
+    }
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     lists = {"": project["dependencies"], **project["optional-dependencies"]}
     declared = {

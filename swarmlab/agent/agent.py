@@ -93,12 +93,14 @@ class AgentSession:
         self.losses = 0
 
     def describe(self, description: api.NodeDescription, now: api.Instant) -> list[Effect]:
-        """Store the node's description. The first one opens a session; a changed one opens a new session."""
-        if description == self._description:
+        """Store the node's description. The first one opens a session; a changed one opens a new session.
+
+        A change of its network alone opens none: the node reports that with its routes.
+        """
+        before, self._description = self._description, description
+        if before is not None and replace(before, network=description.network) == description:
             return []
-        first = self._description is None
-        self._description = description
-        if first or self._calls:
+        if before is None or self._calls:
             return self._open(now)
         return []
 

@@ -24,6 +24,7 @@ from swarmlab.api.logs import *
 from swarmlab.api.networks import *
 from swarmlab.api.nodes import *
 from swarmlab.api.objects import *
+from swarmlab.api.overlay import *
 from swarmlab.api.policies import *
 from swarmlab.api.quantities import *
 from swarmlab.api.relay import *

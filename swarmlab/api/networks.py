@@ -70,3 +70,8 @@ class IPAMOptions(Value, frozen=True):
     #: Always set.
     driver: Driver | None = None
     configs: tuple[IPAMConfig, ...] = ()
+
+
+def is_loopback(address: str) -> bool:
+    """Return whether an IP address is one that only its own machine reaches."""
+    return address.removeprefix("::ffff:").startswith("127.") or address == "::1"

@@ -59,6 +59,45 @@ class NodeCSIInfo(Value, frozen=True, kw_only=True):
     accessible_topology: Topology | None = None
 
 
+class HostRoute(Value, frozen=True):
+    """A subnet that a machine reaches by a route of its own."""
+
+    #: CIDR.
+    subnet: str = ""
+    device: str = ""
+
+
+class FailedProbe(Value, frozen=True):
+    """A peer that does not answer probes of the size of the overlays."""
+
+    address: str = ""
+    #: The probes go through WireGuard.
+    is_encrypted: bool = False
+    #: Bytes of the largest probe that is answered; 0: none is.
+    passed: int = 0
+
+
+class NodeNetwork(Value, frozen=True, kw_only=True):
+    """What one of swarmlab's nodes reports about its network. It sends changes with its reports of routes."""
+
+    #: The IP address that it advertises.
+    address: str = ""
+    #: No user has named `address`: it is that of the default route.
+    is_detected: bool = False
+    #: Why a node that runs containers carries no overlays.
+    lacks: str = ""
+    #: Id of its network namespace, which nodes may share. Empty: it carries no overlays, and the rest is empty too.
+    machine: str = ""
+    #: Of its interface to the other nodes.
+    mtu: int = 0
+    routes: tuple[HostRoute, ...] = ()
+    #: Of WireGuard, while there is an encrypted network.
+    public_key: str = ""
+    failed_probes: tuple[FailedProbe, ...] = ()
+    #: {id of an overlay, or "" for all: why the node cannot set it up}
+    errors: Mapping[str, str] = field(default_factory=dict)
+
+
 class NodeDescription(Value, frozen=True, kw_only=True):
     """Description that a node sends when its session starts, and after changes."""
 
@@ -73,6 +112,8 @@ class NodeDescription(Value, frozen=True, kw_only=True):
     fips: bool = False
     #: One entry per CSI plugin.
     csi_info: tuple[NodeCSIInfo, ...] = ()
+    #: None: a stock Engine, or an earlier version.
+    network: NodeNetwork | None = None
 
 
 class NodeStatus(Value, frozen=True):
@@ -81,7 +122,7 @@ class NodeStatus(Value, frozen=True):
     state: NodeState = NodeState.UNKNOWN
     #: Reason for the state.
     message: str = ""
-    #: IP address of the node's connection, without port.
+    #: IP address at which the node is reached, without port: the advertised one, else that of its connection.
     addr: str = ""
 
 
@@ -114,11 +155,17 @@ class WeightedPeer(Value, frozen=True):
 
 
 class ContainerNetwork(Value, frozen=True):
-    """A container's addresses on a network of one machine, where its Engine allocates them."""
+    """A container on a network of swarmlab's own nodes, as its Engine has it."""
 
     network_id: NetworkId = NetworkId("")
     #: CIDR texts, IPv4 and IPv6.
     addresses: tuple[str, ...] = ()
+    #: The rest is set only on overlays.
+    mac_address: str = ""
+    #: DNS names, such as its host name.
+    names: tuple[str, ...] = ()
+    #: Other servers resolve the names outside the cluster for it.
+    has_own_dns: bool = False
 
 
 class ImageFacts(Value, frozen=True):

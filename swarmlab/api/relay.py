@@ -7,6 +7,8 @@ from datetime import UTC, datetime
 from msgspec.structs import replace
 
 from swarmlab.api.enums import PortProtocol
+from swarmlab.api.nodes import NodeNetwork
+from swarmlab.api.overlay import OverlayChanges
 from swarmlab.api.value import SECOND, Instant, NodeId, PortCode, Reason, ServiceId, TaskId, Value
 
 #: Engine label with the address of the node's relay for other relays: "HOST:PORT". Without a host, the address from
@@ -68,6 +70,8 @@ class RoutesMessage(Value, frozen=True):
     version: int = 0
     complete: bool = False
     routes: tuple[Route, ...] = ()
+    #: None: nothing has changed, or there is no overlay.
+    overlay: OverlayChanges | None = None
 
 
 class PortFailure(Value, frozen=True):
@@ -152,10 +156,12 @@ def find_port_reason(error: str) -> Reason:
 
 
 class ReportRoutesRequest(Value, frozen=True):
-    """Report of a relay: the version that it uses, and all ports that refuse or delay clients."""
+    """Report of a node: the version that its relay and its overlays use, and all ports that refuse or delay clients."""
 
     version: int = 0
     failures: tuple[PortFailure, ...] = ()
+    #: None: it carries no overlays.
+    network: NodeNetwork | None = None
 
 
 class ReportRoutesResponse(Value, frozen=True):

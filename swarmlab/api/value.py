@@ -50,6 +50,7 @@ PendingCode = Literal[
     "ready",
     "resources",
     "drivers",
+    "network",
     "constraints",
     "platform",
     "host-ports",
@@ -78,6 +79,8 @@ PortCode = Literal[
     "restarts",
     "other",
 ]
+#: Causes of the troubles of networks; `swarmlab.manager.network_troubles` has their texts.
+NetworkCause = Literal["blocked", "too-large", "overlap", "failed", "nearly-full"]
 ReasonCode = PendingCode | MoveCode | PortCode
 
 

@@ -20,6 +20,7 @@ from swarmlab.daemon.manager_runner import ManagerRunner
 from swarmlab.daemon.monitoring import advertised_address, member_checks, member_metrics, member_targets
 from swarmlab.daemon.new_swarm import first_member_start, standalone_start
 from swarmlab.daemon.node_parts import NodeParts
+from swarmlab.daemon.overlay_runner import OverlayRunner
 from swarmlab.daemon.process_context import EMBEDDED_GRACE, ProcessContext
 from swarmlab.daemon.recovery import change_settings
 from swarmlab.daemon.relay_runner import RelayRunner, node_relay
@@ -102,7 +103,8 @@ class Daemon(StackedContext):
         self._on_manager_started = on_manager_started
         #: The services on its local socket.
         self.local_services = LocalServices(
-            NodeRequests(self.init, self.join, self.leave, self.unlock, self.status), self._manager_unavailable
+            NodeRequests(self.init, self.join, self.leave, self.unlock, self.status, self._overlays),
+            self._manager_unavailable,
         )
         self.socket = config.state_dir.absolute() / SOCKET
         #: Its membership; None before the start.
@@ -254,9 +256,13 @@ class Daemon(StackedContext):
         if self.config.standalone:
             raise api.Precondition("this cluster runs in one process; stop the process to end it")
         async with self._changing:
+            record = self.directory.record()
             await self.lifecycle.leave(force)
             if self.relay is not None:
-                self.relay.close_ports()
+                if record is not None and self.executor.name == "docker" and not self.executor.lacks:
+                    # A node that is locked or has failed has not opened them, and they may run since an earlier start.
+                    self.relay.overlays.open(record.cluster_id, api.NodeNetwork())
+                await self.relay.leave()
 
     async def unlock(self, key: str) -> None:
         """Unlock and start the manager. Raises `Precondition` if it is not locked, `InvalidSpec` for a wrong key."""
@@ -296,6 +302,12 @@ class Daemon(StackedContext):
             managers=tuple(peer.addr for peer in member.managers),
             certificate_expiry=member.security.credentials.validity()[1],
         )
+
+    def _overlays(self) -> OverlayRunner:
+        """Return the overlays of this process. Raises `Precondition` if its tasks are simulated."""
+        if self.relay is None:
+            raise api.Precondition("this node carries no overlays: its tasks are simulated")
+        return self.relay.overlays
 
     def metrics_snapshot(self) -> MetricsSnapshot:
         """Return the node's metrics; empty if it is in no swarm."""
@@ -453,4 +465,4 @@ class Daemon(StackedContext):
         async with self._changing:
             await self.lifecycle.remove_member()
             if self.relay is not None and not self.embedded:
-                self.relay.close_ports()
+                await self.relay.leave()

@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import NamedTuple, Self
+from typing import TYPE_CHECKING, NamedTuple, Self
 
 from swarmlab import api
 from swarmlab.agent.exec import Configure, Described, LogOptions, TaskLogLine
@@ -18,6 +18,10 @@ from swarmlab.component import Event, derived_rng
 from swarmlab.edges.disk import make_directory
 from swarmlab.executors.controller_driver import ControllerDriver, TaskPorts
 from swarmlab.executors.node_facts import NodeFacts
+from swarmlab.overlay.host import find_obstacle
+
+if TYPE_CHECKING:
+    from swarmlab.executors.docker.networks import TaskOverlays
 
 #: Names of the executors.
 EXECUTORS = ("auto", "docker", "process", "sim")
@@ -43,6 +47,8 @@ class RuntimeContext(NamedTuple):
     find_task: Callable[[api.TaskId], api.Task | None]
     #: Serves published ports; None: nothing does.
     ports: TaskPorts | None = None
+    #: None: the node carries no overlays.
+    overlays: "TaskOverlays | None" = None
 
 
 class ExecutorFactory(NamedTuple):
@@ -50,6 +56,8 @@ class ExecutorFactory(NamedTuple):
 
     name: str
     create: Callable[[RuntimeContext], "TaskRuntime"]
+    #: Why its containers cannot be on overlays; empty if they can, or if it runs none.
+    lacks: str = ""
 
 
 async def choose_executor(
@@ -61,7 +69,7 @@ async def choose_executor(
     are released with `stack`. `sim_gpus`: as for `SimTaskRuntime`.
 
     Raises:
-        InvalidSpec: There is no such executor.
+        InvalidSpec: There is no such executor, or the switch of overlays has an unknown value.
         ExecutorError: The Engine is needed, but is absent, does not respond or refuses the client.
         StateError: `state_dir` is not writable.
     """
@@ -89,12 +97,13 @@ async def choose_executor(
     _mark_containers(state_dir, exist=True)
     engine = ContainerEngine(url)
     stack.push_async_callback(engine.close)
-    return ExecutorFactory(
-        "docker",
-        lambda context: ControllerDriver(
-            DockerExecutor(engine, context.facts), context.post, context.find_task, context.ports
-        ),
-    )
+
+    def create(context: RuntimeContext) -> TaskRuntime:
+        executor = DockerExecutor(engine, context.facts, overlays=context.overlays, post=context.post)
+        return ControllerDriver(executor, context.post, context.find_task, context.ports)
+
+    address = engine.address.parse()
+    return ExecutorFactory("docker", create, find_obstacle(address.path if address.scheme == "http+unix" else ""))
 
 
 def _mark_containers(state_dir: Path | None, *, exist: bool) -> None:

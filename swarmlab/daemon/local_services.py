@@ -9,6 +9,7 @@ import grpc
 from swarmlab import api
 from swarmlab.api.proto import daemon_pb2
 from swarmlab.api.wire import decode
+from swarmlab.daemon.overlay_runner import OverlayRunner
 from swarmlab.edges.grpc.handlers import Methods, abort, service_handler
 
 T = TypeVar("T")
@@ -24,6 +25,7 @@ class NodeRequests(NamedTuple):
     leave: Callable[[bool], Coroutine[Any, Any, None]]
     unlock: Callable[[str], Coroutine[Any, Any, None]]
     status: Callable[[], api.DaemonStatus]
+    overlays: Callable[[], OverlayRunner]
 
 
 class LocalServices(grpc.GenericRpcHandler):  # type: ignore[misc]  # grpc has no types
@@ -63,6 +65,8 @@ def _node_methods(node: NodeRequests) -> Methods:
         "Leave": lambda r: _to_the_end(node.leave(r.force)),
         "Unlock": lambda r: _to_the_end(node.unlock(r.key)),
         "Status": lambda _: node.status(),
+        "ListOverlays": lambda _: api.ListOverlaysResponse(node.overlays().networks),
+        "AttachContainer": lambda r: _to_the_end(node.overlays().attach(decode(api.AttachContainerRequest, r))),
     }
 
 

@@ -1,4 +1,4 @@
-"""Runs the relay of a process: the routes of published ports, from its managers to the relay."""
+"""Runs the relay of a process: the routes of its managers, to the relay and the overlays."""
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.daemon.config import RELAY_PORT, RELAY_TRIES, DaemonConfig
+from swarmlab.daemon.overlay_runner import OverlayRunner
 from swarmlab.edges.disk import make_directory
 from swarmlab.edges.grpc.dispatcher_client import OpenRoutes, SendReport
 from swarmlab.edges.network_address import parse_address
@@ -59,7 +60,8 @@ class RelayRunner:
             linger_seconds=linger_seconds,
         )
         self._process = _first_available(create, peers)
-        self.close = self._process.close
+        self.overlays = OverlayRunner(directory, group, self._on_change)
+        self._lingers = linger_seconds > 0
         #: Returns the relay's metrics; empty before its start.
         self.metrics_snapshot = self._process.metrics_snapshot
         host, _, port = self._process.address.rpartition(":")
@@ -70,9 +72,16 @@ class RelayRunner:
         #: {address of Docker's proxy: that of the container}
         self._addresses: dict[str, str] = {}
         self._turn = asyncio.Lock()
-        self._version = 0
+        #: Version of the last message, and of the last one for the relay.
+        self._version = self._relay_version = 0
+        #: The last report of the relay.
         self._report = api.ReportRoutesRequest()
         self._reported = asyncio.Event()
+
+    async def close(self) -> None:
+        """End the work of this process. Relay and overlays go on for the containers of a node process."""
+        await self._process.close()
+        await self.overlays.close(remove=not self._lingers)
 
     async def reserve(self, task: api.Task) -> None:
         """Leave the published ports to the program of a task, if it is the first of its service on this machine."""
@@ -86,9 +95,10 @@ class RelayRunner:
         """Connect to containers at their own addresses, and not through Docker's proxy."""
         self._addresses.update(addresses)
 
-    def close_ports(self) -> None:
-        """Close all published ports, since the node has left its cluster."""
+    async def leave(self) -> None:
+        """Close all published ports and remove the overlays, since the node has left its cluster."""
         self._process.apply(api.RoutesMessage(self._version, complete=True))
+        await self.overlays.close(remove=True)
 
     def use_credentials(self, security: SecurityConfig) -> None:
         """Use the present certificate of a node for connections between relays."""
@@ -121,22 +131,30 @@ class RelayRunner:
         routes = tuple(replace(route, backends=tuple(map(localized, route.backends))) for route in message.routes)
         if routes:
             self._process.start(has_proxy=self.has_containers)
-        self._process.apply(replace(message, routes=routes))
+        if routes or message.complete:
+            self._process.apply(api.RoutesMessage(message.version, message.complete, routes))
+            self._relay_version = message.version
+        self.overlays.apply(message)
         self._version = message.version
-        if not self._process.is_started:
-            self._on_report(api.ReportRoutesRequest(message.version))
-        elif message.complete:
-            # The relay reports only changes, and this manager may have no report yet.
-            self._reported.set()
+        self._on_change()
 
     async def _send_reports(self, send_report: SendReport) -> None:
+        """Send the state after each change, with the last version that both the relay and the overlays use."""
+        sent = None
         while True:
             await self._reported.wait()
             self._reported.clear()
-            await send_report(self._report)
+            is_current = not self._process.is_started or self._report.version == self._relay_version
+            version = min(self._version if is_current else self._report.version, self.overlays.confirms(self._version))
+            report = api.ReportRoutesRequest(version, self._report.failures, self.overlays.facts)
+            if report != sent:
+                await send_report(sent := report)
 
     def _on_report(self, report: api.ReportRoutesRequest) -> None:
         self._report = report
+        self._on_change()
+
+    def _on_change(self) -> None:
         self._reported.set()
 
 

@@ -117,8 +117,9 @@ class SwarmMember(StackedContext):
             self.session_opened.set()
         else:
             remotes = self._first_remotes or self.managers
+            network = api.NodeNetwork(address=addresses_of(self.record)[1].host, is_detected=self.record.detected)
             membership = WorkerMembership(
-                self.security, remotes, self._save_remotes, self._on_configure, self.lifecycle.more_remotes
+                self.security, remotes, self._save_remotes, self._on_configure, self.lifecycle.more_remotes, network
             )
             self.worker = await stack.enter_async_context(self._create_worker(membership))
         await stack.enter_async_context(self._renewer)

@@ -44,6 +44,8 @@ class WorkerMembership(NamedTuple):
     on_configure: Callable[[Configure], None]
     #: Returns further managers, which the lists of the managers may lack.
     more_remotes: Callable[[], Iterable[api.Peer]] = tuple
+    #: Has the address that the node advertises.
+    network: api.NodeNetwork = api.NodeNetwork()
 
 
 class WorkerRunner(StackedContext):
@@ -60,7 +62,7 @@ class WorkerRunner(StackedContext):
         context: Clock, records and tasks of the process.
         removed: Called when the managers report that this node was removed.
         labels: Further labels of the engine.
-        relay: Serves published ports on this node; None: nothing does.
+        relay: Serves published ports and overlays on this node; None: nothing does.
 
     Raises:
         StateError: The folder is in use, not writable or damaged.
@@ -87,6 +89,15 @@ class WorkerRunner(StackedContext):
         self._relay = relay
         if relay is not None:
             relay.has_containers = kind.name == "docker"
+        self._network = replace(membership.network, lacks=kind.lacks)
+        #: None: the node carries no overlays.
+        self._overlays = None
+        if relay is not None and kind.name == "docker" and not kind.lacks:
+            if ":" in self._network.address:
+                self._network = replace(self._network, lacks="the node advertises an IPv6 address, wanted: one of IPv4")
+            else:
+                self._overlays = relay.overlays
+                self._overlays.open(identity.cluster_id, self._network)
         self._labels = {**(labels or {}), **({api.RELAY_LABEL: relay.label} if relay is not None else {})}
         self._remotes = Remotes(
             random.SystemRandom(),
@@ -99,7 +110,14 @@ class WorkerRunner(StackedContext):
         self._write_soon = guard(self._records.write)
         self._runtime = kind.create(
             RuntimeContext(
-                facts, folder, context.clock, context.seed, guard(self._on_event), self._records.find_task, relay
+                facts,
+                folder,
+                context.clock,
+                context.seed,
+                guard(self._on_event),
+                self._records.find_task,
+                relay,
+                self._overlays,
             )
         )
         self._agent = self._create_agent()
@@ -134,6 +152,8 @@ class WorkerRunner(StackedContext):
         stack.push_async_callback(self._close, running, started)
         stack.push_async_callback(self._cancel_probe)
         await stack.enter_async_context(self._dispatcher_client)
+        if self._overlays is not None:
+            stack.enter_context(self._overlays.serving(self._dispatcher_client.change_attachment))
         await asyncio.shield(started)  # `_run` sets it, also if this start was cancelled.
 
     @property
@@ -259,6 +279,8 @@ class WorkerRunner(StackedContext):
 
     def _configure(self, effect: Configure) -> None:
         self._on_configure(effect)
+        if self._overlays is not None and effect.node is not None:
+            self._overlays.set_address(effect.node.status.addr)
         self._runtime.configure(effect)
 
     def _persist(self, effect: Persist) -> None:
@@ -280,6 +302,10 @@ class WorkerRunner(StackedContext):
     def _complete_description(self, description: api.NodeDescription) -> api.NodeDescription:
         engine = description.engine or api.EngineDescription()
         plugins = (*(one for one in engine.plugins if one != api.RAFT_PLUGIN), api.RAFT_PLUGIN)
+        network = self._network
+        if self._overlays is not None:
+            plugins += tuple(api.PluginDescription("Network", driver) for driver in self._overlays.drivers)
+            network = self._overlays.facts or network
         return replace(
             description,
             engine=replace(
@@ -288,6 +314,7 @@ class WorkerRunner(StackedContext):
                 plugins=tuple(sorted(plugins, key=lambda one: (one.type, one.name))),
             ),
             tls_info=self._security.credentials.tls_info(),
+            network=network,
         )
 
     # The managers

@@ -1,15 +1,21 @@
 """Containers of the node's own Engine: requests that name networks or tasks of the swarm. Others pass unchanged."""
 
 import re
-from typing import Any
 from urllib.parse import quote
 
 import msgspec
 from aiohttp import web
 
+from swarmlab import api
 from swarmlab.docker_api import queries
 from swarmlab.docker_api.answers import DockerAnswer, DockerError
-from swarmlab.docker_api.engine_networks import find_network, name_on_engine, show_swarm_names, swarm_networks
+from swarmlab.docker_api.engine_networks import (
+    attach_endpoint,
+    find_network,
+    name_on_engine,
+    show_swarm_names,
+    swarm_networks,
+)
 from swarmlab.docker_api.requests import DockerRequest, HandlerTable
 from swarmlab.edges.grpc.client import Client
 
@@ -69,11 +75,24 @@ async def create_container(client: Client, request: DockerRequest) -> DockerAnsw
     if not any(find_network(networks, name) for name in named):
         return await request.engine.forward(request.http, request.version)
     names = {name: await name_on_engine(client, request, networks, name, attach=True) for name in named}
-    renamed = {names.get(name, name): _without_id(endpoint) for name, endpoint in endpoints.items()}
+    found = {name: find_network(networks, name) for name in named}
+    overlays = {name: network for name, network in found.items() if network is not None and api.is_own_overlay(network)}
+    # The mode may name a network by its id, and the endpoint by its name.
+    settings = {
+        names.get(name, name): (name, endpoint) for name, endpoint in (dict.fromkeys(overlays) | endpoints).items()
+    }
+    renamed = {
+        there: await attach_endpoint(client, found.get(name), endpoint) for there, (name, endpoint) in settings.items()
+    }
     changed = body | {
         "HostConfig": host | {"NetworkMode": names.get(mode, mode)},
         "NetworkingConfig": networking | {"EndpointsConfig": renamed},
     }
+    for network in list(overlays.values())[:1]:
+        from swarmlab.executors.docker.networks import OVERLAY_DNS_LABEL, overlay_dns  # A slow import.
+
+        changed["HostConfig"] |= overlay_dns(host, network)
+        changed["Labels"] = (body.get("Labels") or {}) | {OVERLAY_DNS_LABEL: ""}
     created = await request.engine.request("POST", "/containers/create", request.version, request.query, changed)
     return DockerAnswer(201, created)
 
@@ -82,19 +101,20 @@ async def change_connection(client: Client, request: DockerRequest) -> DockerAns
     """Connect a container to a network, or disconnect it."""
     name, action = request.parameters["id"], request.http.path.rpartition("/")[2]
     networks = await swarm_networks(client)
-    if find_network(networks, name) is None:
+    if (network := find_network(networks, name)) is None:
         return await request.engine.forward(request.http, request.version)
     there = await name_on_engine(client, request, networks, name, attach=action == "connect")
     body = queries.body(request)
-    if "EndpointConfig" in body:
-        body["EndpointConfig"] = _without_id(body["EndpointConfig"])
+    path = f"/containers/{quote(str(body.get('Container', '')), safe='')}/json"
+    container = await request.engine.request("GET", path, request.version) if api.is_own_overlay(network) else None
+    if action == "connect" and (container is not None or "EndpointConfig" in body):
+        body["EndpointConfig"] = await attach_endpoint(client, network, body.get("EndpointConfig"))
     await request.engine.request("POST", f"/networks/{quote(there, safe='')}/{action}", request.version, body=body)
+    if container is not None:
+        from swarmlab.executors.docker.attachment import set_name_server  # A slow import.
+
+        set_name_server(await request.engine.request("GET", path, request.version), networks)
     return DockerAnswer()
-
-
-def _without_id(endpoint: Any) -> Any:
-    """Return the settings of an endpoint without the id of its network, which the Engine does not have."""
-    return {key: value for key, value in endpoint.items() if key != "NetworkID"} if endpoint else endpoint
 
 
 HANDLERS: HandlerTable = {

@@ -6,6 +6,8 @@ this module converts one to the other.
 
 import re
 from collections.abc import Sequence
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv4Network
 from typing import Any
 
 from swarmlab import api
@@ -13,19 +15,20 @@ from swarmlab.docker_api.answers import DockerError
 from swarmlab.docker_api.requests import DockerRequest
 from swarmlab.edges.grpc.client import Client
 
-#: Names on the Engine that may stand for a network of the swarm. They end with its id.
-_ENGINE_NAME = re.compile(r".+\.[0-9a-z]{25}")
+#: Names on the Engine that may stand for a network of the swarm. They have its id.
+_ENGINE_NAME = re.compile(r".+\.[0-9a-z]{25}(\.overlay)?")
 #: Length of the ids that the docker command shows.
 _SHORT_ID = 12
 Json = dict[str, Any]
 
 
 async def swarm_networks(client: Client) -> Sequence[api.Network]:
-    """Return the networks of the swarm; none if the node manages no swarm."""
-    try:
+    """Return the networks of the swarm. A worker has only the overlays, and a node without a swarm has none."""
+    with suppress(api.Precondition):
         return await client.list_networks()
-    except api.Precondition:
-        return ()
+    with suppress(api.Precondition):
+        return await client.list_overlays()
+    return ()
 
 
 def find_network(networks: Sequence[api.Network], text: str) -> api.Network | None:
@@ -41,7 +44,8 @@ async def name_on_engine(
 ) -> str:
     """Return the Engine's name of a network that a client names.
 
-    With `attach`, a user's container is to be there: the network is created on the Engine if it is missing.
+    With `attach`, a user's container is to be there: the network is created on the Engine if it is missing. An overlay
+    is created when the container gets its address: see `attach_endpoint`.
 
     Raises:
         DockerError: It is not attachable, or not on this machine.
@@ -54,12 +58,35 @@ async def name_on_engine(
     if attach:
         if not network.spec.attachable:
             raise DockerError(403, f"network {name} not manually attachable: it was created without --attachable")
+        if api.is_own_overlay(network):
+            return engine_name(network)
         driver = network.driver_state.name if network.driver_state is not None else "none yet"
         here = machine_driver((await engine.info())["ID"])
         if not is_created(network) or driver not in (here, "bridge"):
             raise DockerError(400, f"network {name} is not on this machine: its driver is {driver}, wanted: {here}")
         await EngineNetworks(engine).create(network, (await client.list_clusters())[0].id)
     return engine_name(network)
+
+
+async def attach_endpoint(client: Client, network: api.Network | None, endpoint: Json | None) -> Json | None:
+    """Return the settings of a container on a network, as the Engine needs them. On an overlay, it gets an address.
+
+    Raises:
+        DockerError: The requested address is not one of the network.
+    """
+    # The Engine does not have the id of a network of the swarm.
+    settings = {key: value for key, value in endpoint.items() if key != "NetworkID"} if endpoint else endpoint
+    if network is None or not api.is_own_overlay(network):
+        return settings
+    from swarmlab.executors.docker.networks import overlay_endpoint
+    from swarmlab.overlay.state import pool_of
+
+    settings, subnet = settings or {}, pool_of(network).subnet
+    wanted = (settings.get("IPAMConfig") or {}).get("IPv4Address") or ""
+    if wanted and not (api.is_tunnel_address(wanted) and IPv4Address(wanted) in IPv4Network(subnet)):
+        raise DockerError(400, f"network {api.name_of(network)}: address {wanted!r}, wanted: one of {subnet}")
+    own = overlay_endpoint(await client.attach_container(network.id, wanted))
+    return settings | own | {"MacAddress": settings.get("MacAddress") or own["MacAddress"]}
 
 
 async def show_swarm_names(client: Client, containers: Sequence[Json]) -> None:

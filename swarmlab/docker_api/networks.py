@@ -56,6 +56,8 @@ async def inspect_network(client: Client, request: DockerRequest) -> DockerAnswe
             return DockerAnswer(value=network_to_json(predefined_network(name), request.version))
     network = await queries.find(client, api.Network, name)
     found = network_to_json(network, request.version)
+    if api.is_own_overlay(network):
+        found |= await _members(client, request, network)
     if queries.boolean(request, "verbose"):
         found["Services"] = await _services_on(client, network.id)
     return DockerAnswer(value=found)
@@ -131,6 +133,24 @@ async def remove_network(client: Client, request: DockerRequest) -> DockerAnswer
         raise
     await client.remove_network(network.id)
     return DockerAnswer(204)
+
+
+async def _members(client: Client, request: DockerRequest, network: api.Network) -> dict[str, Any]:
+    """Return the containers of this machine on an overlay, and the machines that have any."""
+    from swarmlab.executors.docker.networks import engine_name  # A slow import.
+
+    hosts = {
+        task.node_id
+        for task in await client.list_tasks(api.Filters(desired_states=(api.TaskState.RUNNING,)))
+        if task.status.state is api.TaskState.RUNNING
+        if any(one.network is not None and one.network.id == network.id for one in task.networks)
+    }
+    peers = {node.status.addr: api.name_of(node) for node in await client.list_nodes() if node.id in hosts}
+    found: dict[str, Any] = {"Peers": [{"Name": name, "IP": address} for address, name in sorted(peers.items())]}
+    engine = await request.engine.client()
+    if engine is not None and await engine.list_json("/networks", name=[engine_name(network)]):
+        found["Containers"] = (await engine.get_json(f"/networks/{engine_name(network)}"))["Containers"]
+    return found
 
 
 async def _services_on(client: Client, network_id: str) -> dict[str, Any]:

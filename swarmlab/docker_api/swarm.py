@@ -21,8 +21,6 @@ from swarmlab.edges.grpc.client import Client
 DEFAULT_LISTEN = "0.0.0.0:2377"
 #: Stands for the join tokens of a cluster that has none.
 _ONE_PROCESS = "(none: this cluster runs in one process; 'swarmlab daemon' starts one that other nodes can join)"
-#: Valid ports for the networks of Engines.
-DATA_PATH_PORTS = range(1024, 49152)
 
 
 class UnlockRequest(api.Value, frozen=True):
@@ -80,7 +78,7 @@ async def init(client: Client, request: DockerRequest) -> DockerAnswer:
     unknown: dict[str, Any] = {}
     wanted = from_json(api.SwarmInitRequest, body(request), unknown=unknown)
     left = _check_data_address(unknown, wanted.advertise_addr)
-    if wanted.data_path_port and wanted.data_path_port not in DATA_PATH_PORTS:
+    if wanted.data_path_port and wanted.data_path_port not in api.DATA_PATH_PORTS:
         raise DockerError(400, f"DataPathPort: {wanted.data_path_port}, wanted: a port from 1024 to 49151")
     if left.get("autolockmanagers"):
         wanted = replace(wanted, spec=replace(wanted.spec, encryption_config=api.EncryptionConfig(True)))

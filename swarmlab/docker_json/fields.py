@@ -82,7 +82,7 @@ KEYS: Mapping[type[api.Value], Mapping[str, str | None]] = {
         "attachments": None,
         "VXLANUDPPort": None,
     },
-    api.NodeDescription: {"fips": None},
+    api.NodeDescription: {"fips": None, "network": None},
     api.NodeSpec: {"annotations": "", "desired_role": "Role", "membership": None},
     api.Privileges: {"selinux_context": "SELinuxContext", "apparmor": "AppArmor"},
     api.Resources: {"generic": "GenericResources"},

@@ -1,6 +1,6 @@
-"""Route distributor: sends the routes of published ports to the relays of nodes.
+"""Route distributor: sends the routes of published ports, and the records of overlays, to the nodes.
 
-Duty: keeps the routes, sends them to each connected relay, and reports when all of them have dropped a task.
+Duty: keeps both, sends them to each connected relay, and reports when all of them have dropped a task.
 Takes: commits, `WatchRoutesRequest` and `ReportRoutesRequest` of nodes.
 Gives: `RoutesMessage`s; `TasksWithdrawn` and `RelayReported` for the dispatcher.
 Never: stops a task, or waits for a relay longer than `CONFIRM_TIMEOUT`.
@@ -23,11 +23,14 @@ from swarmlab.component import (
     Send,
     TimerFired,
 )
+from swarmlab.manager.overlay_table import OverlayTable, should_serve
 from swarmlab.metrics.registry import MetricRegistry
 from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
 
 #: Longest time for which the stop of a task waits until the relays have dropped it.
 CONFIRM_TIMEOUT = api.Duration(2 * api.SECOND)
+#: Least time for which a withdrawn task on an overlay goes on: clients may keep its address for the TTL of its name.
+OVERLAY_GRACE = api.Duration(api.SECOND)
 #: Least time between two messages with changes, and that for each backend in the last one. A service with 10,000 tasks
 #: would otherwise be sent again after each of them.
 SEND_PERIOD, SEND_PERIOD_PER_BACKEND = api.Duration(10 * api.MILLISECOND), api.Duration(20_000)
@@ -94,7 +97,7 @@ class RouteTable:
         for change in changes:
             obj, old = change.object, change.old
             if isinstance(obj, api.Task):
-                if obj.id in self._backends or (obj.service_id in self._targets and _should_serve(obj)):
+                if obj.id in self._backends or (obj.service_id in self._targets and should_serve(obj)):
                     tasks[obj.id] = None
             elif isinstance(obj, api.Service):
                 published = {} if change.kind is api.ChangeKind.REMOVED else _targets_of(obj.endpoint)
@@ -148,23 +151,30 @@ class RouteTable:
         """Yield the published ports that the task serves, and how it is reached."""
         targets = self._targets.get(task.service_id)
         node = view.node(task.node_id)
-        if not targets or not _should_serve(task) or node is None or node.status.state is api.NodeState.DOWN:
+        if not targets or not should_serve(task) or node is None or node.status.state is api.NodeState.DOWN:
             return
         relay = relay_address(node)
         own_ports = _own_ports(task)
         # After an update of the ports, a task of the earlier spec still has its earlier targets.
         earlier = _targets_of(task.endpoint)
         for (protocol, port), target in targets.items():
-            own = own_ports.get((protocol, earlier.get((protocol, port), target)))
+            inside = earlier.get((protocol, port), target)
+            own = own_ports.get((protocol, inside))
             if own is not None and relay:
                 yield (protocol, port), api.RouteBackend(task.id, node.id, f"127.0.0.1:{own}", relay)
+            elif relay and (internal := _internal_address(task)):
+                yield (protocol, port), api.RouteBackend(task.id, node.id, f"{_bracketed(internal)}:{inside}", relay)
             elif own is None and not relay and node.status.addr:
                 # A stock Engine: its own mesh serves the published port.
                 yield (protocol, port), api.RouteBackend(task.id, node.id, f"{_bracketed(node.status.addr)}:{port}")
 
 
-def _should_serve(task: api.Task) -> bool:
-    return task.status.state is api.TaskState.RUNNING <= task.desired_state <= api.TaskState.COMPLETE
+def _internal_address(task: api.Task) -> str:
+    """Return the address of a task whose networks are all internal, so that its Engine binds no port; else ""."""
+    attached = [one for one in task.networks if one.network is not None and not one.network.spec.ingress]
+    if not all(one.network is not None and one.network.spec.internal for one in attached):
+        return ""
+    return next((text.partition("/")[0] for one in attached for text in api.addresses_on(task, one)), "")
 
 
 def _targets_of(endpoint: api.Endpoint | None) -> dict[PortKey, int]:
@@ -211,10 +221,21 @@ class TasksWithdrawn(Event, frozen=True):
 
 
 class RelayReported(Event, frozen=True):
-    """The published ports on which the relay of a node cannot listen have changed."""
+    """The published ports on which the relay of a node cannot listen have changed, or the state of its network."""
 
     node_id: api.NodeId
     failures: tuple[api.FailingPorts, ...]
+    network: api.NodeNetwork | None = None
+
+
+class _Withdrawal(NamedTuple):
+    """A task that is to stop when the nodes have dropped it."""
+
+    #: The first version without it.
+    version: int
+    #: It is not stopped before the first time, and at the second one at the latest.
+    earliest: api.Instant
+    deadline: api.Instant
 
 
 class _RelayStream:
@@ -225,13 +246,14 @@ class _RelayStream:
         #: The last version that the relay has confirmed.
         self.confirmed = -1
         self.failures: tuple[api.FailingPorts, ...] = ()
+        self.network: api.NodeNetwork | None = None
 
 
 class RouteDistributor:
     """Sends the routes to the relays. Lives for one leader term.
 
-    A relay gets all routes first, then the changed ones. `withdrawing` has the live tasks that serve no port any more,
-    while a connected relay may still open connections to them.
+    A relay gets all routes first, then the changed ones. `withdrawing` has the live tasks that serve no port and no
+    virtual address any more, while a connected node may still open connections to them.
     """
 
     name = "routes"
@@ -240,17 +262,19 @@ class RouteDistributor:
 
     def __init__(self) -> None:
         self._table: RouteTable | None = None
+        self._overlays = OverlayTable(EMPTY)
         self._view = EMPTY
         self._relays: dict[api.NodeId, _RelayStream] = {}
         #: Addresses of relays that have the routes of an earlier leader, and have not connected to this one yet. After
         #: `CONFIRM_TIMEOUT`, they count as lost.
         self._expected: set[str] = set()
-        #: Ports that changed since the last message, and the time of the first change.
+        #: Ports and records of overlays that changed since the last message, and the time of the first change.
         self._changed: set[PortKey] = set()
+        self._changed_records: set[str] = set()
         self._changed_at = api.Instant(0)
         self._next_send = api.Instant(0)
-        #: {task: (the first version without it, the latest time at which it may be stopped)}, the oldest first.
-        self._withdrawing: dict[api.TaskId, tuple[int, api.Instant]] = {}
+        #: The oldest first.
+        self._withdrawing: dict[api.TaskId, _Withdrawal] = {}
         #: (version, time of its first change) of the last messages.
         self._sent: deque[tuple[int, api.Instant]] = deque(maxlen=100)
         self._delayed: DelayQueue[str] = DelayQueue()
@@ -266,9 +290,10 @@ class RouteDistributor:
         effects: list[Effect] = []
         match event:
             case BecameLeader(view):
-                self._table, self._view = RouteTable(view), view
+                self._table, self._overlays, self._view = RouteTable(view), OverlayTable(view), view
                 self._relays.clear()
                 self._changed.clear()
+                self._changed_records.clear()
                 self._withdrawing.clear()
                 self._delayed = DelayQueue()
                 present = (node for node in view.nodes() if node.status.state in _PRESENT)
@@ -293,15 +318,18 @@ class RouteDistributor:
 
     def _on_commit(self, table: RouteTable, commit: Committed, now: api.Instant) -> list[Effect]:
         found = table.apply_commit(commit.view, commit.changes)
+        records = self._overlays.apply_commit(commit.view, commit.changes)
         self._view = commit.view
-        if not found.ports or not (self._relays or self._expected):
+        if not (found.ports or records.ids) or not (self._relays or self._expected):
             return []
-        self._withdrawing.update(dict.fromkeys(found.withdrawn, (self._view.version, api.after(now, CONFIRM_TIMEOUT))))
-        if self._withdrawing:
-            self._delayed.schedule(_TIMEOUT, next(iter(self._withdrawing.values()))[1])
-        if not self._changed:
+        for tasks, earliest in ((found.withdrawn, now), (records.withdrawn, api.after(now, OVERLAY_GRACE))):
+            withdrawal = _Withdrawal(self._view.version, earliest, api.after(now, CONFIRM_TIMEOUT))
+            self._withdrawing.update(dict.fromkeys(tasks, withdrawal))
+        self._schedule_release(now)
+        if not (self._changed or self._changed_records):
             self._changed_at = now
         self._changed |= found.ports
+        self._changed_records |= records.ids
         if now >= self._next_send:
             return self._send(table, now)
         self._delayed.schedule(_SEND, self._next_send)
@@ -310,11 +338,13 @@ class RouteDistributor:
     def _send(self, table: RouteTable, now: api.Instant) -> list[Effect]:
         """Send the changed routes to all relays."""
         routes = table.routes(self._changed)
+        overlay = self._overlays.changes(self._changed_records) if self._changed_records else None
         self._changed.clear()
+        self._changed_records.clear()
         backends = sum(len(route.backends) for route in routes)
         self._next_send = api.after(now, max(SEND_PERIOD, api.Duration(backends * SEND_PERIOD_PER_BACKEND)))
         self._sent.append((self._view.version, self._changed_at))
-        message = api.RoutesMessage(self._view.version, complete=False, routes=routes)
+        message = api.RoutesMessage(self._view.version, complete=False, routes=routes, overlay=overlay)
         return [Send(node_id, message, relay.call) for node_id, relay in sorted(self._relays.items())]
 
     def _on_message(
@@ -330,7 +360,9 @@ class RouteDistributor:
                 effects.append(
                     Send(sender, api.InvalidSpec(f"node {sender} opened another stream of routes"), relay.call)
                 )
-            return [*effects, Send(sender, api.RoutesMessage(self._view.version, True, table.routes()), call)]
+            overlay = self._overlays.changes()
+            whole = api.RoutesMessage(self._view.version, True, table.routes(), overlay if overlay.networks else None)
+            return [*effects, Send(sender, whole, call)]
         assert isinstance(message, api.ReportRoutesRequest), message
         if relay is None:
             return [Send(sender, api.Precondition(f"node {sender} reports routes, but has no stream of them"), call)]
@@ -341,11 +373,29 @@ class RouteDistributor:
                     self._metrics.observe("swarmlab_route_update_duration_seconds", (now - changed_at) / api.SECOND)
             relay.confirmed = message.version
         failures = api.group_port_failures(message.failures)[:MOST_FAILURES]
-        if failures != relay.failures:
+        if (failures, message.network) != (relay.failures, relay.network):
             effects += _failure_records(sender, relay.failures, failures)
-            relay.failures = failures
-            effects.append(PostEvent("dispatcher", RelayReported(sender, failures)))
+            effects.append(PostEvent("dispatcher", RelayReported(sender, failures, message.network)))
+            if message.network is not None and message.network != relay.network:
+                effects += self._share_report(sender, message.network)
+            relay.failures, relay.network = failures, message.network
         return [*effects, *self._release(now)]
+
+    def _share_report(self, sender: api.NodeId, network: api.NodeNetwork) -> list[Effect]:
+        """Pass the report on to the other nodes of the sender's process, of which only one has a stream."""
+        own = self._view.node(sender)
+        return [
+            PostEvent("dispatcher", RelayReported(node.id, (), network))
+            for node in (self._view.nodes() if own is not None else ())
+            if api.node_network(node).machine == network.machine and node.id not in self._relays
+            if own is not None and relay_address(node) == relay_address(own)
+        ]
+
+    def _schedule_release(self, now: api.Instant) -> None:
+        """Set the next time at which the oldest withdrawn task may be released without a report."""
+        oldest = next(iter(self._withdrawing.values()), None)
+        due = None if oldest is None else oldest.earliest if now < oldest.earliest else oldest.deadline
+        self._delayed.schedule(_TIMEOUT, due)
 
     def _release(self, now: api.Instant) -> list[Effect]:
         """Report the withdrawn tasks that all connected relays have dropped, or that have waited too long."""
@@ -355,15 +405,14 @@ class RouteDistributor:
         if self._expected:
             confirmed = -1
         released, late = [], 0
-        for task_id, (version, deadline) in self._withdrawing.items():
-            if version > confirmed and now < deadline:
+        for task_id, (version, earliest, deadline) in self._withdrawing.items():
+            if now < (deadline if version > confirmed else earliest):
                 break
             released.append(task_id)
             late += version > confirmed
         for task_id in released:
             del self._withdrawing[task_id]
-        following = next(iter(self._withdrawing.values()), None)
-        self._delayed.schedule(_TIMEOUT, following[1] if following is not None else None)
+        self._schedule_release(now)
         effects: list[Effect] = []
         if late:
             silent = sorted(node_id for node_id, relay in self._relays.items() if relay.confirmed < self._view.version)

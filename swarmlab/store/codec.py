@@ -2,7 +2,7 @@
 
 A log entry is `[schema, version, [[change kind, kind of object, object or id], ...]]`. A chunk of a table is `[schema,
 kind of object, [object, ...]]`. Objects are written by field name without default values, so a new field needs no new
-schema. Any other change of the meaning increases `SCHEMA`.
+schema. Any other change of the meaning needs a new one, for the entries and chunks that have it.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -15,8 +15,9 @@ from swarmlab import api
 from swarmlab.store.snapshot import EMPTY, Snapshot
 from swarmlab.store.transaction import apply_changes
 
-#: Schema number of the encoding. Bytes with another number are rejected.
-SCHEMA = 1
+#: Schema number of the encoding, and that of bytes with an overlay of swarmlab's own nodes, which version 0.3 would
+#: turn into a network of one machine. Bytes with another number are rejected.
+SCHEMA, OVERLAY_SCHEMA = 1, 2
 
 #: Objects per chunk of a table: enough to be fast, and few enough to encode between other work. Configs and secrets get
 #: smaller chunks, since each may hold up to a megabyte.
@@ -34,6 +35,9 @@ _ENTRY = msgspec.msgpack.Decoder(tuple[int, int, tuple[tuple[api.ChangeKind, str
 _CHUNK = msgspec.msgpack.Decoder(tuple[int, str, tuple[msgspec.Raw, ...]])
 _TEXT = msgspec.msgpack.Decoder(str)
 _FILE = msgspec.msgpack.Decoder(tuple[int, int, tuple[bytes, ...]])
+#: How the change of a network begins, and the name of the driver in an overlay of swarmlab's own nodes.
+_NETWORK_HEADS = tuple(_ENCODER.encode((kind, api.KINDS[api.Network], None))[:-1] for kind in api.ChangeKind)
+_OVERLAY_STATE = _ENCODER.encode(api.Driver(api.OWN_OVERLAY))[1:]
 
 
 def encode_change(change: api.Change) -> bytes:
@@ -45,7 +49,14 @@ def encode_change(change: api.Change) -> bytes:
 
 def encode_entry(version: int, changes: Iterable[bytes]) -> bytes:
     """Encode a log entry from encoded changes."""
-    return _ENCODER.encode((SCHEMA, version, [msgspec.Raw(change) for change in changes]))
+    parts = list(changes)
+    schema = _schema_of(part for part in parts if part.startswith(_NETWORK_HEADS))
+    return _ENCODER.encode((schema, version, [msgspec.Raw(part) for part in parts]))
+
+
+def _schema_of(networks: Iterable[bytes]) -> int:
+    """Return the schema of bytes that contain these encoded networks."""
+    return OVERLAY_SCHEMA if any(_OVERLAY_STATE in network for network in networks) else SCHEMA
 
 
 def apply_entry(snapshot: Snapshot, data: bytes) -> tuple[Snapshot, tuple[api.Change, ...]]:
@@ -98,7 +109,8 @@ def encode_chunks(
         for start in range(0, len(rows), size):
             chunk = rows[start : start + size]
             objects = chunk if shown is None else [shown(row) for row in chunk]
-            yield kind_name, _ENCODER.encode((SCHEMA, kind_name, objects))
+            schema = _schema_of(map(_ENCODER.encode, objects)) if kind is api.Network else SCHEMA
+            yield kind_name, _ENCODER.encode((schema, kind_name, objects))
 
 
 def count_objects(chunk: bytes) -> int:
@@ -150,8 +162,8 @@ def _check_schema(data: bytes) -> None:
     # The first two bytes are an array head and a small number, so the schema can be read from bytes of any schema.
     if len(data) < 2 or data[0] >> 4 != 9:
         raise api.StateError("these bytes were not written by the store")
-    if data[1] != SCHEMA:
-        raise api.StateError(f"these bytes are of schema {data[1]}; this version reads schema {SCHEMA}")
+    if data[1] not in (SCHEMA, OVERLAY_SCHEMA):
+        raise api.StateError(f"these bytes are of schema {data[1]}; this version reads those up to {OVERLAY_SCHEMA}")
 
 
 def _kind_of(kind_name: str) -> type[api.StoreObject]:

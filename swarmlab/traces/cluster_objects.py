@@ -108,7 +108,9 @@ def _requirements(group: Group) -> Mapping[str, Callable[[api.Node], bool]]:
         )
     if group.drivers:
         name = ".".join("-".join(driver) for driver in group.drivers)
-        found[f"driver.{_OTHER_SIGNS.sub('-', name)}"] = lambda node: lacks_driver(group, attribute_text(node, DRIVERS))
+        found[f"driver.{_OTHER_SIGNS.sub('-', name)}"] = lambda node: lacks_driver(
+            group.drivers, attribute_text(node, DRIVERS)
+        )
     return found
 
 

@@ -294,22 +294,22 @@ def test_a_stack_has_a_network_like_with_docker(ground: CliHarness, tmp_path: Pa
     assert ground.view.networks() == ()
 
 
-@pytest.mark.parametrize(
-    ("drivers", "hint"),
-    [
-        (("local@processes",), ""),
-        (("local@m1", "local@m2"), "; for others, let Docker Engines join: docker swarm join"),
-    ],
-)
-def test_without_a_common_network_those_of_a_stack_are_recorded(
-    ground: CliHarness, tmp_path: Path, drivers: tuple[str, ...], hint: str
-) -> None:
-    """So its tasks run on all nodes, as before."""
+def test_containers_never_lose_an_external_network(ground: CliHarness, tmp_path: Path) -> None:
+    file = tmp_path / "stack.yml"
+    file.write_text("services: {a: {image: i, networks: [one, own]}}\nnetworks: {one: {external: true}, own: }\n")
+    ground.put(with_networks("w1", "local@m1"))
+    answer = ground.cli("stack", "deploy", "-c", str(file), "s")
+    assert answer.code != 0
+    assert "network one is declared as external, but does not exist" in answer.err
+    assert (ground.view.networks(), ground.view.services()) == ((), ())
+
+
+def test_with_processes_the_networks_of_a_stack_are_recorded(ground: CliHarness, tmp_path: Path) -> None:
     file = tmp_path / "stack.yml"
     file.write_text("services: {web: {image: i}}\nnetworks: {back: }\n")
-    ground.put(*(with_networks(f"w{number}", driver) for number, driver in enumerate(drivers)))
+    ground.put(with_networks("w1", "local@processes"))
     answer = ground.cli("stack", "deploy", "-c", str(file), "s")
-    assert f"Warning: networks: only recorded: tasks use the network of their node{hint}\n" in answer.err
+    assert "Warning: networks: only recorded: tasks use the network of their node\n" in answer.err
     assert ground.view.networks() == ()
     assert ground.view.services()[0].spec.task.networks == ()
 

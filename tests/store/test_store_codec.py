@@ -142,7 +142,7 @@ def packed(*parts, version=1):
         (b"SQLite format 3", "not written by the store"),
         (ENTRY[:-3], "the log entry after version 0 is damaged"),
         (ENTRY + b"x", "the log entry after version 0 is damaged"),
-        (bytes([ENTRY[0], SCHEMA + 1]) + ENTRY[2:], f"of schema {SCHEMA + 1}; this version reads schema {SCHEMA}"),
+        (bytes([ENTRY[0], 3]) + ENTRY[2:], "of schema 3; this version reads those up to 2"),
         (packed((9, "task", {"id": "t1"})), "the log entry after version 0 is damaged"),
         (packed((1, "task", {"id": 5})), "log entry 1 is damaged"),
         (packed((1, "tusk", {"id": "t1"})), "'tusk', which is no kind of object"),
@@ -180,7 +180,7 @@ def saved(*chunks):
         (saved(chunk("task", [{"id": 1}])), "the snapshot of version 1 is damaged"),
         (saved(chunk("task", [{"id": "a"}, {"id": "a"}])), "an object is there twice"),
         (saved(chunk("tusk", [])), "no kind of object"),
-        (saved(chunk("task", [], SCHEMA + 1)), "this version reads schema"),
+        (saved(chunk("task", [], 3)), "this version reads those up to 2"),
     ],
 )
 def test_a_damaged_snapshot_is_an_error(data, words):

@@ -23,41 +23,50 @@ _sym_db = _symbol_database.Default()
 
 
 from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
+from swarmlab.api.proto import objects_pb2 as swarmlab_dot_api_dot_proto_dot_objects__pb2
 from swarmlab.api.proto import specs_pb2 as swarmlab_dot_api_dot_proto_dot_specs__pb2
 from swarmlab.api.proto import types_pb2 as swarmlab_dot_api_dot_proto_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fswarmlab/api/proto/daemon.proto\x12\x10swarmlab.node.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1eswarmlab/api/proto/specs.proto\x1a\x1eswarmlab/api/proto/types.proto\"\x92\x02\n\x10SwarmInitRequest\x12\x13\n\x0blisten_addr\x18\x01 \x01(\t\x12\x16\n\x0e\x61\x64vertise_addr\x18\x02 \x01(\t\x12?\n\x0c\x61vailability\x18\x03 \x01(\x0e\x32).docker.swarmkit.v1.NodeSpec.Availability\x12\x19\n\x11\x66orce_new_cluster\x18\x04 \x01(\x08\x12\x19\n\x11\x64\x65\x66\x61ult_addr_pool\x18\x05 \x03(\t\x12\x13\n\x0bsubnet_size\x18\x06 \x01(\r\x12-\n\x04spec\x18\x07 \x01(\x0b\x32\x1f.docker.swarmkit.v1.ClusterSpec\x12\x16\n\x0e\x64\x61ta_path_port\x18\x08 \x01(\r\"8\n\x11SwarmInitResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x12\n\ncluster_id\x18\x02 \x01(\t\"\xa5\x01\n\x10SwarmJoinRequest\x12\x14\n\x0cremote_addrs\x18\x01 \x03(\t\x12\r\n\x05token\x18\x02 \x01(\t\x12\x13\n\x0blisten_addr\x18\x03 \x01(\t\x12\x16\n\x0e\x61\x64vertise_addr\x18\x04 \x01(\t\x12?\n\x0c\x61vailability\x18\x05 \x01(\x0e\x32).docker.swarmkit.v1.NodeSpec.Availability\"P\n\x11SwarmJoinResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12*\n\x04role\x18\x02 \x01(\x0e\x32\x1c.docker.swarmkit.v1.NodeRole\"\"\n\x11SwarmLeaveRequest\x12\r\n\x05\x66orce\x18\x01 \x01(\x08\"\x14\n\x12SwarmLeaveResponse\"!\n\x12SwarmUnlockRequest\x12\x0b\n\x03key\x18\x01 \x01(\t\"\x15\n\x13SwarmUnlockResponse\"\x15\n\x13\x44\x61\x65monStatusRequest\"F\n\x14\x44\x61\x65monStatusResponse\x12.\n\x06status\x18\x01 \x01(\x0b\x32\x1e.swarmlab.node.v1.DaemonStatus\"\xec\x02\n\x0c\x44\x61\x65monStatus\x12,\n\x05state\x18\x01 \x01(\x0e\x32\x1d.swarmlab.node.v1.DaemonState\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12*\n\x04role\x18\x04 \x01(\x0e\x32\x1c.docker.swarmkit.v1.NodeRole\x12\x10\n\x08hostname\x18\x05 \x01(\t\x12\x13\n\x0blisten_addr\x18\x06 \x01(\t\x12\x16\n\x0e\x61\x64vertise_addr\x18\x07 \x01(\t\x12\x10\n\x08\x65xecutor\x18\x08 \x01(\t\x12\x13\n\x0bleader_addr\x18\t \x01(\t\x12\x10\n\x08managers\x18\n \x03(\t\x12\x36\n\x12\x63\x65rtificate_expiry\x18\x0b \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05\x65rror\x18\x0c \x01(\t\x12\x11\n\tstate_dir\x18\r \x01(\t\x12\x0b\n\x03pid\x18\x0e \x01(\x03*L\n\x0b\x44\x61\x65monState\x12\x0c\n\x08INACTIVE\x10\x00\x12\x0b\n\x07PENDING\x10\x01\x12\n\n\x06\x41\x43TIVE\x10\x02\x12\n\n\x06LOCKED\x10\x03\x12\n\n\x06\x46\x41ILED\x10\x04\x32\xac\x03\n\x04Node\x12O\n\x04Init\x12\".swarmlab.node.v1.SwarmInitRequest\x1a#.swarmlab.node.v1.SwarmInitResponse\x12O\n\x04Join\x12\".swarmlab.node.v1.SwarmJoinRequest\x1a#.swarmlab.node.v1.SwarmJoinResponse\x12R\n\x05Leave\x12#.swarmlab.node.v1.SwarmLeaveRequest\x1a$.swarmlab.node.v1.SwarmLeaveResponse\x12U\n\x06Unlock\x12$.swarmlab.node.v1.SwarmUnlockRequest\x1a%.swarmlab.node.v1.SwarmUnlockResponse\x12W\n\x06Status\x12%.swarmlab.node.v1.DaemonStatusRequest\x1a&.swarmlab.node.v1.DaemonStatusResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fswarmlab/api/proto/daemon.proto\x12\x10swarmlab.node.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a swarmlab/api/proto/objects.proto\x1a\x1eswarmlab/api/proto/specs.proto\x1a\x1eswarmlab/api/proto/types.proto\"\x92\x02\n\x10SwarmInitRequest\x12\x13\n\x0blisten_addr\x18\x01 \x01(\t\x12\x16\n\x0e\x61\x64vertise_addr\x18\x02 \x01(\t\x12?\n\x0c\x61vailability\x18\x03 \x01(\x0e\x32).docker.swarmkit.v1.NodeSpec.Availability\x12\x19\n\x11\x66orce_new_cluster\x18\x04 \x01(\x08\x12\x19\n\x11\x64\x65\x66\x61ult_addr_pool\x18\x05 \x03(\t\x12\x13\n\x0bsubnet_size\x18\x06 \x01(\r\x12-\n\x04spec\x18\x07 \x01(\x0b\x32\x1f.docker.swarmkit.v1.ClusterSpec\x12\x16\n\x0e\x64\x61ta_path_port\x18\x08 \x01(\r\"8\n\x11SwarmInitResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12\x12\n\ncluster_id\x18\x02 \x01(\t\"\xa5\x01\n\x10SwarmJoinRequest\x12\x14\n\x0cremote_addrs\x18\x01 \x03(\t\x12\r\n\x05token\x18\x02 \x01(\t\x12\x13\n\x0blisten_addr\x18\x03 \x01(\t\x12\x16\n\x0e\x61\x64vertise_addr\x18\x04 \x01(\t\x12?\n\x0c\x61vailability\x18\x05 \x01(\x0e\x32).docker.swarmkit.v1.NodeSpec.Availability\"P\n\x11SwarmJoinResponse\x12\x0f\n\x07node_id\x18\x01 \x01(\t\x12*\n\x04role\x18\x02 \x01(\x0e\x32\x1c.docker.swarmkit.v1.NodeRole\"\"\n\x11SwarmLeaveRequest\x12\r\n\x05\x66orce\x18\x01 \x01(\x08\"\x14\n\x12SwarmLeaveResponse\"!\n\x12SwarmUnlockRequest\x12\x0b\n\x03key\x18\x01 \x01(\t\"\x15\n\x13SwarmUnlockResponse\"\x15\n\x13\x44\x61\x65monStatusRequest\"F\n\x14\x44\x61\x65monStatusResponse\x12.\n\x06status\x18\x01 \x01(\x0b\x32\x1e.swarmlab.node.v1.DaemonStatus\"\xec\x02\n\x0c\x44\x61\x65monStatus\x12,\n\x05state\x18\x01 \x01(\x0e\x32\x1d.swarmlab.node.v1.DaemonState\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x12\n\ncluster_id\x18\x03 \x01(\t\x12*\n\x04role\x18\x04 \x01(\x0e\x32\x1c.docker.swarmkit.v1.NodeRole\x12\x10\n\x08hostname\x18\x05 \x01(\t\x12\x13\n\x0blisten_addr\x18\x06 \x01(\t\x12\x16\n\x0e\x61\x64vertise_addr\x18\x07 \x01(\t\x12\x10\n\x08\x65xecutor\x18\x08 \x01(\t\x12\x13\n\x0bleader_addr\x18\t \x01(\t\x12\x10\n\x08managers\x18\n \x03(\t\x12\x36\n\x12\x63\x65rtificate_expiry\x18\x0b \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\r\n\x05\x65rror\x18\x0c \x01(\t\x12\x11\n\tstate_dir\x18\r \x01(\t\x12\x0b\n\x03pid\x18\x0e \x01(\x03\"\x15\n\x13ListOverlaysRequest\"E\n\x14ListOverlaysResponse\x12-\n\x08networks\x18\x01 \x03(\x0b\x32\x1b.docker.swarmkit.v1.Network\"=\n\x16\x41ttachContainerRequest\x12\x12\n\nnetwork_id\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\"*\n\x17\x41ttachContainerResponse\x12\x0f\n\x07\x61\x64\x64ress\x18\x01 \x01(\t*L\n\x0b\x44\x61\x65monState\x12\x0c\n\x08INACTIVE\x10\x00\x12\x0b\n\x07PENDING\x10\x01\x12\n\n\x06\x41\x43TIVE\x10\x02\x12\n\n\x06LOCKED\x10\x03\x12\n\n\x06\x46\x41ILED\x10\x04\x32\xf3\x04\n\x04Node\x12O\n\x04Init\x12\".swarmlab.node.v1.SwarmInitRequest\x1a#.swarmlab.node.v1.SwarmInitResponse\x12O\n\x04Join\x12\".swarmlab.node.v1.SwarmJoinRequest\x1a#.swarmlab.node.v1.SwarmJoinResponse\x12R\n\x05Leave\x12#.swarmlab.node.v1.SwarmLeaveRequest\x1a$.swarmlab.node.v1.SwarmLeaveResponse\x12U\n\x06Unlock\x12$.swarmlab.node.v1.SwarmUnlockRequest\x1a%.swarmlab.node.v1.SwarmUnlockResponse\x12W\n\x06Status\x12%.swarmlab.node.v1.DaemonStatusRequest\x1a&.swarmlab.node.v1.DaemonStatusResponse\x12]\n\x0cListOverlays\x12%.swarmlab.node.v1.ListOverlaysRequest\x1a&.swarmlab.node.v1.ListOverlaysResponse\x12\x66\n\x0f\x41ttachContainer\x12(.swarmlab.node.v1.AttachContainerRequest\x1a).swarmlab.node.v1.AttachContainerResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'swarmlab.api.proto.daemon_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_DAEMONSTATE']._serialized_start=1313
-  _globals['_DAEMONSTATE']._serialized_end=1389
-  _globals['_SWARMINITREQUEST']._serialized_start=151
-  _globals['_SWARMINITREQUEST']._serialized_end=425
-  _globals['_SWARMINITRESPONSE']._serialized_start=427
-  _globals['_SWARMINITRESPONSE']._serialized_end=483
-  _globals['_SWARMJOINREQUEST']._serialized_start=486
-  _globals['_SWARMJOINREQUEST']._serialized_end=651
-  _globals['_SWARMJOINRESPONSE']._serialized_start=653
-  _globals['_SWARMJOINRESPONSE']._serialized_end=733
-  _globals['_SWARMLEAVEREQUEST']._serialized_start=735
-  _globals['_SWARMLEAVEREQUEST']._serialized_end=769
-  _globals['_SWARMLEAVERESPONSE']._serialized_start=771
-  _globals['_SWARMLEAVERESPONSE']._serialized_end=791
-  _globals['_SWARMUNLOCKREQUEST']._serialized_start=793
-  _globals['_SWARMUNLOCKREQUEST']._serialized_end=826
-  _globals['_SWARMUNLOCKRESPONSE']._serialized_start=828
-  _globals['_SWARMUNLOCKRESPONSE']._serialized_end=849
-  _globals['_DAEMONSTATUSREQUEST']._serialized_start=851
-  _globals['_DAEMONSTATUSREQUEST']._serialized_end=872
-  _globals['_DAEMONSTATUSRESPONSE']._serialized_start=874
-  _globals['_DAEMONSTATUSRESPONSE']._serialized_end=944
-  _globals['_DAEMONSTATUS']._serialized_start=947
-  _globals['_DAEMONSTATUS']._serialized_end=1311
-  _globals['_NODE']._serialized_start=1392
-  _globals['_NODE']._serialized_end=1820
+  _globals['_DAEMONSTATE']._serialized_start=1548
+  _globals['_DAEMONSTATE']._serialized_end=1624
+  _globals['_SWARMINITREQUEST']._serialized_start=185
+  _globals['_SWARMINITREQUEST']._serialized_end=459
+  _globals['_SWARMINITRESPONSE']._serialized_start=461
+  _globals['_SWARMINITRESPONSE']._serialized_end=517
+  _globals['_SWARMJOINREQUEST']._serialized_start=520
+  _globals['_SWARMJOINREQUEST']._serialized_end=685
+  _globals['_SWARMJOINRESPONSE']._serialized_start=687
+  _globals['_SWARMJOINRESPONSE']._serialized_end=767
+  _globals['_SWARMLEAVEREQUEST']._serialized_start=769
+  _globals['_SWARMLEAVEREQUEST']._serialized_end=803
+  _globals['_SWARMLEAVERESPONSE']._serialized_start=805
+  _globals['_SWARMLEAVERESPONSE']._serialized_end=825
+  _globals['_SWARMUNLOCKREQUEST']._serialized_start=827
+  _globals['_SWARMUNLOCKREQUEST']._serialized_end=860
+  _globals['_SWARMUNLOCKRESPONSE']._serialized_start=862
+  _globals['_SWARMUNLOCKRESPONSE']._serialized_end=883
+  _globals['_DAEMONSTATUSREQUEST']._serialized_start=885
+  _globals['_DAEMONSTATUSREQUEST']._serialized_end=906
+  _globals['_DAEMONSTATUSRESPONSE']._serialized_start=908
+  _globals['_DAEMONSTATUSRESPONSE']._serialized_end=978
+  _globals['_DAEMONSTATUS']._serialized_start=981
+  _globals['_DAEMONSTATUS']._serialized_end=1345
+  _globals['_LISTOVERLAYSREQUEST']._serialized_start=1347
+  _globals['_LISTOVERLAYSREQUEST']._serialized_end=1368
+  _globals['_LISTOVERLAYSRESPONSE']._serialized_start=1370
+  _globals['_LISTOVERLAYSRESPONSE']._serialized_end=1439
+  _globals['_ATTACHCONTAINERREQUEST']._serialized_start=1441
+  _globals['_ATTACHCONTAINERREQUEST']._serialized_end=1502
+  _globals['_ATTACHCONTAINERRESPONSE']._serialized_start=1504
+  _globals['_ATTACHCONTAINERRESPONSE']._serialized_end=1546
+  _globals['_NODE']._serialized_start=1627
+  _globals['_NODE']._serialized_end=2254
 # @@protoc_insertion_point(module_scope)

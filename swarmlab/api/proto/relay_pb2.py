@@ -23,30 +23,41 @@ _sym_db = _symbol_database.Default()
 
 
 from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__pb2
+from swarmlab.api.proto import objects_pb2 as swarmlab_dot_api_dot_proto_dot_objects__pb2
 from swarmlab.api.proto import types_pb2 as swarmlab_dot_api_dot_proto_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eswarmlab/api/proto/relay.proto\x12\x11swarmlab.relay.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1eswarmlab/api/proto/types.proto\"P\n\x0cRouteBackend\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\x12\r\n\x05relay\x18\x04 \x01(\t\"\x97\x01\n\x05Route\x12\x39\n\x08protocol\x18\x01 \x01(\x0e\x32\'.docker.swarmkit.v1.PortConfig.Protocol\x12\x0c\n\x04port\x18\x02 \x01(\r\x12\x12\n\nservice_id\x18\x03 \x01(\t\x12\x31\n\x08\x62\x61\x63kends\x18\x04 \x03(\x0b\x32\x1f.swarmlab.relay.v1.RouteBackend\"\x14\n\x12WatchRoutesRequest\"\\\n\rRoutesMessage\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\x10\n\x08\x63omplete\x18\x02 \x01(\x08\x12(\n\x06routes\x18\x03 \x03(\x0b\x32\x18.swarmlab.relay.v1.Route\"\x90\x01\n\x0bPortFailure\x12\x39\n\x08protocol\x18\x01 \x01(\x0e\x32\'.docker.swarmkit.v1.PortConfig.Protocol\x12\x0c\n\x04port\x18\x02 \x01(\r\x12\r\n\x05\x65rror\x18\x03 \x01(\t\x12)\n\x05since\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"X\n\x13ReportRoutesRequest\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\x30\n\x08\x66\x61ilures\x18\x02 \x03(\x0b\x32\x1e.swarmlab.relay.v1.PortFailure\"\x16\n\x14ReportRoutesResponse2\xc2\x01\n\x05Relay\x12X\n\x0bWatchRoutes\x12%.swarmlab.relay.v1.WatchRoutesRequest\x1a .swarmlab.relay.v1.RoutesMessage0\x01\x12_\n\x0cReportRoutes\x12&.swarmlab.relay.v1.ReportRoutesRequest\x1a\'.swarmlab.relay.v1.ReportRoutesResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1eswarmlab/api/proto/relay.proto\x12\x11swarmlab.relay.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a swarmlab/api/proto/objects.proto\x1a\x1eswarmlab/api/proto/types.proto\"P\n\x0cRouteBackend\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\x12\r\n\x05relay\x18\x04 \x01(\t\"\x97\x01\n\x05Route\x12\x39\n\x08protocol\x18\x01 \x01(\x0e\x32\'.docker.swarmkit.v1.PortConfig.Protocol\x12\x0c\n\x04port\x18\x02 \x01(\r\x12\x12\n\nservice_id\x18\x03 \x01(\t\x12\x31\n\x08\x62\x61\x63kends\x18\x04 \x03(\x0b\x32\x1f.swarmlab.relay.v1.RouteBackend\"\x14\n\x12WatchRoutesRequest\"\x90\x01\n\rRoutesMessage\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\x10\n\x08\x63omplete\x18\x02 \x01(\x08\x12(\n\x06routes\x18\x03 \x03(\x0b\x32\x18.swarmlab.relay.v1.Route\x12\x32\n\x07overlay\x18\x04 \x01(\x0b\x32!.swarmlab.relay.v1.OverlayChanges\"\xf1\x01\n\x0eOverlayChanges\x12\x0c\n\x04port\x18\x01 \x01(\r\x12-\n\x05nodes\x18\x02 \x03(\x0b\x32\x1e.swarmlab.relay.v1.OverlayNode\x12-\n\x08networks\x18\x03 \x03(\x0b\x32\x1b.docker.swarmkit.v1.Network\x12\x33\n\x08services\x18\x04 \x03(\x0b\x32!.swarmlab.relay.v1.OverlayService\x12-\n\x05tasks\x18\x05 \x03(\x0b\x32\x1e.swarmlab.relay.v1.OverlayTask\x12\x0f\n\x07removed\x18\x06 \x03(\t\"m\n\x0bOverlayNode\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x0f\n\x07machine\x18\x03 \x01(\t\x12\x0b\n\x03mtu\x18\x04 \x01(\r\x12\x12\n\npublic_key\x18\x05 \x01(\t\x12\x0f\n\x07is_down\x18\x06 \x01(\x08\"Y\n\x0eOverlayAddress\x12\x12\n\nnetwork_id\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\r\n\x05names\x18\x03 \x03(\t\x12\x13\n\x0bmac_address\x18\x04 \x01(\t\"R\n\x0eOverlayService\x12\n\n\x02id\x18\x01 \x01(\t\x12\x34\n\taddresses\x18\x02 \x03(\x0b\x32!.swarmlab.relay.v1.OverlayAddress\"\xae\x01\n\x0bOverlayTask\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0f\n\x07node_id\x18\x02 \x01(\t\x12\x12\n\nservice_id\x18\x03 \x01(\t\x12\x34\n\taddresses\x18\x04 \x03(\x0b\x32!.swarmlab.relay.v1.OverlayAddress\x12\x12\n\nis_serving\x18\x05 \x01(\x08\x12\x0f\n\x07is_lost\x18\x06 \x01(\x08\x12\x13\n\x0bhas_own_dns\x18\x07 \x01(\x08\"\x90\x01\n\x0bPortFailure\x12\x39\n\x08protocol\x18\x01 \x01(\x0e\x32\'.docker.swarmkit.v1.PortConfig.Protocol\x12\x0c\n\x04port\x18\x02 \x01(\r\x12\r\n\x05\x65rror\x18\x03 \x01(\t\x12)\n\x05since\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\x8a\x01\n\x13ReportRoutesRequest\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12\x30\n\x08\x66\x61ilures\x18\x02 \x03(\x0b\x32\x1e.swarmlab.relay.v1.PortFailure\x12\x30\n\x07network\x18\x03 \x01(\x0b\x32\x1f.docker.swarmkit.v1.NodeNetwork\"\x16\n\x14ReportRoutesResponse2\xc2\x01\n\x05Relay\x12X\n\x0bWatchRoutes\x12%.swarmlab.relay.v1.WatchRoutesRequest\x1a .swarmlab.relay.v1.RoutesMessage0\x01\x12_\n\x0cReportRoutes\x12&.swarmlab.relay.v1.ReportRoutesRequest\x1a\'.swarmlab.relay.v1.ReportRoutesResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'swarmlab.api.proto.relay_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_ROUTEBACKEND']._serialized_start=118
-  _globals['_ROUTEBACKEND']._serialized_end=198
-  _globals['_ROUTE']._serialized_start=201
-  _globals['_ROUTE']._serialized_end=352
-  _globals['_WATCHROUTESREQUEST']._serialized_start=354
-  _globals['_WATCHROUTESREQUEST']._serialized_end=374
-  _globals['_ROUTESMESSAGE']._serialized_start=376
-  _globals['_ROUTESMESSAGE']._serialized_end=468
-  _globals['_PORTFAILURE']._serialized_start=471
-  _globals['_PORTFAILURE']._serialized_end=615
-  _globals['_REPORTROUTESREQUEST']._serialized_start=617
-  _globals['_REPORTROUTESREQUEST']._serialized_end=705
-  _globals['_REPORTROUTESRESPONSE']._serialized_start=707
-  _globals['_REPORTROUTESRESPONSE']._serialized_end=729
-  _globals['_RELAY']._serialized_start=732
-  _globals['_RELAY']._serialized_end=926
+  _globals['_ROUTEBACKEND']._serialized_start=152
+  _globals['_ROUTEBACKEND']._serialized_end=232
+  _globals['_ROUTE']._serialized_start=235
+  _globals['_ROUTE']._serialized_end=386
+  _globals['_WATCHROUTESREQUEST']._serialized_start=388
+  _globals['_WATCHROUTESREQUEST']._serialized_end=408
+  _globals['_ROUTESMESSAGE']._serialized_start=411
+  _globals['_ROUTESMESSAGE']._serialized_end=555
+  _globals['_OVERLAYCHANGES']._serialized_start=558
+  _globals['_OVERLAYCHANGES']._serialized_end=799
+  _globals['_OVERLAYNODE']._serialized_start=801
+  _globals['_OVERLAYNODE']._serialized_end=910
+  _globals['_OVERLAYADDRESS']._serialized_start=912
+  _globals['_OVERLAYADDRESS']._serialized_end=1001
+  _globals['_OVERLAYSERVICE']._serialized_start=1003
+  _globals['_OVERLAYSERVICE']._serialized_end=1085
+  _globals['_OVERLAYTASK']._serialized_start=1088
+  _globals['_OVERLAYTASK']._serialized_end=1262
+  _globals['_PORTFAILURE']._serialized_start=1265
+  _globals['_PORTFAILURE']._serialized_end=1409
+  _globals['_REPORTROUTESREQUEST']._serialized_start=1412
+  _globals['_REPORTROUTESREQUEST']._serialized_end=1550
+  _globals['_REPORTROUTESRESPONSE']._serialized_start=1552
+  _globals['_REPORTROUTESRESPONSE']._serialized_end=1574
+  _globals['_RELAY']._serialized_start=1577
+  _globals['_RELAY']._serialized_end=1771
 # @@protoc_insertion_point(module_scope)

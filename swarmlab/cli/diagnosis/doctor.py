@@ -72,6 +72,7 @@ async def _examined(client: Client, status: api.LabStatus) -> ClusterFacts:
         stopped=_stopped(status),
         tasks=tasks,
         services=services,
+        networks=await client.list_networks() if status.kubernetes is None else (),
         clusters=await client.list_clusters(),
         plugins=await client.plugins(),
         rebalance=await client.rebalance_status(),
@@ -107,7 +108,7 @@ async def _engine_ports(
     services: Sequence[api.Service], tasks: Sequence[api.Task], nodes: Sequence[api.Node]
 ) -> Mapping[str, bool]:
     """Return {"SERVICE at HOST:PORT": whether it answers} of the stock Engines that run tasks with published ports."""
-    from swarmlab.manager.allocator.networks import is_stock_engine
+    from swarmlab.manager.allocator.carriers import is_stock_engine
 
     engines = {
         node.id: f"[{node.status.addr}]" if ":" in node.status.addr else node.status.addr

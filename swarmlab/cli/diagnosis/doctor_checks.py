@@ -11,7 +11,10 @@ from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
 from swarmlab.cli.node.certificate_validity import RENEWAL, WARN_LEFT, certificate_validity
 from swarmlab.cli.output.formats import count_text, format_age, format_flapping, format_instant, some_names
 from swarmlab.cli.service.port_troubles import find_port_troubles
+from swarmlab.manager.allocator.carriers import NODES_OPTION, NetworkCarriers, why_no_overlay
+from swarmlab.manager.allocator.networks import driver_state_name
 from swarmlab.manager.job_labels import NOT_QUEUED, QUEUED
+from swarmlab.manager.network_troubles import find_network_troubles
 from swarmlab.manager.service_health import find_problems, slot_name
 
 #: Origin of the strategies that nobody but their developers can correct.
@@ -59,6 +62,7 @@ class ClusterFacts(api.Value, frozen=True, kw_only=True, gc=True):
     stopped: tuple[str, ...] = ()
     tasks: tuple[api.Task, ...] = ()
     services: tuple[api.Service, ...] = ()
+    networks: tuple[api.Network, ...] = ()
     clusters: tuple[api.Cluster, ...] = ()
     plugins: tuple[api.PluginInfo, ...] = ()
     clocks: tuple[api.NodeClock, ...] = ()
@@ -189,6 +193,51 @@ def _versions(facts: ClusterFacts) -> CheckResult:
 
 
 def _networks(facts: ClusterFacts) -> CheckResult:
+    port = facts.clusters[0].VXLANUDPPort if facts.clusters else 0
+    troubles = find_network_troubles(facts.nodes, facts.networks, facts.services, facts.tasks, port)
+    found = [problem(str(one), one.remedy, severe=one.is_severe) for one in troubles]
+    found += _missing_overlays(facts)
+    is_confined = any(driver_state_name(network).startswith(LOCAL_DRIVER) for network in facts.networks)
+    if is_confined or not NetworkCarriers(facts.nodes).has_overlays:
+        found += _copied_engines(facts)
+    if overlays := sum(map(api.is_own_overlay, facts.networks)):
+        machines = len({api.node_network(node).machine for node in facts.nodes if api.hosts_tasks(node)} - {""})
+        return found or f"{count_text(overlays, 'overlay')} on {count_text(machines, 'machine')}; no probe fails"
+    lacks = next(filter(None, (api.node_network(node).lacks for node in facts.nodes)), "")
+    return found or (f"services have no virtual addresses: {lacks}" if lacks else "no trouble was found")
+
+
+def _missing_overlays(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield the networks that cannot use all machines of swarmlab's own nodes."""
+    carriers = NetworkCarriers(facts.nodes)
+    confined: dict[str, list[str]] = defaultdict(list)
+    for network in facts.networks if carriers.has_several_machines else ():
+        driver, is_wanted = driver_state_name(network), NODES_OPTION in api.driver_options(network)
+        if driver.startswith(LOCAL_DRIVER) and driver != PROCESS_NETWORK and not is_wanted:
+            confined[why_no_overlay(network, carriers, facts.nodes)].append(api.name_of(network))
+    for why, names in sorted(confined.items()):
+        yield problem(
+            f"all tasks of these networks run on one machine: {some_names(sorted(names))}; {why}",
+            "when the nodes can carry overlays, remove each with its services and create it again "
+            "('swarmlab stack rm', then 'swarmlab stack deploy')",
+        )
+    overlays = list(filter(api.is_own_overlay, facts.networks))
+    lacking: dict[tuple[str, str], list[str]] = defaultdict(list)
+    for node in filter(api.hosts_tasks, facts.nodes if overlays else ()):
+        report, engine = api.node_network(node), node.description.engine if node.description is not None else None
+        encrypts = engine is not None and any(plugin.name == api.ENCRYPTED_OVERLAY for plugin in engine.plugins)
+        if report.lacks:
+            lacking["overlays", report.lacks].append(api.name_of(node))
+        elif report.machine and not encrypts and any(map(api.is_encrypted, overlays)):
+            lacking["encrypted networks", "WireGuard is missing (apt install wireguard-tools)"].append(
+                api.name_of(node)
+            )
+    for (kind, why), names in sorted(lacking.items()):
+        text = f"no task of {kind} runs on {some_names(sorted(names))}: {why}"
+        yield problem(text, "correct that, and restart the node process there")
+
+
+def _copied_engines(facts: ClusterFacts) -> list[Finding]:
     """Find machines that were made from one image with a Docker Engine, whose id names the networks of a machine."""
     machines: dict[str, dict[str, str]] = defaultdict(dict)
     for node in facts.nodes:
@@ -205,7 +254,7 @@ def _networks(facts: ClusterFacts) -> CheckResult:
         )
         for driver, names in sorted(machines.items())
         if len(names) > 1
-    ] or "each Docker Engine has an id of its own"
+    ]
 
 
 def _plugins(facts: ClusterFacts) -> CheckResult:

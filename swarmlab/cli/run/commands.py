@@ -123,7 +123,9 @@ def hints(cluster: "EmbeddedCluster") -> list[str]:
     lose = f"swarmlab node stop {last}; swarmlab node start {last}; " if cluster.config.workers else ""
     if cluster.docker_api is not None:
         export.append(f"  export DOCKER_HOST={cluster.docker_api.address}  # for the docker command")
+    lacks = next(filter(None, (daemon.executor.lacks for daemon in cluster.daemons.values())), "")
     return [
+        *([f"Services have no virtual addresses, so their names stand for their tasks: {lacks}."] if lacks else []),
         "In a second terminal:",
         *export,
         f"  swarmlab service create --name web --replicas 4 {example}",

@@ -79,7 +79,7 @@ def _describe(
 
 def port_hints(service: api.Service, tasks: Iterable[api.Task], nodes: Sequence[api.Node]) -> list[str]:
     """Return why published ports of a service may not answer: a node has reported it, or stock Engines need IPVS."""
-    from swarmlab.manager.allocator.networks import is_stock_engine  # as above
+    from swarmlab.manager.allocator.carriers import is_stock_engine  # as above
 
     ports = service.endpoint.ports if service.endpoint is not None else ()
     own = {(port.protocol, port.published_port) for port in ports if port.publish_mode is api.PublishMode.INGRESS}

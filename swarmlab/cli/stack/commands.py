@@ -23,14 +23,12 @@ from swarmlab.cli.service.ls import show_services
 from swarmlab.cli.service.ps import show_tasks
 from swarmlab.cli.service.registry_credentials import with_registry_credentials
 from swarmlab.cli.stack.networks import connect_services
-from swarmlab.manager.allocator.networks import carrier_of
+from swarmlab.manager.allocator.carriers import carrier_of
 
 #: How a new image with an old name is rolled out.
 _NEW_IMAGE = (
     "a new image of the same tag is rolled out by swarmlab service update --force --label-add swarmlab.pull=always"
 )
-#: Networks that each node has by itself.
-_NODE_NETWORKS = ("bridge", "host", "none")
 _NAME = re.compile(r"[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*")
 
 
@@ -56,7 +54,6 @@ async def deploy(options: argparse.Namespace) -> None:
 
 async def deploy_stack(client: Client, stack: Stack, *, prune: bool = False) -> list[api.ServiceId]:
     """Deploy `stack`, print a line for each object, and return the ids of its services."""
-    await _check_networks(client, stack.external_networks)
     stack = await connect_services(client, stack)
     await _make_files(client, "secret", stack.secrets)
     await _make_files(client, "config", stack.configs)
@@ -108,14 +105,6 @@ async def _make_service(
 
 def _warn(text: str) -> None:
     print_line(f"Warning: {text}", error=True)
-
-
-async def _check_networks(client: Client, names: Sequence[str]) -> None:
-    """Print a warning for each external network that the cluster does not have."""
-    known = {api.name_of(network) for network in await client.list_networks()} if names else set()
-    for name in names:
-        if name not in known and name not in _NODE_NETWORKS:
-            _warn(f"there is no network {name}; docker stack deploy refuses this file")
 
 
 async def _make_files(client: Client, kind: str, sources: Sequence[FileSource]) -> None:

@@ -5,34 +5,42 @@ from collections.abc import Mapping
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.networks import PROCESS_NETWORK
 from swarmlab.cli.compose.networks import default_network
 from swarmlab.cli.compose.service import ALIASES_LABEL, NETWORKS_LABEL
 from swarmlab.cli.compose.stack_file import Stack
 from swarmlab.cli.connection.client import Client
 from swarmlab.cli.output.formats import print_line
-from swarmlab.manager.allocator.networks import OVERLAY, PREDEFINED, carrier_of
+from swarmlab.manager.allocator.carriers import runs_containers
+from swarmlab.manager.allocator.networks import PREDEFINED
 
 
 async def connect_services(client: Client, stack: Stack) -> Stack:
     """Create the networks of the stack, and return it with its services on them.
 
-    As with docker, services that name no network are on `STACK_default`. Where the nodes carry no network that connects
-    all containers, the stack stays as it is: its tasks use the networks of their nodes.
+    As with docker, services that name no network are on `STACK_default`. Where all nodes run tasks as processes, the
+    stack stays as it is: its tasks use the networks of their nodes.
+
+    Raises:
+        NotFound: An external network does not exist.
     """
-    drivers = {carrier_of(node) for node in await client.list_nodes()} - {""}
-    if OVERLAY not in drivers and (len(drivers) != 1 or PROCESS_NETWORK in drivers):
+    present: dict[str, str] = {name: name for name in PREDEFINED}
+    present |= {api.name_of(network): network.id for network in await client.list_networks()}
+    missing = [name for name in stack.external_networks if name not in present]
+    if not any(map(runs_containers, await client.list_nodes())):
+        for name in missing:
+            print_line(f"Warning: there is no network {name}; docker stack deploy refuses this file", error=True)
         if stack.networks:
-            hint = "" if drivers <= {PROCESS_NETWORK} else "; for others, let Docker Engines join: docker swarm join"
-            print_line(f"Warning: networks: only recorded: tasks use the network of their node{hint}", error=True)
+            print_line("Warning: networks: only recorded: tasks use the network of their node", error=True)
         return stack
     default = f"{stack.name}_default"
     used = {name for one in stack.services for name in _names(one.spec, default)}
     specs = {spec.annotations.name: spec for spec in stack.network_specs}
     if default in used:
         specs.setdefault(default, default_network(default, stack.name))
-    present: dict[str, str] = {name: name for name in PREDEFINED}
-    present |= {api.name_of(network): network.id for network in await client.list_networks()}
+    for name in (name for name in missing if name in used):
+        raise api.NotFound(
+            f"network {name} is declared as external, but does not exist; create it: swarmlab network create {name}"
+        )
     for name, spec in sorted(specs.items()):
         if name not in present:
             present[name] = (await client.create_network(spec)).id
@@ -48,13 +56,11 @@ def _names(spec: api.ServiceSpec, default: str) -> list[str]:
 
 
 def _connected(spec: api.ServiceSpec, stack: str, present: Mapping[str, str]) -> api.ServiceSpec:
-    """Return the spec with its networks, as docker writes them. External ones that do not exist are left out."""
+    """Return the spec with its networks, as docker writes them."""
     labels = spec.annotations.labels
     key = spec.annotations.name.removeprefix(f"{stack}_")
     networks = []
     for name in _names(spec, f"{stack}_default"):
         aliases = labels.get(f"{ALIASES_LABEL}{name}", "").split(",")
-        if name in present:
-            target = api.NetworkAttachmentConfig(target=present[name], aliases=(key, *filter(None, aliases)))
-            networks.append(target)
+        networks.append(api.NetworkAttachmentConfig(target=present[name], aliases=(key, *filter(None, aliases))))
     return replace(spec, task=replace(spec.task, networks=tuple(networks)))

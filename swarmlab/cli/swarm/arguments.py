@@ -47,6 +47,7 @@ def init_arguments(parser: Parser) -> None:
     parser.value(
         "--default-addr-pool-mask-length", "N", "prefix length of the subnets from the pool (default 24)", count
     )
+    parser.value("--data-path-port", "PORT", "UDP port of overlay networks, from 1024 to 49151 (default 4789)", count)
     _add_settings(parser)
     _add_process(parser)
 

@@ -56,6 +56,10 @@ async def process_at(options: argparse.Namespace, *, start: bool = False) -> Asy
 
 async def init(options: argparse.Namespace) -> None:
     """Create a swarm, and print the command with which other nodes join."""
+    if options.data_path_port is not None and options.data_path_port not in api.DATA_PATH_PORTS:
+        raise UsageError(f"--data-path-port: {options.data_path_port}, wanted: a port from 1024 to 49151")
+    if options.data_path_port is not None and options.force_new_cluster:
+        raise UsageError("--data-path-port with --force-new-cluster: a cluster keeps the port of its creation")
     request = call_with_flags(
         api.SwarmInitRequest,
         options,

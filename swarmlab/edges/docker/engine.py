@@ -123,10 +123,7 @@ class Engine:
     ) -> AsyncIterator[aiohttp.StreamReader]:
         """Send a request and yield the body of its answer, which may be endless. `seconds`: timeout for all of it."""
         if versioned and not self._prefix:
-            offered = await self.version()
-            wanted = versions.parse_version(offered["ApiVersion"]) if self._has_own_version else versions.NEWEST
-            version = versions.choose_version(wanted, offered)
-            self._prefix = f"/v{versions.format_version(version)}"
+            await self.api_version()
         session, base = self.connected()
         url = f"{base}{self._prefix if versioned else ''}{path}"
         timeout = aiohttp.ClientTimeout(total=seconds, sock_connect=CONNECT_SECONDS)
@@ -187,6 +184,14 @@ class Engine:
         async with self.open("GET", "/version", headers=headers, seconds=seconds, versioned=False) as content:
             found: dict[str, Any] = msgspec.json.decode(await content.read())
         return found
+
+    async def api_version(self) -> tuple[int, int]:
+        """Return the version of the API that its requests use."""
+        if not self._prefix:
+            offered = await self.version()
+            wanted = versions.parse_version(offered["ApiVersion"]) if self._has_own_version else versions.NEWEST
+            self._prefix = f"/v{versions.format_version(versions.choose_version(wanted, offered))}"
+        return versions.parse_version(self._prefix.removeprefix("/v"))
 
     async def info(self) -> dict[str, Any]:
         """Return the engine's description of itself and its machine."""

@@ -360,6 +360,16 @@ class Client:
         answer = await self._rpc.unary(_NODE, "Status", daemon_pb2.DaemonStatusRequest(), changes=False)
         return decode(api.DaemonStatus, answer.status)
 
+    async def list_overlays(self) -> tuple[api.Network, ...]:
+        """Return the overlays that the node has received, also as a worker."""
+        answer = await self._rpc.unary(_NODE, "ListOverlays", daemon_pb2.ListOverlaysRequest(), changes=False)
+        return decode(api.ListOverlaysResponse, answer).networks
+
+    async def attach_container(self, network_id: api.NetworkId, address: str = "") -> str:
+        """Return an address on an overlay for a container of the node's Engine: `address`, or any free one."""
+        request = daemon_pb2.AttachContainerRequest(network_id=network_id, address=address)
+        return str((await self._rpc.unary(_NODE, "AttachContainer", request, changes=True)).address)
+
     async def get_unlock_key(self) -> bytes:
         """Return the key that unlocks managers; empty without autolock."""
         answer = await self._rpc.unary(_CA, "GetUnlockKey", ca_pb2.GetUnlockKeyRequest(), changes=False)

@@ -24,6 +24,7 @@ V = TypeVar("V", bound=api.Value)
 #: A unary call ends this much before the timeout of the agent, so that the failure counts against the right manager.
 _EARLIER_SECONDS = 0.5
 _DISPATCHER = "/docker.swarmkit.v1.Dispatcher"
+_ALLOCATOR = "/docker.swarmkit.v1.ResourceAllocator"
 LISTEN = "/docker.swarmkit.v1.LogBroker/ListenSubscriptions"
 _RELAY = "/swarmlab.relay.v1.Relay"
 
@@ -46,6 +47,10 @@ _METHODS: dict[type[Any], _Method] = {
     api.HeartbeatRequest: _Method(f"{_DISPATCHER}/Heartbeat", api.HeartbeatResponse),
     api.UpdateTaskStatusRequest: _Method(f"{_DISPATCHER}/UpdateTaskStatus", api.UpdateTaskStatusResponse),
     api.UpdateVolumeStatusRequest: _Method(f"{_DISPATCHER}/UpdateVolumeStatus", api.UpdateVolumeStatusResponse),
+}
+_ATTACHMENT_METHODS: dict[type[Any], _Method] = {
+    api.AttachNetworkRequest: _Method(f"{_ALLOCATOR}/AttachNetwork", api.AttachNetworkResponse),
+    api.DetachNetworkRequest: _Method(f"{_ALLOCATOR}/DetachNetwork", api.DetachNetworkResponse),
 }
 
 
@@ -145,6 +150,18 @@ class DispatcherClient:
             asyncio.get_running_loop().call_soon(self._disconnected)
         else:
             self._start_task(connection, self._call(connection, method, message, call), method.path)
+
+    async def change_attachment(self, request: api.AttachNetworkRequest | api.DetachNetworkRequest) -> Any:
+        """Request or release an address for a container, beside the agent. Raises `SwarmlabError`."""
+        connection, method = self._connection, _ATTACHMENT_METHODS[type(request)]
+        if connection is None or not connection.has_session:
+            raise api.Precondition("no manager answers this node")
+        try:
+            data = await connection.channel.unary_unary(method.path)(to_bytes(request), timeout=self._call_seconds)
+        except grpc.aio.AioRpcError as error:
+            known = from_status(error.code(), error.details() or "", error.trailing_metadata() or ())
+            raise known or api.Precondition(f"no manager answers this node: {error.details()}") from error
+        return _read(method.answer, data)
 
     def _connect(self) -> None:
         """Replace the connection by a new one.

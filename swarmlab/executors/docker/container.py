@@ -13,7 +13,7 @@ from swarmlab.api.objects import task_name
 from swarmlab.docker_json import to_json
 from swarmlab.executors.container_spec import container_of, resource_environment
 from swarmlab.executors.docker.engine_events import TASK_LABEL
-from swarmlab.executors.docker.networks import CLUSTER_LABEL, container_networks
+from swarmlab.executors.docker.networks import CLUSTER_LABEL, container_networks, overlay_dns, overlays_of
 from swarmlab.executors.node_facts import NodeFacts
 from swarmlab.executors.task_files import TaskFile, unix_mode
 from swarmlab.executors.task_ports import free_port
@@ -57,6 +57,8 @@ def container_config(task: api.Task, facts: NodeFacts, data: Tree, files: Sequen
         if value or value is False:
             group, _, key = setting.engine.rpartition(".")
             (config[group] if group else config)[key] = _plain(value)
+    for network in overlays_of(task)[:1]:
+        config["HostConfig"] |= overlay_dns(config["HostConfig"], network)
     return config
 
 

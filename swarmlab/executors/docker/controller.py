@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from typing import Any, NamedTuple
 from urllib.parse import quote
 
@@ -20,7 +20,13 @@ from swarmlab.executors.container_spec import container_of, format_probe_failure
 from swarmlab.executors.docker.container import container_config, direct_addresses, port_status
 from swarmlab.executors.docker.engine_events import TASK_LABEL, EngineEvents
 from swarmlab.executors.docker.image_puller import ImagePuller, pull_policy
-from swarmlab.executors.docker.networks import EngineNetworks, container_addresses
+from swarmlab.executors.docker.networks import (
+    EngineNetworks,
+    TaskOverlays,
+    container_addresses,
+    container_networks,
+    overlays_of,
+)
 from swarmlab.executors.node_facts import NodeFacts
 from swarmlab.executors.task_files import TaskFiles, task_files
 from swarmlab.executors.template import context
@@ -62,6 +68,15 @@ class ContainerContext(NamedTuple):
     pull: str
     #: Tasks that have a container, as far as this process has found or created them.
     present: set[api.TaskId]
+    #: None: the node carries no overlays.
+    overlays: TaskOverlays | None
+    #: Reports the networks of a container that have changed while its task runs.
+    on_addresses: Callable[[api.TaskId, tuple[api.ContainerNetwork, ...]], None]
+
+    def require_overlays(self) -> TaskOverlays:
+        if self.overlays is None:
+            raise api.ExecutorError("this node carries no overlays; 'swarmlab doctor' says why")
+        return self.overlays
 
 
 class DockerController:
@@ -106,14 +121,20 @@ class DockerController:
         self._inspected = None
         self._is_new = False
         networks, cluster = self._engine.networks, self._node.facts.cluster
-        await networks.connect(self._task, cluster, self._name)
+        task = await self._with_overlays()
+        await networks.connect(task, cluster, self._name)
+        if overlays_of(task):
+            # The first packet of the program needs the tunnel, and the rules that isolate it.
+            async with networks.created(task, cluster):
+                pass
+            await self._node.require_overlays().set_up(task)
         try:
             await self._engine.request("POST", f"{self._path}/start")
         except EngineApiError as error:
             if error.status != _GONE:
                 raise
             # Another process of the cluster may have removed the network before this container existed.
-            async with networks.created(self._task, cluster):
+            async with networks.created(task, cluster):
                 await self._engine.request("POST", f"{self._path}/start")
         await self._wait_healthy()
 
@@ -205,14 +226,20 @@ class DockerController:
         """Stop watching."""
         self._stack.close()
 
+    async def _with_overlays(self) -> api.Task:
+        """Return the task with all that the Engine needs to create its networks."""
+        return await self._node.require_overlays().resolve(self._task) if overlays_of(self._task) else self._task
+
     async def _create(self, pull_error: str) -> None:
-        facts = self._node.facts
+        facts, task = self._node.facts, await self._with_overlays()
         data = context(self._task, facts.hostname, await self._engine.platform())
         files = task_files(self._task, self._dependencies, data)
         paths = self._node.files.write(self._task.id, files)
         config = container_config(self._task, facts, data, list(zip(files, paths, strict=True)))
+        if await self._engine.networks.connects_at_creation(task):
+            config["NetworkingConfig"] = {"EndpointsConfig": dict(container_networks(task))}
         try:
-            async with self._engine.networks.created(self._task, facts.cluster):
+            async with self._engine.networks.created(task, facts.cluster):
                 await self._engine.request(
                     "POST", "/containers/create", {"name": self._name}, msgspec.json.encode(config)
                 )

@@ -3,20 +3,27 @@
 import asyncio
 import logging
 import os
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.agent.exec import Controller, Dependencies
+from swarmlab.agent.exec import AddressesFound, Controller, Dependencies
 from swarmlab.docker_json import description_from_info
 from swarmlab.edges.docker import EngineApiError
 from swarmlab.executors.container_spec import container_of
+from swarmlab.executors.docker.attachment import AttachmentController
 from swarmlab.executors.docker.container import NODE_LABEL
 from swarmlab.executors.docker.controller import ContainerContext, ContainerEngine, DockerController
 from swarmlab.executors.docker.engine_events import TASK_LABEL
 from swarmlab.executors.docker.image_puller import PULL_VARIABLE, ImagePuller, pull_policy
-from swarmlab.executors.docker.networks import CLUSTER_LABEL, NETWORK_MODES, container_networks, machine_driver
+from swarmlab.executors.docker.networks import (
+    CLUSTER_LABEL,
+    NETWORK_MODES,
+    TaskOverlays,
+    container_networks,
+    machine_driver,
+)
 from swarmlab.executors.node_facts import NodeFacts, declared_resources
 from swarmlab.executors.task_files import TaskFiles, private_directory
 
@@ -28,16 +35,34 @@ class DockerExecutor:
 
     The containers carry the label of the node. They outlive this object; `adopt` of a later one finds them. The creator
     of `engine` closes it. `pull` is the pull policy for tasks without the label `swarmlab.pull`.
+    `overlays` is None on a node that carries none. `post` receives the addresses of attached containers.
     """
 
-    def __init__(self, engine: ContainerEngine, facts: NodeFacts, pull: str | None = None) -> None:
+    def __init__(
+        self,
+        engine: ContainerEngine,
+        facts: NodeFacts,
+        pull: str | None = None,
+        *,
+        overlays: TaskOverlays | None = None,
+        post: Callable[[AddressesFound], None] = lambda _: None,
+    ) -> None:
         self.engine = engine
         self.files = TaskFiles(private_directory("docker", facts.cluster, facts.node_id))
         self._facts = facts
         self._pulls = ImagePuller(engine)
         self._present: set[api.TaskId] = set()
         policy = pull_policy({}, pull or os.environ.get(PULL_VARIABLE, "missing"))
-        self._context = ContainerContext(engine, facts, self.files, self._pulls, policy, self._present)
+        self._context = ContainerContext(
+            engine,
+            facts,
+            self.files,
+            self._pulls,
+            policy,
+            self._present,
+            overlays,
+            lambda *found: post(AddressesFound(*found)),
+        )
 
     async def describe(self) -> api.NodeDescription:
         """Return the engine's description of its machine, changed by the node's `facts`."""
@@ -74,7 +99,9 @@ class DockerExecutor:
         self.files.remove_others(tasks)
 
     def controller(self, task: api.Task, dependencies: Dependencies) -> Controller:
-        """Return the controller of a task. A task without a container spec is a final `ExecutorError`."""
+        """Return the controller of a task. One that is no container and no attachment is a final `ExecutorError`."""
+        if task.spec.attachment is not None and self._context.overlays is not None:
+            return AttachmentController(self._context, task)
         container_of(task)
         return DockerController(self._context, task, dependencies)
 

@@ -4,7 +4,7 @@ import asyncio
 import hashlib
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 
@@ -12,8 +12,13 @@ from swarmlab import api
 from swarmlab.api.networks import LOCAL_DRIVER
 from swarmlab.edges.docker import Engine, EngineApiError
 from swarmlab.manager.allocator import PREDEFINED_LABEL
+from swarmlab.overlay.host import read_resolver_config
+from swarmlab.overlay.names import SEARCH_DOMAIN
+from swarmlab.overlay.state import OverlaySite, pool_of
 
 CLUSTER_LABEL = "swarmlab.cluster"
+#: Label of a user's container that was created with the gateway of an overlay as its first name server.
+OVERLAY_DNS_LABEL = "swarmlab.overlay-dns"
 #: {supported driver: the mode of a container on the network of this driver that every Engine has}
 NETWORK_MODES = {"bridge": "bridge", "host": "host", "null": "none"}
 #: Driver option with the name of the bridge, of at most 15 characters.
@@ -21,9 +26,25 @@ BRIDGE_OPTION = "com.docker.network.bridge.name"
 #: Limit of the wait for a network that another client creates.
 CREATE_ROUNDS = 100
 ROUND_SECONDS = 0.05
+#: First version of the API that creates a container with several networks.
+_SEVERAL_NETWORKS = (1, 44)
 _FORBIDDEN, _GONE, _CONFLICT = 403, 404, 409
 
 Json = dict[str, Any]
+
+
+class TaskOverlays(Protocol):
+    """Makes the bridges of this machine overlays."""
+
+    @property
+    def networks(self) -> tuple[api.Network, ...]:
+        """All overlays of the cluster."""
+
+    async def resolve(self, task: api.Task) -> api.Task:
+        """Return the task with the MTU of its overlays in their options. Raises `ExecutorError`."""
+
+    async def set_up(self, task: api.Task) -> None:
+        """Wait until the bridges of the task, which the Engine has now, are overlays. Raises `ExecutorError`."""
 
 
 def container_networks(task: api.Task) -> list[tuple[str, Json]]:
@@ -41,6 +62,15 @@ def container_networks(task: api.Task) -> list[tuple[str, Json]]:
             wanted = ", ".join(sorted(NETWORK_MODES))
             name = api.name_of(network)
             raise api.ExecutorError(f"network {name!r} has the driver {driver!r}; drivers on this node: {wanted}")
+        if api.is_own_overlay(network):
+            # An alias would hide the virtual address: the Engine answers its own names first.
+            options = (
+                {"DriverOpts": dict(attachment.driver_attachment_opts)} if attachment.driver_attachment_opts else {}
+            )
+            networks.append(
+                (engine_name(network), options | overlay_endpoint(attachment.addresses[0].partition("/")[0]))
+            )
+            continue
         aliases = list(attachment.aliases)
         if is_created(network) and (service := task.service_annotations.name):
             aliases.append(service)
@@ -55,6 +85,30 @@ def container_networks(task: api.Task) -> list[tuple[str, Json]]:
     return networks
 
 
+def overlay_endpoint(address: str) -> Json:
+    """Return the settings of a container with this address on an overlay."""
+    return {"IPAMConfig": {"IPv4Address": address}, "MacAddress": api.default_mac(address)}
+
+
+def overlay_dns(host_config: Mapping[str, Any], network: api.Network) -> Json:
+    """Return the DNS settings of a container on this overlay, from those that it would have without one."""
+    machine = read_resolver_config()
+    settings: Json = {"Dns": [pool_of(network).gateway, *(host_config.get("Dns") or ())]}
+    options = host_config.get("DnsOptions") or machine.options
+    if "ndots:0" in options:
+        # The Engine sets this itself, and then passes on names without a dot.
+        settings["DnsOptions"] = [option for option in options if option != "ndots:0"]
+    if any(option.startswith("ndots:") for option in options):
+        search = [domain for domain in host_config.get("DnsSearch") or machine.search if domain != "."]
+        settings["DnsSearch"] = [SEARCH_DOMAIN, *search]
+    return settings
+
+
+def overlays_of(task: api.Task) -> list[api.Network]:
+    """Return the task's networks that are overlays of swarmlab's own nodes."""
+    return [one.network for one in task.networks if one.network is not None and api.is_own_overlay(one.network)]
+
+
 def container_addresses(inspected: Mapping[str, Any], task: api.Task) -> tuple[api.ContainerNetwork, ...]:
     """Return the addresses of an inspected container on the networks of the cluster. They are lost when it ends."""
     found = (inspected.get("NetworkSettings") or {}).get("Networks") or {}
@@ -66,9 +120,28 @@ def container_addresses(inspected: Mapping[str, Any], task: api.Task) -> tuple[a
             for address, prefix in (("IPAddress", "IPPrefixLen"), ("GlobalIPv6Address", "GlobalIPv6PrefixLen"))
             if settings.get(address)
         ]
-        if texts:
+        if texts and api.is_own_overlay(network):
+            addresses.append(_on_overlay(inspected, settings, task, network, tuple(texts)))
+        elif texts:
             addresses.append(api.ContainerNetwork(network.id, tuple(texts)))
     return tuple(addresses)
+
+
+def _on_overlay(
+    inspected: Mapping[str, Any], endpoint: Json, task: api.Task, network: api.Network, addresses: tuple[str, ...]
+) -> api.ContainerNetwork:
+    """Return what the other machines need of a container, beyond what the managers have allocated."""
+    names = [inspected["Config"].get("Hostname") or "", inspected["Id"][:12]]
+    mac, has_own_dns = endpoint.get("MacAddress") or "", False
+    if not task.service_id:
+        names = [inspected["Name"].removeprefix("/"), *(endpoint.get("Aliases") or ()), *names]
+        # Otherwise the gateway is its only name server, or that of another overlay is.
+        has_own_dns = len(inspected["HostConfig"].get("Dns") or ()) != 1 or OVERLAY_DNS_LABEL not in (
+            inspected["Config"].get("Labels") or ()
+        )
+    is_default = mac == api.default_mac(endpoint["IPAddress"])
+    names = list(dict.fromkeys(filter(None, names)))
+    return api.ContainerNetwork(network.id, addresses, "" if is_default else mac, tuple(names), has_own_dns)
 
 
 def created_networks(task: api.Task) -> list[api.Network]:
@@ -83,6 +156,8 @@ class EngineNetworks:
         self._engine = engine
         #: This client does not remove a new network before its first container exists.
         self._lock = asyncio.Lock()
+        #: {attachment: the name of its network}, which stays although no container may have it yet.
+        self.held: dict[api.TaskId, str] = {}
 
     @asynccontextmanager
     async def created(self, task: api.Task, cluster: str) -> AsyncIterator[None]:
@@ -98,16 +173,24 @@ class EngineNetworks:
 
     async def connect(self, task: api.Task, cluster: str, container: str) -> None:
         """Connect the container to its further networks before its start: older Engines create it with one at most."""
-        if further := container_networks(task)[1:]:
+        if (further := container_networks(task)[1:]) and not await self.connects_at_creation(task):
             async with self.created(task, cluster):
                 for network, settings in further:
                     await self._connect(container, network, settings)
+
+    async def connects_at_creation(self, task: api.Task) -> bool:
+        """Return whether the container gets all its networks at its creation.
+
+        Only that sets its MAC addresses on a new Engine. An older one derives them from the IP addresses.
+        """
+        return bool(overlays_of(task)) and await self._engine.api_version() >= _SEVERAL_NETWORKS
 
     async def remove_unused(self, cluster: str) -> None:
         """Remove the networks of the cluster that no container has, running or not."""
         async with self._lock:
             for network in await self._engine.list_json("/networks", label=[f"{CLUSTER_LABEL}={cluster}"]):
-                await self._remove_unused(network["Name"])
+                if network["Name"] not in self.held.values():
+                    await self._remove_unused(network["Name"])
 
     async def create(self, network: api.Network, cluster: str) -> None:
         """Create the network if it does not exist yet."""
@@ -163,10 +246,16 @@ def network_request(network: api.Network, cluster: str) -> Json:
     driver = ipam.driver or api.Driver()
     # An Engine may create two networks of one name if it receives both requests at once, but not two of one bridge.
     options = {BRIDGE_OPTION: f"swl-{hashlib.sha256(network.id.encode()).hexdigest()[:11]}"}
+    options |= spec.driver_config.options if spec.driver_config is not None else {}
+    if api.is_own_overlay(network):
+        # The range has only the gateway, so the Engine gives no address by itself: the managers have all others.
+        own = pool_of(network)
+        pools = [{"Subnet": own.subnet, "Gateway": own.gateway, "IPRange": f"{own.gateway}/32"}]
+        options |= {**api.driver_options(network), BRIDGE_OPTION: OverlaySite(cluster, "").bridge(network.id)}
     return {
         "Name": engine_name(network),
         "Driver": _driver(network),
-        "Options": options | dict(spec.driver_config.options if spec.driver_config is not None else {}),
+        "Options": options,
         "IPAM": {"Driver": driver.name or "default", "Options": dict(driver.options), "Config": pools},
         "CheckDuplicate": True,
         "Internal": spec.internal,
@@ -187,11 +276,14 @@ def machine_driver(engine_id: str) -> str:
 
 
 def _driver(network: api.Network) -> str:
-    """Return the driver on the Engine. A network within this machine is a bridge."""
+    """Return the driver on the Engine. A network of swarmlab's own nodes is a bridge."""
     name = network.driver_state.name if network.driver_state is not None else ""
-    return "bridge" if name.startswith(LOCAL_DRIVER) else name
+    return "bridge" if name.startswith(LOCAL_DRIVER) or name == api.OWN_OVERLAY else name
 
 
 def engine_name(network: api.Network) -> str:
-    """Return the network's name on the Engine, which nodes of a cluster share. Other clusters have other ids."""
-    return f"{api.name_of(network)}.{network.id}"
+    """Return the network's name on the Engine, which nodes of a cluster share. Other clusters have other ids.
+
+    A network within one machine may become an overlay while its earlier bridge still has containers.
+    """
+    return f"{api.name_of(network)}.{network.id}" + (".overlay" if api.is_own_overlay(network) else "")

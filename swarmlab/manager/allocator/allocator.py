@@ -8,9 +8,9 @@ from swarmlab import api
 from swarmlab.component import RETRY_TIMER, Effect, Event, ProposalItem, ProposalQueue, Proposed, Record, TimerFired
 from swarmlab.manager.allocator import endpoints
 from swarmlab.manager.allocator.addresses import NODE, SERVICE, TASK, AddressAllocator, NoAddress, Owner
+from swarmlab.manager.allocator.carriers import NetworkCarriers
 from swarmlab.manager.allocator.endpoints import PortAllocator, PortTaken
 from swarmlab.manager.allocator.networks import (
-    NetworkCarriers,
     NetworkNotReady,
     NoSubnet,
     SubnetAllocator,
@@ -223,6 +223,8 @@ class Allocator:
     def _apply_node(self, node: api.Node, old: api.Node | None, *, removed: bool) -> None:
         if node.attachments or self._addresses.has_addresses((NODE, node.id)):
             self._set_addresses((NODE, node.id), () if removed else endpoints.attachment_addresses(node.attachments))
+        if self._without_subnet and (old is None or api.node_network(node).routes != api.node_network(old).routes):
+            self._networks.update(dict.fromkeys(self._without_subnet))
         had_engines = self._carriers.engines > 0
         if not self._carriers.update(None if removed else node, node if removed else old):
             return
@@ -294,7 +296,7 @@ class Allocator:
                 continue
             driver = present = driver_state_name(network)
             if connects_tasks(network):
-                driver = self._carriers.choose("" if network_id in self._undecided else present)
+                driver = self._carriers.choose(network, "" if network_id in self._undecided else present)
                 if self._carriers:
                     self._undecided.discard(network_id)
                 elif network.driver_state is None:
@@ -302,7 +304,7 @@ class Allocator:
             if network.driver_state is not None and driver == present:
                 continue
             try:
-                allocated_network = self._subnets.allocate(network, self._view.cluster(), driver)
+                allocated_network = self._subnets.allocate(network, self._view, driver)
             except NoSubnet as error:
                 if self._without_subnet.get(network_id) != str(error):
                     self._without_subnet[network_id] = str(error)

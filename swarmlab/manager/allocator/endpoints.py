@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.allocator.addresses import NODE, SERVICE, TASK, AddressAllocator, NetworkAddress, NoAddress
+from swarmlab.manager.allocator.carriers import carrier_of
 from swarmlab.manager.allocator.networks import (
     OVERLAY,
     NetworkNotReady,
-    carrier_of,
     find_network,
     ingress_network,
     is_node_local,
@@ -289,7 +289,9 @@ class NodeAttachments:
         """Track a change of the task. Return the nodes that now need other attachments."""
         networks: tuple[api.NetworkId, ...] = ()
         if task.node_id and api.TaskState.ASSIGNED <= task.status.state <= api.TaskState.RUNNING and not removed:
-            networks = tuple(dict.fromkeys(network_id for network_id, _ in attachment_addresses(task.networks)))
+            # Own nodes balance without an address of their own.
+            stock = tuple(one for one in task.networks if not api.is_own_overlay(one.network))
+            networks = tuple(dict.fromkeys(network_id for network_id, _ in attachment_addresses(stock)))
         before, now = self._of.pop(task.id, _NOWHERE), (task.node_id, networks) if networks else _NOWHERE
         if now != _NOWHERE:
             self._of[task.id] = now

@@ -1,16 +1,17 @@
-"""Networks: lookup by id or name, drivers and the nodes that have them, requests of tasks and services, and subnets."""
+"""Networks: lookup by id or name, drivers, requests of tasks and services, and subnets."""
 
 import ipaddress
 import itertools
 import random
-from collections import Counter
+import zlib
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
+from swarmlab.api.networks import LOCAL_DRIVER
 from swarmlab.store import Snapshot
 
 #: Label of networks that exist on every node by default. Source: SwarmKit `networkallocator.PredefinedLabel`.
@@ -129,70 +130,6 @@ def ingress_network(networks: Iterable[api.Network]) -> api.Network | None:
     return next((network for network in networks if is_ingress(network)), None)
 
 
-class NetworkCarriers:
-    """Chooses the driver of a network by the nodes that can carry it. An index of the nodes."""
-
-    def __init__(self) -> None:
-        #: {driver: nodes}. Own nodes count only while they host tasks: a network leaves a machine that is lost.
-        self._nodes: Counter[str] = Counter()
-        #: Number of stock Engines.
-        self.engines = 0
-
-    def update(self, node: api.Node | None, old: api.Node | None) -> bool:
-        """Track a change of a node; None: it does not exist. Return whether it carries other networks now."""
-        before, after = carrier_of(old), carrier_of(node)
-        if before == after:
-            return False
-        self.engines += is_stock_engine(node) - is_stock_engine(old)
-        self._nodes[before] -= 1
-        self._nodes[after] += 1
-        return True
-
-    def __bool__(self) -> bool:
-        """Whether any node carries networks."""
-        return any(driver and count > 0 for driver, count in self._nodes.items())
-
-    def choose(self, current: str) -> str:
-        """Return the driver for a network that has `current`, or none yet.
-
-        A network stays where it is while a node carries it, since its tasks run there. A new one is an overlay if any
-        node has them, so that it spans machines. Otherwise it is on the machine with the most nodes. A network of
-        containers never becomes one of processes.
-        """
-        if current and self._nodes[current] > 0:
-            return current
-        if self._nodes[OVERLAY] > 0:
-            return OVERLAY
-        local = [
-            (driver == PROCESS_NETWORK, -count, driver)
-            for driver, count in self._nodes.items()
-            if driver and count > 0 and not (current and driver == PROCESS_NETWORK)
-        ]
-        return min(local)[2] if local else current or OVERLAY
-
-
-def is_stock_engine(node: api.Node | None) -> bool:
-    """Return whether the node is a Docker Engine that joined by itself."""
-    return carrier_of(node) == OVERLAY and api.RAFT_PLUGIN not in _plugins(node)
-
-
-def carrier_of(node: api.Node | None) -> str:
-    """Return the driver by which the node connects tasks; empty without one."""
-    found = ""
-    for plugin in _plugins(node):
-        if plugin.type == "Network":
-            if plugin.name == OVERLAY:
-                return OVERLAY
-            if plugin.name.startswith(LOCAL_DRIVER) and api.hosts_tasks(node):
-                found = plugin.name
-    return found
-
-
-def _plugins(node: api.Node | None) -> tuple[api.PluginDescription, ...]:
-    engine = node.description.engine if node is not None and node.description is not None else None
-    return engine.plugins if engine is not None else ()
-
-
 IPNetwork = ipaddress.IPv4Network | ipaddress.IPv6Network
 
 
@@ -203,16 +140,21 @@ DEFAULT_POOL = ("10.0.0.0/8",)
 DEFAULT_SIZE = 24
 
 
+#: Where the subnets of swarmlab's own overlays begin in the default pool. Unlike Docker's, they are routes of their
+#: machines, so they keep away from the beginning of the pool, where most other networks are.
+OWN_REGION = ipaddress.IPv4Network("10.64.0.0/11")
+
+
+#: Their pool if the routes of the nodes leave nothing of the default one. Engines do not use it.
+SPARE_POOL = "172.16.0.0/16"
+
+
 #: Prefix length of the ingress network: each service with a published port and each of its tasks has an address there.
 INGRESS_SIZE = 20
 
 
 #: Source: moby `libnetwork/drivers/overlay/ovmanager`, vxlanIDStart and vxlanIDEnd.
 VXLAN_IDS = range(4096, 1 << 24)
-
-
-#: Driver option from which engines read the VXLAN ids of a network's subnets.
-VXLAN_LIST = "com.docker.network.driver.overlay.vxlanid_list"
 
 
 #: {IP version: longest prefix} that has room for a gateway, a load balancer and a task.
@@ -258,12 +200,12 @@ class SubnetAllocator:
         """Release all that a removed network had. Return whether there was anything."""
         return self._allocations.pop(network_id, None) is not None
 
-    def allocate(self, network: api.Network, cluster: api.Cluster | None, driver: str = "") -> api.Network:
+    def allocate(self, network: api.Network, view: Snapshot, driver: str = "") -> api.Network:
         """Allocate all that the network's driver needs, and return the network with it.
 
         Networks that each node sets up alone need nothing, nor those with a `driver` for one machine: its Engine knows
         which subnets are free there. Others get a subnet, a gateway and a VXLAN id for each requested pool. Without a
-        request, they get one pool.
+        request, they get one pool; for an overlay of swarmlab's own nodes, one to which no node has a route.
 
         Raises:
             NoSubnet: Another network has a requested subnet or id, or none is left.
@@ -272,23 +214,31 @@ class SubnetAllocator:
         if _has_local_driver(network) or driver.startswith(LOCAL_DRIVER):
             return replace(network, driver_state=api.Driver(driver or driver_of(network), options), ipam=None)
         earlier = self._allocations.pop(network.id, None)
+        is_own = driver == api.OWN_OVERLAY
         try:
-            ipam = self._ipam(network, cluster, earlier)
+            ipam = self._ipam(network, view.cluster(), earlier, list(_used_by_hosts(view)) if is_own else None)
             ids = self._ids(len(ipam.configs), options, earlier)
         except NoSubnet:
             if earlier is not None:
                 self._allocations[network.id] = earlier
             raise
-        listed = {**options, VXLAN_LIST: ",".join(map(str, ids))}
-        allocated = replace(network, driver_state=api.Driver(driver_of(network), listed), ipam=ipam)
+        listed = {**options, api.VXLAN_LIST: ",".join(map(str, ids))}
+        allocated = replace(
+            network, driver_state=api.Driver(driver if is_own else driver_of(network), listed), ipam=ipam
+        )
         self._allocations[network.id] = _NetworkAllocation(
             network.spec.annotations.name, tuple(_subnets(allocated)), ids
         )
         return allocated
 
     def _ipam(
-        self, network: api.Network, cluster: api.Cluster | None, earlier: _NetworkAllocation | None
+        self,
+        network: api.Network,
+        cluster: api.Cluster | None,
+        earlier: _NetworkAllocation | None,
+        routes: list[IPNetwork] | None,
     ) -> api.IPAMOptions:
+        """Return the pools of the network. `routes`: what the nodes use; None: the network is no route of theirs."""
         requested = network.spec.ipam
         driver = requested.driver if requested is not None else None
         if driver is not None and driver.name == "null":
@@ -305,7 +255,8 @@ class SubnetAllocator:
             elif earlier is not None and place < len(earlier.subnets):
                 subnet = earlier.subnets[place]
             else:
-                subnet = self._next(cluster, mine, has_many=is_ingress(network))
+                taken = [*mine, *(routes or ())]
+                subnet = self._next(cluster, taken, has_many=is_ingress(network), is_own=routes is not None)
             completed.append(_completed(config, subnet))
         options = driver.options if driver is not None else {}
         return api.IPAMOptions(driver=api.Driver("default", options), configs=tuple(completed))
@@ -323,11 +274,12 @@ class SubnetAllocator:
                     raise NoSubnet(f"subnet {subnet} overlaps with {other} of network {allocation.name}")
 
     def _next(
-        self, cluster: api.Cluster | None, mine: Iterable[IPNetwork], *, has_many: bool = False
+        self, cluster: api.Cluster | None, mine: Iterable[IPNetwork], *, has_many: bool = False, is_own: bool = False
     ) -> ipaddress.IPv4Network:
         """Return the next free subnet of the cluster's pools, after the last allocated one.
 
-        `has_many`: it is to have room for the tasks of all services, if the pools are large enough.
+        `has_many`: it is to have room for the tasks of all services, if the pools are large enough. `is_own`: it is
+        for an overlay of swarmlab's own nodes.
         """
         pools = [ipaddress.IPv4Network(text, strict=False) for text in default_pools(cluster)]
         size = (cluster.subnetSize if cluster is not None else 0) or DEFAULT_SIZE
@@ -341,7 +293,14 @@ class SubnetAllocator:
         )
         has_many = has_many and all(pool.prefixlen <= INGRESS_SIZE - 4 for pool in pools)
         sizes = (min(INGRESS_SIZE, size), size) if has_many else (size,)
-        for wanted, start, pool in itertools.product(sizes, (self._next_subnet, 0), pools):
+        first = self._next_subnet
+        if is_own and default_pools(cluster) == DEFAULT_POOL:
+            # Each cluster begins elsewhere, since several may share a machine.
+            offset = zlib.crc32(cluster.id.encode() if cluster is not None else b"") % OWN_REGION.num_addresses
+            first = max(first, int(OWN_REGION[offset]))
+            if not any(_free_subnet(pool, size, taken, 0) for pool in pools):
+                pools.append(ipaddress.IPv4Network(SPARE_POOL))
+        for wanted, start, pool in itertools.product(sizes, (first, 0), pools):
             found = _free_subnet(pool, wanted, taken, start)
             if found is not None:
                 self._next_subnet = int(found[-1]) + 1
@@ -378,7 +337,7 @@ def default_pools(cluster: api.Cluster | None) -> tuple[str, ...]:
 
 def vxlan_ids(driver: api.Driver | None) -> Iterator[int]:
     """Return the VXLAN ids in the options of a driver, without invalid ones."""
-    listed = driver.options.get(VXLAN_LIST, "") if driver is not None else ""
+    listed = driver.options.get(api.VXLAN_LIST, "") if driver is not None else ""
     return (int(text) for text in listed.split(",") if text.strip().isdigit())
 
 
@@ -386,6 +345,14 @@ def find_overlap(network: api.Network, requested: str) -> str | None:
     """Return the subnet of an allocated network that overlaps with the requested one, or None."""
     wanted = ipaddress.ip_network(requested, strict=False)
     return next((str(subnet) for subnet in _subnets(network) if _overlap(wanted, subnet)), None)
+
+
+def _used_by_hosts(view: Snapshot) -> Iterator[IPNetwork]:
+    """Yield the subnets to which any node has a route, and the addresses of the nodes."""
+    for node in view.nodes():
+        for text in filter(None, (node.status.addr, *(route.subnet for route in api.node_network(node).routes))):
+            with suppress(ValueError):  # A node may report any text.
+                yield ipaddress.ip_network(text, strict=False)
 
 
 def _subnets(network: api.Network) -> Iterator[IPNetwork]:

@@ -14,6 +14,13 @@ from swarmlab.manager.allocator import (
     is_ingress,
     publishes_through_ingress,
 )
+from swarmlab.manager.allocator.carriers import (
+    NODE_KINDS,
+    NODES_OPTION,
+    NetworkCarriers,
+    runs_containers,
+    why_no_overlay,
+)
 from swarmlab.manager.controlapi.lookup import EVERYTHING, filter_objects, get_object, require_free_name, require_unused
 from swarmlab.store import ReferencesNetwork, Snapshot
 
@@ -22,6 +29,8 @@ DRIVERS = frozenset({"", "overlay"}) | NODE_LOCAL_DRIVERS
 #: Drivers with one network on each node, which the engine sets up by itself.
 WITHOUT_SETTINGS = frozenset({"host", "null"})
 IPAM_DRIVERS = frozenset({"", "default", "null"})
+#: What IPv4 needs at least, and what VXLAN carries at most.
+MTUS = range(68, 65486)
 
 
 def create_network(view: Snapshot, spec: api.NetworkSpec, ids: random.Random) -> tuple[api.Changes, api.Network]:
@@ -32,7 +41,7 @@ def create_network(view: Snapshot, spec: api.NetworkSpec, ids: random.Random) ->
         Forbidden: The spec has the label of predefined networks.
         NameConflict: Another network or a predefined one has this name.
         AlreadyExists: There is an ingress network already.
-        Precondition: A requested subnet overlaps with that of another network.
+        Precondition: A requested subnet overlaps with that of another network, or the nodes cannot have the network.
     """
     check_network_name(spec.annotations.name)
     if PREDEFINED_LABEL in spec.annotations.labels:
@@ -58,6 +67,8 @@ def create_network(view: Snapshot, spec: api.NetworkSpec, ids: random.Random) ->
                 raise api.AlreadyExists(f"ingress network ({other.id}) is already present")
     require_free_name(view, api.Network, spec.annotations.name)
     _check_overlap(view, spec)
+    if driver not in NODE_LOCAL_DRIVERS and not is_ingress(network):
+        _check_carriers(view, network)
     return api.Changes.atomic(api.Create(network)), network
 
 
@@ -97,6 +108,35 @@ def _check_overlap(view: Snapshot, spec: api.NetworkSpec) -> None:
             if subnet is not None:
                 whose = f"{other.spec.annotations.name} ({other.id})"
                 raise api.Precondition(f"subnet {config.subnet} overlaps with {subnet} of network {whose}")
+
+
+def _check_carriers(view: Snapshot, network: api.Network) -> None:
+    """Check that the nodes can have an overlay as it is requested."""
+    name, options = f"network {api.name_of(network)}", api.driver_options(network)
+    if (kind := options.get(NODES_OPTION)) is not None and kind not in NODE_KINDS:
+        raise api.InvalidSpec(f"{name}: option {NODES_OPTION}: {kind!r}, wanted: {' or '.join(NODE_KINDS)}")
+    mtu = options.get(api.MTU_OPTION, "0")
+    if not (mtu.isdecimal() and len(mtu) < 10 and (int(mtu) in MTUS or not int(mtu))):
+        raise api.InvalidSpec(f"{name}: option {api.MTU_OPTION}: {mtu!r}, wanted: bytes from {MTUS[0]} to {MTUS[-1]}")
+    carriers = NetworkCarriers(view.nodes())
+    driver = carriers.choose(network, "")
+    if driver == api.OWN_OVERLAY and (obstacle := carriers.obstacle(network)):
+        raise api.Precondition(f"{name} cannot have {NODES_OPTION}={kind}: {obstacle}")
+    is_confined = kind is None and driver.startswith(api.LOCAL_DRIVER) and carriers.has_several_machines
+    # During an upgrade, networks are created as by the earlier version.
+    if is_confined and all(api.node_network(node).address for node in view.nodes() if runs_containers(node)):
+        raise api.Precondition(
+            f"{name} cannot connect the machines: {why_no_overlay(network, carriers, view.nodes())}. Correct that, or "
+            f"give it the option {NODES_OPTION}=one-machine, which keeps all its tasks on one"
+        )
+    for config in network.spec.ipam.configs if network.spec.ipam is not None and driver == api.OWN_OVERLAY else ():
+        for node in view.nodes() if config.subnet else ():
+            route = api.overlapping_route(api.node_network(node).routes, config.subnet)
+            if route is not None and api.hosts_tasks(node):
+                raise api.Precondition(
+                    f"{name}: subnet {config.subnet} overlaps with the route to {route.subnet} on {route.device} of "
+                    f"node {api.name_of(node)}, wanted: a subnet that no node uses, or none"
+                )
 
 
 def _check_no_settings(driver: str, spec: api.NetworkSpec) -> None:

@@ -11,13 +11,8 @@ from swarmlab import api
 from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
 from swarmlab.api.nodes import PROCESS_ENGINE
 from swarmlab.api.quantities import format_bytes, format_cpus
-from swarmlab.manager.allocator.networks import (
-    NetworkCarriers,
-    carrier_of,
-    connects_tasks,
-    driver_state_name,
-    find_network,
-)
+from swarmlab.manager.allocator.carriers import NODES_OPTION, NetworkCarriers, carrier_of, why_no_overlay
+from swarmlab.manager.allocator.networks import connects_tasks, driver_state_name, find_network
 from swarmlab.manager.constraint import (
     ATTRIBUTES,
     ENGINE_LABELS,
@@ -110,19 +105,17 @@ def _network_warnings(spec: api.ServiceSpec, view: Snapshot) -> Iterator[str]:
     networks = [network for network in found if network is not None and connects_tasks(network)]
     if not networks:
         return
-    carriers = NetworkCarriers()
-    for node in view.nodes():
-        carriers.update(node, None)
+    carriers = NetworkCarriers(view.nodes())
     for network in networks:
-        name, driver = api.name_of(network), carriers.choose(driver_state_name(network))
+        name, driver = api.name_of(network), carriers.choose(network, driver_state_name(network))
         if driver == PROCESS_NETWORK:
             yield f"network {name}: processes do not find each other by name on it, wanted: published ports"
+        elif NODES_OPTION in api.driver_options(network):
+            continue
         elif driver.startswith(LOCAL_DRIVER) and any(carrier_of(node) not in ("", driver) for node in view.nodes()):
             there = [node_attribute(node, "node.hostname") for node in view.nodes() if carrier_of(node) == driver]
-            yield (
-                f"network {name}: it is within one machine, so all its tasks run there ({_some(sorted(there))}); "
-                "networks over several machines need Docker Engines that joined with 'docker swarm join'"
-            )
+            where = f"network {name}: it is within one machine, so all its tasks run there ({_some(sorted(there))})"
+            yield f"{where}; {why_no_overlay(network, carriers, view.nodes())}"
 
 
 def _term_warnings(choice: Term, spec: api.ServiceSpec, view: Snapshot) -> Iterator[str]:

@@ -343,6 +343,8 @@ class NodeStatusUpdate(api.Value, frozen=True):
     message: str = ""
     description: api.NodeDescription | None = None
     addr: str = ""
+    #: Replaces that of the description.
+    network: api.NodeNetwork | None = None
 
 
 class _NodeReport(NamedTuple):
@@ -437,7 +439,9 @@ class StatusBatch:
 
 def _completed(update: NodeStatusUpdate, older: NodeStatusUpdate) -> NodeStatusUpdate:
     """Return `update` with the description and address of `older` if it has none."""
-    return replace(update, description=update.description or older.description, addr=update.addr or older.addr)
+    network = update.network or (None if update.description else older.network)
+    description = update.description or older.description
+    return replace(update, description=description, addr=update.addr or older.addr, network=network)
 
 
 def _with_update(node: api.Node, update: NodeStatusUpdate) -> api.Node | None:
@@ -446,7 +450,10 @@ def _with_update(node: api.Node, update: NodeStatusUpdate) -> api.Node | None:
     stopped = update.state is not api.NodeState.READY and api.is_stopped_by_user(node)
     message = node.status.message if stopped else update.message
     status = replace(node.status, state=update.state, message=message, addr=addr)
-    changed = replace(node, status=status, description=update.description or node.description)
+    description = update.description or node.description
+    if description is not None and update.network is not None:
+        description = replace(description, network=update.network)
+    changed = replace(node, status=status, description=description)
     return None if changed == node else changed
 
 

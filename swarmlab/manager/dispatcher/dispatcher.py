@@ -156,8 +156,8 @@ class Dispatcher:
                 return self._update_sessions(self._view, sorted(self._sessions))
             case TasksWithdrawn(tasks) if self._view is not None:
                 return self._send_stops(self._view, tasks, now)
-            case RelayReported(node_id, failures) if (session := self._sessions.get(node_id)) and session.call:
-                status = NodeStatusUpdate(api.NodeState.READY, api.format_port_failures(failures))
+            case RelayReported(node_id, failures, network) if (session := self._sessions.get(node_id)) and session.call:
+                status = NodeStatusUpdate(api.NodeState.READY, api.format_port_failures(failures), network=network)
                 self._batch.queue_node_status(node_id, status)
         return []
 
@@ -257,7 +257,7 @@ class Dispatcher:
         superseded = api.InvalidSpec(f"node {sender} opened another session")
         # A restarted agent counts its calls from 1 again, so its new call may have the number of an old one.
         effects: list[Effect] = [Send(sender, superseded, old) for old in session.connect(call) if old != call]
-        addr = self._address_of(sender) if self._address_of is not None else ""
+        addr = _reached_at(request.description, self._address_of(sender) if self._address_of is not None else "")
         self._batch.queue_node_status(sender, NodeStatusUpdate(api.NodeState.READY, "", request.description, addr))
         self._extend_deadline(session, api.after(now, GRACE * api.heartbeat_period(self._cluster)))
         return effects
@@ -514,6 +514,19 @@ class Dispatcher:
             session.is_established = True
             established.append(node_id)
         return self._update_sessions(view, established)
+
+
+def _reached_at(description: api.NodeDescription | None, connected_from: str) -> str:
+    """Return the address at which other nodes reach a node: the one that it advertises, if that is of use.
+
+    A manager connects to itself from the loopback. A machine with two networks may have its default route, and so its
+    detected address, in another one than that of the cluster.
+    """
+    network = description.network if description is not None else None
+    if network is None or not network.address or api.is_loopback(network.address):
+        return connected_from
+    is_remote = bool(connected_from) and not api.is_loopback(connected_from)
+    return connected_from if network.is_detected and is_remote else network.address
 
 
 def _shared_session_data(cluster: api.Cluster | None) -> tuple[Any, bytes]:

@@ -46,7 +46,8 @@ class TaskReaper:
 
     * Tasks of a removed service get the desired state REMOVE.
     * Tasks of a removed node become ORPHANED, because their end will never be reported.
-    * Tasks to remove are deleted once they cannot run any more; tasks without a service once they are ORPHANED.
+    * Tasks to remove are deleted once they cannot run any more; tasks without a service once they are ORPHANED;
+      attachments to overlays of own nodes once they have ended.
     * Each slot keeps as many tasks as the cluster's history limit, or one more than the `max_attempts` of its service,
       from which restarts are counted. It also keeps the tasks that later decisions need: its last one, the one that a
       delayed task waits for, and the completed ones of a job's current run.
@@ -286,6 +287,8 @@ def _is_disposable(task: api.Task) -> bool:
     """Return whether the task can be deleted regardless of the history of its slot."""
     if task.desired_state == api.TaskState.REMOVE:
         return _cannot_run(task)
+    if task.spec.attachment is not None and task.networks and api.is_own_overlay(task.networks[0].network):
+        return has_stopped(task)  # A stock Engine deletes its attachments itself.
     return not task.service_id and task.status.state == api.TaskState.ORPHANED
 
 

@@ -172,6 +172,8 @@ class PendingTriggers:
                     for kind, read in (("labels", _labels), ("capacity", _resources)):
                         if read(node) != read(old):
                             self._pending.setdefault(kind, set()).add(node.id)
+                    if not _network_limits(old) <= _network_limits(node):
+                        self._pending.setdefault("capacity", set()).add(node.id)
                 elif change.kind == api.ChangeKind.REMOVED or not api.node_takes_tasks(node):
                     for nodes in self._pending.values():
                         nodes.discard(node.id)
@@ -241,6 +243,12 @@ def _has_lost_taint(old: api.Node, new: api.Node) -> bool:
         return False
     is_uncordoned = before.is_cordoned and not after.is_cordoned
     return is_uncordoned or any(taint.is_hard and taint not in after.taints for taint in before.taints)
+
+
+def _network_limits(node: api.Node) -> set[object]:
+    """Return what may keep the tasks of overlays from the node."""
+    report = api.node_network(node)
+    return {*report.failed_probes, *report.errors, *report.routes}
 
 
 def _labels(node: api.Node) -> tuple[object, object]:

@@ -191,6 +191,8 @@ def required_drivers(spec: api.TaskSpec, networks: Iterable[api.NetworkAttachmen
             continue  # Nodes without the driver of the ingress network serve published ports through their relay.
         if network.driver_state is not None and network.driver_state.name:
             drivers.append(("Network", network.driver_state.name))
+        if api.is_own_overlay(network) and api.is_encrypted(network):
+            drivers.append(("Network", api.ENCRYPTED_OVERLAY))
     if spec.log_driver is not None and spec.log_driver.name not in ("", "none"):
         drivers.append(("Log", spec.log_driver.name))
     return tuple(sorted(set(drivers))) if drivers else ()

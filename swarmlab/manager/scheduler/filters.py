@@ -13,6 +13,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.kubernetes.rules import POD_LABEL
+from swarmlab.manager.allocator.networks import OVERLAY, find_network
 from swarmlab.manager.constraint import (
     DRIVERS,
     PLATFORM,
@@ -21,6 +22,7 @@ from swarmlab.manager.constraint import (
     normalize_architecture,
     unmet_constraints,
 )
+from swarmlab.manager.network_troubles import unreached_nodes
 from swarmlab.manager.scheduler.demand import has_cluster_volumes
 from swarmlab.manager.scheduler.devices import WHOLES, WIDEST
 from swarmlab.manager.scheduler.node_table import BaseColumns, BranchNodeTable
@@ -43,12 +45,13 @@ from swarmlab.plugin import (
 READY: Final = "ready"
 RESOURCES: Final = "resources"
 DRIVER: Final = "drivers"
+NETWORK: Final = "network"
 CONSTRAINTS: Final = "constraints"
 PLATFORMS: Final = "platform"
 MAX_REPLICAS: Final = "max-replicas"
 VOLUMES: Final = "volumes"
-#: Added to the refusal of a node that is not on the network of a task.
-STOCK_ENGINES = "networks over several machines need stock Docker Engines: docker swarm join"
+#: The driver of tasks on swarmlab's own overlays.
+_OWN_OVERLAY = ("Network", api.OWN_OVERLAY)
 #: Units of `need` and `have` in the refusals of affinity terms.
 ALLOWED, WANTED = "tasks allowed", "tasks wanted"
 
@@ -62,6 +65,7 @@ REASONS: Mapping[api.PendingCode, str] = {
     HOST_PORTS: "host-mode port already in use",
     MAX_REPLICAS: "max replicas per node limit exceed",
     VOLUMES: "cannot fulfill requested CSI volume mounts",
+    NETWORK: "network not available",
 }
 
 
@@ -132,7 +136,7 @@ class CommonRefusals(NamedTuple):
 def _common_refusals(group: Group, table: BranchNodeTable) -> CommonRefusals:
     def compute() -> CommonRefusals:
         unready = _non_empty([Refusals(read_only(~table.ready), REASONS[READY], plugin=READY)])
-        found = [_drivers(group, table)] if group.drivers else []
+        found = _drivers(group, table) if group.drivers else []
         if group.constraints:
             mask = constraint_violations(group.constraints, table)
             found.append(Refusals(mask, REASONS[CONSTRAINTS], plugin=CONSTRAINTS))
@@ -153,6 +157,9 @@ def _task_refusals(group: Group, table: BranchNodeTable) -> list[Refusals]:
     found = [_host_ports(group, table)] if group.host_ports else []
     if group.max_replicas:
         found.append(_max_replicas(group, table))
+    if _OWN_OVERLAY in group.drivers and (unreached := _unreached(group, table)):
+        mask = np.fromiter((node_id in unreached for node_id in table.ids), np.bool_, len(table))
+        found.append(Refusals(read_only(mask), REASONS[NETWORK], plugin=NETWORK))
     if POD_LABEL in group.labels:
         found += pod_refusals(group, table)
     if has_cluster_volumes(group.spec):
@@ -204,20 +211,64 @@ def _suffices(have: Ints, need: int) -> bool:
     return not len(have) or (have.item(0) >= need and have.item(have.argmin()) >= need)
 
 
-def _drivers(group: Group, table: BranchNodeTable) -> Refusals:
-    mask = _by_text(table.base, DRIVERS, group.drivers, partial(lacks_driver, group))
-    return Refusals(mask, REASONS[DRIVER], plugin=DRIVER)
+def _drivers(group: Group, table: BranchNodeTable) -> list[Refusals]:
+    """Return the nodes that lack a plugin, and those that are of another kind than the carriers of a network."""
+    found = []
+    for name in (DRIVER, NETWORK):
+        if drivers := tuple(driver for driver in group.drivers if _is_carrier(*driver) == (name == NETWORK)):
+            mask = _by_text(table.base, DRIVERS, drivers, partial(lacks_driver, drivers))
+            found.append(Refusals(mask, REASONS[name], plugin=name))
+    return found
 
 
-def lacks_driver(group: Group, reported: str) -> bool:
-    """Return whether a node whose attribute DRIVERS is `reported` lacks a driver."""
+def _is_carrier(kind: str, name: str) -> bool:
+    """Return whether the managers have chosen the driver by the nodes, so that it is no plugin that users install."""
+    return kind == "Network" and (name == OVERLAY or name.startswith((api.OWN_OVERLAY, api.LOCAL_DRIVER)))
+
+
+def _unreached(group: Group, table: BranchNodeTable) -> dict[str, str]:
+    """Return {node that an overlay of the group does not reach: why}."""
+    view = table.base.view
+    service = view.service(group.service)
+    found: dict[str, str] = {}
+    for request in group.spec.networks or (service.spec.networks if service is not None else ()):
+        network = find_network(view, request.target)
+        if network is None or not api.is_own_overlay(network):
+            continue
+        # Tasks only decide between the two nodes of a pair, so without them the answer says whether all is well.
+        key = NETWORK, network.id, network.meta.version
+        if table.base.cached(key, partial(unreached_nodes, network, view.nodes(), ())):
+            found = unreached_nodes(network, view.nodes(), view.tasks()) | found
+    return found
+
+
+def _network_text(group: Group, table: BranchNodeTable, node: api.Node) -> str:
+    """Return why a node is not on the networks of the group."""
+    has = attribute_text(node, DRIVERS).split("\n")
+    lacking = [name for kind, name in group.drivers if _is_carrier(kind, name) and f"{kind} {name}" not in has]
+    if not lacking:
+        return _unreached(group, table).get(node.id, REASONS[NETWORK])
+    if lacking[0] == OVERLAY:
+        return "is no stock Docker Engine, and a network of the task belongs to those (docker swarm join)"
+    if lacking[0] == api.ENCRYPTED_OVERLAY:
+        return "has no WireGuard for an encrypted network (apt install wireguard-tools, then restart the node process)"
+    if lacking[0] != api.OWN_OVERLAY:
+        return "is on another machine than a network of the task, which is within one ('swarmlab doctor' says why)"
+    if lacks := api.node_network(node).lacks:
+        return f"carries no overlays: {lacks}"
+    kind = "is a stock Docker Engine" if f"Network {OVERLAY}" in has else "runs no containers, or an earlier version"
+    return f"{kind}, and a network of the task belongs to swarmlab's own workers"
+
+
+def lacks_driver(drivers: Iterable[tuple[str, str]], reported: str) -> bool:
+    """Return whether a node whose attribute DRIVERS is `reported` lacks one of the drivers."""
     if not reported:
         return False
     lines = set(reported.split("\n"))
     logs = any(line.startswith("Log ") for line in lines)
     return any(
         f"{kind} {name}" not in lines and f"{kind} {name}:latest" not in lines
-        for kind, name in group.drivers
+        for kind, name in drivers
         # Old engines list no log drivers.
         if kind != "Log" or logs
     )
@@ -302,10 +353,9 @@ def refusal_text(refusal: Refusals, group: Group, table: BranchNodeTable, place:
     if by == DRIVER:
         has = attribute_text(node, DRIVERS).split("\n")
         lacking = [(kind, name) for kind, name in group.drivers if f"{kind} {name}" not in has]
-        text = "lacks " + ", ".join(f"{kind} {name}" for kind, name in lacking)
-        # Such networks need a driver: `overlay`, or one that is named after the machine, `local@MACHINE`.
-        wide = any(kind == "Network" and (name == "overlay" or name.startswith("local@")) for kind, name in lacking)
-        return f"{text}; {STOCK_ENGINES}" if wide else text
+        return "lacks " + ", ".join(f"{kind} {name}" for kind, name in lacking if not _is_carrier(kind, name))
+    if by == NETWORK:
+        return _network_text(group, table, node)
     if by == HOST_PORTS and group.host_ports:
         taken = [port for port in group.host_ports if table.port_users(port)[place]]
         return "in use: " + ", ".join(f"{port}/{protocol}" for protocol, port in taken)

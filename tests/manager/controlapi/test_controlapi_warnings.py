@@ -320,6 +320,6 @@ def test_a_network_that_connects_less_than_the_cluster_has_a_warning(harness: Ap
     harness.put(joined("n2", "local@m1"), joined("n3", "local@m1"))
     (warning,) = service_warnings(harness.view, wanted)
     assert warning.startswith("network back: it is within one machine, so all its tasks run there (n2, n3);")
-    assert warning.endswith("'docker swarm join'")
+    assert warning.endswith("; no node carries overlays")
     harness.put(joined("n4", "overlay"))
     assert service_warnings(harness.view, wanted) == ()

@@ -9,9 +9,12 @@ from transcripts import SCENARIOS
 from swarmlab.api import (
     SECOND,
     Availability,
+    Driver,
     Duration,
     Mount,
     MountType,
+    Network,
+    NetworkAttachment,
     NodeState,
     Platform,
     RestartPolicy,
@@ -42,6 +45,13 @@ def in_use() -> SchedulerHarness:
     other = a_task("o", node="n0", state=TaskState.RUNNING, endpoint=an_endpoint(80))
     service = a_service("web", 1)
     return SchedulerHarness(a_node("n0"), other, service, a_task("t", service, endpoint=an_endpoint(80)), host=host())
+
+
+def on_an_engine() -> SchedulerHarness:
+    service = a_service("web", 1)
+    attachment = NetworkAttachment(network=Network(id="net", driver_state=Driver("swarmlab-overlay")))
+    engine = a_node("n0", plugins=[("Network", "overlay")])
+    return SchedulerHarness(engine, service, a_task("t", service, networks=(attachment,)), host=host())
 
 
 def too_many() -> SchedulerHarness:
@@ -119,6 +129,7 @@ CASES: dict[str, Case] = {
     "drivers": lambda: with_pending_task(a_node("n0", plugins=[("Log", "json-file")]), logs="splunk"),
     "constraints": lambda: with_pending_task(a_node("n0"), constraints=["node.labels.disk == ssd"]),
     "platform": lambda: with_pending_task(a_node("n0"), platforms=[Platform("arm64", "linux")]),
+    "network": on_an_engine,
     "host-ports": in_use,
     "max-replicas": too_many,
     "volumes": lambda: with_pending_task(

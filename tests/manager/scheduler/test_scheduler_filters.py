@@ -200,6 +200,7 @@ def test_texts_for_one_node_and_for_many() -> None:
         "host-mode port already in use on 1 node",
         "max replicas per node limit exceed",
         "cannot fulfill requested CSI volume mounts on 1 node",
+        "network not available on 1 node",
     ]
     assert [format_shortage(name, reason, 3) for name, reason in filters.REASONS.items()] == [
         "3 nodes not available for new tasks",
@@ -210,6 +211,7 @@ def test_texts_for_one_node_and_for_many() -> None:
         "host-mode port already in use on 3 nodes",
         "max replicas per node limit exceed",
         "cannot fulfill requested CSI volume mounts on 3 nodes",
+        "network not available on 3 nodes",
     ]
     assert format_shortage("mine", "no licence", 1) == "no licence on 1 node"
     assert format_shortage("mine", "no licence", 2) == "no licence on 2 nodes"

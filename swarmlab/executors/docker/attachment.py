@@ -1,0 +1,132 @@
+"""The controller of an attachment: a task that holds an address on an overlay for a container of a user."""
+
+import asyncio
+import logging
+import os
+from collections.abc import AsyncIterator, Iterable, Mapping
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from swarmlab import api
+from swarmlab.agent.exec import LogOptions, RuntimeStatus, TaskLogLine
+from swarmlab.edges.docker import EngineApiError
+from swarmlab.executors.docker.controller import ContainerContext
+from swarmlab.executors.docker.networks import container_addresses, engine_name
+from swarmlab.overlay.state import pool_of
+
+_log = logging.getLogger(__name__)
+
+#: Time for the container to be created, and the seconds between two looks at it before and after its first start.
+CREATE_SECONDS = 10.0
+_POLL_SECONDS = {False: 0.1, True: 1.0}
+_GONE = 404
+#: Marks the line of a container's `resolv.conf` after it.
+_MARK = "# swarmlab: the names of the cluster"
+
+
+class AttachmentController:
+    """Keeps the network on the Engine, and reports the names of the container that has the address.
+
+    The task ends when no container has the address any more. A stopped container keeps it.
+    """
+
+    def __init__(self, node: ContainerContext, task: api.Task) -> None:
+        if len(task.networks) != 1 or not api.is_own_overlay(network := task.networks[0].network):
+            raise api.ExecutorError("this node attaches containers only to overlays of swarmlab's own nodes")
+        assert network is not None, "it is an overlay"
+        self._node = node
+        self._engine = node.engine
+        self._task = task
+        self._network = network
+        self._address = task.networks[0].addresses[0].partition("/")[0]
+        self._container = ""
+
+    async def prepare(self) -> None:
+        overlays, networks = self._node.require_overlays(), self._engine.networks
+        networks.held[self._task.id] = engine_name(self._network)
+        async with networks.created(await overlays.resolve(self._task), self._node.facts.cluster):
+            pass
+        await overlays.set_up(self._task)
+
+    async def start(self) -> None:
+        """Do nothing: the user starts the container."""
+
+    async def wait(self) -> None:
+        loop = asyncio.get_running_loop()
+        deadline, started = loop.time() + CREATE_SECONDS, None
+        while (found := await self._inspect()) is not None or (not self._container and loop.time() < deadline):
+            if found is not None:
+                if found["State"]["Running"] and started != found["State"]["StartedAt"]:
+                    started = found["State"]["StartedAt"]
+                    set_name_server(found, self._node.require_overlays().networks)
+                self._node.on_addresses(self._task.id, container_addresses(found, self._task))
+            await asyncio.sleep(_POLL_SECONDS[started is not None or loop.time() > deadline])
+        await self.remove()
+
+    async def shutdown(self) -> None:
+        """Disconnect the container, since its address is released."""
+        if (found := await self._inspect()) is not None:
+            body = msgspec.json.encode({"Container": found["Id"], "Force": True})
+            await self._engine.request("POST", f"/networks/{engine_name(self._network)}/disconnect", body=body)
+            set_name_server(found, ())
+
+    terminate = shutdown
+
+    async def remove(self) -> None:
+        await self.shutdown()
+        self._engine.networks.held.pop(self._task.id, None)
+        await self._engine.networks.remove_unused(self._node.facts.cluster)
+
+    async def status(self) -> RuntimeStatus:
+        return RuntimeStatus(api.ContainerStatus(container_id=self._container))
+
+    async def logs(self, options: LogOptions) -> AsyncIterator[TaskLogLine]:  # noqa: ARG002
+        """Return no lines: the container belongs to its user."""
+        return
+        yield
+
+    async def close(self) -> None:
+        """Do nothing: it holds no resource."""
+
+    async def _inspect(self) -> dict[str, Any] | None:
+        """Return the inspection of the container with the address; None if there is none."""
+        name = engine_name(self._network)
+        listed = [] if self._container else await self._engine.list_json("/containers/json", network=[name])
+        self._container = next((one["Id"] for one in listed if self._has_address(one)), self._container)
+        if not self._container:
+            return None
+        try:
+            found: dict[str, Any] = await self._engine.get_json(f"/containers/{self._container}/json")
+        except EngineApiError as error:
+            if error.status != _GONE:
+                raise
+            return None
+        return found if self._has_address(found) else None
+
+    def _has_address(self, container: Mapping[str, Any]) -> bool:
+        networks = (container.get("NetworkSettings") or {}).get("Networks") or {}
+        wanted = (networks.get(engine_name(self._network)) or {}).get("IPAMConfig") or {}
+        return bool(wanted.get("IPv4Address") == self._address)
+
+
+def set_name_server(container: Mapping[str, Any], networks: Iterable[api.Network]) -> None:
+    """Make the gateway of one of its overlays the first name server of a container that was created without one.
+
+    An Engine cannot change the name servers of a container, so this changes its `resolv.conf`. The line is taken back
+    if the container is on none of the overlays among `networks`.
+    """
+    attached = (container.get("NetworkSettings") or {}).get("Networks") or {}
+    gateways = [pool_of(one).gateway for one in networks if api.is_own_overlay(one) and engine_name(one) in attached]
+    if not set(gateways).isdisjoint(container["HostConfig"].get("Dns") or ()) or not container.get("ResolvConfPath"):
+        gateways = []
+    try:
+        path = Path(container.get("ResolvConfPath") or os.devnull)
+        before = path.read_text().splitlines()
+        start = before.index(_MARK) if _MARK in before else len(before)
+        lines = [*((_MARK, f"nameserver {gateways[0]}") if gateways else ()), *before[:start], *before[start + 2 :]]
+        if lines != before:
+            path.write_text("\n".join([*lines, ""]))  # In place: the container has this very file.
+    except (OSError, UnicodeError) as error:
+        _log.warning("name_server_not_set container=%s error=%s", container["Id"][:12], error)

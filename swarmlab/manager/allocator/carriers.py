@@ -1,0 +1,147 @@
+"""Which nodes carry a network: stock Engines, swarmlab's own nodes as an overlay, or those of one machine."""
+
+from collections import Counter
+from collections.abc import Iterable
+
+from swarmlab import api
+from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
+from swarmlab.manager.allocator.networks import OVERLAY
+
+#: Option of a network that chooses its kind of node, and {its values: the driver}.
+NODES_OPTION = "swarmlab.nodes"
+NODE_KINDS = {"swarmlab": api.OWN_OVERLAY, "docker": OVERLAY, "one-machine": LOCAL_DRIVER}
+#: Begins the options that only the bridge of an Engine has.
+_BRIDGE_OPTIONS = "com.docker.network.bridge."
+#: Counted like drivers: own nodes that could get tasks on an overlay, managers of earlier versions, and the own
+#: nodes of the machine whose id follows.
+_ACTIVE, _EARLIER, _MACHINE = "active", "earlier", "machine "
+
+
+class NetworkCarriers:
+    """Chooses the driver of a network by the nodes that can carry it. An index of the nodes."""
+
+    def __init__(self, nodes: Iterable[api.Node] = ()) -> None:
+        #: {driver: nodes}. That of one machine counts while its nodes host tasks: a network leaves a lost machine.
+        self._nodes: Counter[str] = Counter()
+        #: Number of stock Engines.
+        self.engines = 0
+        for node in nodes:
+            self.update(node, None)
+
+    def update(self, node: api.Node | None, old: api.Node | None) -> bool:
+        """Track a change of a node; None: it does not exist. Return whether it carries other networks now."""
+        before, after = _drivers_of(old), _drivers_of(node)
+        if before == after:
+            return False
+        self.engines += is_stock_engine(node) - is_stock_engine(old)
+        self._nodes.subtract(before)
+        self._nodes.update(after)
+        self._nodes = +self._nodes
+        return True
+
+    def __bool__(self) -> bool:
+        """Whether any node carries networks."""
+        return bool(self._nodes[OVERLAY] or self._nodes[api.OWN_OVERLAY] or self._machines())
+
+    def choose(self, network: api.Network, current: str) -> str:
+        """Return the driver for a network that has `current`, or none yet.
+
+        A network stays where it is while a node carries it, since its tasks run there. A new one spans machines if it
+        can, on the kind of node of which there are more. Otherwise it is on the machine with the most nodes. A network
+        of containers never becomes one of processes.
+        """
+        if current and self._nodes[current] > 0:
+            return current
+        wanted = NODE_KINDS.get(api.driver_options(network).get(NODES_OPTION, ""))
+        if wanted is None:
+            can_be_own = self.has_overlays and not self.obstacle(network)
+            if self._nodes[OVERLAY] >= max(1, self._nodes[_ACTIVE] if can_be_own else 0):
+                return OVERLAY
+            if can_be_own:
+                return api.OWN_OVERLAY
+        elif wanted != LOCAL_DRIVER:
+            return wanted
+        local = [
+            (driver == PROCESS_NETWORK, -self._nodes[driver], driver)
+            for driver in self._machines()
+            if not (current and driver == PROCESS_NETWORK)
+        ]
+        return min(local)[2] if local else current or OVERLAY
+
+    def obstacle(self, network: api.Network) -> str:
+        """Return why the network cannot be an overlay of the own nodes that carry overlays; empty if it can."""
+        configs = network.spec.ipam.configs if network.spec.ipam is not None else ()
+        if network.spec.ipv6_enabled or any(":" in config.subnet for config in configs):
+            return "swarmlab's overlays have no IPv6"
+        if len(configs) > 1:
+            return "swarmlab's overlays have one subnet"
+        if option := next((key for key in sorted(api.driver_options(network)) if key.startswith(_BRIDGE_OPTIONS)), ""):
+            return f"the option {option} is one of a bridge"
+        if self._nodes[_EARLIER]:
+            return "a manager has an earlier version"
+        if api.is_encrypted(network) and not self._nodes[api.ENCRYPTED_OVERLAY]:
+            return "it is encrypted, and no node has WireGuard (apt install wireguard-tools)"
+        return ""
+
+    @property
+    def has_several_machines(self) -> bool:
+        """Whether the own nodes that run containers are on more than one machine. Copied Engines have one id."""
+        engines = sum(driver != PROCESS_NETWORK for driver in self._machines())
+        return max(engines, sum(key.startswith(_MACHINE) for key in self._nodes)) > 1
+
+    @property
+    def has_overlays(self) -> bool:
+        """Whether any own node carries overlays."""
+        return self._nodes[api.OWN_OVERLAY] > 0
+
+    def _machines(self) -> list[str]:
+        return [driver for driver in self._nodes if driver.startswith(LOCAL_DRIVER)]
+
+
+def why_no_overlay(network: api.Network, carriers: NetworkCarriers, nodes: Iterable[api.Node]) -> str:
+    """Return why a network is within one machine. `carriers` is the index of `nodes`."""
+    if carriers.has_overlays:
+        return carriers.obstacle(network) or "it becomes an overlay if you remove it and create it again"
+    lacking = sorted((api.name_of(node), lacks) for node in nodes if (lacks := api.node_network(node).lacks))
+    return "no node carries overlays" + (f": on {lacking[0][0]}, {lacking[0][1]}" if lacking else "")
+
+
+def runs_containers(node: api.Node) -> bool:
+    """Return whether the node has networks that connect its tasks, whatever its state."""
+    drivers = (plugin.name for plugin in _plugins(node) if plugin.type == "Network")
+    return any(name == OVERLAY or (name.startswith(LOCAL_DRIVER) and name != PROCESS_NETWORK) for name in drivers)
+
+
+def is_stock_engine(node: api.Node | None) -> bool:
+    """Return whether the node is a Docker Engine that joined by itself."""
+    return carrier_of(node) == OVERLAY and api.RAFT_PLUGIN not in _plugins(node)
+
+
+def carrier_of(node: api.Node | None) -> str:
+    """Return Docker's overlay driver if the node has it, else the driver of its machine while it hosts tasks, or ""."""
+    found = ""
+    for plugin in _plugins(node):
+        if plugin.type == "Network":
+            if plugin.name == OVERLAY:
+                return OVERLAY
+            if plugin.name.startswith(LOCAL_DRIVER) and api.hosts_tasks(node):
+                found = plugin.name
+    return found
+
+
+def _drivers_of(node: api.Node | None) -> list[str]:
+    """Return all keys under which `NetworkCarriers` counts the node."""
+    if node is None or not (plugins := _plugins(node)):
+        return []
+    drivers = [one.name for one in plugins if one.name in (api.OWN_OVERLAY, api.ENCRYPTED_OVERLAY)]
+    if drivers and api.hosts_tasks(node):
+        drivers += [_ACTIVE, _MACHINE + api.node_network(node).machine]
+    is_manager = node.role is api.NodeRole.MANAGER and api.RAFT_PLUGIN in plugins
+    if is_manager and node.description is not None and node.description.network is None:
+        drivers.append(_EARLIER)
+    return [*drivers, carrier] if (carrier := carrier_of(node)) else drivers
+
+
+def _plugins(node: api.Node | None) -> tuple[api.PluginDescription, ...]:
+    engine = node.description.engine if node is not None and node.description is not None else None
+    return engine.plugins if engine is not None else ()

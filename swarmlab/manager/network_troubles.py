@@ -1,0 +1,211 @@
+"""Finds what is wrong with networks, from the reports of the nodes, and the nodes that a network does not reach.
+
+The scheduler, `doctor`, the page and the metrics all read these functions, so they agree.
+"""
+
+import ipaddress
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from swarmlab import api
+
+#: Share of the addresses of a network from which it is nearly full.
+NEARLY_FULL = 0.8
+
+
+class NetworkTrouble(api.Value, frozen=True, kw_only=True):
+    """One trouble of networks."""
+
+    cause: api.NetworkCause
+    #: Names of the networks that have it, sorted.
+    networks: tuple[str, ...] = ()
+    #: Names of the pair of nodes, or of the one node; none for a full subnet.
+    nodes: tuple[str, ...] = ()
+    text: str
+    remedy: str
+
+    def __str__(self) -> str:
+        more = f" and {len(self.networks) - 3} more" if len(self.networks) > 3 else ""
+        return f"network{'s' * (len(self.networks) > 1)} {', '.join(self.networks[:3])}{more}: {self.text}"
+
+    @property
+    def is_severe(self) -> bool:
+        """Whether traffic is lost, or tasks cannot start."""
+        return self.cause != "nearly-full"
+
+
+class _BrokenPair(NamedTuple):
+    """Two nodes whose probes fail in both directions."""
+
+    one: api.Node
+    other: api.Node
+    #: Bytes of the largest probe that passes; 0: none does.
+    passed: int
+
+
+def find_network_troubles(
+    nodes: Sequence[api.Node],
+    networks: Iterable[api.Network],
+    services: Iterable[api.Service],
+    tasks: Iterable[api.Task],
+    port: int = 0,
+) -> list[NetworkTrouble]:
+    """Return all troubles. `port` is the cluster's data path port; 0: the default."""
+    networks = sorted(networks, key=api.name_of)
+    #: {trouble without its networks: their names}
+    found: dict[NetworkTrouble, list[str]] = {}
+    for network in filter(api.is_own_overlay, networks):
+        pairs = (_pair_trouble(pair, network, nodes, port or api.DATA_PATH_PORT) for pair in _pairs(network, nodes))
+        for trouble in (*pairs, *(trouble for _, trouble in _node_troubles(network, nodes))):
+            found.setdefault(trouble, []).append(api.name_of(network))
+    return [
+        *(replace(trouble, networks=tuple(names)) for trouble, names in found.items()),
+        *_full_subnets(networks, nodes, services, tasks),
+    ]
+
+
+def unreached_nodes(network: api.Network, nodes: Sequence[api.Node], tasks: Iterable[api.Task]) -> dict[str, str]:
+    """Return {id of a node that must get no task of the overlay: why}.
+
+    Of two nodes that do not reach each other, one is enough: that with more such peers, else that with fewer tasks on
+    the network, else the newer one. `tasks` are read only if there is such a pair.
+    """
+    found: dict[str, str] = {node.id: trouble.text for node, trouble in _node_troubles(network, nodes)}
+    pairs = [pair for pair in _pairs(network, nodes) if pair.one.id not in found and pair.other.id not in found]
+    if not pairs:
+        return found
+    load = Counter(task.node_id for task in tasks if any(key == network.id for key in _networks_in_use(task)))
+    # A drained node has no tasks that others could miss.
+    pairs = [pair for pair in pairs if api.hosts_tasks(pair.one) and api.hosts_tasks(pair.other)]
+    while pairs:
+        ends = [node for pair in pairs for node in (pair.one, pair.other)]
+        peers = Counter(node.id for node in ends)
+        worst = max(ends, key=lambda node: (peers[node.id], -load[node.id], node.meta.created_at or 0, node.id))
+        own = [pair for pair in pairs if worst.id in (pair.one.id, pair.other.id)]
+        others = ", ".join(sorted(_name(pair.other if pair.one.id == worst.id else pair.one) for pair in own)[:3])
+        what = "large packets" if own[0].passed else "packets"
+        found[worst.id] = f"{what} of network {api.name_of(network)} do not pass between it and {others}"
+        pairs = [pair for pair in pairs if worst.id not in (pair.one.id, pair.other.id)]
+    return found
+
+
+def _pairs(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[_BrokenPair]:
+    """Yield the ready nodes between which the packets of the network do not pass.
+
+    Both must report it: the probes to a machine that has died fail too, before its node is down.
+    """
+    is_encrypted = api.is_encrypted(network)
+    reporting = [node for node in nodes if api.node_network(node).failed_probes and _is_ready(node)]
+    if not reporting:
+        return
+    mtu = api.overlay_mtu(network, api.smallest_mtu(api.node_network(node).mtu for node in nodes))
+    #: {(address, that of its peer): bytes that pass}
+    failed = {
+        (node.status.addr, probe.address): probe.passed
+        for node in reporting
+        for probe in api.node_network(node).failed_probes
+        if probe.is_encrypted == is_encrypted and probe.passed < mtu
+    }
+    reporting.sort(key=lambda node: (_name(node), node.id))
+    for place, one in enumerate(reporting):
+        for other in reporting[place + 1 :]:
+            there, back = (one.status.addr, other.status.addr), (other.status.addr, one.status.addr)
+            if there in failed and back in failed:
+                yield _BrokenPair(one, other, min(failed[there], failed[back]))
+
+
+def _pair_trouble(pair: _BrokenPair, network: api.Network, nodes: Sequence[api.Node], port: int) -> NetworkTrouble:
+    names = _name(pair.one), _name(pair.other)
+    between = f"between {names[0]} ({pair.one.status.addr}) and {names[1]} ({pair.other.status.addr})"
+    is_encrypted = api.is_encrypted(network)
+    if not pair.passed:
+        blocked = f"UDP port {port + is_encrypted}"
+        remedy = (
+            f"open {blocked} in both directions, in the firewalls of both machines and between them; a cluster that "
+            "is created with 'swarmlab swarm init --data-path-port' uses another port"
+        )
+        text = f"{blocked} is blocked {between}"
+        return NetworkTrouble(cause="blocked", nodes=names, text=text, remedy=remedy)
+    mtu = api.overlay_mtu(network, api.smallest_mtu(api.node_network(node).mtu for node in nodes))
+    path = pair.passed + api.VXLAN_BYTES + is_encrypted * api.WIREGUARD_BYTES
+    remedy = f"create the network again with '--opt {api.MTU_OPTION}={pair.passed}'"
+    if api.MTU_OPTION not in api.driver_options(network):
+        remedy = f"set the MTU of one of the two machines to {path} ('ip link set DEVICE mtu {path}'), or {remedy}"
+    text = f"packets are too large {between}: {mtu} bytes do not pass, {pair.passed} do"
+    return NetworkTrouble(cause="too-large", nodes=names, text=text, remedy=remedy)
+
+
+def _node_troubles(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[tuple[api.Node, NetworkTrouble]]:
+    """Yield what keeps an overlay from single ready nodes."""
+    carriers = [(node, report) for node in nodes if (report := api.node_network(node)).machine and _is_ready(node)]
+    has_tunnels = len({report.machine for _, report in carriers}) > 1
+    for node, report in carriers:
+        name = _name(node)
+        found: list[tuple[api.NetworkCause, str, str]] = []
+        for config in network.ipam.configs if network.ipam is not None else ():
+            if (route := api.overlapping_route(report.routes, config.subnet)) is not None:
+                text = f"subnet {config.subnet} overlaps with the route to {route.subnet} on {route.device} of {name}"
+                remedy = "remove that route, or create the network again: without --subnet, it gets a free one"
+                found.append(("overlap", text, remedy))
+        if has_tunnels and not api.is_tunnel_address(node.status.addr):
+            text = f"no tunnel can lead to {name} at {node.status.addr or 'an unknown address'}"
+            found.append(("failed", text, "restart its node process with --advertise-addr and an IPv4 address"))
+        if error := report.errors.get(network.id) or report.errors.get(""):
+            remedy = "remove the cause; the node tries again every few seconds"
+            found.append(("failed", f"{name} cannot set up its part: {error}", remedy))
+        for cause, text, remedy in found:
+            yield node, NetworkTrouble(cause=cause, nodes=(name,), text=text, remedy=remedy)
+
+
+def _full_subnets(
+    networks: Sequence[api.Network],
+    nodes: Iterable[api.Node],
+    services: Iterable[api.Service],
+    tasks: Iterable[api.Task],
+) -> Iterator[NetworkTrouble]:
+    pools = {
+        network.id: configs
+        for network in networks
+        if (configs := [one for one in (network.ipam.configs if network.ipam else ()) if "." in one.subnet])
+    }
+    if not pools:
+        return
+    used = Counter(key for task in tasks for key in _networks_in_use(task))
+    used.update(vip.network_id for service in services if service.endpoint for vip in service.endpoint.virtual_ips)
+    used.update(one.network.id for node in nodes for one in node.attachments if one.network is not None)
+    for network in networks:
+        size = sum(map(_usable_addresses, pools.get(network.id, ())))
+        if size and used[network.id] >= NEARLY_FULL * size:
+            subnets = ", ".join(config.subnet for config in pools[network.id])
+            state = "full" if used[network.id] >= size else "nearly full"
+            yield NetworkTrouble(
+                cause="nearly-full",
+                networks=(api.name_of(network),),
+                text=f"subnet {subnets} is {state}: {used[network.id]} of {size} addresses are in use",
+                remedy="move services to a network with a larger subnet ('swarmlab network create --subnet'), or run "
+                "fewer tasks; an update or a move needs a free address for each new task",
+            )
+
+
+def _usable_addresses(config: api.IPAMConfig) -> int:
+    subnet = ipaddress.IPv4Network(config.subnet, strict=False)
+    within = ipaddress.IPv4Network(config.range, strict=False) if config.range else subnet
+    named = (ipaddress.IPv4Interface(text).ip for text in (config.gateway, *config.reserved.values()) if text)
+    return within.num_addresses - sum(address in within for address in {subnet[0], subnet[-1], *named})
+
+
+def _networks_in_use(task: api.Task) -> Iterator[api.NetworkId]:
+    """Yield the networks on which the task holds an address."""
+    if task.status.state <= api.TaskState.RUNNING:
+        yield from (one.network.id for one in task.networks if one.network is not None and one.addresses)
+
+
+def _is_ready(node: api.Node) -> bool:
+    return node.status.state is api.NodeState.READY
+
+
+def _name(node: api.Node) -> str:
+    return api.name_of(node) or node.id

@@ -1,0 +1,49 @@
+"""Messages between a node process and the overlay process of its machine, and the socket between them."""
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from msgspec import field
+
+from swarmlab import api
+from swarmlab.overlay.state import OverlaySite
+
+#: Only root may enter it. It is empty after a restart of the machine, like the kernel's state.
+_DIRECTORY = Path("/run/swarmlab")
+
+
+class OverlayCommand(api.Value, frozen=True, kw_only=True):
+    """A message of a node process. The first one has all records."""
+
+    #: Rises with each command. A report with this number follows when the kernel has all records so far.
+    number: int
+    #: That of the managers' message.
+    version: int = 0
+    #: `changes` replace all records.
+    is_complete: bool = False
+    changes: api.OverlayChanges | None = None
+    #: The node has left its cluster. Without another node process, everything is removed.
+    leaves: bool = False
+
+
+class OverlayReport(api.Value, frozen=True, kw_only=True):
+    """A message of the overlay process."""
+
+    #: As `program_version`. The first message has only this.
+    program: int = 0
+    #: The last command that is in effect.
+    number: int = 0
+    #: These are as in `api.NodeNetwork`.
+    public_key: str = ""
+    failed_probes: tuple[api.FailedProbe, ...] = ()
+    errors: Mapping[str, str] = field(default_factory=dict)
+
+
+def socket_path(site: OverlaySite) -> Path:
+    """Return the socket of the overlay process."""
+    return _DIRECTORY / f"overlay-{site.tag}-{site.machine}.sock"
+
+
+def program_version() -> int:
+    """Return the time at which this version of swarmlab was installed."""
+    return max(path.stat().st_ctime_ns for path in Path(__file__).parent.glob("*.py"))

@@ -1,0 +1,59 @@
+"""Ends the connections to a virtual address whose task has gone.
+
+The kernel keeps the choice of a task for each connection. Without this, a UDP flow would stay with a dead task for
+ever, and a TCP client would wait instead of getting a reset.
+"""
+
+import errno
+import socket
+import struct
+from collections.abc import Callable
+
+from pyroute2 import NetlinkError
+from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_CTNETLINK
+from pyroute2.netlink.nfnetlink.nfctsocket import (
+    IPCTNL_MSG_CT_GET,
+    IPS_DST_NAT,
+    AsyncNFCTSocket,
+    NFCTAttrTuple,
+    nfct_msg,
+)
+
+from swarmlab.overlay.tools import attributes, dump
+
+#: Attributes of a connection, and the bytes before them. Each of the others has one inside the one before.
+_ORIGINAL, _REPLY, _PROTOINFO, _NFGENMSG = 1, 2, 4, 4
+#: States of TCP in which both sides have closed. A new connection replaces such an entry.
+_CLOSED = (b"\x07", b"\x08")
+
+
+async def delete_flows(is_stale: Callable[[int, str, str], bool]) -> int:
+    """Delete the translated connections for which `is_stale(protocol, virtual address, address of the task)` holds.
+
+    Return their number. Raises `NetlinkError`.
+    """
+    stale = []
+
+    def examine(body: bytes) -> None:
+        values = attributes(body, _NFGENMSG)
+        if attributes(attributes(values.get(_PROTOINFO, b"")).get(1, b"")).get(1) in _CLOSED:
+            return
+        original = attributes(values[_ORIGINAL])
+        addresses, ports = attributes(original[1]), attributes(original[2])
+        source, virtual = socket.inet_ntoa(addresses[1]), socket.inet_ntoa(addresses[2])
+        task = socket.inet_ntoa(attributes(attributes(values[_REPLY])[1])[1])
+        if 2 in ports and virtual != task and is_stale(ports[1][0], virtual, task):
+            sport, dport = struct.unpack("!HH", ports[2] + ports[3])
+            stale.append(NFCTAttrTuple(saddr=source, daddr=virtual, proto=ports[1][0], sport=sport, dport=dport))
+
+    async with AsyncNFCTSocket() as netlink:
+        request = nfct_msg.create_from(status=IPS_DST_NAT, status_mask=IPS_DST_NAT)
+        request["nfgen_family"] = socket.AF_INET
+        await dump(netlink, request, NFNL_SUBSYS_CTNETLINK << 8 | IPCTNL_MSG_CT_GET, examine)
+        for flow in stale:
+            try:
+                await netlink.entry("del", tuple_orig=flow)
+            except NetlinkError as error:
+                if error.code != errno.ENOENT:  # It has ended.
+                    raise
+    return len(stale)

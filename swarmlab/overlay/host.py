@@ -1,0 +1,163 @@
+"""Facts about the network of this machine: whether it can carry overlays, its routes, its MTU and its name servers."""
+
+import fcntl
+import hashlib
+import os
+import shutil
+import socket
+import struct
+import subprocess
+from collections.abc import Iterator
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv4Network
+from pathlib import Path
+from typing import NamedTuple
+
+from swarmlab import api
+from swarmlab.edges.interface_address import interface_address
+from swarmlab.overlay.state import OverlaySite
+
+#: With the value `off`, a node carries no overlays.
+OVERLAY_VARIABLE = "SWARMLAB_OVERLAY"
+#: Most routes that a node reports.
+MOST_ROUTES = 500
+#: A route through a gateway with a prefix up to this length is a kind of default route, and no claim on its addresses.
+_AGGREGATE_PREFIX = 8
+#: Leaves containers the usual 1,500 bytes on a machine whose packets never pass a tunnel.
+_LOOPBACK_MTU = 1500 + api.VXLAN_BYTES + api.WIREGUARD_BYTES
+_SIOCGIFMTU, _RTF_GATEWAY = 0x8921, 0x2
+_CAP_NET_ADMIN, _CAP_NET_RAW = 12, 13
+
+
+def find_program(name: str) -> str:
+    """Return the path of a program; empty if it is not installed."""
+    return shutil.which(name, path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin") or ""
+
+
+def machine_id() -> str:
+    """Return an id of this network namespace. Unlike that of an Engine, it differs between copies of a disk image."""
+    boot = Path("/proc/sys/kernel/random/boot_id").read_text()
+    return hashlib.sha256(f"{boot}{Path('/proc/self/ns/net').stat().st_ino}".encode()).hexdigest()[:16]
+
+
+def find_obstacle(engine_socket: str) -> str:
+    """Return why this process cannot carry overlays; empty if it can.
+
+    `engine_socket` is the path of the Engine's socket; empty if it has another kind of address.
+
+    Raises:
+        InvalidSpec: `OVERLAY_VARIABLE` has an unknown value.
+    """
+    switch = os.environ.get(OVERLAY_VARIABLE) or "on"
+    if switch not in ("on", "off"):
+        raise api.InvalidSpec(f"{OVERLAY_VARIABLE}: {switch!r}, wanted: on or off")
+    if switch == "off":
+        return f"{OVERLAY_VARIABLE} is off"
+    if os.geteuid() != 0:
+        return "the node does not run as root"
+    if not _has_capabilities(_CAP_NET_ADMIN, _CAP_NET_RAW):
+        return "the node lacks the capabilities NET_ADMIN and NET_RAW"
+    if not _shares_network(engine_socket):
+        return "the Docker Engine is rootless, or in another network namespace than the node"
+    if not find_program("nft"):
+        return "nft is not installed (apt install nftables)"
+    if not Path("/proc/sys/net/bridge").exists() and not _modprobe("br_netfilter"):
+        return "the kernel module br_netfilter cannot be loaded"
+    return ""
+
+
+def has_wireguard() -> bool:
+    """Return whether the machine can encrypt: with the kernel's WireGuard, or with `wireguard-go`."""
+    has_device = Path("/sys/module/wireguard").exists() or find_program("wireguard-go")
+    return bool(find_program("wg") and (has_device or _modprobe("--dry-run", "wireguard")))
+
+
+def read_routes(site: OverlaySite) -> tuple[api.HostRoute, ...]:
+    """Return the subnets that the machine uses, without those of the cluster's overlays; the widest first."""
+    routes = {
+        (subnet, device)
+        for subnet, device, has_gateway in _routes()
+        if not site.owns(device) and subnet.prefixlen > (_AGGREGATE_PREFIX if has_gateway else 1)
+    }
+    routes |= {
+        (IPv4Network(address), device)
+        for address, device in _addresses(site).items()
+        if not api.is_loopback(address) and not any(IPv4Address(address) in subnet for subnet, _ in routes)
+    }
+    widest = sorted(routes, key=lambda route: (route[0].prefixlen, route))[:MOST_ROUTES]
+    return tuple(api.HostRoute(str(subnet), device) for subnet, device in widest)
+
+
+def has_address(address: str) -> bool:
+    """Return whether this machine has the IPv4 address."""
+    with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        probe.bind((address, 0))
+        return True
+    return False
+
+
+def read_mtu(site: OverlaySite, address: str) -> int:
+    """Return the MTU of the interface with this address, else of the route to it; 0 if there is neither."""
+    if api.is_loopback(address):
+        return _LOOPBACK_MTU
+    with suppress(OSError, ValueError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        routes = ((subnet.prefixlen, device) for subnet, device, _ in _routes() if IPv4Address(address) in subnet)
+        device = _addresses(site).get(address) or max(routes)[1]
+        answer = fcntl.ioctl(probe.fileno(), _SIOCGIFMTU, struct.pack("40s", device.encode()))
+        return int(struct.unpack_from("i", answer, 16)[0])
+    return 0
+
+
+class ResolverConfig(NamedTuple):
+    """The settings of a `resolv.conf`."""
+
+    nameservers: tuple[str, ...] = ()
+    search: tuple[str, ...] = ()
+    options: tuple[str, ...] = ()
+
+
+def read_resolver_config(path: Path = Path("/etc/resolv.conf")) -> ResolverConfig:
+    """Return the settings of this machine; empty ones if it has no such file."""
+    try:
+        lines = [line.split() for line in path.read_text(errors="replace").splitlines() if line.strip()]
+    except FileNotFoundError:
+        return ResolverConfig()
+    searches = [tuple(word for word in words if word != ".") for key, *words in lines if key in ("search", "domain")]
+    return ResolverConfig(
+        tuple(words[0] for key, *words in lines if key == "nameserver" and words),
+        searches[-1] if searches else (),
+        tuple(word for key, *words in lines if key == "options" for word in words),
+    )
+
+
+def _routes() -> Iterator[tuple[IPv4Network, str, bool]]:
+    """Yield subnet, device, and whether it has a gateway, for each route of the main table."""
+    for line in Path("/proc/net/route").read_text(errors="replace").splitlines()[1:]:
+        device, destination, _, flags, _, _, _, mask, *_ = line.split()
+        subnet = IPv4Network((socket.ntohl(int(destination, 16)), int(mask, 16).bit_count()), strict=False)
+        yield subnet, device, bool(int(flags, 16) & _RTF_GATEWAY)
+
+
+def _addresses(site: OverlaySite) -> dict[str, str]:
+    """Return {first IPv4 address of an interface: its name}."""
+    devices = (name for _, name in socket.if_nameindex() if not site.owns(name) and not name.startswith("veth"))
+    return {address: device for device in devices if (address := interface_address(device))}
+
+
+def _has_capabilities(*numbers: int) -> bool:
+    [line] = [line for line in Path("/proc/self/status").read_text().splitlines() if line.startswith("CapEff:")]
+    return all(int(line.split()[1], 16) >> number & 1 for number in numbers)
+
+
+def _shares_network(path: str) -> bool:
+    """Return whether a process of root in this network namespace listens on the socket."""
+    with suppress(OSError), socket.socket(socket.AF_UNIX) as connection:
+        connection.connect(path)
+        pid, user, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+        return user == 0 and Path(f"/proc/{pid}/ns/net").samefile("/proc/self/ns/net")
+    return False
+
+
+def _modprobe(*words: str) -> bool:
+    program = find_program("modprobe")
+    return bool(program) and subprocess.run([program, *words], capture_output=True, check=False).returncode == 0  # noqa: S603

@@ -1,0 +1,239 @@
+"""The overlay process, `python -m swarmlab.overlay.main CLUSTER`. `OverlayProcess` starts it.
+
+There is one for each cluster on a machine, whatever the number of node processes. It outlives them while the Engine
+has a bridge of the cluster, since containers need their names. The process that has the socket in /run is in charge:
+a new one takes the socket when it has set up everything, and the earlier one then ends and leaves the kernel alone.
+"""
+
+import asyncio
+import logging
+import os
+import socket
+import sys
+import time
+from contextlib import closing, suppress
+
+import msgspec
+from msgspec.structs import replace
+from pyroute2 import AsyncIPRoute
+from pyroute2.netlink.rtnl import RTMGRP_LINK
+
+from swarmlab.overlay.control import OverlayCommand, OverlayReport, program_version, socket_path
+from swarmlab.overlay.host import has_address, has_wireguard, machine_id
+from swarmlab.overlay.kernel import OverlayKernel, end_stale_flows
+from swarmlab.overlay.links import list_devices
+from swarmlab.overlay.names import NameTable
+from swarmlab.overlay.probes import Prober
+from swarmlab.overlay.resolver import Resolver
+from swarmlab.overlay.state import OverlaySite, OverlayState, pool_of
+from swarmlab.overlay.wanted import NOTHING, MachineFacts, own_address, wanted_state
+from swarmlab.process.message_socket import connect_owner
+from swarmlab.process.message_stream import MessageStream
+
+_log = logging.getLogger(__name__)
+
+#: Seconds between two rounds of probes, for each `_PEERS` peers.
+_ROUND_SECONDS, _PEERS = 1.0, 100
+#: Seconds between two comparisons with the kernel, and after a failure.
+_CHECK_SECONDS, _RETRY_SECONDS = 10.0, 2.0
+#: Least time between two searches for stale connections.
+_FLOW_SECONDS = 0.2
+#: Most failed probes in a report.
+_MOST_FAILURES = 200
+
+
+class _NodeConnection:
+    """A connected node process, and the records that it has sent."""
+
+    def __init__(self, stream: MessageStream) -> None:
+        self.stream = stream
+        #: None before its first command.
+        self.state: OverlayState | None = None
+        self.version = self.number = 0
+        self.report = OverlayReport()
+
+
+class OverlayProgram:
+    """Keeps the kernel, the names and the probes of one cluster as the newest records of any node process say."""
+
+    def __init__(self, site: OverlaySite, kernel: OverlayKernel, prober: Prober, group: asyncio.TaskGroup) -> None:
+        self._site = site
+        self._kernel = kernel
+        self._prober = prober
+        self._group = group
+        self._resolver = Resolver(group)
+        self._program = program_version()
+        self._nodes: list[_NodeConnection] = []
+        #: The records in use. They stay when their node process ends.
+        self._state: OverlayState | None = None
+        self._has_wireguard = has_wireguard()
+        self._has_left = False
+        self._wanted = NOTHING
+        self._errors: dict[str, str] = {}
+        #: Addresses of the machines whose nodes are down, and that answer probes all the same.
+        self._answering: frozenset[str] = frozenset()
+        self._changed, self._withdrawn = asyncio.Event(), asyncio.Event()
+        self._next_check = time.monotonic() + _CHECK_SECONDS
+        #: Accepts node processes, and the inode of its file; None before the first change is in effect.
+        self._server: tuple[asyncio.Server, int] | None = None
+
+    async def run(self, first: socket.socket) -> None:
+        """Return when the process must end."""
+        self._add_node(await MessageStream.open(first))
+        self._group.create_task(self._probe())
+        self._group.create_task(self._end_flows())
+        with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE) as events:
+            events.bind((0, RTMGRP_LINK))
+            asyncio.get_running_loop().add_reader(events, self._on_link_event, events)
+            while True:
+                await self._changed.wait()
+                self._changed.clear()
+                if self._is_replaced() or (self._state is None and not self._nodes):
+                    return
+                if not self._nodes and (self._has_left or not self._has_bridge()):
+                    await self._kernel.apply(NOTHING)
+                    socket_path(self._site).unlink(missing_ok=True)
+                    return
+                await self._apply()
+
+    # Node processes
+
+    def _add_node(self, stream: MessageStream) -> None:
+        node = _NodeConnection(stream)
+        self._nodes.append(node)
+        stream.send(msgspec.msgpack.encode(OverlayReport(program=self._program)))
+        self._group.create_task(self._receive(node))
+
+    async def _receive(self, node: _NodeConnection) -> None:
+        while (message := await node.stream.receive()) is not None:
+            command = msgspec.msgpack.decode(message, type=OverlayCommand)
+            if node.state is None or command.is_complete:
+                node.state = OverlayState()
+            if command.changes is not None:
+                node.state.apply(command.changes)
+            node.version, node.number, self._has_left = command.version, command.number, command.leaves
+            if command.leaves:
+                self._state = self._state or node.state
+                break
+            newest = max((one for one in self._nodes if one.state is not None), key=lambda one: one.version)
+            self._use(newest.state or node.state)
+        self._nodes.remove(node)
+        self._changed.set()
+        # The last node that leaves waits for the end of its connection, and so until everything is removed.
+        while self._has_left and not self._nodes:  # noqa: ASYNC110 - the process ends meanwhile
+            await asyncio.sleep(_ROUND_SECONDS)
+        node.stream.close()
+
+    def _use(self, state: OverlayState) -> None:
+        self._state = state
+        self._resolver.use(NameTable(state, self._answering))
+        self._changed.set()
+
+    def _report(self, numbers: dict[_NodeConnection, int]) -> None:
+        """Send the present state to the node processes for which it is new. `numbers`: their commands in effect."""
+        nodes = self._state.nodes.values() if self._state is not None else ()
+        up = {node.address for node in nodes if not node.is_down}
+        failures = tuple(one for one in self._prober.history.failures() if one.address in up)[:_MOST_FAILURES]
+        report = OverlayReport(public_key=self._kernel.public_key, failed_probes=failures, errors=self._errors)
+        for node in self._nodes:
+            own = replace(report, number=numbers.get(node, node.report.number))
+            if own != node.report:
+                node.report = own
+                node.stream.send(msgspec.msgpack.encode(own))
+
+    async def _take_socket(self) -> None:
+        """Take the socket, unless this process has it."""
+        path = socket_path(self._site)
+        if self._server is not None and path.exists():
+            return
+        path.parent.mkdir(mode=0o700, exist_ok=True)
+        own = path.with_suffix(f".{os.getpid()}")
+        server = await asyncio.start_unix_server(lambda *ends: self._add_node(MessageStream(*ends)), own)
+        own.chmod(0o600)
+        self._server = server, own.stat().st_ino
+        own.replace(path)
+
+    def _is_replaced(self) -> bool:
+        with suppress(FileNotFoundError):
+            return self._server is not None and socket_path(self._site).stat().st_ino != self._server[1]
+        return False
+
+    # The kernel
+
+    def _on_link_event(self, events: socket.socket) -> None:
+        """The Engine has changed a bridge or a container. Its messages are not read, so some may be lost."""
+        with suppress(OSError):
+            while True:
+                events.recv(1)
+        self._changed.set()
+
+    def _has_bridge(self) -> bool:
+        return any(name.startswith(self._site.bridge_prefix) for name in list_devices())
+
+    async def _apply(self) -> None:
+        if self._state is None:
+            return
+        if time.monotonic() >= self._next_check:
+            await self._kernel.check()
+            self._next_check = time.monotonic() + _CHECK_SECONDS
+        # A bridge may go at any time. Only a failure that stays is reported.
+        for _ in range(2):
+            numbers = {node: node.number for node in self._nodes}
+            errors = await self._apply_once(self._state)
+            if not errors:
+                break
+        if errors != self._errors:
+            _log.warning("overlay_errors errors=%s", errors)
+        if errors:
+            self._next_check = time.monotonic() + _RETRY_SECONDS
+        self._errors = errors
+        await self._take_socket()
+        self._report(numbers)
+
+    async def _apply_once(self, state: OverlayState) -> dict[str, str]:
+        address = self._prober.address = own_address(state, self._site)
+        facts = MachineFacts(list_devices(), has_address(address), self._has_wireguard, self._answering)
+        before, wanted = self._wanted, wanted_state(state, self._site, facts)
+        # Until the kernel has it, connections to the tasks of both states are in order.
+        self._wanted = wanted._replace(backends=before.backends | wanted.backends, alive=before.alive | wanted.alive)
+        errors = await self._kernel.apply(wanted)
+        self._wanted = wanted
+        if before is NOTHING or not (before.backends <= wanted.backends and before.alive <= wanted.alive):
+            self._withdrawn.set()
+        self._prober.history.set_peers(wanted.probes)
+        gateways: dict[str, str] = {network.id: pool_of(network).gateway for network in wanted.bridges.values()}
+        return await self._resolver.listen(gateways) | errors
+
+    async def _end_flows(self) -> None:
+        while True:
+            await self._withdrawn.wait()
+            self._withdrawn.clear()
+            if self._wanted.bridges:
+                await end_stale_flows(lambda: self._wanted)
+            await asyncio.sleep(_FLOW_SECONDS)
+
+    async def _probe(self) -> None:
+        while True:
+            await asyncio.sleep(_ROUND_SECONDS * max(1, len(self._prober.history) / _PEERS))
+            if self._state is not None:
+                down = {node.address for node in self._state.nodes.values() if node.is_down}
+                if (answering := self._prober.history.answering() & down) != self._answering:
+                    self._answering = answering
+                    self._use(self._state)
+            if time.monotonic() >= self._next_check or self._is_replaced():
+                self._changed.set()
+            self._report({})
+            await self._prober.send_round()
+
+
+async def _main(cluster: str) -> None:
+    site = OverlaySite(cluster, machine_id())
+    async with AsyncIPRoute() as route, asyncio.TaskGroup() as group:
+        with closing(Prober(site)) as prober:
+            await OverlayProgram(site, OverlayKernel(site, route), prober, group).run(connect_owner())
+            os._exit(0)  # Ends all connections at once.
+
+
+if __name__ == "__main__":
+    logging.basicConfig(format="%(asctime)s %(message)s")
+    asyncio.run(_main(sys.argv[1]))

@@ -1,0 +1,118 @@
+"""The names of services and tasks, as each container sees them: a pure function of the records."""
+
+from collections.abc import Collection, Iterator
+from enum import Enum
+from typing import NamedTuple
+
+from swarmlab import api
+from swarmlab.overlay.state import OverlayState
+
+#: Each name also exists below this domain. With `ndots`, an Engine passes on no name without a dot, so such containers
+#: get it as their first search domain.
+SEARCH_DOMAIN = "swarmlab.internal"
+_REVERSE = ".in-addr.arpa"
+
+
+class NoAnswer(Enum):
+    """What to do with a name that no network of the client has."""
+
+    #: It does not exist.
+    UNKNOWN = "unknown"
+    #: Ask the name servers of the machine.
+    FORWARD = "forward"
+    #: Refuse the query, so that it goes to the container's next name server.
+    REFUSE = "refuse"
+
+
+class NameAnswer(NamedTuple):
+    """What a name stands for."""
+
+    addresses: tuple[str, ...] = ()
+    #: For a reverse query.
+    name: str = ""
+
+
+class NameScope(NamedTuple):
+    """What a client may see."""
+
+    networks: tuple[str, ...]
+    outside: NoAnswer
+
+
+class NameTable:
+    """The names of one state. Those of a network are collected at its first query.
+
+    Args:
+        state: The records. They must not change afterwards.
+        answering: Addresses of the machines that answer probes.
+    """
+
+    def __init__(self, state: OverlayState, answering: Collection[str] = ()) -> None:
+        self._state = state
+        self._answering = answering
+        self._names: dict[str, dict[str, NameAnswer]] = {}
+        #: {address: its task}
+        self._clients: dict[str, api.OverlayTask] | None = None
+
+    def scope(self, client: str, network_id: str) -> NameScope:
+        """Return the scope of the client that has sent a query to the gateway of this network."""
+        if self._clients is None:
+            self._clients = {one.address: task for task in self._state.tasks.values() for one in task.addresses}
+        task = self._clients.get(client)
+        keys = [one.network_id for one in task.addresses] if task is not None else []
+        networks = [self._state.networks.get(key) for key in (keys if network_id in keys else [network_id])]
+        if task is not None and task.has_own_dns:
+            outside = NoAnswer.REFUSE
+        elif any(network is not None and not network.spec.internal for network in networks):
+            outside = NoAnswer.FORWARD
+        else:
+            outside = NoAnswer.UNKNOWN
+        return NameScope(tuple(network.id for network in networks if network is not None), outside)
+
+    def look_up(self, name: str, scope: NameScope) -> NameAnswer | NoAnswer:
+        """Return what a name stands for on the first network that has it. It has no dot at its end."""
+        name = name.lower()
+        short = name.removesuffix(f".{SEARCH_DOMAIN}")
+        is_known = short != name
+        for key in scope.networks:
+            if key not in self._names:
+                self._names[key] = self._collect(key)
+            names, suffix = self._names[key], f".{api.name_of(self._state.networks[key]).lower()}"
+            answer = names.get(short) or names.get(short.removesuffix(suffix))
+            if answer is not None and (answer.addresses or answer.name):
+                return answer
+            is_known = is_known or answer is not None
+        return NoAnswer.UNKNOWN if is_known else scope.outside
+
+    def _collect(self, network_id: str) -> dict[str, NameAnswer]:
+        addresses: dict[str, dict[str, None]] = {}
+        reverse = {}
+        domain = api.name_of(self._state.networks[network_id])
+        for names, found, own in self._entries(network_id):
+            for name in names:
+                addresses.setdefault(name, {}).update(dict.fromkeys(found))
+            if own and names:
+                reverse[".".join(reversed(own.split("."))) + _REVERSE] = NameAnswer(name=f"{names[0]}.{domain}")
+        return {name: NameAnswer(tuple(sorted(found))) for name, found in addresses.items()} | reverse
+
+    def _entries(self, network_id: str) -> Iterator[tuple[tuple[str, ...], list[str], str]]:
+        """Yield names, the addresses that they stand for, and the address whose reverse name is the first of them."""
+        serving: dict[str, list[str]] = {}
+        spare: dict[str, list[str]] = {}
+        for task in self._state.tasks.values():
+            for one in task.addresses:
+                if one.network_id != network_id:
+                    continue
+                node = self._state.nodes.get(task.node_id)
+                if task.is_lost and (node is None or node.address not in self._answering):
+                    continue
+                if task.is_serving or task.is_lost:
+                    (spare if task.is_lost else serving).setdefault(task.service_id, []).append(one.address)
+                # A host name may pass to the next task of the slot. The first name is the task's own.
+                yield one.names if task.is_serving else one.names[:1], [one.address], one.address
+        for service in self._state.services.values():
+            tasks = serving.get(service.id) or spare.get(service.id, [])
+            for one in service.addresses:
+                if one.network_id == network_id:
+                    yield one.names, [one.address] if one.address else tasks, one.address
+                    yield tuple(f"tasks.{name}" for name in one.names), tasks, ""

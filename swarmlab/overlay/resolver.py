@@ -1,0 +1,216 @@
+"""The name server of the containers on overlays, at the gateway of each. Their Engine passes queries on to it."""
+
+import asyncio
+import random
+import socket
+import time
+from collections.abc import Mapping
+from contextlib import ExitStack, suppress
+from functools import partial
+
+import dns.exception
+import dns.flags
+import dns.message
+import dns.opcode
+import dns.rcode
+import dns.rdatatype
+import dns.rrset
+
+from swarmlab.overlay.host import ResolverConfig, read_resolver_config
+from swarmlab.overlay.names import NameAnswer, NameScope, NameTable, NoAnswer
+from swarmlab.overlay.ruleset import RESOLVER_PORT
+from swarmlab.overlay.state import OverlayState
+
+#: Seconds for which a client may keep an answer. A withdrawn task goes on for as long.
+TTL = 1
+#: Time for one outside name server. An Engine waits for 4 s.
+_FORWARD_SECONDS = 1.8
+#: Time that a TCP client has for its next query.
+_IDLE_SECONDS = 10.0
+#: Most queries that wait for outside servers, most TCP clients, and most answers in the cache.
+_MOST_FORWARDS, _MOST_CLIENTS, _MOST_CACHED = 256, 256, 4096
+#: Orders of an answer with several addresses that the cache keeps.
+_ORDERS = 16
+#: Most addresses in an answer, so that it fits into a message.
+_MOST_ADDRESSES = 4000
+_RETRIED = (dns.rcode.SERVFAIL, dns.rcode.REFUSED)
+
+
+def build_answer(query: bytes, names: NameTable, scope: NameScope, *, is_stream: bool) -> tuple[bytes | None, bool]:
+    """Return the answer to a query, None if it is for outside servers, and whether the order of addresses varies.
+
+    Raises:
+        DNSException: The bytes are no query.
+    """
+    request = dns.message.from_wire(query)
+    response = dns.message.make_response(request, recursion_available=True, our_payload=1232)
+    if request.opcode() != dns.opcode.QUERY or len(request.question) != 1:
+        response.set_rcode(dns.rcode.NOTIMP)
+        return response.to_wire(), False
+    question = request.question[0]
+    found = names.look_up(question.name.to_text(omit_final_dot=True), scope)
+    texts: list[str] = []
+    if found is NoAnswer.FORWARD:
+        return None, False
+    if not isinstance(found, NameAnswer):
+        response.set_rcode(dns.rcode.REFUSED if found is NoAnswer.REFUSE else dns.rcode.NXDOMAIN)
+    elif question.rdtype == dns.rdatatype.A:
+        texts = random.sample(found.addresses, min(len(found.addresses), _MOST_ADDRESSES))
+    elif question.rdtype == dns.rdatatype.PTR and found.name:
+        # A label has at most 63 characters, and a task's name may have a longer one.
+        texts = [".".join(label[:63] for label in found.name.split(".")) + "."]
+    if texts:
+        response.answer.append(dns.rrset.from_text_list(question.name, TTL, "IN", question.rdtype, texts))
+    limit = 65535 if is_stream else max(512, request.payload)
+    try:
+        return response.to_wire(max_size=limit), len(texts) > 1
+    except dns.exception.TooBig:
+        # Clients without TCP use what fits: a record takes 16 bytes.
+        fitting = texts[: max(1, (limit - len(query) - 11) // 16)]
+        response.answer = [dns.rrset.from_text_list(question.name, TTL, "IN", question.rdtype, fitting)]
+        response.flags |= dns.flags.TC
+        return response.to_wire(), True
+
+
+class Resolver:
+    """Answers queries over UDP and TCP. Its sockets may share their addresses with those of its successor."""
+
+    def __init__(self, group: asyncio.TaskGroup) -> None:
+        self._group = group
+        self._names = NameTable(OverlayState())
+        #: {(network, gateway): what closes its sockets}
+        self._listeners: dict[tuple[str, str], ExitStack] = {}
+        #: {(scope, whether over TCP, query without its id): answers without an id, or None for outside servers}.
+        #: Decoding and encoding take ten times as long as the rest.
+        self._cache: dict[tuple[NameScope, bool, bytes], list[bytes | None]] = {}
+        self._forwards = self._clients = 0
+        self._config = 0.0, ResolverConfig()
+
+    def use(self, names: NameTable) -> None:
+        self._names = names
+        self._cache.clear()
+
+    async def listen(self, gateways: Mapping[str, str]) -> dict[str, str]:
+        """Listen at exactly these gateways, by network. Return {network: error} where that fails."""
+        for key in self._listeners.keys() - gateways.items():
+            self._listeners.pop(key).close()
+        errors = {}
+        for network_id, gateway in sorted(gateways.items() - self._listeners.keys()):
+            try:
+                self._listeners[network_id, gateway] = await self._open(network_id, gateway)
+            except OSError as error:
+                errors[network_id] = f"the name server cannot listen on {gateway}:{RESOLVER_PORT}: {error.strerror}"
+        return errors
+
+    async def _open(self, network_id: str, gateway: str) -> ExitStack:
+        loop = asyncio.get_running_loop()
+        with ExitStack() as stack:
+            datagrams = stack.enter_context(socket.socket(socket.AF_INET, socket.SOCK_DGRAM))
+            datagrams.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
+            datagrams.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
+            datagrams.setblocking(False)
+            datagrams.bind((gateway, RESOLVER_PORT))
+            server = await asyncio.start_server(
+                partial(self._serve, network_id), gateway, RESOLVER_PORT, reuse_port=True
+            )
+            stack.callback(server.close)
+            loop.add_reader(datagrams, self._receive, network_id, datagrams)
+            stack.callback(loop.remove_reader, datagrams)
+            return stack.pop_all()
+
+    def _answer(self, query: bytes, client: str, network_id: str, *, is_stream: bool) -> bytes | None:
+        """Return the answer; None if outside servers have it. Raises `DNSException`."""
+        scope = self._names.scope(client, network_id)
+        key = scope, is_stream, query[2:]
+        if len(self._cache) >= _MOST_CACHED:
+            self._cache.clear()
+        answers = self._cache.get(key, [])
+        if len(answers) < _ORDERS:
+            answer, varies = build_answer(query, self._names, scope, is_stream=is_stream)
+            self._cache[key] = [*answers, answer] if varies else [answer] * _ORDERS
+        else:
+            # The oldest order is replaced now and then, so that no address stays last for long.
+            answer = (
+                answers.pop(0) if answers[0] is not answers[1] and random.random() < 0.1 else random.choice(answers)
+            )
+        return query[:2] + answer[2:] if answer is not None else None
+
+    def _receive(self, network_id: str, datagrams: socket.socket) -> None:
+        # Other bytes than a query get no answer. Neither does a client that has gone.
+        with suppress(OSError, dns.exception.DNSException):
+            query, client = datagrams.recvfrom(4096)
+            answer = self._answer(query, client[0], network_id, is_stream=False)
+            if answer is not None:
+                datagrams.sendto(answer, client)
+            elif self._forwards < _MOST_FORWARDS:
+                self._forwards += 1
+                self._group.create_task(self._forward_datagram(query, datagrams, client))
+            else:
+                datagrams.sendto(_failure(query), client)
+
+    async def _forward_datagram(self, query: bytes, datagrams: socket.socket, client: tuple[str, int]) -> None:
+        try:
+            with suppress(OSError):  # The network has gone.
+                datagrams.sendto(await self._forward(query, is_stream=False), client)
+        finally:
+            self._forwards -= 1
+
+    async def _serve(self, network_id: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._clients += 1
+        try:
+            with suppress(OSError, EOFError, dns.exception.DNSException):
+                client = (writer.get_extra_info("peername") or ("",))[0]
+                while self._clients <= _MOST_CLIENTS:
+                    async with asyncio.timeout(_IDLE_SECONDS):
+                        query = await _read_message(reader)
+                        answer = self._answer(query, client, network_id, is_stream=True)
+                        answer = answer or await self._forward(query, is_stream=True)
+                        writer.write(len(answer).to_bytes(2) + answer)
+                        await writer.drain()
+        finally:
+            self._clients -= 1
+            writer.close()
+
+    async def _forward(self, query: bytes, *, is_stream: bool) -> bytes:
+        """Return the answer of the first name server of this machine that has one."""
+        if time.monotonic() > self._config[0]:
+            self._config = time.monotonic() + TTL, read_resolver_config()
+        answer = b""
+        for server in self._config[1].nameservers[:3] or ("127.0.0.1",):
+            with suppress(OSError, EOFError):
+                async with asyncio.timeout(_FORWARD_SECONDS):
+                    answer = await (_ask_stream if is_stream else _ask_datagram)(server, query)
+                if len(answer) > 3 and answer[3] & 0xF not in _RETRIED:
+                    break
+        return answer or _failure(query)
+
+
+async def _ask_datagram(server: str, query: bytes) -> bytes:
+    loop = asyncio.get_running_loop()
+    family, kind, _, _, address = socket.getaddrinfo(server, 53, type=socket.SOCK_DGRAM, flags=socket.AI_NUMERICHOST)[0]
+    with socket.socket(family, kind) as connection:
+        connection.setblocking(False)
+        connection.connect(address)
+        connection.send(query)
+        while (answer := await loop.sock_recv(connection, 65535))[:2] != query[:2]:
+            continue
+        return answer
+
+
+async def _ask_stream(server: str, query: bytes) -> bytes:
+    reader, writer = await asyncio.open_connection(server, 53)
+    try:
+        writer.write(len(query).to_bytes(2) + query)
+        return await _read_message(reader)
+    finally:
+        writer.close()
+
+
+async def _read_message(reader: asyncio.StreamReader) -> bytes:
+    return await reader.readexactly(int.from_bytes(await reader.readexactly(2)))
+
+
+def _failure(query: bytes) -> bytes:
+    response = dns.message.make_response(dns.message.from_wire(query), recursion_available=True)
+    response.set_rcode(dns.rcode.SERVFAIL)
+    return response.to_wire()

@@ -1,0 +1,201 @@
+"""The table of nftables for the overlays of a machine, and the commands that lead from one such table to another.
+
+Rules depend on the networks. What depends on services and tasks is in sets, so that a change writes a few elements.
+Only addresses, numbers and the names of our own devices appear in them, never a text of a user.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from swarmlab.overlay.state import OverlaySite
+
+#: Port of the resolver at each gateway. Queries to port 53 are redirected, which leaves that port to published ones.
+RESOLVER_PORT = 7353
+#: Bytes of the headers of IP and TCP.
+_HEADERS = 40
+#: The VXLAN id of a UDP packet.
+_VXLAN_ID = "@th,96,24"
+
+#: {name: declaration}. One map for all services loads twenty times as fast as one for each.
+_SETS = {
+    "services": "map services { type ifname . ipv4_addr : verdict; }",
+    "backends": "map backends { typeof ip daddr . numgen random mod 65535 : ip daddr; }",
+    "virtual": "set virtual { type ifname . ipv4_addr; }",
+    "hairpin": "set hairpin { type ipv4_addr . ipv4_addr; }",
+    "peers": "set peers { type ipv4_addr; }",
+}
+#: {chain: its hook}. Each comes before those of the Engine.
+_HOOKS = {
+    "guard": "type filter hook prerouting priority -300;",
+    "balance": "type nat hook prerouting priority -105;",
+    "inbound": "type filter hook input priority -5;",
+    "transit": "type filter hook forward priority -5;",
+    "outbound": "type filter hook output priority -5;",
+    "source": "type nat hook postrouting priority 95;",
+}
+
+
+class Ruleset(NamedTuple):
+    """The content of the table."""
+
+    #: {chain: its rules}
+    chains: Mapping[str, Sequence[str]]
+    #: {set: {key: its value, or "" in a plain set}}, in the notation of nft.
+    elements: Mapping[str, Mapping[str, str]]
+
+
+class BridgeRules(NamedTuple):
+    """What the rules need of an overlay on this machine."""
+
+    name: str
+    subnet: str
+    gateway: str
+    is_internal: bool
+    mtu: int
+
+
+class TunnelRules(NamedTuple):
+    """What the rules need of the tunnels."""
+
+    port: int
+    peers: Sequence[str]
+    #: VXLAN ids.
+    plain: Sequence[int]
+    encrypted: Sequence[int]
+
+
+def build_ruleset(
+    site: OverlaySite,
+    bridges: Sequence[BridgeRules],
+    virtual: Mapping[tuple[str, str], Sequence[str]],
+    local: Iterable[str],
+    tunnels: TunnelRules,
+) -> Ruleset:
+    """Return the table.
+
+    Args:
+        site: The cluster and the machine.
+        bridges: The overlays on this machine.
+        virtual: {(bridge, virtual address): the addresses of its tasks}
+        local: Addresses of the containers on this machine.
+        tunnels: The tunnels.
+    """
+    chains: dict[str, list[str]] = {name: [] for name in _HOOKS}
+    for chain, rule in (*_tunnel_rules(site, tunnels), *(_bridge_rules(site, bridges) if bridges else ())):
+        chains[chain].append(rule)
+    for count in sorted({len(tasks) for tasks in virtual.values() if tasks}):
+        # A packet may have been led here just before a change removed its element. Then the first task gets it.
+        chains[f"pick_{count}"] = [
+            f"dnat ip to ip daddr . numgen random mod {number} map @backends" for number in (count, 1)
+        ]
+    elements = {
+        "services": {
+            f'"{bridge}" . {address}': f"goto pick_{len(tasks)}"
+            for (bridge, address), tasks in virtual.items()
+            if tasks
+        },
+        "backends": {
+            f"{address} . {place}": task for (_, address), tasks in virtual.items() for place, task in enumerate(tasks)
+        },
+        "virtual": {f'"{bridge}" . {address}': "" for bridge, address in virtual},
+        "hairpin": {f"{address} . {address}": "" for address in local},
+        "peers": dict.fromkeys(tunnels.peers, ""),
+    }
+    return Ruleset(chains, elements)
+
+
+def _tunnel_rules(site: OverlaySite, tunnels: TunnelRules) -> Iterator[tuple[str, str]]:
+    """Yield (chain, rule): frames come only from nodes, and those of encrypted networks only through WireGuard."""
+    if tunnels.plain or tunnels.encrypted:
+        ours = f"udp dport {tunnels.port} {_VXLAN_ID} {_listed((*tunnels.plain, *tunnels.encrypted))}"
+        yield "inbound", f"{ours} ip saddr != @peers drop"
+    # A container's packets get the address of its machine on their way out, or may claim that of another one.
+    yield "transit", f"udp dport {tunnels.port} ip daddr @peers ip saddr != @peers drop"
+    yield "guard", f'udp dport {tunnels.port} meta iifkind "bridge" fib saddr . iif oif missing drop'
+    if tunnels.encrypted:
+        secret = f"udp dport {tunnels.port} {_VXLAN_ID} {_listed(tunnels.encrypted)}"
+        yield "inbound", f'{secret} iifname != "{site.wireguard}" drop'
+        yield "outbound", f'{secret} oifname != "{site.wireguard}" drop'
+        yield "guard", f'iifname "{site.wireguard}" udp dport {tunnels.port} accept'
+        yield "guard", f'iifname "{site.wireguard}" drop'
+
+
+def _bridge_rules(site: OverlaySite, bridges: Sequence[BridgeRules]) -> Iterator[tuple[str, str]]:
+    """Yield (chain, rule) for virtual addresses, names and isolation."""
+    ours = f'"{site.bridge_prefix}*"'
+    gateway = "iifname . ip daddr " + _listed(f'"{one.name}" . {one.gateway}' for one in bridges)
+    internal = _listed(f'"{one.name}"' for one in bridges if one.is_internal)
+    ports = "meta l4proto { tcp, udp }"
+
+    yield "balance", f"{gateway} {ports} th dport 53 redirect to :{RESOLVER_PORT}"
+    yield "balance", "meta l4proto { tcp, udp, sctp } iifname . ip daddr vmap @services"
+    # A task that was chosen for its own request would answer itself, past the translation.
+    yield "source", "ct status dnat ip saddr . ip daddr @hairpin masquerade"
+
+    # Gateways and virtual addresses are addresses of this machine, which must not serve its own ports there.
+    yield "inbound", "ct state established,related accept"
+    yield "inbound", "iifname . ip daddr @virtual ip protocol icmp accept"
+    yield "inbound", "iifname . ip daddr @virtual meta l4proto tcp reject with tcp reset"
+    yield "inbound", "iifname . ip daddr @virtual reject"
+    yield "inbound", f"{gateway} {ports} th dport {RESOLVER_PORT} accept"
+    if internal:
+        yield "inbound", f"iifname {internal} drop"
+    yield "inbound", f"{gateway} accept"
+    yield "inbound", f'iifname != "lo" ip daddr {_listed(one.subnet for one in bridges)} drop'
+
+    # Containers keep the MTU of their start, and a node with a smaller one may have joined since.
+    for mtu in sorted({one.mtu for one in bridges}):
+        names = _listed(f'"{one.name}"' for one in bridges if one.mtu == mtu)
+        yield "transit", f"tcp flags syn oifname {names} tcp option maxseg size set {mtu - _HEADERS}"
+    yield "transit", "iifname . oifname " + _listed(f'"{one.name}" . "{one.name}"' for one in bridges) + " accept"
+    if internal:
+        yield "transit", f"iifname {internal} drop"
+        yield "transit", f"oifname {internal} drop"
+    yield "transit", f"iifname {ours} fib saddr . iif oif missing drop"
+    yield "transit", f"oifname {ours} ct state established,related accept"
+    yield "transit", f"oifname {ours} ct status dnat accept"  # ports in mode host
+    yield "transit", f"oifname {ours} drop"
+
+
+def _listed(items: Iterable[object]) -> str:
+    """Return an anonymous set; empty without items."""
+    text = ", ".join(map(str, items))
+    return f"{{ {text} }}" if text else ""
+
+
+def nft_commands(table: str, present: Ruleset | None, wanted: Ruleset | None) -> str:
+    """Return one transaction that leads to `wanted`; empty if there is nothing to do.
+
+    A `present` of None is unknown: the table is replaced. A `wanted` of None removes it.
+    """
+    name = f"inet {table}"
+    lines = []
+    if present is None or wanted is None:
+        lines += [f"add table {name}", f"delete table {name}"]
+    if wanted is None:
+        return "\n".join(lines)
+    if present is None:
+        lines += [f"table {name} {{", *_SETS.values(), "}"]
+        present = Ruleset({}, {key: {} for key in _SETS})
+    for chain, rules in wanted.chains.items():
+        if chain not in present.chains:
+            lines.append(f"add chain {name} {chain}" + (f" {{ {_HOOKS[chain]} }}" if chain in _HOOKS else ""))
+        elif rules == present.chains[chain]:
+            continue
+        else:
+            lines.append(f"flush chain {name} {chain}")
+        lines += [f"add rule {name} {chain} {rule}" for rule in rules]
+    for key, elements in wanted.elements.items():
+        before = present.elements[key]
+        if elements == before:
+            continue
+        if stale := _listed(item for item, value in before.items() if elements.get(item) != value):
+            lines.append(f"delete element {name} {key} {stale}")
+        added = (
+            f"{item} : {value}" if value else item for item, value in elements.items() if before.get(item) != value
+        )
+        if listed := _listed(added):
+            lines.append(f"add element {name} {key} {listed}")
+    for chain in sorted(present.chains.keys() - wanted.chains.keys()):
+        lines += [f"flush chain {name} {chain}", f"delete chain {name} {chain}"]
+    return "\n".join(lines)

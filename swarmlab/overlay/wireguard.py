@@ -1,0 +1,69 @@
+"""Sets up the WireGuard device of encrypted overlays. Its private key is in the device alone, never in a file."""
+
+import errno
+import socket
+from pathlib import Path
+
+from pyroute2 import AsyncIPRoute, NetlinkError
+
+from swarmlab.overlay.links import list_devices
+from swarmlab.overlay.tools import run_program
+from swarmlab.overlay.wanted import WireGuardDevice
+
+#: The mode of `rp_filter` that accepts a packet on another device than that of the route to its sender.
+_LOOSE = "2"
+
+
+class WireGuard:
+    """One device: the kernel's, or that of `wireguard-go`, which runs until the device is deleted."""
+
+    def __init__(self, name: str, route: AsyncIPRoute) -> None:
+        self._name = name
+        self._route = route
+        #: The index of the device and its settings; None: they have to be written.
+        self._present: tuple[int, WireGuardDevice] | None = None
+        #: Empty without a device.
+        self.public_key = ""
+
+    def forget(self) -> None:
+        """Write the settings again at the next change. Established sessions go on."""
+        self._present = None
+
+    async def apply(self, wanted: WireGuardDevice | None) -> None:
+        """Create, change or delete the device. Raises `StateError`, `NetlinkError`, `OSError`."""
+        index = list_devices().get(self._name)
+        if wanted is None:
+            self._present, self.public_key = None, ""
+            if index is not None:
+                await self._route.link("del", index=index)
+            return
+        if (index, wanted) == self._present:
+            return
+        index = index or await self._create()
+        key = (await run_program("wg", "show", self._name, "private-key")).strip()
+        if key == "(none)":
+            key = (await run_program("wg", "genkey")).strip()
+        lines = ["[Interface]", f"PrivateKey = {key}", f"ListenPort = {wanted.port}"]
+        for address, public in wanted.peers.items():
+            lines += [
+                "[Peer]",
+                f"PublicKey = {public}",
+                f"AllowedIPs = {address}",
+                f"Endpoint = {address}:{wanted.port}",
+            ]
+        await run_program("wg", "syncconf", self._name, "/dev/stdin", text="\n".join(lines) + "\n")
+        # The route to a peer leads through another device. A loose check accepts that, on a device with an address.
+        Path(f"/proc/sys/net/ipv4/conf/{self._name}/rp_filter").write_text(_LOOSE)  # noqa: ASYNC240 - no disk
+        await self._route.addr("replace", index=index, address=wanted.address, prefixlen=32)
+        await self._route.link("set", index=index, mtu=wanted.mtu, state="up")
+        self.public_key = (await run_program("wg", "pubkey", text=key)).strip()
+        self._present = index, wanted
+
+    async def _create(self) -> int:
+        try:
+            await self._route.link("add", ifname=self._name, kind="wireguard")
+        except NetlinkError as error:
+            if error.code != errno.EOPNOTSUPP:
+                raise
+            await run_program("wireguard-go", self._name)
+        return socket.if_nametoindex(self._name)
