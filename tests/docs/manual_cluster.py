@@ -121,14 +121,11 @@ async def until_containers(machines: list[ManualMachine], count: int, service: s
 async def until_web_answers(client: ManualMachine, entries: list[ManualMachine]) -> None:
     """Wait until the published port of each entry reaches the tasks of `web` on all entries that have some."""
     wanted = {machine.name for machine in entries if await list_containers(machine)}
-    # Other nodes do not reach the tasks of a leader, whose address is stored as 127.0.0.1.
-    leaders = {name for name, node in (await list_nodes(entries[0])).items() if node.status.addr in ("", "127.0.0.1")}
-    wanted -= leaders
     assert wanted
     for entry in entries:
         fetch = f"busybox timeout 3 busybox wget -q -O - http://{entry.host.address}:{WEB_PORT}/"
 
         async def read(fetch: str = fetch) -> set[str]:
-            return set((await client.attempt(f"for _ in $(seq 12); do {fetch} || echo failed; done")).lines) - leaders
+            return set((await client.attempt(f"for _ in $(seq 12); do {fetch} || echo failed; done")).lines)
 
         await until_equal(read, wanted)
