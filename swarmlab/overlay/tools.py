@@ -6,7 +6,7 @@ import subprocess
 from collections.abc import Callable
 from typing import Any
 
-from pyroute2.netlink import NLM_F_DUMP, NLM_F_REQUEST, NLMSG_MIN_TYPE
+from pyroute2.netlink import NLM_F_DUMP, NLM_F_MULTI, NLM_F_REQUEST, NLMSG_MIN_TYPE
 from pyroute2.netlink.nlsocket import NetlinkRequest
 
 from swarmlab import api
@@ -37,11 +37,15 @@ async def run_program(name: str, *words: str, text: str = "") -> str:
 async def dump(netlink: Any, request: Any, kind: int, on_message: Callable[[bytes], None]) -> None:
     """Request a list, and pass on the body of each message. pyroute2 would take thirty times as long to decode it."""
 
+    # Without any message of a batch, pyroute2 would take the list for complete.
+    passed = {"header": {"type": kind, "flags": NLM_F_MULTI}}
+
     def parse(data: bytes, offset: int, length: int) -> Any:
         [own_kind] = struct.unpack_from("H", data, offset + 4)
         if own_kind < NLMSG_MIN_TYPE:  # the end, or an error
             return netlink.marshal.parse_one_message(own_kind, 0, 0, data, offset, length)
-        return on_message(bytes(data[offset + _HEADER : offset + length]))
+        on_message(bytes(data[offset + _HEADER : offset + length]))
+        return passed
 
     call = NetlinkRequest(netlink, request, msg_type=kind, msg_flags=NLM_F_REQUEST | NLM_F_DUMP, parser=parse)
     await call.send()
