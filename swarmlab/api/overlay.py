@@ -3,6 +3,7 @@
 import ipaddress
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import lru_cache
 
 from swarmlab.api.nodes import HostRoute, NodeNetwork
 from swarmlab.api.objects import Network, Node
@@ -159,6 +160,7 @@ def is_tunnel_address(address: str) -> bool:
     return False
 
 
+@lru_cache(maxsize=1 << 16)
 def default_mac(address: str) -> str:
     """Return the MAC address of the container with this IPv4 address. Source: Docker Engines before 28."""
     return "02:42:" + bytes(map(int, address.split("."))).hex(":")

@@ -136,7 +136,7 @@ def _task_record(view: Snapshot, task: api.Task | None) -> api.OverlayTask | Non
     if task is None or not task.networks or not api.TaskState.ASSIGNED <= task.status.state <= api.TaskState.RUNNING:
         return None
     node = view.node(task.node_id)
-    if node is None:
+    if node is None or not api.node_network(node).machine:
         return None
     container = task.status.container or api.ContainerStatus()
     reports = {one.network_id: one for one in container.networks}

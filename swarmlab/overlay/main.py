@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from pyroute2 import AsyncIPRoute
 from pyroute2.netlink.rtnl import RTMGRP_LINK
 
+from swarmlab.edges.loop_driver import freeze_gc
 from swarmlab.overlay.control import OverlayCommand, OverlayReport, program_version, socket_path
 from swarmlab.overlay.host import has_address, has_wireguard, machine_id
 from swarmlab.overlay.kernel import OverlayKernel, end_stale_flows
@@ -36,6 +37,8 @@ _log = logging.getLogger(__name__)
 _ROUND_SECONDS, _PEERS = 1.0, 100
 #: Seconds between two comparisons with the kernel, and after a failure.
 _CHECK_SECONDS, _RETRY_SECONDS = 10.0, 2.0
+#: The first grows by this for each entry, so that comparisons never take more than about 1 % of the time.
+_CHECK_SECONDS_PER_ENTRY = 0.002
 #: Least time between two searches for stale connections.
 _FLOW_SECONDS = 0.2
 #: Most failed probes in a report.
@@ -175,7 +178,7 @@ class OverlayProgram:
             return
         if time.monotonic() >= self._next_check:
             await self._kernel.check()
-            self._next_check = time.monotonic() + _CHECK_SECONDS
+            self._next_check = time.monotonic() + _CHECK_SECONDS + _CHECK_SECONDS_PER_ENTRY * len(self._wanted.entries)
         # A bridge may go at any time. Only a failure that stays is reported.
         for _ in range(2):
             numbers = {node: node.number for node in self._nodes}
@@ -236,4 +239,5 @@ async def _main(cluster: str) -> None:
 
 if __name__ == "__main__":
     logging.basicConfig(format="%(asctime)s %(message)s")
+    freeze_gc()
     asyncio.run(_main(sys.argv[1]))

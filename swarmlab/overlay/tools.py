@@ -36,7 +36,6 @@ async def run_program(name: str, *words: str, text: str = "") -> str:
 
 async def dump(netlink: Any, request: Any, kind: int, on_message: Callable[[bytes], None]) -> None:
     """Request a list, and pass on the body of each message. pyroute2 would take thirty times as long to decode it."""
-
     # Without any message of a batch, pyroute2 would take the list for complete.
     passed = {"header": {"type": kind, "flags": NLM_F_MULTI}}
 

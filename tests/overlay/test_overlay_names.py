@@ -1,0 +1,157 @@
+"""The answers of the name server, and what the probes conclude. Neither needs a kernel."""
+
+import dns.flags
+import dns.message
+import dns.rcode
+import pytest
+from msgspec.structs import replace
+from overlay_builders import overlay
+
+from swarmlab import api
+from swarmlab.executors.docker.networks import overlay_dns
+from swarmlab.overlay.host import ResolverConfig
+from swarmlab.overlay.names import NameTable
+from swarmlab.overlay.probes import ProbeHistory
+from swarmlab.overlay.resolver import build_answer
+from swarmlab.overlay.state import OverlaySite, OverlayState
+from swarmlab.overlay.wanted import MachineFacts, wanted_state
+
+FRONT = overlay("front", "10.70.1.0/24")
+BACK = replace(overlay("back"), spec=api.NetworkSpec(annotations=api.Annotations("Back"), internal=True))
+
+
+def at(address, *names):
+    return api.OverlayAddress(network_id="front" if ".1." in address else "back", address=address, names=names)
+
+
+def task(name, service, *addresses, node="n1", **more):
+    return api.OverlayTask(
+        id=name, node_id=node, service_id=service, addresses=addresses, **{"is_serving": True, **more}
+    )
+
+
+def records(*more_tasks):
+    state = OverlayState()
+    services = (
+        api.OverlayService(id="db", addresses=(at("10.70.0.2", "s_db", "db"),)),
+        api.OverlayService(id="web", addresses=(at("10.70.1.2", "web"),)),
+        api.OverlayService(id="cache", addresses=(api.OverlayAddress(network_id="back", names=("cache",)),)),
+    )
+    tasks = (
+        task("d1", "db", at("10.70.0.3", "s_db.1.d1", "primary")),
+        task("d2", "db", at("10.70.0.4", "s_db.2.d2", "leaving"), is_serving=False),
+        task("w1", "web", at("10.70.1.3", "web.1.w1"), at("10.70.0.5", "web.1.w1")),
+        task("a1", "app", at("10.70.1.4")),
+        task("o1", "own", at("10.70.1.5"), has_own_dns=True),
+    )
+    nodes = tuple(api.OverlayNode(id=f"n{one}", address=f"10.0.0.{one}", machine=f"m{one}") for one in (1, 2))
+    state.apply(api.OverlayChanges(nodes=nodes, networks=(FRONT, BACK), services=services, tasks=(*tasks, *more_tasks)))
+    return state
+
+
+def ask(client, name, kind="A", *, names=None, is_stream=False):
+    names = names or NameTable(records())
+    scope = names.scope(client, "front" if ".1." in client else "back")
+    answer, _ = build_answer(dns.message.make_query(name, kind).to_wire(), names, scope, is_stream=is_stream)
+    return dns.message.from_wire(answer) if answer is not None else None
+
+
+def texts(response):
+    if response is None:
+        return "forwarded"
+    found = sorted(record.to_text() for records in response.answer for record in records)
+    return " ".join(found) or dns.rcode.to_text(response.rcode())
+
+
+WEB, APP, DB, OWN = "10.70.1.3", "10.70.1.4", "10.70.0.3", "10.70.1.5"
+
+
+@pytest.mark.parametrize(
+    ("client", "question", "answer"),
+    [
+        (WEB, "db", "10.70.0.2"),
+        (WEB, "S_DB.", "10.70.0.2"),
+        (WEB, "db.back", "10.70.0.2"),
+        (WEB, "db.swarmlab.internal", "10.70.0.2"),
+        (WEB, "tasks.db", "10.70.0.3"),
+        (WEB, "primary", "10.70.0.3"),
+        (WEB, "s_db.2.d2", "10.70.0.4"),
+        (WEB, "db AAAA", "NOERROR"),
+        (WEB, "3.0.70.10.in-addr.arpa PTR", "s_db.1.d1.Back."),
+        (WEB, "cache", "NXDOMAIN"),
+        (WEB, "example.org.swarmlab.internal", "NXDOMAIN"),
+        (WEB, "db.example.org", "forwarded"),
+        (APP, "web", "10.70.1.2"),
+        (APP, "db", "forwarded"),
+        (APP, "3.0.70.10.in-addr.arpa PTR", "forwarded"),
+        (DB, "web", "NXDOMAIN"),
+        (DB, "leaving", "NXDOMAIN"),
+        (DB, "example.org", "NXDOMAIN"),
+        (OWN, "web", "10.70.1.2"),
+        (OWN, "example.org", "REFUSED"),
+    ],
+)
+def test_a_client_sees_the_names_of_its_networks(client, question, answer):
+    assert texts(ask(client, *question.split())) == answer
+
+
+def test_a_long_answer_is_whole_over_tcp():
+    names = NameTable(records(*(task(f"c{one}", "cache", at(f"10.70.0.{one}")) for one in range(10, 210))))
+    cut, whole = (ask(DB, "cache", names=names, is_stream=is_stream) for is_stream in (False, True))
+    assert (bool(cut.flags & dns.flags.TC), len(cut.answer[0]), len(whole.answer[0])) == (True, 29, 200)
+
+
+@pytest.mark.parametrize(
+    ("answering", "has_other", "wanted"), [((), False, []), (["10.0.0.2"], False, [9]), (["10.0.0.2"], True, [3])]
+)
+def test_the_task_of_a_node_that_is_down_serves_while_its_machine_answers_and_no_other_does(
+    answering, has_other, wanted
+):
+    state, site = (
+        records(task("d9", "db", at("10.70.0.9"), node="n2", is_serving=False, is_lost=True)),
+        OverlaySite("c", "m1"),
+    )
+    state.apply(api.OverlayChanges(removed=() if has_other else ("d1",)))
+    addresses = [f"10.70.0.{number}" for number in wanted]
+    kernel = wanted_state(state, site, MachineFacts([site.bridge("back")], answering=answering))
+    assert [address for _, address in kernel.backends] == addresses
+    assert texts(ask(WEB, "tasks.db", names=NameTable(state, answering))) == (" ".join(addresses) or "NXDOMAIN")
+
+
+@pytest.mark.parametrize(
+    ("given", "machine", "settings"),
+    [
+        ({"Dns": ["10.0.0.53"]}, ResolverConfig(), {"Dns": ["10.70.1.1", "10.0.0.53"]}),
+        ({"DnsOptions": ["ndots:2"]}, ResolverConfig(search=("lan",)), {"DnsSearch": ["swarmlab.internal", "lan"]}),
+        ({"DnsSearch": ["."]}, ResolverConfig(options=("ndots:5",)), {"DnsSearch": ["swarmlab.internal"]}),
+        (
+            {"DnsOptions": ["ndots:0", "rotate"]},
+            ResolverConfig(),
+            {"DnsOptions": ["rotate"], "DnsSearch": ["swarmlab.internal"]},
+        ),
+    ],
+)
+def test_the_dns_settings_of_a_container(given, machine, settings, monkeypatch):
+    monkeypatch.setattr("swarmlab.executors.docker.networks.read_resolver_config", lambda: machine)
+    assert overlay_dns(given, FRONT) == {"Dns": ["10.70.1.1"], **settings}
+
+
+def test_probes_tell_a_blocked_port_from_a_narrow_path():
+    history, peer = ProbeHistory(), (False, "10.0.0.2")
+    history.set_peers({peer: frozenset({1450})})
+
+    def play(rounds, passes):
+        """Return the sizes that were reported as passing, in their order."""
+        reported = []
+        for _ in range(rounds):
+            for _, size in list(history.next_round()):
+                if size <= passes:
+                    history.on_answer(peer, size)
+            reported.append([failure.passed for failure in history.failures()])
+        return [sizes for place, sizes in enumerate(reported) if not place or sizes != reported[place - 1]]
+
+    assert play(20, 1500) == [[]]
+    assert play(7, 0) + play(1, 1500) == [[], []], "a short loss is no trouble"
+    assert (play(20, 0), history.answering()) == ([[], [0]], frozenset())
+    assert play(1, 1500) == [[]]
+    assert (play(20, 1360), history.answering()) == ([[], [1350]], {"10.0.0.2"})
