@@ -7,6 +7,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.manager.allocator.carriers import NODES_OPTION
 from swarmlab.manager.mounts import is_bound_volume
 from swarmlab.manager.moves import PROMISE_KIND
 from swarmlab.manager.rebalancer.state import RESOURCE_ID
@@ -16,13 +17,18 @@ T = TypeVar("T", bound=api.StoreObject)
 
 #: Size of the cache of redacted specs. Tasks of one service share theirs.
 CACHE_SIZE = 1000
+#: Options of networks whose values decide which nodes carry them, and which pairs of nodes are broken.
+_KEPT_OPTIONS = (NODES_OPTION, api.MTU_OPTION)
+#: Beginnings of the options that decide the same by their presence.
+_KEPT_NAMES = ("encrypted", "com.docker.network.bridge.")
 
 
 class Redactor:
     """Filter that removes from objects what may be secret and what no decision reads.
 
     Always removed: the data of secrets and configs; keys, tokens and certificates of the cluster; registry credentials;
-    options of drivers, except where a volume's data is; payloads of resources, except those that decisions read.
+    options of drivers, except where a volume's data is and which nodes a network can use; payloads of resources, except
+    those that decisions read.
 
     Args:
         salt: Secret bytes. What containers receive (values of environment variables, commands and arguments) is
@@ -143,10 +149,28 @@ def _redact_mount(mount: api.Mount) -> api.Mount:
 def _redact_network(network: api.Network) -> api.Network:
     return replace(
         network,
-        spec=replace(network.spec, driver_config=_without_options(network.spec.driver_config)),
-        driver_state=_without_options(network.driver_state),
+        spec=replace(
+            network.spec,
+            driver_config=_redact_network_driver(network.spec.driver_config),
+            ipam=_redact_ipam(network.spec.ipam),
+        ),
+        driver_state=_redact_network_driver(network.driver_state),
+        ipam=_redact_ipam(network.ipam),
         extra=None,
     )
+
+
+def _redact_network_driver(driver: api.Driver | None) -> api.Driver | None:
+    if driver is None or not driver.options:
+        return driver
+    kept = {key: value for key, value in driver.options.items() if key in _KEPT_OPTIONS}
+    return api.Driver(driver.name, kept | {key: "" for key in driver.options if key.startswith(_KEPT_NAMES)})
+
+
+def _redact_ipam(ipam: api.IPAMOptions | None) -> api.IPAMOptions | None:
+    if ipam is None or ipam.driver is None or not ipam.driver.options:
+        return ipam
+    return replace(ipam, driver=_without_options(ipam.driver))
 
 
 _NO_OPTIONS: Mapping[str, str] = {}
