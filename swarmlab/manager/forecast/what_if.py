@@ -13,6 +13,8 @@ from swarmlab.store import Snapshot
 
 #: Most nodes that may be added.
 MOST_NODES = 10_000
+#: Address of added nodes that carry overlays, which need one for their tunnels. No real node has it: RFC 5737.
+NEW_ADDRESS = "192.0.2.1"
 
 
 def apply_what_if(what: api.WhatIf, cluster: VirtualCluster) -> None:
@@ -149,10 +151,16 @@ def _create_node(template: api.NodeTemplate, model: api.Node, name: str, cluster
         generic=template.generic or there.generic,
     )
     labels: Mapping[str, str] = template.labels or model.spec.annotations.labels
+    network, address = description.network, ""
+    if network is not None and network.machine:
+        # It has none of the model's troubles. It keeps `machine`: a second one would cut off the nodes of a local
+        # cluster, to whose loopback addresses no tunnel leads.
+        address = NEW_ADDRESS
+        network = api.NodeNetwork(address=address, machine=network.machine, mtu=network.mtu)
     return api.Node(
         id=api.NodeId(api.new_id(cluster.ids)),
         spec=api.NodeSpec(annotations=api.Annotations(labels=labels), desired_role=api.NodeRole.WORKER),
-        description=replace(description, hostname=name, resources=resources),
-        status=api.NodeStatus(state=api.NodeState.READY),
+        description=replace(description, hostname=name, resources=resources, network=network),
+        status=api.NodeStatus(state=api.NodeState.READY, addr=address),
         role=api.NodeRole.WORKER,
     )

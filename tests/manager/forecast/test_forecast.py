@@ -5,12 +5,14 @@ from typing import ClassVar
 
 import pytest
 from msgspec.structs import replace
+from overlay_reports import a_carrier, a_service_on, an_overlay
 
 from swarmlab.api import (
     SECOND,
     Duration,
     FailureAction,
     Forecast,
+    HostRoute,
     InvalidSpec,
     Mount,
     MountType,
@@ -310,3 +312,13 @@ def test_a_note_says_if_the_order_of_stops_decides_the_node(replicas: int, notes
     assert (
         found.notes == ("late: a waiting task takes the room that is free first, which may be on another node",) * notes
     )
+
+
+def test_a_new_node_carries_overlays_without_the_troubles_of_its_model() -> None:
+    """Neither node can set up the network, so all tasks wait. A node like one of them takes the tasks."""
+    network = an_overlay()
+    nodes = [a_carrier(1, errors={"": "nft fails"}), a_carrier(2, routes=(HostRoute("10.64.0.0/16", "tun0"),))]
+    harness = idle_cluster(nodes, network, a_service_on(network, 2))
+    for node in nodes:
+        found = forecast_of(harness, WhatIf(added=(NodeTemplate(count=1, like=node.id),)))
+        assert rows(found.shifts) == [("web", "", "new1", 2)]
