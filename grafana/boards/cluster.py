@@ -12,7 +12,7 @@ from panels import (
     sentences,
     with_colours,
 )
-from promql import ALWAYS, first_of, fresh, or_zero, sentence
+from promql import ALWAYS, IS_SCRAPED, Colour, any_of, first_of, fresh, or_zero, sentence
 
 from boards.status import NOT_ATTACHED, TARGETS, cluster_board
 
@@ -36,6 +36,13 @@ def _lines(title: str, about: str, unit: str, *queries: tuple[str, str], **other
     by_value = bool(legends & {"{{state}}", "{{outcome}}"})
     colours = {name: colour for name, colour in _COLOURS.items() if by_value or name in legends}
     return with_colours(lines(title, about, unit, *queries, **others), colours)
+
+
+def _network_troubles(causes: str, colour: Colour) -> str:
+    """Return a sentence such as "blocked w1 w2 front" for each of the first troubles with these causes."""
+    present = fresh(f"swarmlab_network_troubles{{@,cause{causes}}}")
+    named = f'label_join(topk(4, {present}), "trouble", " ", "cause", "hostname", "peer", "network")'
+    return sentence(named, colour, "$1", "trouble")
 
 
 def create_board() -> Dashboard:
@@ -227,6 +234,20 @@ def create_board() -> Dashboard:
                 ("swarmlab_raft_log_size_bytes{@}", "{{instance}}"),
                 width=8,
                 empty=NOT_ATTACHED,
+            )
+        )
+        .with_row(Row("Networks"))
+        .with_panel(
+            sentences(
+                "Troubles of networks",
+                "Cause, nodes and network of up to four broken networks and four subnets that are nearly full. "
+                "'swarmlab doctor' shows all, with their remedies.",
+                first_of(
+                    any_of(_network_troubles('!="nearly-full"', "red"), _network_troubles('="nearly-full"', "yellow")),
+                    sentence(IS_SCRAPED, "green", "none"),
+                    sentence(ALWAYS, "text", "unknown"),
+                ),
+                side_by_side=True,
             )
         )
         .with_row(Row("Published ports"))

@@ -90,6 +90,22 @@ groups:
           summary: "{{ $value }} nodes are not ready"
           description: "`swarmlab node ls` lists them; their tasks were replaced on other nodes."
 
+      - alert: SwarmlabNetworkBroken
+        expr: sum by (cluster, cause, hostname, peer) (swarmlab_network_troubles{cause!="nearly-full"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Overlay networks fail at {{ $labels.hostname }} {{ $labels.peer }}: {{ $labels.cause }}"
+          description: Traffic between tasks is lost, or a node gets no tasks of these networks. `swarmlab doctor` shows the networks and the remedy.
+
+      - alert: SwarmlabSubnetNearlyFull
+        expr: sum by (cluster, network) (swarmlab_network_troubles{cause="nearly-full"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The subnet of network {{ $labels.network }} is nearly full
+          description: Each new task needs a free address, also in an update or a move. `swarmlab doctor` shows how many are in use, and the remedy.
+
       - alert: SwarmlabRebalanceHalted
         expr: max by (cluster) (swarmlab_rebalance_stopped{by="itself"}) > 0
         labels: {severity: warning}

@@ -84,6 +84,22 @@ tests:
           - {labels: '{alertname="SwarmlabTargetDown", cluster="detached"}', value: 1}
           - {labels: '{alertname="SwarmlabSwarmUnreachable", cluster="silent"}', value: 1}
 
+  - name: a blocked pair is one alert for all its networks, until it is mended
+    interval: 1m
+    input_series:
+      - {series: 'swarmlab_network_troubles{cause="blocked", network="front", hostname="w1", peer="w2"}', values: 1x5 stale}
+      - {series: 'swarmlab_network_troubles{cause="blocked", network="back", hostname="w1", peer="w2"}', values: 1x5 stale}
+      - {series: 'swarmlab_network_troubles{cause="nearly-full", network="back"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, hostname, peer) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="SwarmlabNetworkBroken", hostname="w1", peer="w2"}', value: 1}
+      - expr: count by (alertname, network) (ALERTS{alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="SwarmlabSubnetNearlyFull", network="back"}', value: 1}
+
   - name: every other alert
     interval: 1m
     input_series:

@@ -72,6 +72,8 @@ HOOKS = (
     "describe_placement",
     "import",
 )
+#: Series of `swarmlab_network_troubles` that name a network. Pairs of nodes grow faster than the cluster.
+MOST_NETWORK_TROUBLES = 100
 
 TASK_STATE = Label("state", _state_names(api.TaskState))
 NODE_STATE = Label("state", _state_names(api.NodeState))
@@ -125,6 +127,14 @@ _DEFINITIONS = {
         ),
         "swarmlab_services": _series("Services of the cluster", swarmkit="swarm_manager_services_total"),
         "swarmlab_networks": _series("Networks of the cluster", swarmkit="swarm_manager_networks_total"),
+        "swarmlab_network_troubles": _series(
+            "Present troubles of a network between two nodes, on one node, or in its subnet; "
+            f"beyond the first {MOST_NETWORK_TROUBLES}, they are counted by cause alone",
+            Label("cause", get_args(api.NetworkCause)),
+            Label("network", of="names of the networks"),
+            HOSTNAME,
+            Label("peer", of="names of the nodes"),
+        ),
         "swarmlab_secrets": _series("Secrets of the cluster", swarmkit="swarm_manager_secrets_total"),
         "swarmlab_configs": _series("Configs of the cluster", swarmkit="swarm_manager_configs_total"),
         "swarmlab_node_tasks": _series("Tasks on the node that have not ended and should not stop", NODE, HOSTNAME),

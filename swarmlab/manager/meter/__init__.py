@@ -9,6 +9,7 @@ Never: decides, proposes, or changes what another component decides.
 """
 
 from swarmlab.manager.meter.meter import ManagerMeter
+from swarmlab.manager.meter.network_trouble_cache import NetworkTroubleCache
 from swarmlab.manager.meter.node_loads import NodeLoads
 
-__all__ = ["ManagerMeter", "NodeLoads"]
+__all__ = ["ManagerMeter", "NetworkTroubleCache", "NodeLoads"]

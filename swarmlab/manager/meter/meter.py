@@ -1,11 +1,12 @@
 """Manager meter: the component that collects the metrics of a manager, and counts the objects in its store."""
 
 from collections import Counter, OrderedDict, deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from swarmlab import api
 from swarmlab.component import Effect, Event
+from swarmlab.manager.meter.network_trouble_cache import NetworkTroubleCache, trouble_gauges
 from swarmlab.manager.meter.node_loads import NodeLoads
 from swarmlab.manager.rebalancer import Rebalancer
 from swarmlab.manager.rebalancer.state import MoveBudget
@@ -47,14 +48,16 @@ class StoreCounters:
         self._running: Counter[api.ServiceId] = Counter()
         self._nodes: Counter[api.NodeState] = Counter(node.status.state for node in view.nodes())
         self.services: dict[api.ServiceId, _ServiceCounts] = {}
+        self._networks = NetworkTroubleCache(view)
         for service in view.services():
             self._add_service(service)
         for task in view.tasks():
             self._count_task(task, 1)
 
-    def apply_commit(self, view: Snapshot, changes: Iterable[api.Change], now: api.Instant) -> None:
+    def apply_commit(self, view: Snapshot, changes: Sequence[api.Change], now: api.Instant) -> None:
         """Count one commit. Equal updates of many tasks, which follow each other, are counted at once."""
         self._view = view
+        self._networks.apply_commit(view, changes)
         #: The first of the tasks with equal updates, old and new, and their number so far.
         first: tuple[api.Task, api.Task] | None = None
         alike = 0
@@ -143,6 +146,8 @@ class StoreCounters:
         for kind, name in _COUNTED.items():
             if self._view.count(kind) or registry.has(name):
                 registry.set_gauge(name, self._view.count(kind))
+        if (troubles := self._networks.troubles()) or registry.has("swarmlab_network_troubles"):
+            registry.set_gauges("swarmlab_network_troubles", trouble_gauges(troubles))
         registry.set_gauges(
             "swarmlab_service_replicas_desired",
             {
