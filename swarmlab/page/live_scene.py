@@ -7,6 +7,8 @@ from typing import NamedTuple, Protocol, TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.manager.meter import NetworkTroubleCache
+from swarmlab.page.network_notices import to_notices
 from swarmlab.page.scene import Beat, PageNode, PageService, Scene, SceneNews, StrategyPanel, forget_before
 from swarmlab.page.scene_recorder import SceneRecorder
 from swarmlab.page.waiting_moves import WaitingMoves
@@ -16,6 +18,8 @@ from swarmlab.store import Committed, Snapshot, diff_snapshots
 MOST_CHANGES = 4000
 #: Changes that are recorded before other work has its turn.
 CHANGES = 200
+#: Shortest time between two searches for troubles of networks.
+NETWORK_PERIOD = api.SECOND
 
 #: Title, text or rows of two columns, and "code" for text in a fixed font.
 Detail = tuple[str, str | Sequence[tuple[str, str]], str]
@@ -82,8 +86,13 @@ class LiveScene:
         self._limit = MOST_CHANGES
         #: The moves that wait for approval now.
         self.waiting = WaitingMoves()
-        #: What pages know: these moves, the number of events, the last one, nodes and services.
+        self._network_cache = NetworkTroubleCache(view)
+        #: The troubles of networks, and when to search for them again.
+        self._networks = to_notices(self._network_cache.troubles())
+        self._networks_due = now
+        #: What pages know: these moves and troubles, the number of events, the last one, nodes and services.
         self._known_waiting = self.waiting
+        self._known_networks = self._networks
         self._beats = 0
         self._last_beat: Beat | None = None
         self._known_nodes: dict[api.NodeId, PageNode] = {}
@@ -128,6 +137,7 @@ class LiveScene:
         """Record the queued commits. Other work may run at each `yield`."""
         while self._queue:
             committed, now = self._queue.popleft()
+            self._network_cache.apply_commit(committed.view, committed.changes)
             for first in range(0, len(committed.changes), CHANGES):
                 part = committed.changes[first : first + CHANGES]
                 self._recorder.apply(Committed(committed.view, part), now)
@@ -137,13 +147,17 @@ class LiveScene:
         """Return all that was recorded, as of the last news."""
         scene = self._recorder.scene("", now)
         panels = (*scene.panels, *self._shadows.values())
-        return replace(scene, panels=panels, waiting=self.waiting, began=self.began / api.SECOND, version=self.version)
+        scene = replace(scene, panels=panels, waiting=self.waiting, networks=self._networks)
+        return replace(scene, began=self.began / api.SECOND, version=self.version)
 
     def news(self, now: api.Instant) -> SceneNews | None:
         """Return what was recorded since the last call; None if nothing was."""
         recorder = self._recorder
         recorder.advance(now)
         self._forget()
+        if now >= self._networks_due:
+            self._networks = to_notices(self._network_cache.troubles())
+            self._networks_due = api.after(now, NETWORK_PERIOD)
         name, rule = self._source.strategy()
         if name != self._name:
             self._name, self._is_other = name, True
@@ -158,7 +172,8 @@ class LiveScene:
         panel = recorder.news()
         nodes, services = _changed(self._known_nodes, recorder.nodes), _changed(self._known_services, recorder.services)
         waiting = self.waiting if self.waiting != self._known_waiting else None
-        if not (beats or panel or shadow_news or nodes or services or waiting):
+        networks = self._networks if self._networks != self._known_networks else None
+        if not (beats or panel or shadow_news or nodes or services or waiting or networks):
             return None
         self.version += 1
         self._know_objects()
@@ -168,6 +183,7 @@ class LiveScene:
             services=services,
             beats=beats,
             waiting=waiting,
+            networks=networks,
             panels=(
                 panel or StrategyPanel(strategy=self._name),
                 *(shadow_news.get(name, StrategyPanel(strategy=name)) for name in self._shadows),
@@ -183,7 +199,7 @@ class LiveScene:
 
     def _know_objects(self) -> None:
         self._known_nodes, self._known_services = dict(self._recorder.nodes), dict(self._recorder.services)
-        self._known_waiting = self.waiting
+        self._known_waiting, self._known_networks = self.waiting, self._networks
 
     def _forget(self) -> None:
         """Let the scene begin later if it has become too long."""

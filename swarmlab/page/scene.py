@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.page.network_notices import NetworkNotices
 from swarmlab.page.service_troubles import ServiceTrouble
 from swarmlab.page.waiting_moves import WaitingMoves
 
@@ -122,6 +123,8 @@ class Scene(api.Value, frozen=True, kw_only=True):
     panels: Sequence[StrategyPanel] = ()
     charts: Sequence[SceneChart] = ()
     waiting: WaitingMoves = WaitingMoves()
+    #: The present troubles of a live cluster's networks.
+    networks: NetworkNotices = NetworkNotices()
     #: The first second that is known.
     start: float = 0.0
     #: The last second.
@@ -144,6 +147,7 @@ class SceneNews(api.Value, frozen=True, kw_only=True):
     panels: Sequence[StrategyPanel] = ()
     #: None: the same as before.
     waiting: WaitingMoves | None = None
+    networks: NetworkNotices | None = None
     #: The scene began again: ask for all of it.
     again: bool = False
 

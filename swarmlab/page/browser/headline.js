@@ -1,7 +1,7 @@
 // The text above the pictures: the headline, remarks and the list of services. It also sets the title of the tab.
 
 import { Container, createElement, createLink, findElement, setText } from "page/basics/elements.js";
-import { countOf, formatNumber } from "page/basics/text.js";
+import { capitalize, countOf, formatNumber } from "page/basics/text.js";
 import { groupNodesByState, listServices, summarize } from "page/scene/sentences.js";
 
 /** @import { PageActions } from "page/actions.js" */
@@ -19,6 +19,7 @@ export class Headline {
   #remarks = findElement("#also", HTMLElement);
   #firstStep = findElement("#first", HTMLElement);
   #tabTitle = findElement("title", HTMLElement);
+  #networks = new Container(findElement("#networks", HTMLElement));
   #services = new Container(findElement("#services", HTMLElement));
   /** @type {{scene: Scene, key: string, states: NodesByState} | null} Saves a pass over all nodes in most frames. */
   #cache = null;
@@ -41,23 +42,42 @@ export class Headline {
       this.#cache = { scene, key, states: groupNodesByState(this.#view) };
     }
     const summary = summarize(this.#view, this.#cache.states);
-    const { headline, remarks, trouble, isEmpty } = summary;
+    const { headline, remarks, isEmpty } = summary;
+    const trouble = summary.networkTrouble ?? summary.trouble;
     setText(this.#heading, headline);
     this.#heading.classList.toggle("long", headline.length > LONG_HEADLINE || Boolean(trouble));
     this.#heading.classList.toggle("trouble", Boolean(trouble));
     setText(this.#remarks, remarks.join(" · "));
     this.#firstStep.hidden = !isEmpty;
+    this.#drawNetworks(summary);
     this.#drawServices();
     setText(this.#tabTitle, this.#titleOf(summary));
     return summary;
   }
 
   /** @param {Summary} summary */
-  #titleOf({ severeTroubles }) {
+  #titleOf({ severeTroubles, networkTrouble }) {
     const [first] = severeTroubles;
     if (this.#view.isDisconnected) return "No answer · swarmlab";
+    if (networkTrouble) return "Network in trouble · swarmlab";
     if (!first || !this.#view.isFollowing) return "swarmlab";
     return `${severeTroubles.length > 1 ? `${severeTroubles.length} services` : first.service} in trouble · swarmlab`;
+  }
+
+  /**
+   * Write the remedy of the first trouble of networks, with its text unless that is the headline.
+   * @param {Summary} summary
+   */
+  #drawNetworks({ networkTrouble }) {
+    const [first] = this.#view.networkTroubles();
+    const { count = 0 } = this.#view.scene.networks;
+    this.#networks.update([first, count], () => {
+      if (!first) return [];
+      const say = first === networkTrouble ? "" : `${capitalize(first.say)}. `;
+      const text = createElement("span", {}, `${say}Remedy: ${first.remedy}.`);
+      const label = count > 1 ? `All ${formatNumber(count)} troubles of networks` : "Details";
+      return [text, createLink(label, (link) => this.#actions.openNamed("list", "networks", link))];
+    });
   }
 
   #drawServices() {

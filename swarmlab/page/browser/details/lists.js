@@ -1,7 +1,7 @@
-// The lists that the details can show: all services, the history, and the moves that wait for approval.
+// The lists that the details can show: all services, the history, moves that wait, and troubles of networks.
 
 import { countOf } from "page/basics/text.js";
-import { commandsSection, rowsSection, textSection, truncateRows } from "page/details/sections.js";
+import { commandsSection, networkSections, rowsSection, textSection, truncateRows } from "page/details/sections.js";
 import { rebalanceCommand, waitingMoves } from "page/forecast/waiting_moves.js";
 import { listServices } from "page/scene/sentences.js";
 
@@ -49,9 +49,21 @@ const describeMoves = (view, census) => {
   ];
 };
 
+/** @type {DescribeList} */
+const describeNetworks = (view) => {
+  const troubles = view.networkTroubles();
+  if (!troubles.length) return [textSection("", view.isFollowing ? "None." : "They are known only for the present.")];
+  const others = (view.scene.networks.count ?? 0) - troubles.length;
+  return [
+    ...troubles.flatMap(networkSections),
+    commandsSection(others ? `To see ${countOf(others, "more trouble")}` : "Commands", ["swarmlab doctor"]),
+  ];
+};
+
 /** @type {ReadonlyMap<string, {title: string, describe: DescribeList}>} By their names in the address. */
 export const LISTS = new Map([
   ["services", { title: "Services", describe: describeServices }],
   ["history", { title: "History", describe: describeHistory }],
   ["moves", { title: "Moves that wait", describe: describeMoves }],
+  ["networks", { title: "Troubles of networks", describe: describeNetworks }],
 ]);

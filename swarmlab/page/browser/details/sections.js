@@ -6,7 +6,7 @@ import { capitalize, formatNumber } from "page/basics/text.js";
 import { FLIGHT_SECONDS } from "page/scene/time_scale.js";
 
 /** @import { PageActions } from "page/actions.js" */
-/** @import { Detail } from "page/scene/messages.js" */
+/** @import { Detail, NetworkNotice } from "page/scene/messages.js" */
 
 /** @typedef {(string | {kind: "task" | "node" | "service", name: string})[]} Links Texts, and links to objects. */
 /** @typedef {(string | Links)[]} Row */
@@ -33,6 +33,17 @@ export const linksSection = (heading, body) => ({ heading, form: "links", body }
 
 /** @type {(heading: string, body: Row[]) => Section} */
 export const rowsSection = (heading, body) => ({ heading, form: "rows", body });
+
+/**
+ * Return the text and remedy of a trouble of networks, and links to its nodes.
+ * @param {NetworkNotice} trouble
+ * @returns {Section[]}
+ */
+export function networkSections({ say, remedy, nodes = [] }) {
+  /** @type {Links} */
+  const links = nodes.map((name) => ({ kind: "node", name }));
+  return [textSection("Trouble", say), textSection("Remedy", remedy), linksSection("Where", links)];
+}
 
 /**
  * @param {Detail} detail

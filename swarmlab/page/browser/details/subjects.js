@@ -5,6 +5,7 @@ import { capitalize, compareNaturally, countOf, formatNumber, quoteForShell } fr
 import {
   commandsSection,
   linksSection,
+  networkSections,
   rowsSection,
   textSection,
   truncate,
@@ -22,6 +23,7 @@ import { isAway } from "page/scene/scene_view.js";
 const MOST_TASK_LINKS = 60;
 const MOST_STOPS = 8;
 const MOST_NODE_ROWS = 12;
+const MOST_NETWORK_TROUBLES = 5;
 /** @type {Readonly<Record<string, string>>} Other tags of a node are shown as they are. */
 const TAG_WORDS = { "": "Ready", silent: "Does not answer", back: "Ready again", full: "Ready, but full" };
 
@@ -147,9 +149,13 @@ export function describeNode(view, { census, name: id }, forecasts) {
   const toCores = (nanoCpus) => Number((nanoCpus / 1e9).toFixed(2));
   /** @param {number} bytes */
   const toMebibytes = (bytes) => formatNumber(Math.round(bytes / 2 ** 20));
+  const troubles = view.networkTroubles().filter((trouble) => trouble.nodes?.includes(node.name));
+  const otherTroubles = Math.max(0, troubles.length - MOST_NETWORK_TROUBLES);
   const tasksHeading = census.isShadow ? `Tasks that ${census.arm.strategy} would have there` : "Tasks";
   return [
     textSection("State", `${TAG_WORDS[tag] ?? capitalize(tag)}, ${countOf(used.slots.size, "task")}`),
+    ...troubles.slice(0, MOST_NETWORK_TROUBLES).flatMap(networkSections),
+    commandsSection("To see its other troubles", otherTroubles ? ["swarmlab doctor"] : []),
     linksSection(tasksHeading, taskLinks(census, used.slots)),
     textSection("What the strategy does", state === "back" ? census.arm.rule : ""),
     commandsSection(

@@ -74,6 +74,18 @@ export interface WaitingMoves {
   services?: string[];
 }
 
+export interface NetworkNotice {
+  say: string;
+  remedy: string;
+  nodes?: string[];
+  severe?: boolean;
+}
+
+export interface NetworkNotices {
+  count?: number;
+  notices?: NetworkNotice[];
+}
+
 /** A sign of life has no fields at all. */
 export interface SceneNews {
   version?: number;
@@ -82,6 +94,7 @@ export interface SceneNews {
   beats?: Beat[];
   panels?: StrategyPanel[];
   waiting?: WaitingMoves;
+  networks?: NetworkNotices;
   again?: boolean;
 }
 
@@ -104,6 +117,7 @@ export interface PackedScene {
   panels: PackedPanel[];
   charts: SceneChart[];
   waiting: WaitingMoves;
+  networks: NetworkNotices;
   start: number;
   end: number;
   began: number;

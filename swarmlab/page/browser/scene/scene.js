@@ -73,6 +73,7 @@ export class Scene {
     this.began = packed.began;
     this.charts = packed.charts;
     this.waiting = packed.waiting;
+    this.networks = packed.networks;
     this.time = new TimeScale(packed.start, packed.end, isLive);
     this.arms = panels.map((panel) => {
       const arm = new Arm(panel, !this.isMap);
@@ -145,11 +146,12 @@ export class Scene {
    * @param {messages.SceneNews} news
    * @returns {SceneGrowth}
    */
-  addNews({ nodes = [], services = [], beats = [], panels = [], waiting = this.waiting }) {
+  addNews({ nodes = [], services = [], beats = [], panels = [], waiting = this.waiting, networks = this.networks }) {
     const nodeCount = this.nodes.length;
     for (const node of nodes) this.#putNode(node);
     for (const service of services) this.#putService(service);
     this.waiting = waiting;
+    this.networks = networks;
     this.#addMoments(beats, panels);
     let firstPosition = Infinity;
     let lastPosition = this.length;

@@ -124,6 +124,11 @@ export class SceneView {
       .sort((a, b) => gravityOf(b) - gravityOf(a) || b.firstPosition - a.firstPosition);
   }
 
+  /** Return the troubles of networks, the severe ones first. Only those of the present are known. */
+  networkTroubles() {
+    return (this.isFollowing && this.scene.networks.notices) || [];
+  }
+
   /**
    * Return the state of a node, or "" if it is just ready. It is "full" if it has no room left for the smallest task.
    * @param {Census} census

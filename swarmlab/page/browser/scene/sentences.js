@@ -6,6 +6,7 @@ import { gravityOf } from "page/scene/scene_view.js";
 
 /** @import { Trouble } from "page/scene/arm.js" */
 /** @import { Census } from "page/scene/census.js" */
+/** @import { NetworkNotice } from "page/scene/messages.js" */
 /** @import { NodeEvent } from "page/scene/scene.js" */
 /** @import { SceneView } from "page/scene/scene_view.js" */
 
@@ -15,6 +16,7 @@ import { gravityOf } from "page/scene/scene_view.js";
  * @property {string[]} remarks What else is not as it should be.
  * @property {Trouble[]} severeTroubles
  * @property {Trouble | undefined} trouble The one in the headline.
+ * @property {NetworkNotice | undefined} networkTrouble The one in the headline, in place of `trouble`.
  * @property {boolean} hasVerdicts Whether the headline is one on which the scene has a verdict for each strategy.
  * @property {boolean} isEmpty Whether a live cluster has no service yet.
  */
@@ -102,13 +104,16 @@ export function summarize(view, states) {
   const nodeRemarks = [...states]
     .filter(([state]) => !["ready", "back", "gone"].includes(state))
     .map(([state, names]) => `${names.length > 3 ? countOf(names.length, "node") : names.join(", ")} ${state}`);
+  // A broken network goes before all else: it is the likely cause of what services suffer.
+  const networkTrouble = view.networkTroubles().find((each) => each.severe);
   if (scene.isLive && view.isFollowing && !scene.services.size) {
     const headline = `${countOf(scene.nodes.length, "node waits", "nodes wait")} for the first service.`;
     return {
-      headline,
+      headline: networkTrouble?.say ?? headline,
       remarks: nodeRemarks,
       severeTroubles: [],
       trouble: undefined,
+      networkTrouble,
       hasVerdicts: false,
       isEmpty: true,
     };
@@ -116,15 +121,16 @@ export function summarize(view, states) {
   const troubles = view.troubles();
   const severeTroubles = troubles.filter((each) => each.severe);
   const lastEvent = scene.nodeEvents.findLast((each) => view.isPast(each) && each.nodes.length > 0);
-  const event = lastEvent && isHeadline(view, lastEvent, severeTroubles) ? lastEvent : undefined;
-  const trouble = event ? undefined : severeTroubles[0];
+  const event = !networkTrouble && lastEvent && isHeadline(view, lastEvent, severeTroubles) ? lastEvent : undefined;
+  const trouble = event || networkTrouble ? undefined : severeTroubles[0];
   const title = scene.nodeEvents[0]?.say;
   const counts = describeCounts(view, states);
-  const headline = (event ?? trouble)?.say ?? (title || counts);
+  const headline = (networkTrouble ?? event ?? trouble)?.say ?? (title || counts);
   const others = troubles.filter((each) => each !== trouble).map((each) => each.say);
   if (others.length > 2) others.splice(1, Infinity, `${countOf(others.length - 1, "more service")} in trouble`);
   const remarks = scene.isLive ? [headline === counts ? "" : counts, ...others, ...nodeRemarks].filter(Boolean) : [];
-  return { headline, remarks, severeTroubles, trouble, hasVerdicts: Boolean(event || title), isEmpty: false };
+  const hasVerdicts = Boolean(event || title);
+  return { headline, remarks, severeTroubles, trouble, networkTrouble, hasVerdicts, isEmpty: false };
 }
 
 /**
@@ -133,7 +139,7 @@ export function summarize(view, states) {
  * @param {Census} census
  * @param {Summary} summary
  */
-export function describeOutcome(view, census, { hasVerdicts, trouble, isEmpty }) {
+export function describeOutcome(view, census, { hasVerdicts, trouble, networkTrouble, isEmpty }) {
   const { since, verdicts } = census.arm;
   if (!view.isFollowing && since > view.second) return `It decides since ${view.scene.toClock(since)}.`;
   if (hasVerdicts) return verdicts.findLast(view.isPast)?.say ?? "";
@@ -146,7 +152,7 @@ export function describeOutcome(view, census, { hasVerdicts, trouble, isEmpty })
   if (failed) return `${countOf(failed, "task has", "tasks have")} failed.`;
   if (starting) return `${countOf(starting, "task starts", "tasks start")}.`;
   if (stopping) return `${countOf(stopping, "task stops", "tasks stop")}.`;
-  return isEmpty || own ? "" : "All is quiet.";
+  return isEmpty || own || networkTrouble ? "" : "All is quiet.";
 }
 
 /**
