@@ -6,7 +6,7 @@ from msgspec import field
 
 from swarmlab.api.enums import TaskState
 from swarmlab.api.resources import GenericResource
-from swarmlab.api.specs import ServiceSpec
+from swarmlab.api.specs import NetworkSpec, ServiceSpec
 from swarmlab.api.value import Duration, Instant, NodeId, ServiceId, TaskId, Value
 
 
@@ -170,6 +170,8 @@ class WhatIf(Value, frozen=True, kw_only=True):
     #: Names of secrets and configs to create first. Their ids are `new:` and the name.
     secrets: tuple[str, ...] = ()
     configs: tuple[str, ...] = ()
+    #: Networks to create first. Their ids are formed in the same way.
+    networks: tuple[NetworkSpec, ...] = ()
     #: {service: replicas, or completions of a replicated job}
     replicas: Mapping[str, int] = field(default_factory=dict)
     drained: tuple[NodeId, ...] = ()

@@ -46,25 +46,52 @@ class _BrokenPair(NamedTuple):
     passed: int
 
 
-def find_network_troubles(
-    nodes: Sequence[api.Node],
-    networks: Iterable[api.Network],
-    services: Iterable[api.Service],
-    tasks: Iterable[api.Task],
-    port: int = 0,
+def find_node_troubles(
+    nodes: Sequence[api.Node], networks: Iterable[api.Network], port: int = 0
 ) -> list[NetworkTrouble]:
-    """Return all troubles. `port` is the cluster's data path port; 0: the default."""
-    networks = sorted(networks, key=api.name_of)
+    """Return the troubles of nodes and of pairs of them. `port` is the cluster's data path port; 0: the default."""
     #: {trouble without its networks: their names}
     found: dict[NetworkTrouble, list[str]] = {}
-    for network in filter(api.is_own_overlay, networks):
+    for network in sorted(filter(api.is_own_overlay, networks), key=api.name_of):
         pairs = (_pair_trouble(pair, network, nodes, port or api.DATA_PATH_PORT) for pair in _pairs(network, nodes))
         for trouble in (*pairs, *(trouble for _, trouble in _node_troubles(network, nodes))):
             found.setdefault(trouble, []).append(api.name_of(network))
-    return [
-        *(replace(trouble, networks=tuple(names)) for trouble, names in found.items()),
-        *_full_subnets(networks, nodes, services, tasks),
-    ]
+    return [replace(trouble, networks=tuple(names)) for trouble, names in found.items()]
+
+
+def find_full_subnets(networks: Iterable[api.Network], used: Counter[api.NetworkId]) -> list[NetworkTrouble]:
+    """Return the networks that are nearly full. `used` has the sums of `held_addresses`."""
+    found = []
+    for network in sorted((one for one in networks if used[one.id]), key=api.name_of):
+        pools = [one for one in (network.ipam.configs if network.ipam is not None else ()) if "." in one.subnet]
+        size = sum(map(_usable_addresses, pools))
+        if size and used[network.id] >= NEARLY_FULL * size:
+            subnets, state = (
+                ", ".join(one.subnet for one in pools),
+                "full" if used[network.id] >= size else "nearly full",
+            )
+            trouble = NetworkTrouble(
+                cause="nearly-full",
+                networks=(api.name_of(network),),
+                text=f"subnet {subnets} is {state}: {used[network.id]} of {size} addresses are in use",
+                remedy="move services to a network with a larger subnet ('swarmlab network create --subnet'), or run "
+                "fewer tasks; an update or a move needs a free address for each new task",
+            )
+            found.append(trouble)
+    return found
+
+
+def held_addresses(holder: api.StoreObject | None) -> Sequence[api.NetworkId]:
+    """Return the network of each address that a task, a service or a node holds."""
+    if type(holder) is api.Task:
+        if holder.networks and holder.status.state <= api.TaskState.RUNNING:
+            return [one.network.id for one in holder.networks if one.network is not None and one.addresses]
+    elif type(holder) is api.Service:
+        if holder.endpoint is not None:
+            return [vip.network_id for vip in holder.endpoint.virtual_ips]
+    elif type(holder) is api.Node:
+        return [one.network.id for one in holder.attachments if one.network is not None]
+    return ()
 
 
 def unreached_nodes(network: api.Network, nodes: Sequence[api.Node], tasks: Iterable[api.Task]) -> dict[str, str]:
@@ -77,7 +104,7 @@ def unreached_nodes(network: api.Network, nodes: Sequence[api.Node], tasks: Iter
     pairs = [pair for pair in _pairs(network, nodes) if pair.one.id not in found and pair.other.id not in found]
     if not pairs:
         return found
-    load = Counter(task.node_id for task in tasks if any(key == network.id for key in _networks_in_use(task)))
+    load = Counter(task.node_id for task in tasks if network.id in held_addresses(task))
     # A drained node has no tasks that others could miss.
     pairs = [pair for pair in pairs if api.hosts_tasks(pair.one) and api.hosts_tasks(pair.other)]
     while pairs:
@@ -160,47 +187,11 @@ def _node_troubles(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[
             yield node, NetworkTrouble(cause=cause, nodes=(name,), text=text, remedy=remedy)
 
 
-def _full_subnets(
-    networks: Sequence[api.Network],
-    nodes: Iterable[api.Node],
-    services: Iterable[api.Service],
-    tasks: Iterable[api.Task],
-) -> Iterator[NetworkTrouble]:
-    pools = {
-        network.id: configs
-        for network in networks
-        if (configs := [one for one in (network.ipam.configs if network.ipam else ()) if "." in one.subnet])
-    }
-    if not pools:
-        return
-    used = Counter(key for task in tasks for key in _networks_in_use(task))
-    used.update(vip.network_id for service in services if service.endpoint for vip in service.endpoint.virtual_ips)
-    used.update(one.network.id for node in nodes for one in node.attachments if one.network is not None)
-    for network in networks:
-        size = sum(map(_usable_addresses, pools.get(network.id, ())))
-        if size and used[network.id] >= NEARLY_FULL * size:
-            subnets = ", ".join(config.subnet for config in pools[network.id])
-            state = "full" if used[network.id] >= size else "nearly full"
-            yield NetworkTrouble(
-                cause="nearly-full",
-                networks=(api.name_of(network),),
-                text=f"subnet {subnets} is {state}: {used[network.id]} of {size} addresses are in use",
-                remedy="move services to a network with a larger subnet ('swarmlab network create --subnet'), or run "
-                "fewer tasks; an update or a move needs a free address for each new task",
-            )
-
-
 def _usable_addresses(config: api.IPAMConfig) -> int:
     subnet = ipaddress.IPv4Network(config.subnet, strict=False)
     within = ipaddress.IPv4Network(config.range, strict=False) if config.range else subnet
     named = (ipaddress.IPv4Interface(text).ip for text in (config.gateway, *config.reserved.values()) if text)
     return within.num_addresses - sum(address in within for address in {subnet[0], subnet[-1], *named})
-
-
-def _networks_in_use(task: api.Task) -> Iterator[api.NetworkId]:
-    """Yield the networks on which the task holds an address."""
-    if task.status.state <= api.TaskState.RUNNING:
-        yield from (one.network.id for one in task.networks if one.network is not None and one.addresses)
 
 
 def _is_ready(node: api.Node) -> bool:

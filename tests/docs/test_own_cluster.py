@@ -318,3 +318,21 @@ async def test_swarmlab_joins_docker() -> None:
         await until_equal(tasks, ["2/2"])
         assert len(await list_containers(w1, "all")) == 1
         assert w1.host.docker("info", "--format", "{{.Swarm.LocalNodeState}}") == "inactive"
+
+
+# networks.md
+
+
+@on_hosts
+async def test_networks() -> None:
+    async with manual_machines("m1", "w1", "w2") as (m1, w1, w2):
+        await create_cluster([m1], [w1, w2])
+        with ManualSection("networks.md", "Networks") as section:
+            *_, hostname, findings = await section.type_all(m1)
+        containers = [await list_containers(machine) for machine in (m1, w1, w2)]
+        assert hostname.strip() in {container[:12] for each in containers for container in each}
+        assert [len(each) for each in containers] == [1, 1, 1]
+        assert "1 overlay on 3 machines; no probe fails" in findings
+        with ManualSection("networks.md", "Encryption") as section:
+            await section.type_all(m1)
+        await until_containers([m1, w1, w2], 6)

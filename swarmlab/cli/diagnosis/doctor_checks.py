@@ -1,6 +1,6 @@
 """The checks of `doctor`: each takes the facts about a cluster and yields findings with remedies."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from msgspec import field
@@ -14,7 +14,7 @@ from swarmlab.cli.service.port_troubles import find_port_troubles
 from swarmlab.manager.allocator.carriers import NODES_OPTION, NetworkCarriers, why_no_overlay
 from swarmlab.manager.allocator.networks import driver_state_name
 from swarmlab.manager.job_labels import NOT_QUEUED, QUEUED
-from swarmlab.manager.network_troubles import find_network_troubles
+from swarmlab.manager.network_troubles import find_full_subnets, find_node_troubles, held_addresses
 from swarmlab.manager.service_health import find_problems, slot_name
 
 #: Origin of the strategies that nobody but their developers can correct.
@@ -194,7 +194,10 @@ def _versions(facts: ClusterFacts) -> CheckResult:
 
 def _networks(facts: ClusterFacts) -> CheckResult:
     port = facts.clusters[0].VXLANUDPPort if facts.clusters else 0
-    troubles = find_network_troubles(facts.nodes, facts.networks, facts.services, facts.tasks, port)
+    used = Counter(
+        key for holders in (facts.tasks, facts.services, facts.nodes) for one in holders for key in held_addresses(one)
+    )
+    troubles = (*find_node_troubles(facts.nodes, facts.networks, port), *find_full_subnets(facts.networks, used))
     found = [problem(str(one), one.remedy, severe=one.is_severe) for one in troubles]
     found += _missing_overlays(facts)
     is_confined = any(driver_state_name(network).startswith(LOCAL_DRIVER) for network in facts.networks)

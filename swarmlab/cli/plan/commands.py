@@ -16,6 +16,7 @@ from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import labels, scales
 from swarmlab.cli.service.references import with_references
 from swarmlab.cli.service.values import generics
+from swarmlab.cli.stack.networks import connect_services
 from swarmlab.edges.terminal import printable_texts
 
 #: Exit codes that are answers; `PLAN_MEANING` describes them.
@@ -54,7 +55,14 @@ async def deploy(options: argparse.Namespace) -> int:
 
 
 async def _deployed(client: Client, stack: Stack) -> api.WhatIf:
-    """Return the services of the stack, with references to existing secrets and configs and to those of the stack."""
+    """Return the services of the stack, with references to existing secrets, configs and networks, and to new ones."""
+    new_networks = []
+
+    async def assume(spec: api.NetworkSpec) -> str:
+        new_networks.append(spec)
+        return f"new:{spec.annotations.name}"
+
+    stack = await connect_services(client, stack, assume)
     secrets = {api.name_of(secret): secret for secret in await client.list_secrets()}
     configs = {api.name_of(config): config for config in await client.list_configs()}
     new_secrets = [source.name for source in stack.secrets if source.name not in secrets]
@@ -73,7 +81,9 @@ async def _deployed(client: Client, stack: Stack) -> api.WhatIf:
         spec = with_references(request, list(secrets.values()), list(configs.values()))
         old = present.get(spec.annotations.name)
         specs.append(spec if old is None else keep_equal_parts(spec, old))
-    return api.WhatIf(specs=tuple(specs), secrets=tuple(new_secrets), configs=tuple(new_configs))
+    return api.WhatIf(
+        specs=tuple(specs), secrets=tuple(new_secrets), configs=tuple(new_configs), networks=tuple(new_networks)
+    )
 
 
 @_planning

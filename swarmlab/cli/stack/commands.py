@@ -54,7 +54,13 @@ async def deploy(options: argparse.Namespace) -> None:
 
 async def deploy_stack(client: Client, stack: Stack, *, prune: bool = False) -> list[api.ServiceId]:
     """Deploy `stack`, print a line for each object, and return the ids of its services."""
-    stack = await connect_services(client, stack)
+
+    async def create(spec: api.NetworkSpec) -> str:
+        network = await client.create_network(spec)
+        print_line(f"Created network {api.name_of(network)}")
+        return network.id
+
+    stack = await connect_services(client, stack, create)
     await _make_files(client, "secret", stack.secrets)
     await _make_files(client, "config", stack.configs)
     present = {api.name_of(service): service for service in await client.list_services()}

@@ -1,6 +1,6 @@
 """Connects the services of a stack to its networks."""
 
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 
 from msgspec.structs import replace
 
@@ -14,8 +14,8 @@ from swarmlab.manager.allocator.carriers import runs_containers
 from swarmlab.manager.allocator.networks import PREDEFINED
 
 
-async def connect_services(client: Client, stack: Stack) -> Stack:
-    """Create the networks of the stack, and return it with its services on them.
+async def connect_services(client: Client, stack: Stack, create: Callable[[api.NetworkSpec], Awaitable[str]]) -> Stack:
+    """Return the stack with its services on its networks. `create` gets each missing one, and returns its id.
 
     As with docker, services that name no network are on `STACK_default`. Where all nodes run tasks as processes, the
     stack stays as it is: its tasks use the networks of their nodes.
@@ -43,8 +43,7 @@ async def connect_services(client: Client, stack: Stack) -> Stack:
         )
     for name, spec in sorted(specs.items()):
         if name not in present:
-            present[name] = (await client.create_network(spec)).id
-            print_line(f"Created network {name}")
+            present[name] = await create(spec)
     return stack._replace(
         services=tuple(replace(one, spec=_connected(one.spec, stack.name, present)) for one in stack.services)
     )

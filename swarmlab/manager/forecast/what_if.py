@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.enums import Rollback
 from swarmlab.api.specs import Mode
-from swarmlab.manager.controlapi import create_service, update_node, update_service
+from swarmlab.manager.controlapi import create_network, create_service, update_node, update_service
 from swarmlab.manager.virtual_cluster import VirtualCluster
 from swarmlab.store import Snapshot
 
@@ -30,6 +30,10 @@ def apply_what_if(what: api.WhatIf, cluster: VirtualCluster) -> None:
     for name in what.configs:
         config = api.Config(id=api.ConfigId(f"new:{name}"), spec=api.ConfigSpec(annotations=api.Annotations(name)))
         cluster.commit(api.Changes.atomic(api.Create(config)))
+    for wanted in what.networks:
+        _, network = create_network(cluster.view, wanted, cluster.ids)
+        network = replace(network, id=api.NetworkId(f"new:{wanted.annotations.name}"))
+        cluster.commit(api.Changes.atomic(api.Create(network)))
     for node_id in what.drained:
         _drain(node_id, cluster)
     for node_id in what.failed:

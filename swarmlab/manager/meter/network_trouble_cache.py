@@ -1,21 +1,18 @@
 """Cache of the troubles of networks, for readers that come again and again: scrapes and the page."""
 
-import ipaddress
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from itertools import chain, islice, repeat
+from collections.abc import Iterable, Sequence
+from itertools import chain, islice
 
 from swarmlab import api
-from swarmlab.manager.network_troubles import NEARLY_FULL, NetworkTrouble, find_network_troubles
+from swarmlab.manager.network_troubles import NetworkTrouble, find_full_subnets, find_node_troubles, held_addresses
 from swarmlab.metrics.catalogue import MOST_NETWORK_TROUBLES
 from swarmlab.metrics.registry import Labels
 from swarmlab.store import Snapshot
 
-_RUNNING = api.TaskState.RUNNING
-
 
 class NetworkTroubleCache:
-    """Follows commits, and calls `find_network_troubles` only for what they have changed.
+    """Follows commits, and looks for troubles only in what they have changed.
 
     It reads all tasks once, at the first `troubles` with a network that has a subnet. Until then commits cost nothing.
     """
@@ -36,7 +33,7 @@ class NetworkTroubleCache:
         for change in changes:
             is_removed = change.kind is api.ChangeKind.REMOVED
             old, new = (change.old or change.object, None) if is_removed else (change.old, change.object)
-            if (before := _held_addresses(old)) != (after := _held_addresses(new)):
+            if (before := held_addresses(old)) != (after := held_addresses(new)):
                 self._used.subtract(before)
                 self._used.update(after)
                 self._of_subnets = None
@@ -55,14 +52,13 @@ class NetworkTroubleCache:
                 return ()
             if self._used is None:
                 holders: Iterable[api.StoreObject] = chain(view.tasks(), view.services(), view.nodes())
-                self._used = Counter(chain.from_iterable(map(_held_addresses, holders)))
+                self._used = Counter(chain.from_iterable(map(held_addresses, holders)))
             if self._of_nodes is None:
                 cluster = view.cluster()
-                found = find_network_troubles(view.nodes(), networks, (), (), cluster.VXLANUDPPort if cluster else 0)
-                self._of_nodes = [trouble for trouble in found if trouble.nodes]
+                self._of_nodes = find_node_troubles(view.nodes(), networks, cluster.VXLANUDPPort if cluster else 0)
             if self._of_subnets is None:
                 self._used = +self._used
-                self._of_subnets = _subnet_troubles(networks, self._used)
+                self._of_subnets = find_full_subnets(networks, self._used)
         return (*self._of_nodes, *self._of_subnets)
 
 
@@ -86,35 +82,3 @@ def trouble_gauges(troubles: Sequence[NetworkTrouble]) -> dict[Labels, float]:
         found[labels] += 1
         found[labels[0], "", "", ""] -= 1
     return dict(+found)
-
-
-def _held_addresses(holder: api.StoreObject | None) -> Sequence[api.NetworkId]:
-    """Return the network of each address that the object holds."""
-    if type(holder) is api.Task:
-        if holder.networks and holder.status.state <= _RUNNING:
-            return [one.network.id for one in holder.networks if one.network is not None and one.addresses]
-    elif type(holder) is api.Service:
-        if holder.endpoint is not None:
-            return [vip.network_id for vip in holder.endpoint.virtual_ips]
-    elif type(holder) is api.Node:
-        return [one.network.id for one in holder.attachments if one.network is not None]
-    return ()
-
-
-def _subnet_troubles(networks: Iterable[api.Network], used: Counter[api.NetworkId]) -> list[NetworkTrouble]:
-    """Return the subnets that are nearly full. Networks that are far from it are not examined."""
-    crowded = [one for one in networks if used[one.id] and used[one.id] >= NEARLY_FULL * sum(_least_sizes(one))]
-    # `find_network_troubles` counts tasks, so one task stands for each address.
-    holders = (
-        repeat(api.Task(networks=(api.NetworkAttachment(network=one, addresses=("",)),)), used[one.id])
-        for one in crowded
-    )
-    return find_network_troubles((), crowded, (), chain.from_iterable(holders))
-
-
-def _least_sizes(network: api.Network) -> Iterator[int]:
-    """Yield a lower bound of the addresses of each IPv4 pool: without the first, the last and the gateway."""
-    for config in network.ipam.configs if network.ipam is not None else ():
-        if "." in config.subnet:
-            pool = ipaddress.IPv4Network(config.range or config.subnet, strict=False)
-            yield pool.num_addresses - 3 - len(config.reserved)

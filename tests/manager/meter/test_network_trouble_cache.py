@@ -7,7 +7,6 @@ from overlay_reports import a_carrier, a_service_on, an_overlay
 
 from swarmlab import api
 from swarmlab.manager.meter import ManagerMeter, NetworkTroubleCache
-from swarmlab.manager.network_troubles import find_network_troubles
 from swarmlab.manager.rebalancer import Rebalancer
 from swarmlab.metrics.catalogue import MOST_NETWORK_TROUBLES
 from swarmlab.store import BecameLeader, Snapshot
@@ -67,7 +66,7 @@ def test_addresses_are_counted_from_commits(monkeypatch: pytest.MonkeyPatch) -> 
     ):
         change()
         view = harness.view
-        wanted = find_network_troubles(view.nodes(), view.networks(), view.services(), view.tasks())
+        wanted = list(NetworkTroubleCache(view).troubles())
         with monkeypatch.context() as patch:
             forbid_reading_tasks(patch)
             assert list(cache.troubles()) == wanted
