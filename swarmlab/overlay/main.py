@@ -16,10 +16,10 @@ from contextlib import closing, suppress
 import msgspec
 from msgspec.structs import replace
 from pyroute2 import AsyncIPRoute
-from pyroute2.netlink.rtnl import RTMGRP_LINK
 
 from swarmlab.edges.loop_driver import freeze_gc
 from swarmlab.overlay.control import OverlayCommand, OverlayReport, program_version, socket_path
+from swarmlab.overlay.events import watch_kernel
 from swarmlab.overlay.host import has_address, has_wireguard, machine_id
 from swarmlab.overlay.kernel import OverlayKernel, end_stale_flows
 from swarmlab.overlay.links import list_devices
@@ -85,9 +85,7 @@ class OverlayProgram:
         self._add_node(await MessageStream.open(first))
         self._group.create_task(self._probe())
         self._group.create_task(self._end_flows())
-        with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK, socket.NETLINK_ROUTE) as events:
-            events.bind((0, RTMGRP_LINK))
-            asyncio.get_running_loop().add_reader(events, self._on_link_event, events)
+        with watch_kernel(self._changed.set, self._on_table_deleted):
             while True:
                 await self._changed.wait()
                 self._changed.clear()
@@ -163,11 +161,9 @@ class OverlayProgram:
 
     # The kernel
 
-    def _on_link_event(self, events: socket.socket) -> None:
-        """The Engine has changed a bridge or a container. Its messages are not read, so some may be lost."""
-        with suppress(OSError):
-            while True:
-                events.recv(1)
+    def _on_table_deleted(self) -> None:
+        """Compare at once: a firewall that reloads its rules may have deleted those of the isolation."""
+        self._next_check = 0.0
         self._changed.set()
 
     def _has_bridge(self) -> bool:
@@ -177,8 +173,8 @@ class OverlayProgram:
         if self._state is None:
             return
         if time.monotonic() >= self._next_check:
-            await self._kernel.check()
             self._next_check = time.monotonic() + _CHECK_SECONDS + _CHECK_SECONDS_PER_ENTRY * len(self._wanted.entries)
+            await self._kernel.check()
         # A bridge may go at any time. Only a failure that stays is reported.
         for _ in range(2):
             numbers = {node: node.number for node in self._nodes}
