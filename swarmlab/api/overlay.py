@@ -22,6 +22,8 @@ DATA_PATH_PORT = 4789
 DATA_PATH_PORTS = range(1024, 49152)
 #: Bytes that VXLAN adds to a packet, and those that WireGuard adds to that.
 VXLAN_BYTES, WIREGUARD_BYTES = 50, 80
+#: Seconds for which a client may keep the address of a name. A withdrawn task goes on for as long.
+NAME_TTL = 1
 _MTUS = range(576, 65536)
 
 
@@ -145,14 +147,24 @@ def overlay_mtu(network: Network, underlay: int) -> int:
 
 def overlapping_route(routes: Iterable[HostRoute], subnet: str) -> HostRoute | None:
     """Return the first route that overlaps with the subnet, or None."""
-    wanted = ipaddress.ip_network(subnet, strict=False)
-    for route in routes if isinstance(wanted, ipaddress.IPv4Network) else ():
-        with suppress(ValueError):  # A node may report any text.
-            if ipaddress.IPv4Network(route.subnet, strict=False).overlaps(wanted):
-                return route
+    first, end = _bounds(subnet)
+    for route in routes:
+        own_first, own_end = _bounds(route.subnet)
+        if own_first < end and first < own_end:
+            return route
     return None
 
 
+@lru_cache(maxsize=1 << 16)
+def _bounds(subnet: str) -> tuple[int, int]:
+    """Return the first address of an IPv4 subnet and that after its last one. Any other text has no address."""
+    with suppress(ValueError):
+        parsed = ipaddress.IPv4Network(subnet, strict=False)
+        return int(parsed[0]), int(parsed[-1]) + 1
+    return 0, 0
+
+
+@lru_cache(maxsize=1 << 16)
 def is_tunnel_address(address: str) -> bool:
     """Return whether a tunnel can lead to the address: it is one of IPv4, and not of the loopback."""
     with suppress(ValueError):

@@ -52,8 +52,9 @@ class OverlayRunner:
         self._changed = asyncio.Event()
 
     def open(self, cluster: str, advertised: api.NodeNetwork) -> None:
-        """Begin to carry the overlays of a cluster, if this has not happened yet."""
+        """Begin to carry the overlays of a cluster, or go on with another advertised address."""
         if self._site is not None:
+            self._facts = replace(self._facts, address=advertised.address, is_detected=advertised.is_detected)
             return
         self._site = OverlaySite(cluster, host.machine_id())
         self._process = OverlayProcess(self._site, self._log, self._notify)
@@ -62,7 +63,7 @@ class OverlayRunner:
         encrypts = api.is_loopback(advertised.address) or host.has_wireguard()
         self.drivers = (api.OWN_OVERLAY, api.ENCRYPTED_OVERLAY) if encrypts else (api.OWN_OVERLAY,)
         self._read_facts()
-        self._tasks["facts"] = self._group.create_task(self._follow_facts(), name="routes of the machine")
+        self._tasks["facts"] = self._group.create_task(self._poll_facts(), name="routes of the machine")
 
     async def close(self, *, remove: bool = False) -> None:
         """End its work. With `remove`, also end the overlays on this machine; otherwise they go on with containers."""
@@ -118,7 +119,7 @@ class OverlayRunner:
             return version
         return min(self._process.version, self._version - 1)
 
-    async def _follow_facts(self) -> None:
+    async def _poll_facts(self) -> None:
         while True:
             await asyncio.sleep(_FACTS_SECONDS)
             self._read_facts()

@@ -1,6 +1,7 @@
 """Containers of the node's own Engine: requests that name networks or tasks of the swarm. Others pass unchanged."""
 
 import re
+from typing import Any
 from urllib.parse import quote
 
 import msgspec
@@ -84,15 +85,21 @@ async def create_container(client: Client, request: DockerRequest) -> DockerAnsw
     renamed = {
         there: await attach_endpoint(client, found.get(name), endpoint) for there, (name, endpoint) in settings.items()
     }
-    changed = body | {
+    changed: dict[str, Any] = body | {
         "HostConfig": host | {"NetworkMode": names.get(mode, mode)},
         "NetworkingConfig": networking | {"EndpointsConfig": renamed},
     }
     for network in list(overlays.values())[:1]:
         from swarmlab.executors.docker.networks import OVERLAY_DNS_LABEL, overlay_dns  # A slow import.
+        from swarmlab.overlay.host import read_resolver_config
 
         changed["HostConfig"] |= overlay_dns(host, network)
-        changed["Labels"] = (body.get("Labels") or {}) | {OVERLAY_DNS_LABEL: ""}
+        if not host.get("Dns"):
+            # It needs other servers once it is disconnected from the overlay.
+            changed["HostConfig"]["Dns"] += [
+                one for one in read_resolver_config().nameservers if api.is_tunnel_address(one)
+            ]
+            changed["Labels"] = (body.get("Labels") or {}) | {OVERLAY_DNS_LABEL: ""}
     created = await request.engine.request("POST", "/containers/create", request.version, request.query, changed)
     return DockerAnswer(201, created)
 

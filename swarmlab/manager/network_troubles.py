@@ -6,6 +6,7 @@ The scheduler, `doctor`, the page and the metrics all read these functions, so t
 import ipaddress
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -14,6 +15,8 @@ from swarmlab import api
 
 #: Share of the addresses of a network from which it is nearly full.
 NEARLY_FULL = 0.8
+#: Most pairs of nodes that are named for one network. A port that is blocked everywhere has one for each two nodes.
+MOST_PAIRS = 200
 
 
 class NetworkTrouble(api.Value, frozen=True, kw_only=True):
@@ -44,6 +47,8 @@ class _BrokenPair(NamedTuple):
     other: api.Node
     #: Bytes of the largest probe that passes; 0: none does.
     passed: int
+    #: That of the network.
+    mtu: int
 
 
 def find_node_troubles(
@@ -53,7 +58,10 @@ def find_node_troubles(
     #: {trouble without its networks: their names}
     found: dict[NetworkTrouble, list[str]] = {}
     for network in sorted(filter(api.is_own_overlay, networks), key=api.name_of):
-        pairs = (_pair_trouble(pair, network, nodes, port or api.DATA_PATH_PORT) for pair in _pairs(network, nodes))
+        pairs = (
+            _pair_trouble(pair, network, port or api.DATA_PATH_PORT)
+            for pair in islice(_pairs(network, nodes), MOST_PAIRS)
+        )
         for trouble in (*pairs, *(trouble for _, trouble in _node_troubles(network, nodes))):
             found.setdefault(trouble, []).append(api.name_of(network))
     return [replace(trouble, networks=tuple(names)) for trouble, names in found.items()]
@@ -105,17 +113,22 @@ def unreached_nodes(network: api.Network, nodes: Sequence[api.Node], tasks: Iter
     if not pairs:
         return found
     load = Counter(task.node_id for task in tasks if network.id in held_addresses(task))
-    # A drained node has no tasks that others could miss.
-    pairs = [pair for pair in pairs if api.hosts_tasks(pair.one) and api.hosts_tasks(pair.other)]
-    while pairs:
-        ends = [node for pair in pairs for node in (pair.one, pair.other)]
-        peers = Counter(node.id for node in ends)
-        worst = max(ends, key=lambda node: (peers[node.id], -load[node.id], node.meta.created_at or 0, node.id))
-        own = [pair for pair in pairs if worst.id in (pair.one.id, pair.other.id)]
-        others = ", ".join(sorted(_name(pair.other if pair.one.id == worst.id else pair.one) for pair in own)[:3])
-        what = "large packets" if own[0].passed else "packets"
-        found[worst.id] = f"{what} of network {api.name_of(network)} do not pass between it and {others}"
-        pairs = [pair for pair in pairs if worst.id not in (pair.one.id, pair.other.id)]
+    #: {node: {peer that it does not reach: their pair}}. A drained node has no tasks that others could miss.
+    peers: dict[api.NodeId, dict[api.NodeId, _BrokenPair]] = {}
+    for pair in (pair for pair in pairs if api.hosts_tasks(pair.one) and api.hosts_tasks(pair.other)):
+        peers.setdefault(pair.one.id, {})[pair.other.id] = pair
+        peers.setdefault(pair.other.id, {})[pair.one.id] = pair
+    known = {node.id: node for node in nodes}
+    while peers:
+        worst = max(peers, key=lambda key: (len(peers[key]), -load[key], known[key].meta.created_at or 0, key))
+        own = peers.pop(worst)
+        what = "large packets" if all(pair.passed for pair in own.values()) else "packets"
+        others = ", ".join(sorted(_name(known[key]) for key in own)[:3])
+        found[worst] = f"{what} of network {api.name_of(network)} do not pass between it and {others}"
+        for key in own:
+            del peers[key][worst]
+            if not peers[key]:
+                del peers[key]
     return found
 
 
@@ -141,10 +154,10 @@ def _pairs(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[_BrokenP
         for other in reporting[place + 1 :]:
             there, back = (one.status.addr, other.status.addr), (other.status.addr, one.status.addr)
             if there in failed and back in failed:
-                yield _BrokenPair(one, other, min(failed[there], failed[back]))
+                yield _BrokenPair(one, other, min(failed[there], failed[back]), mtu)
 
 
-def _pair_trouble(pair: _BrokenPair, network: api.Network, nodes: Sequence[api.Node], port: int) -> NetworkTrouble:
+def _pair_trouble(pair: _BrokenPair, network: api.Network, port: int) -> NetworkTrouble:
     names = _name(pair.one), _name(pair.other)
     between = f"between {names[0]} ({pair.one.status.addr}) and {names[1]} ({pair.other.status.addr})"
     is_encrypted = api.is_encrypted(network)
@@ -156,12 +169,11 @@ def _pair_trouble(pair: _BrokenPair, network: api.Network, nodes: Sequence[api.N
         )
         text = f"{blocked} is blocked {between}"
         return NetworkTrouble(cause="blocked", nodes=names, text=text, remedy=remedy)
-    mtu = api.overlay_mtu(network, api.smallest_mtu(api.node_network(node).mtu for node in nodes))
     path = pair.passed + api.VXLAN_BYTES + is_encrypted * api.WIREGUARD_BYTES
     remedy = f"create the network again with '--opt {api.MTU_OPTION}={pair.passed}'"
     if api.MTU_OPTION not in api.driver_options(network):
         remedy = f"set the MTU of one of the two machines to {path} ('ip link set DEVICE mtu {path}'), or {remedy}"
-    text = f"packets are too large {between}: {mtu} bytes do not pass, {pair.passed} do"
+    text = f"packets are too large {between}: {pair.mtu} bytes do not pass, {pair.passed} do"
     return NetworkTrouble(cause="too-large", nodes=names, text=text, remedy=remedy)
 
 

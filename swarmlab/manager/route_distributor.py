@@ -29,8 +29,8 @@ from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
 
 #: Longest time for which the stop of a task waits until the relays have dropped it.
 CONFIRM_TIMEOUT = api.Duration(2 * api.SECOND)
-#: Least time for which a withdrawn task on an overlay goes on: clients may keep its address for the TTL of its name.
-OVERLAY_GRACE = api.Duration(api.SECOND)
+#: Time for which a task on an overlay goes on after all nodes have dropped it, within `CONFIRM_TIMEOUT`.
+OVERLAY_GRACE = api.Duration(api.NAME_TTL * api.SECOND)
 #: Least time between two messages with changes, and that for each backend in the last one. A service with 10,000 tasks
 #: would otherwise be sent again after each of them.
 SEND_PERIOD, SEND_PERIOD_PER_BACKEND = api.Duration(10 * api.MILLISECOND), api.Duration(20_000)
@@ -233,9 +233,9 @@ class _Withdrawal(NamedTuple):
 
     #: The first version without it.
     version: int
-    #: It is not stopped before the first time, and at the second one at the latest.
-    earliest: api.Instant
+    #: When it is stopped at the latest. The confirmation of all nodes brings this forward, to `grace` after it.
     deadline: api.Instant
+    grace: api.Duration
 
 
 class _RelayStream:
@@ -322,10 +322,10 @@ class RouteDistributor:
         self._view = commit.view
         if not (found.ports or records.ids) or not (self._relays or self._expected):
             return []
-        for tasks, earliest in ((found.withdrawn, now), (records.withdrawn, api.after(now, OVERLAY_GRACE))):
-            withdrawal = _Withdrawal(self._view.version, earliest, api.after(now, CONFIRM_TIMEOUT))
+        for tasks, grace in ((found.withdrawn, api.Duration(0)), (records.withdrawn, OVERLAY_GRACE)):
+            withdrawal = _Withdrawal(self._view.version, api.after(now, CONFIRM_TIMEOUT), grace)
             self._withdrawing.update(dict.fromkeys(tasks, withdrawal))
-        self._schedule_release(now)
+        self._schedule_release()
         if not (self._changed or self._changed_records):
             self._changed_at = now
         self._changed |= found.ports
@@ -384,18 +384,17 @@ class RouteDistributor:
     def _share_report(self, sender: api.NodeId, network: api.NodeNetwork) -> list[Effect]:
         """Pass the report on to the other nodes of the sender's process, of which only one has a stream."""
         own = self._view.node(sender)
+        if own is None or not api.is_loopback(own.status.addr):
+            return []
         return [
             PostEvent("dispatcher", RelayReported(node.id, (), network))
-            for node in (self._view.nodes() if own is not None else ())
+            for node in self._view.nodes()
             if api.node_network(node).machine == network.machine and node.id not in self._relays
-            if own is not None and relay_address(node) == relay_address(own)
+            if relay_address(node) == relay_address(own)
         ]
 
-    def _schedule_release(self, now: api.Instant) -> None:
-        """Set the next time at which the oldest withdrawn task may be released without a report."""
-        oldest = next(iter(self._withdrawing.values()), None)
-        due = None if oldest is None else oldest.earliest if now < oldest.earliest else oldest.deadline
-        self._delayed.schedule(_TIMEOUT, due)
+    def _schedule_release(self) -> None:
+        self._delayed.schedule(_TIMEOUT, min((one.deadline for one in self._withdrawing.values()), default=None))
 
     def _release(self, now: api.Instant) -> list[Effect]:
         """Report the withdrawn tasks that all connected relays have dropped, or that have waited too long."""
@@ -405,14 +404,17 @@ class RouteDistributor:
         if self._expected:
             confirmed = -1
         released, late = [], 0
-        for task_id, (version, earliest, deadline) in self._withdrawing.items():
-            if now < (deadline if version > confirmed else earliest):
-                break
-            released.append(task_id)
-            late += version > confirmed
+        for task_id, withdrawal in self._withdrawing.items():
+            deadline = withdrawal.deadline
+            if withdrawal.version <= confirmed and api.after(now, withdrawal.grace) < deadline:
+                deadline = api.after(now, withdrawal.grace)
+                self._withdrawing[task_id] = withdrawal._replace(deadline=deadline)
+            if now >= deadline:
+                released.append(task_id)
+                late += withdrawal.version > confirmed
         for task_id in released:
             del self._withdrawing[task_id]
-        self._schedule_release(now)
+        self._schedule_release()
         effects: list[Effect] = []
         if late:
             silent = sorted(node_id for node_id, relay in self._relays.items() if relay.confirmed < self._view.version)

@@ -18,16 +18,20 @@ class Firewall:
         #: None: unknown, or there is none.
         self._present: Ruleset | None = None
         self._is_removed = False
+        #: How often the table was written whole.
+        self.replacements = 0
 
     async def apply(self, wanted: Ruleset | None) -> None:
         """Write the difference from the last state. Raises `StateError`."""
         if wanted is None and self._is_removed:
             return
         commands = nft_commands(self._table, self._present, wanted)
+        is_whole = self._present is None and wanted is not None
         self._present, self._is_removed = None, False
         if commands:
             await run_program("nft", "-f", "-", text=commands + "\n")
         self._present, self._is_removed = wanted, wanted is None
+        self.replacements += is_whole
 
     async def check(self) -> bool:
         """Return whether the kernel has the elements and the number of rules that were written.

@@ -27,10 +27,10 @@ _ORIGINAL, _REPLY, _PROTOINFO, _NFGENMSG = 1, 2, 4, 4
 _CLOSED = (b"\x07", b"\x08")
 
 
-async def delete_flows(is_stale: Callable[[int, str, str], bool]) -> int:
+async def delete_flows(is_stale: Callable[[int, str, str], bool], *, untranslated: bool = False) -> None:
     """Delete the translated connections for which `is_stale(protocol, virtual address, address of the task)` holds.
 
-    Return their number. Raises `NetlinkError`.
+    With `untranslated`, examine all others too. Raises `NetlinkError`.
     """
     stale = []
 
@@ -42,12 +42,12 @@ async def delete_flows(is_stale: Callable[[int, str, str], bool]) -> int:
         addresses, ports = attributes(original[1]), attributes(original[2])
         source, virtual = socket.inet_ntoa(addresses[1]), socket.inet_ntoa(addresses[2])
         task = socket.inet_ntoa(attributes(attributes(values[_REPLY])[1])[1])
-        if 2 in ports and virtual != task and is_stale(ports[1][0], virtual, task):
+        if 2 in ports and is_stale(ports[1][0], virtual, task):
             sport, dport = struct.unpack("!HH", ports[2] + ports[3])
             stale.append(NFCTAttrTuple(saddr=source, daddr=virtual, proto=ports[1][0], sport=sport, dport=dport))
 
     async with AsyncNFCTSocket() as netlink:
-        request = nfct_msg.create_from(status=IPS_DST_NAT, status_mask=IPS_DST_NAT)
+        request = nfct_msg() if untranslated else nfct_msg.create_from(status=IPS_DST_NAT, status_mask=IPS_DST_NAT)
         request["nfgen_family"] = socket.AF_INET
         await dump(netlink, request, NFNL_SUBSYS_CTNETLINK << 8 | IPCTNL_MSG_CT_GET, examine)
         for flow in stale:
@@ -56,4 +56,3 @@ async def delete_flows(is_stale: Callable[[int, str, str], bool]) -> int:
             except NetlinkError as error:
                 if error.code != errno.ENOENT:  # It has ended.
                     raise
-    return len(stale)

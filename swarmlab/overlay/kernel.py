@@ -3,6 +3,8 @@
 import logging
 import socket
 from collections.abc import Callable
+from functools import cache
+from ipaddress import IPv4Address, IPv4Network
 
 from pyroute2 import AsyncIPRoute, NetlinkError
 
@@ -10,7 +12,7 @@ from swarmlab import api
 from swarmlab.overlay.firewall import Firewall
 from swarmlab.overlay.flows import delete_flows
 from swarmlab.overlay.links import Links, explain_error
-from swarmlab.overlay.state import OverlaySite
+from swarmlab.overlay.state import OverlaySite, pool_of
 from swarmlab.overlay.wanted import ADDRESS, KernelState
 from swarmlab.overlay.wireguard import WireGuard
 
@@ -25,6 +27,7 @@ class OverlayKernel:
         self._firewall = Firewall(site.table)
         self._wireguard = WireGuard(site.wireguard, route)
         self._links = Links(site, route)
+        self._replacements = 0
 
     @property
     def public_key(self) -> str:
@@ -34,7 +37,7 @@ class OverlayKernel:
     async def apply(self, wanted: KernelState) -> dict[str, str]:
         """Write all that is possible. Return {id of an overlay, or "" for all: error} of the rest.
 
-        The rules come before the tunnels that they guard, and go after them.
+        The rules come before the tunnels that they guard, and the table goes after the last one.
         """
         try:
             if wanted.ruleset is not None:
@@ -61,7 +64,9 @@ class OverlayKernel:
             wanted.bridges[bridge].id if bridge in wanted.bridges else "": error
             for bridge, error in (await self._links.apply(wanted)).items()
         }
-        return errors | dict.fromkeys(wanted.wireguard.networks if failure and wanted.wireguard else (), failure)
+        return {**wanted.errors, **errors} | dict.fromkeys(
+            wanted.wireguard.networks if failure and wanted.wireguard else (), failure
+        )
 
     async def check(self) -> None:
         """Read the kernel again, so that the next `apply` mends what other programs have changed."""
@@ -70,19 +75,33 @@ class OverlayKernel:
         self._wireguard.forget()
         self._links.forget()
 
+    @property
+    def was_without_rules(self) -> bool:
+        """Whether the table was written whole since the last `end_stale_flows`."""
+        return self._firewall.replacements != self._replacements
 
-async def end_stale_flows(wanted: Callable[[], KernelState]) -> None:
-    """End the UDP flows to tasks that are withdrawn, and all connections to tasks that have gone."""
-    state = wanted()
-    virtual = {address for kind, _, address in state.entries if kind == ADDRESS}
+    async def end_stale_flows(self, wanted: Callable[[], KernelState]) -> None:
+        """End the UDP flows to tasks that are withdrawn, and all connections to tasks that have gone.
 
-    def is_stale(protocol: int, address: str, task: str) -> bool:
-        # The state may change while the list is read, and a connection to a new task is not stale.
-        now = wanted()
-        is_in_use = (address, task) in now.backends if protocol == socket.IPPROTO_UDP else task in now.alive
-        return address in virtual and not is_in_use
+        A flow that began while the rules were missing leads to no task, and ends too.
+        """
+        state, untranslated = wanted(), self.was_without_rules
+        self._replacements = self._firewall.replacements
+        virtual = {address for kind, _, address in state.entries if kind == ADDRESS}
+        subnets = [IPv4Network(pool_of(network).subnet) for network in state.bridges.values()]
 
-    try:
-        await delete_flows(is_stale)
-    except (NetlinkError, OSError) as error:
-        _log.warning("flows_unread error=%s", explain_error(error))
+        @cache
+        def is_on_overlay(address: str) -> bool:
+            return any(IPv4Address(address) in subnet for subnet in subnets)
+
+        def is_stale(protocol: int, address: str, task: str) -> bool:
+            # The state may change while the list is read, and a connection to a new task is not stale.
+            now = wanted()
+            is_in_use = (address, task) in now.backends if protocol == socket.IPPROTO_UDP else task in now.alive
+            # The address of a removed service is no longer among the virtual ones.
+            return not is_in_use and (address in virtual or (address != task and is_on_overlay(address)))
+
+        try:
+            await delete_flows(is_stale, untranslated=untranslated)
+        except (NetlinkError, OSError) as error:
+            _log.warning("flows_unread error=%s", explain_error(error))

@@ -21,7 +21,7 @@ from swarmlab.edges.loop_driver import freeze_gc
 from swarmlab.overlay.control import OverlayCommand, OverlayReport, program_version, socket_path
 from swarmlab.overlay.events import watch_kernel
 from swarmlab.overlay.host import has_address, has_wireguard, machine_id
-from swarmlab.overlay.kernel import OverlayKernel, end_stale_flows
+from swarmlab.overlay.kernel import OverlayKernel
 from swarmlab.overlay.links import list_devices
 from swarmlab.overlay.names import NameTable
 from swarmlab.overlay.probes import Prober
@@ -69,7 +69,7 @@ class OverlayProgram:
         self._nodes: list[_NodeConnection] = []
         #: The records in use. They stay when their node process ends.
         self._state: OverlayState | None = None
-        self._has_wireguard = has_wireguard()
+        self._has_wireguard = False
         self._has_left = False
         self._wanted = NOTHING
         self._errors: dict[str, str] = {}
@@ -102,6 +102,8 @@ class OverlayProgram:
     def _add_node(self, stream: MessageStream) -> None:
         node = _NodeConnection(stream)
         self._nodes.append(node)
+        # A node process says at its start whether it encrypts, and WireGuard may have been installed since the last.
+        self._has_wireguard = self._has_wireguard or has_wireguard()
         stream.send(msgspec.msgpack.encode(OverlayReport(program=self._program)))
         self._group.create_task(self._receive(node))
 
@@ -112,9 +114,12 @@ class OverlayProgram:
                 node.state = OverlayState()
             if command.changes is not None:
                 node.state.apply(command.changes)
-            node.version, node.number, self._has_left = command.version, command.number, command.leaves
+            node.version, node.number, self._has_left = command.version, command.number, False
             if command.leaves:
                 self._state = self._state or node.state
+                # Another node of this machine may have containers, although its process is stopped.
+                is_alone = sum(one.machine == self._site.machine for one in self._state.nodes.values()) < 2
+                self._has_left = len(self._nodes) == 1 and (is_alone or not self._has_bridge())
                 break
             newest = max((one for one in self._nodes if one.state is not None), key=lambda one: one.version)
             self._use(newest.state or node.state)
@@ -197,7 +202,7 @@ class OverlayProgram:
         self._wanted = wanted._replace(backends=before.backends | wanted.backends, alive=before.alive | wanted.alive)
         errors = await self._kernel.apply(wanted)
         self._wanted = wanted
-        if before is NOTHING or not (before.backends <= wanted.backends and before.alive <= wanted.alive):
+        if self._kernel.was_without_rules or not (before.backends <= wanted.backends and before.alive <= wanted.alive):
             self._withdrawn.set()
         self._prober.history.set_peers(wanted.probes)
         gateways: dict[str, str] = {network.id: pool_of(network).gateway for network in wanted.bridges.values()}
@@ -208,7 +213,7 @@ class OverlayProgram:
             await self._withdrawn.wait()
             self._withdrawn.clear()
             if self._wanted.bridges:
-                await end_stale_flows(lambda: self._wanted)
+                await self._kernel.end_stale_flows(lambda: self._wanted)
             await asyncio.sleep(_FLOW_SECONDS)
 
     async def _probe(self) -> None:

@@ -1,11 +1,11 @@
 """The names of services and tasks, as each container sees them: a pure function of the records."""
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from enum import Enum
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.overlay.state import OverlayState
+from swarmlab.overlay.state import OverlayState, serving_addresses
 
 #: Each name also exists below this domain. With `ndots`, an Engine passes on no name without a dot, so such containers
 #: get it as their first search domain.
@@ -85,34 +85,29 @@ class NameTable:
         return NoAnswer.UNKNOWN if is_known else scope.outside
 
     def _collect(self, network_id: str) -> dict[str, NameAnswer]:
-        addresses: dict[str, dict[str, None]] = {}
-        reverse = {}
-        domain = api.name_of(self._state.networks[network_id])
-        for names, found, own in self._entries(network_id):
-            for name in names:
-                addresses.setdefault(name, {}).update(dict.fromkeys(found))
-            if own and names:
-                reverse[".".join(reversed(own.split("."))) + _REVERSE] = NameAnswer(name=f"{names[0]}.{domain}")
-        return {name: NameAnswer(tuple(sorted(found))) for name, found in addresses.items()} | reverse
-
-    def _entries(self, network_id: str) -> Iterator[tuple[tuple[str, ...], list[str], str]]:
-        """Yield names, the addresses that they stand for, and the address whose reverse name is the first of them."""
-        serving: dict[str, list[str]] = {}
-        spare: dict[str, list[str]] = {}
-        for task in self._state.tasks.values():
-            for one in task.addresses:
-                if one.network_id != network_id:
-                    continue
-                node = self._state.nodes.get(task.node_id)
-                if task.is_lost and (node is None or node.address not in self._answering):
-                    continue
-                if task.is_serving or task.is_lost:
-                    (spare if task.is_lost else serving).setdefault(task.service_id, []).append(one.address)
+        live = self._state.live_tasks(self._answering)
+        serving = serving_addresses(live)
+        #: {name: addresses}. That of a service hides an equal host name.
+        of_tasks: dict[str, set[str]] = {}
+        of_services: dict[str, set[str]] = {}
+        owners = []
+        for task in live:
+            for one in (one for one in task.addresses if one.network_id == network_id):
+                owners.append(one)
                 # A host name may pass to the next task of the slot. The first name is the task's own.
-                yield one.names if task.is_serving else one.names[:1], [one.address], one.address
+                for name in one.names if task.is_serving else one.names[:1]:
+                    of_tasks.setdefault(name, set()).add(one.address)
         for service in self._state.services.values():
-            tasks = serving.get(service.id) or spare.get(service.id, [])
-            for one in service.addresses:
-                if one.network_id == network_id:
-                    yield one.names, [one.address] if one.address else tasks, one.address
-                    yield tuple(f"tasks.{name}" for name in one.names), tasks, ""
+            tasks = serving.get((service.id, network_id), ())
+            for one in (one for one in service.addresses if one.network_id == network_id):
+                owners.append(one)
+                for name in one.names:
+                    of_services.setdefault(name, set()).update((one.address,) if one.address else tasks)
+                    of_services.setdefault(f"tasks.{name}", set()).update(tasks)
+        domain = api.name_of(self._state.networks[network_id])
+        reverse = {
+            ".".join(reversed(one.address.split("."))) + _REVERSE: NameAnswer(name=f"{one.names[0]}.{domain}")
+            for one in owners
+            if one.address and one.names
+        }
+        return {name: NameAnswer(tuple(sorted(found))) for name, found in (of_tasks | of_services).items()} | reverse

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import socket
+import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -21,8 +22,8 @@ _log = logging.getLogger(__name__)
 _BACKOFF = Backoff(0.05, 10.0)
 #: Time for a running process to greet, and for one to remove everything.
 _GREETING_SECONDS, _LEAVE_SECONDS = 10.0, 20.0
-#: So many ends in a row, without a report between them, are an error of the node.
-_MANY_ENDS = 3
+#: So many ends within this time are an error of the node, until the next process reports.
+_MANY_ENDS, _ENDS_SECONDS = 5, 120.0
 
 
 class OverlayProcess:
@@ -49,7 +50,8 @@ class OverlayProcess:
         self._pending: deque[tuple[int, int]] = deque()
         self._stream: MessageStream | None = None
         self._started: OwnedProcess | None = None
-        self._ends = 0
+        #: Times at which the last processes ended.
+        self._ends: deque[float] = deque(maxlen=_MANY_ENDS)
 
     @property
     def is_running(self) -> bool:
@@ -105,7 +107,7 @@ class OverlayProcess:
             self._pending.clear()
             self.send(changes=self.state.to_changes(), is_complete=True)
             while (message := await stream.receive()) is not None:
-                self.report, self._ends = msgspec.msgpack.decode(message, type=OverlayReport), 0
+                self.report = msgspec.msgpack.decode(message, type=OverlayReport)
                 while self._pending and self._pending[0][0] <= self.report.number and "" not in self.report.errors:
                     self.version = self._pending.popleft()[1]
                 self._on_report()
@@ -123,7 +125,7 @@ class OverlayProcess:
         """Return a connection to a process that has greeted. Raises `OSError`."""
         with suppress(OSError), socket.socket(socket.AF_UNIX) as connection:
             connection.connect(str(socket_path(self._site)))
-            stream, program = await _greeted(connection.dup())
+            stream, program = await _receive_greeting(connection.dup())
             if program >= self._program:
                 return stream
             stream.close()
@@ -132,12 +134,12 @@ class OverlayProcess:
         self.release()
         self._started = OwnedProcess(Program(("-m", "swarmlab.overlay.main", self._site.cluster), log=self._log).start)
         with self._started.connection as connection:
-            return (await _greeted(connection.dup()))[0]
+            return (await _receive_greeting(connection.dup()))[0]
 
     def _on_failure(self, error: str, _: float) -> None:
         _log.warning("overlay_ended error=%s; it is started again", error)
-        self._ends += 1
-        if self._ends >= _MANY_ENDS:
+        self._ends.append(time.monotonic())
+        if len(self._ends) == _MANY_ENDS and self._ends[-1] - self._ends[0] < _ENDS_SECONDS:
             errors = {"": f"the overlay process ends again and again, last error: {error}"}
             self.report = OverlayReport(number=self._number, errors=errors)
             self._on_report()
@@ -149,7 +151,7 @@ class OverlayProcess:
         return otherwise
 
 
-async def _greeted(connection: socket.socket) -> tuple[MessageStream, int]:
+async def _receive_greeting(connection: socket.socket) -> tuple[MessageStream, int]:
     """Return the stream, and the version of the program at its other end. Raises `OSError`."""
     stream = await MessageStream.open(connection)
     try:

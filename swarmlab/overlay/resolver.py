@@ -16,13 +16,12 @@ import dns.rcode
 import dns.rdatatype
 import dns.rrset
 
+from swarmlab import api
 from swarmlab.overlay.host import ResolverConfig, read_resolver_config
 from swarmlab.overlay.names import NameAnswer, NameScope, NameTable, NoAnswer
 from swarmlab.overlay.ruleset import RESOLVER_PORT
 from swarmlab.overlay.state import OverlayState
 
-#: Seconds for which a client may keep an answer. A withdrawn task goes on for as long.
-TTL = 1
 #: Time for one outside name server. An Engine waits for 4 s.
 _FORWARD_SECONDS = 1.8
 #: Time that a TCP client has for its next query.
@@ -60,14 +59,14 @@ def build_answer(query: bytes, names: NameTable, scope: NameScope, *, is_stream:
         # A label has at most 63 characters, and a task's name may have a longer one.
         texts = [".".join(label[:63] for label in found.name.split(".")) + "."]
     if texts:
-        response.answer.append(dns.rrset.from_text_list(question.name, TTL, "IN", question.rdtype, texts))
+        response.answer.append(dns.rrset.from_text_list(question.name, api.NAME_TTL, "IN", question.rdtype, texts))
     limit = 65535 if is_stream else max(512, request.payload)
     try:
         return response.to_wire(max_size=limit), len(texts) > 1
     except dns.exception.TooBig:
         # Clients without TCP use what fits: a record takes 16 bytes.
         fitting = texts[: max(1, (limit - len(query) - 11) // 16)]
-        response.answer = [dns.rrset.from_text_list(question.name, TTL, "IN", question.rdtype, fitting)]
+        response.answer = [dns.rrset.from_text_list(question.name, api.NAME_TTL, "IN", question.rdtype, fitting)]
         response.flags |= dns.flags.TC
         return response.to_wire(), True
 
@@ -81,7 +80,7 @@ class Resolver:
         #: {(network, gateway): what closes its sockets}
         self._listeners: dict[tuple[str, str], ExitStack] = {}
         #: {(scope, whether over TCP, query without its id): answers without an id, or None for outside servers}.
-        #: Decoding and encoding take ten times as long as the rest.
+        #: Decoding and encoding take most of the time.
         self._cache: dict[tuple[NameScope, bool, bytes], list[bytes | None]] = {}
         self._forwards = self._clients = 0
         self._config = 0.0, ResolverConfig()
@@ -174,18 +173,18 @@ class Resolver:
     async def _forward(self, query: bytes, *, is_stream: bool) -> bytes:
         """Return the answer of the first name server of this machine that has one."""
         if time.monotonic() > self._config[0]:
-            self._config = time.monotonic() + TTL, read_resolver_config()
+            self._config = time.monotonic() + api.NAME_TTL, read_resolver_config()
         answer = b""
         for server in self._config[1].nameservers[:3] or ("127.0.0.1",):
             with suppress(OSError, EOFError):
                 async with asyncio.timeout(_FORWARD_SECONDS):
-                    answer = await (_ask_stream if is_stream else _ask_datagram)(server, query)
+                    answer = await (_query_tcp if is_stream else _query_udp)(server, query)
                 if len(answer) > 3 and answer[3] & 0xF not in _RETRIED:
                     break
         return answer or _failure(query)
 
 
-async def _ask_datagram(server: str, query: bytes) -> bytes:
+async def _query_udp(server: str, query: bytes) -> bytes:
     loop = asyncio.get_running_loop()
     family, kind, _, _, address = socket.getaddrinfo(server, 53, type=socket.SOCK_DGRAM, flags=socket.AI_NUMERICHOST)[0]
     with socket.socket(family, kind) as connection:
@@ -197,7 +196,7 @@ async def _ask_datagram(server: str, query: bytes) -> bytes:
         return answer
 
 
-async def _ask_stream(server: str, query: bytes) -> bytes:
+async def _query_tcp(server: str, query: bytes) -> bytes:
     reader, writer = await asyncio.open_connection(server, 53)
     try:
         writer.write(len(query).to_bytes(2) + query)

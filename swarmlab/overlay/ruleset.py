@@ -16,7 +16,7 @@ _HEADERS = 40
 #: The VXLAN id of a UDP packet.
 _VXLAN_ID = "@th,96,24"
 
-#: {name: declaration}. One map for all services loads twenty times as fast as one for each.
+#: {name: declaration}. One map for all services loads much faster than one for each.
 _SETS = {
     "services": "map services { type ifname . ipv4_addr : verdict; }",
     "backends": "map backends { typeof ip daddr . numgen random mod 65535 : ip daddr; }",
@@ -59,7 +59,7 @@ class TunnelRules(NamedTuple):
 
     port: int
     peers: Sequence[str]
-    #: VXLAN ids.
+    #: VXLAN ids of the whole cluster.
     plain: Sequence[int]
     encrypted: Sequence[int]
 
@@ -106,29 +106,29 @@ def build_ruleset(
 
 def _tunnel_rules(site: OverlaySite, tunnels: TunnelRules) -> Iterator[tuple[str, str]]:
     """Yield (chain, rule): frames come only from nodes, and those of encrypted networks only through WireGuard."""
-    if tunnels.plain or tunnels.encrypted:
-        ours = f"udp dport {tunnels.port} {_VXLAN_ID} {_listed((*tunnels.plain, *tunnels.encrypted))}"
-        yield "inbound", f"{ours} ip saddr != @peers drop"
+    ours = f"udp dport {tunnels.port} {_VXLAN_ID} {_format_set((*tunnels.plain, *tunnels.encrypted))}"
+    yield "inbound", f"{ours} ip saddr != @peers drop"
     # A container's packets get the address of its machine on their way out, or may claim that of another one.
-    yield "transit", f"udp dport {tunnels.port} ip daddr @peers ip saddr != @peers drop"
+    yield "transit", f"{ours} ip saddr != @peers drop"
     yield "guard", f'udp dport {tunnels.port} meta iifkind "bridge" fib saddr . iif oif missing drop'
-    if tunnels.encrypted:
-        secret = f"udp dport {tunnels.port} {_VXLAN_ID} {_listed(tunnels.encrypted)}"
-        yield "inbound", f'{secret} iifname != "{site.wireguard}" drop'
-        yield "outbound", f'{secret} oifname != "{site.wireguard}" drop'
-        yield "guard", f'iifname "{site.wireguard}" udp dport {tunnels.port} accept'
-        yield "guard", f'iifname "{site.wireguard}" drop'
+    secret = f"udp dport {tunnels.port} {_VXLAN_ID} {_format_set(tunnels.encrypted)}"
+    yield "inbound", f'{secret} iifname != "{site.wireguard}" drop'
+    yield "outbound", f'{secret} oifname != "{site.wireguard}" drop'
+    yield "guard", f'iifname "{site.wireguard}" udp dport {tunnels.port} accept'
+    yield "guard", f'iifname "{site.wireguard}" drop'
 
 
 def _bridge_rules(site: OverlaySite, bridges: Sequence[BridgeRules]) -> Iterator[tuple[str, str]]:
     """Yield (chain, rule) for virtual addresses, names and isolation."""
     ours = f'"{site.bridge_prefix}*"'
-    gateway = "iifname . ip daddr " + _listed(f'"{one.name}" . {one.gateway}' for one in bridges)
-    internal = _listed(f'"{one.name}"' for one in bridges if one.is_internal)
+    gateway = "iifname . ip daddr " + _format_set(f'"{one.name}" . {one.gateway}' for one in bridges)
+    internal = _format_set(f'"{one.name}"' for one in bridges if one.is_internal)
     ports = "meta l4proto { tcp, udp }"
 
     yield "balance", f"{gateway} {ports} th dport 53 redirect to :{RESOLVER_PORT}"
     yield "balance", "meta l4proto { tcp, udp, sctp } iifname . ip daddr vmap @services"
+    # Without a task it stays as it is. The Engine would take it for an address of a port in mode host.
+    yield "balance", "iifname . ip daddr @virtual dnat ip to ip daddr"
     # A task that was chosen for its own request would answer itself, past the translation.
     yield "source", "ct status dnat ip saddr . ip daddr @hairpin masquerade"
 
@@ -141,13 +141,13 @@ def _bridge_rules(site: OverlaySite, bridges: Sequence[BridgeRules]) -> Iterator
     if internal:
         yield "inbound", f"iifname {internal} drop"
     yield "inbound", f"{gateway} accept"
-    yield "inbound", f'iifname != "lo" ip daddr {_listed(one.subnet for one in bridges)} drop'
+    yield "inbound", f'iifname != "lo" ip daddr {_format_set(one.subnet for one in bridges)} drop'
 
     # Containers keep the MTU of their start, and a node with a smaller one may have joined since.
     for mtu in sorted({one.mtu for one in bridges}):
-        names = _listed(f'"{one.name}"' for one in bridges if one.mtu == mtu)
+        names = _format_set(f'"{one.name}"' for one in bridges if one.mtu == mtu)
         yield "transit", f"tcp flags syn oifname {names} tcp option maxseg size set {mtu - _HEADERS}"
-    yield "transit", "iifname . oifname " + _listed(f'"{one.name}" . "{one.name}"' for one in bridges) + " accept"
+    yield "transit", "iifname . oifname " + _format_set(f'"{one.name}" . "{one.name}"' for one in bridges) + " accept"
     if internal:
         yield "transit", f"iifname {internal} drop"
         yield "transit", f"oifname {internal} drop"
@@ -157,7 +157,7 @@ def _bridge_rules(site: OverlaySite, bridges: Sequence[BridgeRules]) -> Iterator
     yield "transit", f"oifname {ours} drop"
 
 
-def _listed(items: Iterable[object]) -> str:
+def _format_set(items: Iterable[object]) -> str:
     """Return an anonymous set; empty without items."""
     text = ", ".join(map(str, items))
     return f"{{ {text} }}" if text else ""
@@ -189,12 +189,12 @@ def nft_commands(table: str, present: Ruleset | None, wanted: Ruleset | None) ->
         before = present.elements[key]
         if elements == before:
             continue
-        if stale := _listed(item for item, value in before.items() if elements.get(item) != value):
+        if stale := _format_set(item for item, value in before.items() if elements.get(item) != value):
             lines.append(f"delete element {name} {key} {stale}")
         added = (
             f"{item} : {value}" if value else item for item, value in elements.items() if before.get(item) != value
         )
-        if listed := _listed(added):
+        if listed := _format_set(added):
             lines.append(f"add element {name} {key} {listed}")
     for chain in sorted(present.chains.keys() - wanted.chains.keys()):
         lines += [f"flush chain {name} {chain}", f"delete chain {name} {chain}"]

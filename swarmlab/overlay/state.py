@@ -1,6 +1,7 @@
 """The records of the overlays that a node has received, and the names of what they become on its machine."""
 
 import hashlib
+from collections.abc import Collection, Iterable
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -36,6 +37,11 @@ class OverlayState:
             services=tuple(self.services.values()),
             tasks=tuple(self.tasks.values()),
         )
+
+    def live_tasks(self, answering: Collection[str]) -> list[api.OverlayTask]:
+        """Return the tasks that may answer. Those of a node that is down do if its address is among `answering`."""
+        nodes = {node.id for node in self.nodes.values() if node.address in answering}
+        return [task for task in self.tasks.values() if not task.is_lost or task.node_id in nodes]
 
     def mtu_of(self, network: api.Network) -> int:
         return api.overlay_mtu(network, api.smallest_mtu(node.mtu for node in self.nodes.values()))
@@ -89,6 +95,19 @@ class OverlaySite(NamedTuple):
     def owns(self, device: str) -> bool:
         """Return whether a device belongs to the overlays of this cluster."""
         return device.startswith((self.bridge_prefix, self.tunnel_prefix, self.wireguard))
+
+
+def serving_addresses(live: Iterable[api.OverlayTask]) -> dict[tuple[str, str], list[str]]:
+    """Return {(service, network): addresses of the tasks that get new connections}.
+
+    The tasks of a node whose process is stopped serve as long as no other one does.
+    """
+    serving: dict[tuple[str, str], list[str]] = {}
+    lost: dict[tuple[str, str], list[str]] = {}
+    for task in live:
+        for one in task.addresses if task.is_serving or task.is_lost else ():
+            (lost if task.is_lost else serving).setdefault((task.service_id, one.network_id), []).append(one.address)
+    return lost | serving
 
 
 def pool_of(network: api.Network) -> api.IPAMConfig:

@@ -29,13 +29,15 @@ async def run_program(name: str, *words: str, text: str = "") -> str:
         )
     except subprocess.TimeoutExpired:
         raise api.StateError(f"{name} has not ended after {_SECONDS:g} s") from None
+    except OSError as error:
+        raise api.StateError(f"{name} cannot be started: {error.strerror}") from error
     if done.returncode != 0:
         raise api.StateError(f"{name}: {' '.join(done.stderr.splitlines()[:2])[:300] or done.returncode}")
     return done.stdout
 
 
 async def dump(netlink: Any, request: Any, kind: int, on_message: Callable[[bytes], None]) -> None:
-    """Request a list, and pass on the body of each message. pyroute2 would take thirty times as long to decode it."""
+    """Request a list, and pass on the body of each message. It is not decoded, which would take most of the time."""
     # Without any message of a batch, pyroute2 would take the list for complete.
     passed = {"header": {"type": kind, "flags": NLM_F_MULTI}}
 

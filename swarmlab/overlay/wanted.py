@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.overlay.ruleset import BridgeRules, Ruleset, TunnelRules, build_ruleset
-from swarmlab.overlay.state import OverlaySite, OverlayState, pool_of
+from swarmlab.overlay.state import OverlaySite, OverlayState, pool_of, serving_addresses
 
 #: Kinds of entries. A virtual address of a bridge, which answers ARP and ping; the MAC address of an IP address, with
 #: which the bridge answers ARP; a MAC address behind the tunnel of a bridge; the machine of a MAC address.
@@ -57,9 +57,11 @@ class KernelState(NamedTuple):
     alive: frozenset[str]
     #: {(whether through WireGuard, address of a machine): the sizes that its probes must have}
     probes: Mapping[tuple[bool, str], frozenset[int]]
+    #: {id of an overlay: why the machine cannot have it}
+    errors: Mapping[str, str]
 
 
-NOTHING = KernelState({}, {}, {}, None, None, frozenset(), frozenset(), {})
+NOTHING = KernelState({}, {}, {}, None, None, frozenset(), frozenset(), {}, {})
 
 
 class MachineFacts(NamedTuple):
@@ -110,38 +112,27 @@ def wanted_state(state: OverlayState, site: OverlaySite, facts: MachineFacts) ->
     #: {network: (its bridge, its tunnel)}
     devices = {key: (site.bridge(key), site.tunnel(key)) for key in here}
     #: {node: its address, or "" on this machine}, without nodes that no tunnel leads to.
-    places = {
+    remotes = {
         node.id: "" if node.machine == site.machine else node.address
         for node in state.nodes.values()
         if node.machine == site.machine or node.address in peers
     }
-    #: {(service, network): addresses}, of the tasks that serve, and of those on nodes that are down but answer.
-    serving: dict[tuple[str, str], list[str]] = {}
-    spare: dict[tuple[str, str], list[str]] = {}
-    local, alive = [], set()
+    local = []
     for task in state.tasks.values():
-        place = places.get(task.node_id)
-        if place is None:
-            continue
-        is_alive = not task.is_lost or place in facts.answering
-        for one in task.addresses:
+        remote = remotes.get(task.node_id)
+        for one in task.addresses if remote is not None else ():
             if one.network_id not in devices:
                 continue
             bridge, tunnel = devices[one.network_id]
-            if place and tunnel in tunnels:
+            if not remote:
+                local.append(one.address)
+            elif tunnel in tunnels:
                 mac = one.mac_address or api.default_mac(one.address)
                 entries[NEIGHBOUR, bridge, one.address] = mac
                 entries[BEHIND, tunnel, mac] = ""
-                entries[REMOTE, tunnel, mac] = place
-            elif not place:
-                local.append(one.address)
-            if is_alive:
-                alive.add(one.address)
-                if task.is_serving or task.is_lost:
-                    group = spare if task.is_lost else serving
-                    group.setdefault((task.service_id, one.network_id), []).append(one.address)
-    # The tasks of a node whose process is stopped serve as long as no other one does.
-    serving = spare | serving
+                entries[REMOTE, tunnel, mac] = remote
+    alive = state.live_tasks(facts.answering)
+    serving = serving_addresses(alive)
     virtual = {
         (devices[one.network_id][0], one.address): sorted(serving.get((service.id, one.network_id), ()))
         for service in state.services.values()
@@ -158,10 +149,11 @@ def wanted_state(state: OverlayState, site: OverlaySite, facts: MachineFacts) ->
         tunnels=tunnels,
         entries=entries,
         wireguard=wireguard,
-        ruleset=build_ruleset(site, bridges, virtual, local, _tunnel_rules(state, tunnels, peers)),
+        ruleset=build_ruleset(site, bridges, virtual, local, _tunnel_rules(state, site, peers)),
         backends=frozenset((address, task) for (_, address), tasks in virtual.items() for task in tasks),
-        alive=frozenset(alive),
+        alive=frozenset(one.address for task in alive for one in task.addresses),
         probes=probes,
+        errors={key: "WireGuard is not installed" for key in here if peers and site.tunnel(key) not in tunnels},
     )
 
 
@@ -189,12 +181,18 @@ def _connections(
         tunnels[site.probe_tunnel(is_encrypted=is_encrypted)] = Tunnel(probe_id, state.port, local, via, max(sizes), "")
         probes |= {(is_encrypted, address): sizes for address in (keys if is_encrypted else peers)}
         for key in sorted(mtus.keys() & here.keys()):
-            vxlan_id = int(api.driver_options(here[key])[api.VXLAN_LIST].partition(",")[0])
-            tunnels[site.tunnel(key)] = Tunnel(vxlan_id, state.port, local, via, mtus[key], site.bridge(key))
+            tunnels[site.tunnel(key)] = Tunnel(
+                _vxlan_id(here[key]), state.port, local, via, mtus[key], site.bridge(key)
+            )
     return tunnels, wireguard, probes
 
 
-def _tunnel_rules(state: OverlayState, tunnels: Mapping[str, Tunnel], peers: Collection[str]) -> TunnelRules:
-    plain = sorted(tunnel.vxlan_id for tunnel in tunnels.values() if not tunnel.via)
-    encrypted = sorted(tunnel.vxlan_id for tunnel in tunnels.values() if tunnel.via)
-    return TunnelRules(state.port, sorted(peers), plain, encrypted)
+def _tunnel_rules(state: OverlayState, site: OverlaySite, peers: Collection[str]) -> TunnelRules:
+    ids = {is_encrypted: [site.probe_id(is_encrypted=is_encrypted)] for is_encrypted in (False, True)}
+    for network in state.networks.values():
+        ids[api.is_encrypted(network)].append(_vxlan_id(network))
+    return TunnelRules(state.port, sorted(peers), sorted(ids[False]), sorted(ids[True]))
+
+
+def _vxlan_id(network: api.Network) -> int:
+    return int(api.driver_options(network)[api.VXLAN_LIST].partition(",")[0])

@@ -35,9 +35,9 @@ _ENTRY = msgspec.msgpack.Decoder(tuple[int, int, tuple[tuple[api.ChangeKind, str
 _CHUNK = msgspec.msgpack.Decoder(tuple[int, str, tuple[msgspec.Raw, ...]])
 _TEXT = msgspec.msgpack.Decoder(str)
 _FILE = msgspec.msgpack.Decoder(tuple[int, int, tuple[bytes, ...]])
-#: How the change of a network begins, and the name of the driver in an overlay of swarmlab's own nodes.
+#: How the change of a network begins, and how the driver of an overlay of swarmlab's own nodes does, which has options.
 _NETWORK_HEADS = tuple(_ENCODER.encode((kind, api.KINDS[api.Network], None))[:-1] for kind in api.ChangeKind)
-_OVERLAY_STATE = _ENCODER.encode(api.Driver(api.OWN_OVERLAY))[1:]
+_OVERLAY_STATE = _ENCODER.encode({"driver_state": {"name": api.OWN_OVERLAY, "options": None}})[1:-1]
 
 
 def encode_change(change: api.Change) -> bytes:

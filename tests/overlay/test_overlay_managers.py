@@ -60,6 +60,8 @@ EARLIER_MANAGER = replace(node("old", "local@m9"), role=api.NodeRole.MANAGER)
         ([own_node(1, encrypts=False)], spec(encrypted=""), "local@m1"),
         ([own_node(1, lacks="no root")], spec(), "local@m1"),
         ([own_node(1), own_node(2), EARLIER_MANAGER], spec(), "local@m1"),
+        ([own_node(1, availability=api.Availability.DRAIN), own_node(2, lacks="no root")], spec(), "local@m2"),
+        ([own_node(1, availability=api.Availability.DRAIN)], spec(), api.OWN_OVERLAY),
     ],
 )
 def test_a_network_belongs_to_one_kind_of_node(nodes, wanted, driver):
@@ -81,6 +83,7 @@ def test_a_network_of_an_earlier_release_stays_on_its_machine():
         ([own_node(n, encrypts=False) for n in (1, 2)], spec(encrypted=""), "no node has WireGuard"),
         ([own_node(1), own_node(2)], spec(ipv6=True), "no IPv6.*swarmlab.nodes=one-machine"),
         ([own_node(1)], spec(subnet="10.0.0.0/16"), "overlaps with the route to 10.0.0.0/24 on eth0 of node n1"),
+        ([own_node(1), own_node(2)], spec(**{api.VXLAN_LIST: "99999999"}), "ids of swarmlab's overlays are 4096 to"),
         ([own_node(1)], spec(**{api.MTU_OPTION: "big"}), "'big', wanted: bytes from 68"),
         ([own_node(1)], spec(**{"swarmlab.nodes": "all"}), "'all', wanted: swarmlab or docker or one-machine"),
     ],
@@ -172,20 +175,14 @@ def test_a_task_stops_when_all_nodes_have_dropped_it_and_its_name_has_expired():
     sent = [one.message for one in effects if isinstance(one, Send)]
     assert [[task.is_serving for task in message.overlay.tasks] for message in sent] == [[False], [False]]
     step(Received("n1", api.ReportRoutesRequest(sent[0].version), 2))
-    now = api.SECOND
+    now = api.SECOND // 2
+    step(Received("n2", api.ReportRoutesRequest(sent[0].version), 2))
+    now += api.SECOND - 1
     step(TimerFired(DELAY_TIMER))
     assert ("t5" in routes.withdrawing, released()) == (True, [])
-    step(Received("n2", api.ReportRoutesRequest(sent[0].version), 2))
-    assert released() == [TasksWithdrawn(("t5",))]
-
-    put(task_on(BACK, WEB, 6, "n1"))
-    put(task_on(BACK, WEB, 6, "n1", desired=api.TaskState.SHUTDOWN))
-    for name in ("n1", "n2"):
-        step(Received(name, api.ReportRoutesRequest(store.view.version), 3))
-    assert "t6" in routes.withdrawing
-    now = 2 * api.SECOND
+    now += 1
     step(TimerFired(DELAY_TIMER))
-    assert released() == [TasksWithdrawn(("t6",))]
+    assert released() == [TasksWithdrawn(("t5",))]
 
 
 def test_texts_of_a_node_do_not_reach_the_configuration_of_others():
@@ -211,7 +208,7 @@ def test_the_last_release_refuses_a_store_with_an_overlay_and_reads_any_other(tm
         assert decode_snapshot(data).networks() == store.view.networks()
         return subprocess.run([sys.executable, "-c", program], cwd=release, input=data, capture_output=True).stderr
 
-    local = replace(network("old"), driver_state=api.Driver("local@m1"))
+    local = replace(network(api.OWN_OVERLAY), driver_state=api.Driver("local@m1"))
     put(own_node(1))
     put(local)
     assert error_of_release() == b""

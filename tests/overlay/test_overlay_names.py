@@ -38,7 +38,7 @@ def records(*more_tasks):
         api.OverlayService(id="cache", addresses=(api.OverlayAddress(network_id="back", names=("cache",)),)),
     )
     tasks = (
-        task("d1", "db", at("10.70.0.3", "s_db.1.d1", "primary")),
+        task("d1", "db", at("10.70.0.3", "s_db.1.d1", "primary", "db")),
         task("d2", "db", at("10.70.0.4", "s_db.2.d2", "leaving"), is_serving=False),
         task("w1", "web", at("10.70.1.3", "web.1.w1"), at("10.70.0.5", "web.1.w1")),
         task("a1", "app", at("10.70.1.4")),

@@ -228,6 +228,28 @@ def test_a_container_of_a_user_joins_an_attachable_network_on_a_worker(stack):
 
 
 @pytest.mark.long
+def test_a_service_without_a_task_refuses_also_at_a_port_of_the_host(stack):
+    cli, host = stack.cluster.cli, stack.hosts["n1"]
+    host.docker("run", "-d", "--name", "other", "-p", "8099:80", IMAGE, "httpd", "-f", "-h", "/etc")
+    cli("service", "create", "--name", "empty", "--replicas", "0", "--network", "s_front", IMAGE, "true")
+    wait_until(lambda: stack.resolve("app", "n1", "empty"), "the name resolves")
+    wait_until(
+        lambda: "refused" in stack.shell("app", "n1", "timeout 2 wget -O- http://empty:8099/hostname"), "a refusal", 10
+    )
+    cli("service", "rm", "empty")
+    host.docker("rm", "-f", "other")
+
+
+@pytest.mark.long
+def test_rules_return_after_a_firewall_has_deleted_them(stack):
+    host = stack.hosts["n1"]
+    [table] = re.findall(r"swarmlab_\w+", host.run("nft", "list", "tables"))
+    host.run("nft", "delete", "table", "inet", table)
+    wait_until(lambda: table in host.run("nft", "list", "tables"), "the table is back")
+    assert stack.fetch("app", "n1", "web", 60) == everywhere("web")
+
+
+@pytest.mark.long
 def test_a_blocked_port_is_named_and_its_node_avoided(stack):
     host = stack.hosts["n3"]
     host.run("iptables", "-I", "INPUT", "-p", "udp", "--dport", str(PORT), "-i", "eth0", "-j", "DROP")

@@ -89,7 +89,8 @@ def test_a_cluster_in_one_process_has_virtual_addresses_and_leaves_nothing(tmp_p
         answers = {host.docker("exec", app.container, "wget", "-qO-", f"http://{address}/hostname") for _ in range(25)}
         assert answers == {task.container[:12] for task in cluster.tasks("s_web")}
         assert (len(overlay_processes(host)), host.run("ip", "link", "show", "type", "vxlan")) == (1, "")
-        again, other = (cluster.json("plan", "deploy", str(stack), "--stack", name) for name in ("s", "other"))
+        plan = ("plan", "deploy", str(stack), "-o", "json", "--stack")
+        [again], [other] = (json.loads(cluster.cli(*plan, name, check=False)) for name in ("s", "other"))
         assert (again.get("shifts", []), sum(shift["tasks"] for shift in other["shifts"])) == ([], 3)
         process.send_signal(signal.SIGINT)
         assert process.wait(60) == 0, host.tail("log")

@@ -70,7 +70,8 @@ class AttachmentController:
         if (found := await self._inspect()) is not None:
             body = msgspec.json.encode({"Container": found["Id"], "Force": True})
             await self._engine.request("POST", f"/networks/{engine_name(self._network)}/disconnect", body=body)
-            set_name_server(found, ())
+            others = [one for one in self._node.require_overlays().networks if one.id != self._network.id]
+            set_name_server(found, others)
 
     terminate = shutdown
 

@@ -17,7 +17,7 @@ from swarmlab.overlay.names import SEARCH_DOMAIN
 from swarmlab.overlay.state import OverlaySite, pool_of
 
 CLUSTER_LABEL = "swarmlab.cluster"
-#: Label of a user's container that was created with the gateway of an overlay as its first name server.
+#: Label of a user's container for which the gateway of an overlay resolves the names outside the cluster, too.
 OVERLAY_DNS_LABEL = "swarmlab.overlay-dns"
 #: {supported driver: the mode of a container on the network of this driver that every Engine has}
 NETWORK_MODES = {"bridge": "bridge", "host": "host", "null": "none"}
@@ -135,10 +135,7 @@ def _on_overlay(
     mac, has_own_dns = endpoint.get("MacAddress") or "", False
     if not task.service_id:
         names = [inspected["Name"].removeprefix("/"), *(endpoint.get("Aliases") or ()), *names]
-        # Otherwise the gateway is its only name server, or that of another overlay is.
-        has_own_dns = len(inspected["HostConfig"].get("Dns") or ()) != 1 or OVERLAY_DNS_LABEL not in (
-            inspected["Config"].get("Labels") or ()
-        )
+        has_own_dns = OVERLAY_DNS_LABEL not in (inspected["Config"].get("Labels") or ())
     is_default = mac == api.default_mac(endpoint["IPAddress"])
     names = list(dict.fromkeys(filter(None, names)))
     return api.ContainerNetwork(network.id, addresses, "" if is_default else mac, tuple(names), has_own_dns)

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 
 from swarmlab import api
 from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
-from swarmlab.manager.allocator.networks import OVERLAY
+from swarmlab.manager.allocator.networks import OVERLAY, VXLAN_IDS, vxlan_ids
 
 #: Option of a network that chooses its kind of node, and {its values: the driver}.
 NODES_OPTION = "swarmlab.nodes"
@@ -77,6 +77,8 @@ class NetworkCarriers:
             return "swarmlab's overlays have one subnet"
         if option := next((key for key in sorted(api.driver_options(network)) if key.startswith(_BRIDGE_OPTIONS)), ""):
             return f"the option {option} is one of a bridge"
+        if any(number not in VXLAN_IDS for number in vxlan_ids(network.spec.driver_config)):
+            return f"the VXLAN ids of swarmlab's overlays are {VXLAN_IDS[0]} to {VXLAN_IDS[-1]}"
         if self._nodes[_EARLIER]:
             return "a manager has an earlier version"
         if api.is_encrypted(network) and not self._nodes[api.ENCRYPTED_OVERLAY]:
@@ -91,8 +93,10 @@ class NetworkCarriers:
 
     @property
     def has_overlays(self) -> bool:
-        """Whether any own node carries overlays."""
-        return self._nodes[api.OWN_OVERLAY] > 0
+        """Whether own nodes carry overlays. Drained and lost ones count only if no other machine runs containers."""
+        return self._nodes[_ACTIVE] > 0 or (
+            self._nodes[api.OWN_OVERLAY] > 0 and set(self._machines()) <= {PROCESS_NETWORK}
+        )
 
     def _machines(self) -> list[str]:
         return [driver for driver in self._nodes if driver.startswith(LOCAL_DRIVER)]

@@ -217,6 +217,9 @@ class SubnetAllocator:
         is_own = driver == api.OWN_OVERLAY
         try:
             ipam = self._ipam(network, view.cluster(), earlier, list(_used_by_hosts(view)) if is_own else None)
+            if is_own:
+                # Each cluster begins elsewhere, since several may share a machine.
+                self._next_id = max(self._next_id, VXLAN_IDS[_cluster_number(view.cluster()) % (len(VXLAN_IDS) // 2)])
             ids = self._ids(len(ipam.configs), options, earlier)
         except NoSubnet:
             if earlier is not None:
@@ -295,9 +298,7 @@ class SubnetAllocator:
         sizes = (min(INGRESS_SIZE, size), size) if has_many else (size,)
         first = self._next_subnet
         if is_own and default_pools(cluster) == DEFAULT_POOL:
-            # Each cluster begins elsewhere, since several may share a machine.
-            offset = zlib.crc32(cluster.id.encode() if cluster is not None else b"") % OWN_REGION.num_addresses
-            first = max(first, int(OWN_REGION[offset]))
+            first = max(first, int(OWN_REGION[_cluster_number(cluster) % OWN_REGION.num_addresses]))
             if not any(_free_subnet(pool, size, taken, 0) for pool in pools):
                 pools.append(ipaddress.IPv4Network(SPARE_POOL))
         for wanted, start, pool in itertools.product(sizes, (first, 0), pools):
@@ -328,6 +329,10 @@ class SubnetAllocator:
                 self._next_id = number + 1
                 return number
         raise NoSubnet(f"no VXLAN id is left of {VXLAN_IDS[0]}-{VXLAN_IDS[-1]}")
+
+
+def _cluster_number(cluster: api.Cluster | None) -> int:
+    return zlib.crc32(cluster.id.encode() if cluster is not None else b"")
 
 
 def default_pools(cluster: api.Cluster | None) -> tuple[str, ...]:

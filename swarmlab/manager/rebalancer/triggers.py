@@ -248,7 +248,7 @@ def _has_lost_taint(old: api.Node, new: api.Node) -> bool:
 def _network_limits(node: api.Node) -> set[object]:
     """Return what may keep the tasks of overlays from the node."""
     report = api.node_network(node)
-    return {*report.failed_probes, *report.errors, *report.routes}
+    return {*report.failed_probes, *report.errors}
 
 
 def _labels(node: api.Node) -> tuple[object, object]:

@@ -237,8 +237,9 @@ def _unreached(group: Group, table: BranchNodeTable) -> dict[str, str]:
             continue
         # Tasks only decide between the two nodes of a pair, so without them the answer says whether all is well.
         key = NETWORK, network.id, network.meta.version
-        if table.base.cached(key, partial(unreached_nodes, network, view.nodes(), ())):
-            found = unreached_nodes(network, view.nodes(), view.tasks()) | found
+        if table.base.cached(key, lambda: unreached_nodes(network, view.nodes(), ())):  # noqa: B023 - called at once
+            compute = partial(unreached_nodes, network, view.nodes(), view.tasks())
+            found = table.base.cached((*key, view.version), compute) | found
     return found
 
 
