@@ -2,13 +2,14 @@
 
 import asyncio
 import socket
-import struct
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from pyroute2.netlink import NETLINK_NETFILTER, NETLINK_ROUTE
 from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_NFTABLES, NFNLGRP_NFTABLES
 from pyroute2.netlink.rtnl import RTMGRP_LINK
+
+from swarmlab.overlay.tools import messages
 
 #: Type of the message about a deleted table. Source: Linux, `nf_tables.h`.
 _TABLE_DELETED = NFNL_SUBSYS_NFTABLES << 8 | 2
@@ -47,11 +48,5 @@ def _subscribe(
             asyncio.get_running_loop().remove_reader(events)
 
 
-def _has_deleted_table(messages: bytes) -> bool:
-    offset = 0
-    while offset + 6 <= len(messages):
-        length, kind = struct.unpack_from("IH", messages, offset)
-        if kind == _TABLE_DELETED:
-            return True
-        offset += max(4, (length + 3) & ~3)
-    return False
+def _has_deleted_table(data: bytes) -> bool:
+    return any(kind == _TABLE_DELETED for kind, _ in messages(data))

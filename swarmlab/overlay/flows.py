@@ -5,11 +5,13 @@ ever, and a TCP client would wait instead of getting a reset.
 """
 
 import errno
+import re
 import socket
 import struct
 from collections.abc import Callable
 
 from pyroute2 import NetlinkError
+from pyroute2.netlink import NETLINK_NETFILTER
 from pyroute2.netlink.nfnetlink import NFNL_SUBSYS_CTNETLINK
 from pyroute2.netlink.nfnetlink.nfctsocket import (
     IPCTNL_MSG_CT_GET,
@@ -19,25 +21,31 @@ from pyroute2.netlink.nfnetlink.nfctsocket import (
     nfct_msg,
 )
 
+from swarmlab.overlay.ruleset import RESOLVER_PORT
 from swarmlab.overlay.tools import attributes, dump
 
-#: Attributes of a connection, and the bytes before them. Each of the others has one inside the one before.
-_ORIGINAL, _REPLY, _PROTOINFO, _NFGENMSG = 1, 2, 4, 4
-#: States of TCP in which both sides have closed. A new connection replaces such an entry.
-_CLOSED = (b"\x07", b"\x08")
+#: Attributes of a connection, and the bytes before them.
+_ORIGINAL, _REPLY, _NFGENMSG = 1, 2, 4
+#: Finds nearly all entries of a busy machine without decoding them: the attribute of a TCP state in which both sides
+#: have closed (TIME_WAIT, CLOSE), which a new connection replaces, and the source port of an answer of the resolver.
+_HARMLESS = re.compile(
+    re.escape(struct.pack("HHH", 0x8001, 5, 1))
+    + b"[\x07\x08]|"
+    + re.escape(struct.pack("HH", 6, 2) + RESOLVER_PORT.to_bytes(2))
+)
 
 
 async def delete_flows(is_stale: Callable[[int, str, str], bool], *, untranslated: bool = False) -> None:
     """Delete the translated connections for which `is_stale(protocol, virtual address, address of the task)` holds.
 
-    With `untranslated`, examine all others too. Raises `NetlinkError`.
+    With `untranslated`, examine all others too. `is_stale` is called in a thread. Raises `NetlinkError`, `OSError`.
     """
     stale = []
 
     def examine(body: bytes) -> None:
-        values = attributes(body, _NFGENMSG)
-        if attributes(attributes(values.get(_PROTOINFO, b"")).get(1, b"")).get(1) in _CLOSED:
+        if _HARMLESS.search(body):
             return
+        values = attributes(body, _NFGENMSG)
         original = attributes(values[_ORIGINAL])
         addresses, ports = attributes(original[1]), attributes(original[2])
         source, virtual = socket.inet_ntoa(addresses[1]), socket.inet_ntoa(addresses[2])
@@ -46,10 +54,10 @@ async def delete_flows(is_stale: Callable[[int, str, str], bool], *, untranslate
             sport, dport = struct.unpack("!HH", ports[2] + ports[3])
             stale.append(NFCTAttrTuple(saddr=source, daddr=virtual, proto=ports[1][0], sport=sport, dport=dport))
 
+    request = nfct_msg() if untranslated else nfct_msg.create_from(status=IPS_DST_NAT, status_mask=IPS_DST_NAT)
+    request["nfgen_family"] = socket.AF_INET
+    await dump(NETLINK_NETFILTER, request, NFNL_SUBSYS_CTNETLINK << 8 | IPCTNL_MSG_CT_GET, examine)
     async with AsyncNFCTSocket() as netlink:
-        request = nfct_msg() if untranslated else nfct_msg.create_from(status=IPS_DST_NAT, status_mask=IPS_DST_NAT)
-        request["nfgen_family"] = socket.AF_INET
-        await dump(netlink, request, NFNL_SUBSYS_CTNETLINK << 8 | IPCTNL_MSG_CT_GET, examine)
         for flow in stale:
             try:
                 await netlink.entry("del", tuple_orig=flow)

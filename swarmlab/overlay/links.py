@@ -197,7 +197,7 @@ class Links:
         for family in (socket.AF_INET, socket.AF_BRIDGE):
             request = ndmsg()
             request["family"] = family
-            await dump(self._route, request, RTM_GETNEIGH, add_entry)
+            await dump(socket.NETLINK_ROUTE, request, RTM_GETNEIGH, add_entry)
         self._indexes = indexes
 
 

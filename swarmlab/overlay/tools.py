@@ -1,13 +1,14 @@
 """Runs the programs `nft` and `wg`, and reads long lists from netlink."""
 
 import asyncio
+import os
+import socket
 import struct
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
-from pyroute2.netlink import NLM_F_DUMP, NLM_F_MULTI, NLM_F_REQUEST, NLMSG_MIN_TYPE
-from pyroute2.netlink.nlsocket import NetlinkRequest
+from pyroute2.netlink import NLM_F_DUMP, NLM_F_REQUEST, NLMSG_MIN_TYPE
 
 from swarmlab import api
 from swarmlab.overlay.host import find_program
@@ -36,22 +37,37 @@ async def run_program(name: str, *words: str, text: str = "") -> str:
     return done.stdout
 
 
-async def dump(netlink: Any, request: Any, kind: int, on_message: Callable[[bytes], None]) -> None:
-    """Request a list, and pass on the body of each message. It is not decoded, which would take most of the time."""
-    # Without any message of a batch, pyroute2 would take the list for complete.
-    passed = {"header": {"type": kind, "flags": NLM_F_MULTI}}
+async def dump(protocol: int, request: Any, kind: int, on_message: Callable[[bytes], None]) -> None:
+    """Request a list from netlink, and pass on the body of each message, in a thread. Raises `OSError`.
 
-    def parse(data: bytes, offset: int, length: int) -> Any:
-        [own_kind] = struct.unpack_from("H", data, offset + 4)
-        if own_kind < NLMSG_MIN_TYPE:  # the end, or an error
-            return netlink.marshal.parse_one_message(own_kind, 0, 0, data, offset, length)
-        on_message(bytes(data[offset + _HEADER : offset + length]))
-        return passed
+    Lists have up to 100,000 entries. pyroute2 would decode each, and hold up names and changes for seconds.
+    """
+    request["header"].update(type=kind, flags=NLM_F_REQUEST | NLM_F_DUMP)
+    request.encode()
+    await asyncio.to_thread(_read_list, protocol, bytes(request.data), on_message)
 
-    call = NetlinkRequest(netlink, request, msg_type=kind, msg_flags=NLM_F_REQUEST | NLM_F_DUMP, parser=parse)
-    await call.send()
-    async for _ in call.response():
-        continue
+
+def _read_list(protocol: int, request: bytes, on_message: Callable[[bytes], None]) -> None:
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol) as netlink:
+        netlink.settimeout(_SECONDS)
+        netlink.send(request)
+        while True:
+            for kind, body in messages(netlink.recv(1 << 16)):
+                if kind >= NLMSG_MIN_TYPE:
+                    on_message(body)
+                elif code := -struct.unpack_from("i", body)[0]:  # The end has a result, too.
+                    raise OSError(code, os.strerror(code))
+                else:
+                    return
+
+
+def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield type and body of the netlink messages of a datagram."""
+    offset = 0
+    while offset + _HEADER <= len(data):
+        length, kind = struct.unpack_from("IH", data, offset)
+        yield kind, data[offset + _HEADER : offset + length]
+        offset += max(_HEADER, (length + 3) & ~3)
 
 
 def attributes(body: bytes, offset: int = 0) -> dict[int, bytes]:

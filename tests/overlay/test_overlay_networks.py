@@ -78,6 +78,8 @@ class OverlayStack:
     def machine_state(host):
         """Return links, routes and rules. Counters and the handles of rules change by themselves."""
         rules = re.sub(r"counter packets \d+ bytes \d+", "", host.run("nft", "list", "ruleset"))
+        # A new Engine creates this table with its first container, and leaves it empty.
+        rules = re.sub(r"table ip raw {\s+chain PREROUTING {\s+type [^\n]*\s+}\n}\n", "", rules)
         links = [line.split()[0] for line in host.run("ip", "-br", "link").splitlines()]
         return links, host.run("ip", "-4", "-br", "addr"), host.run("ip", "route"), host.run("ip", "rule"), rules
 
