@@ -228,6 +228,7 @@ COMMANDS: tuple[Command, ...] = (
     Command("bench raft", "Measure the throughput of managers, and the loss of their leader"),
     Command("bench live", "Measure the start of tasks on many workers, each with its own connection"),
     Command("bench requests", "Measure requests to a published port while the tasks behind it move"),
+    Command("bench overlay", "Measure overlay networks between machines, compared with Docker's own"),
     Command("bench kubernetes", "Measure swarmlab on Kubernetes, compared with kube-scheduler", module="kubernetes"),
     Command("bench verdicts", "Measure how often the verdict of 'ab' is wrong", module="verdicts"),
     Command("bench roadef", "Solve instances of Google's machine reassignment challenge", module="roadef"),

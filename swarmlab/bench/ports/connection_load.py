@@ -4,7 +4,7 @@
 
 They ask the addresses in turn, whatever the answers are, until their owner sends a message. Then they send a list of
 all requests, which `swarmlab.bench.ports.outages` reads. The module imports little of swarmlab, so that it starts
-quickly.
+quickly. If HOST is a name, each request resolves it.
 """
 
 import json
@@ -110,7 +110,12 @@ class ConnectionLoad:
         self._open[connection.fileno()] = request
         self._pending.append(request)
         self._epoll.register(connection, select.EPOLLOUT)
-        if (error := connection.connect_ex(target)) not in (0, EINPROGRESS):
+        try:
+            error = connection.connect_ex(target)
+        except socket.gaierror as unresolved:
+            self._finish(request, str(unresolved.strerror))
+            return
+        if error not in (0, EINPROGRESS):
             self._finish(request, os.strerror(error))
 
     def _on_ready(self, request: OpenRequest) -> None:

@@ -206,12 +206,13 @@ class HostsCluster:
 
 
 @contextmanager
-def start_clients(host: NetworkHost, *program: str) -> Iterator[MessageSocket]:
-    """Run a Python file with its arguments on a host, until the end of the context."""
+def start_clients(host: NetworkHost, *program: str, wrapper: Sequence[str] = ()) -> Iterator[MessageSocket]:
+    """Run a Python file with its arguments on a host, until the end of the context. `wrapper` precedes the command."""
+    command = host.words(*wrapper, sys.executable, "-P", *program)
     ours, theirs = socket.socketpair()
     with ours:
         with theirs:
-            clients = subprocess.Popen(host.words(sys.executable, "-P", *program), stdin=theirs.fileno())  # noqa: S603
+            clients = subprocess.Popen(command, stdin=theirs.fileno())  # noqa: S603
         try:
             yield MessageSocket(ours)
         finally:

@@ -144,6 +144,21 @@ def requests_arguments(parser: Parser) -> None:
     add_results(parser, "json")
 
 
+def overlay_arguments(parser: Parser) -> None:
+    """Three hosts (network namespaces; needs root) have a Docker Engine each, the first dockerd in PATH. They form a
+    cluster of swarmlab, and a Docker Swarm beside it. Also needs busybox-static, nftables, iperf3, wrk and haproxy.
+    traffic: a container calls one on another host, in turns over Docker's overlay with dnsrr (docker), over swarmlab's
+    with dnsrr (dnsrr), and through swarmlab's virtual address (vip). The figures are medians, and their ratios to
+    docker. gigabits_per_second: one TCP stream. requests_per_second: HTTP over 32 kept connections.
+    connections_per_second: each request over a new connection.
+    new-task: seconds from the state running of a new task until it has answered at its virtual address on all nodes.
+    """
+    parser.value("--cases", "CASE,...", "what to measure: traffic, new-task (default: all)")
+    parser.value("--rounds", "N", "measurements of each kind (default 9)", positive)
+    parser.value("--seconds", "N", "length of each measurement of traffic, in whole seconds (default 3)", positive)
+    add_results(parser, "json")
+
+
 def kubernetes_arguments(parser: Parser) -> None:
     """Each measurement has a new control plane on the loopback, without kubelets. No kubeconfig of yours is read.
     placing: all pods wait when a scheduler starts. kube-scheduler: its default profile, with 5,000 requests a second.

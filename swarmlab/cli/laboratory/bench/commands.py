@@ -154,6 +154,19 @@ async def requests(options: argparse.Namespace) -> None:
     show_result({"bench": "requests", **result}, options.output)
 
 
+def overlay(options: argparse.Namespace) -> None:
+    """Measure traffic over overlay networks, and the time until a new task answers."""
+    from swarmlab.bench.overlay import CASES, OverlayBench, overlay_bench
+
+    cases = tuple(options.cases.split(",")) if options.cases else CASES
+    for case in cases:
+        if case not in CASES:
+            raise UsageError(f"--cases: {case!r}, wanted: some of {','.join(CASES)}")
+    bench = _call(OverlayBench, options, cases=cases)
+    result = _call(overlay_bench, options, bench=bench, progress=progress_printer(options))
+    show_result({"bench": "overlay", **result}, options.output)
+
+
 def progress_printer(options: argparse.Namespace) -> Callable[[str], None]:
     """Return a function that prints a step on standard error, and nothing with -q."""
     return lambda text: None if options.quiet else print(text, file=sys.stderr, flush=True)
