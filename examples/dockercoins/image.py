@@ -1,7 +1,8 @@
 """Write a root file system with this Python and dockercoins to standard output, as a tar for `docker import`.
 
-Everything comes from this machine: the interpreter, its standard library without tests and graphics, the shared
-libraries that they need, and the files in this folder. So it works without a registry. The image has about 70 MB.
+Everything comes from this machine: the interpreter, its standard library without tests and graphics, redis-server
+if it is installed, the shared libraries that they need, and the files in this folder. So it works without a registry.
+The image has about 70 MB.
 """
 
 import os
@@ -63,7 +64,11 @@ def write(tar: tarfile.TarFile) -> None:
         f"usr/local/lib/{PYTHON}",
         filter=lambda entry: None if EXCLUDED.search(entry.name.removeprefix("usr/local/lib/")) else as_root(entry),
     )
-    for path in libraries([program, *extensions]):
+    programs = [program, *extensions]
+    if redis := shutil.which("redis-server"):
+        programs.append(Path(redis).resolve())
+        tar.add(programs[-1], "usr/local/bin/redis-server", filter=as_root)
+    for path in libraries(programs):
         tar.add(os.path.realpath(path), str(path).lstrip("/"), filter=as_root)
     for path in sorted(HERE.glob("*.py")):
         tar.add(path, f"examples/dockercoins/{path.name}", filter=as_root)

@@ -24,7 +24,7 @@ def addresses(name: str, number: int) -> list[tuple[str, int]]:
     $REDIS may have them, as `host:port` words. By default, plain processes find it at its published port on their own
     node, and containers by its name.
     """
-    words = os.environ.get(name.upper(), f"127.0.0.1:{number} tasks.{name}:{number}").split()
+    words = os.environ.get(name.upper(), f"127.0.0.1:{number} {name}:{number}").split()
     return [(host, int(port)) for host, _, port in (word.rpartition(":") for word in words)]
 
 

@@ -1,7 +1,7 @@
 # Five services that mine coins. The same file runs under both executors:
 #   process   commands run in the directory in which swarmlab was started: the root of the checkout
 #   docker    commands run in the image `dockercoins`, which build.sh creates from local files, with the same path
-# Containers find the other services by name, as `tasks.redis`. Processes use the published ports at 127.0.0.1; only for
+# Containers find the other services by name, such as `redis`. Processes use the published ports at 127.0.0.1; only for
 # them, redis, rng and hasher publish theirs. The web page is at port 8000 of every node.
 x-service: &service
   image: dockercoins

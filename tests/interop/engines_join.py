@@ -1,6 +1,7 @@
 """Docker Engines join a swarmlab manager, next to a worker of swarmlab."""
 
 import contextlib
+import json
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -245,7 +246,11 @@ def dockercoins_over_engines(stage: Stage) -> None:
     steps.step("examples/dockercoins on two stock engines")
     for engine in stage.engines:
         engine.run(str(COINS / "build.sh"), env={"PYTHON": sys.executable})
-    manager.show("stack", "deploy", "--wait", "-c", str(COINS / "stack.yml"), "coins")
+    # The virtual addresses of an Engine need IPVS, which not every kernel has.
+    peers = {"environment": ["RNG=tasks.rng:8001", "HASHER=tasks.hasher:8002", "REDIS=tasks.redis:8003"]}
+    names = manager.host.home / "names.yml"
+    names.write_text(json.dumps({"services": {"worker": peers, "webui": peers}}))
+    manager.show("stack", "deploy", "--wait", "-c", str(COINS / "stack.yml"), "-c", str(names), "coins")
     manager.show("stack", "ps", "coins")
     steps.checked(len(set(manager.running("coins_worker").values())) == 2, "its workers are on both engines")
     [page] = manager.running("coins_webui").values()
