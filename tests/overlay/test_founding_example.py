@@ -9,13 +9,14 @@ from pathlib import Path
 import pytest
 from interop.hosts import engine_programs
 
-from swarmlab.bench.engine_cluster import EngineCluster, wait_until
+from swarmlab.bench.engine_cluster import STEP_SECONDS, EngineCluster, wait_until
 from swarmlab.bench.engine_hosts import EngineHosts, missing_for_engines
 
 pytestmark = [pytest.mark.long, pytest.mark.xdist_group("engines"), pytest.mark.timeout(600)]
 
 COINS = Path(__file__).parents[2] / "examples" / "dockercoins"
 NODES = MANAGER, *WORKERS = ("n1", "n2", "n3")
+WAIT = ("--wait", "--timeout", f"{STEP_SECONDS:g}s")
 REPLICAS = {"redis": 1, "rng": 1, "hasher": 1, "webui": 1, "worker": 2}
 
 
@@ -39,11 +40,11 @@ def deployed(cluster: EngineCluster, strategy: str) -> Iterator[None]:
     cluster.cli("strategy", "set", strategy)
     cluster.wait_nodes("Ready", *NODES)
     try:
-        cluster.cli("stack", "deploy", "--wait", "-c", str(COINS / "stack.yml"), "coins")
+        cluster.cli("stack", "deploy", *WAIT, "-c", str(COINS / "stack.yml"), "coins")
         yield
     finally:
         print(cluster.cli("stack", "ps", "coins", check=False), cluster.logs(), sep="\n")
-        cluster.cli("stack", "rm", "--wait", "coins")
+        cluster.cli("stack", "rm", *WAIT, "coins")
 
 
 def read_numbers(cluster: EngineCluster, node: str) -> dict[str, float]:
@@ -84,7 +85,7 @@ def test_under_rebalance_tasks_return_to_a_machine_that_had_lost_its_power(clust
         wait_counting(cluster, *NODES)
         assert hosts_of(cluster, REPLICAS) == set(NODES)
         replicas = REPLICAS | {"worker": 6}
-        cluster.cli("service", "scale", "--wait", "coins_worker=6")
+        cluster.cli("service", "scale", *WAIT, "coins_worker=6")
         # The remaining workers have to find the new task of a service that they call.
         lost = max(hosts_of(cluster, {"redis": 1, "rng": 1, "hasher": 1}) - {MANAGER})
         others = [node for node in NODES if node != lost]

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from interop.hosts import engine_programs
 
-from swarmlab.bench.engine_cluster import EngineCluster, wait_until
+from swarmlab.bench.engine_cluster import STEP_SECONDS, EngineCluster, wait_until
 from swarmlab.bench.engine_hosts import EngineHosts, missing_for_engines
 from swarmlab.bench.overlay_load import (
     CLIENT_FLAGS,
@@ -34,6 +34,7 @@ RATE = 500
 MARGIN_SECONDS = 2.0
 #: A node process that was killed stays away for so long, which is too short for its node to be down.
 ABSENCE_SECONDS = 2.0
+WAIT = ("--wait", "--timeout", f"{STEP_SECONDS:g}s")
 BUILD = Path(__file__).parents[2] / "examples" / "dockercoins" / "build.sh"
 UDP_SERVER = """
 import os, socket
@@ -75,7 +76,7 @@ def cluster(started: EngineCluster) -> Iterator[EngineCluster]:
     if hosts_of(started, "web") != list(NODES):
         # A rebalance would avoid the nodes that earlier tests have lost.
         for replicas in (0, 3):
-            started.cli("service", "scale", "--wait", f"web={replicas}")
+            started.cli("service", "scale", *WAIT, f"web={replicas}")
     assert hosts_of(started, "web") == list(NODES)
     yield started
     print(started.logs())
@@ -98,7 +99,6 @@ def load(cluster: EngineCluster) -> Iterator[list[SentRequest]]:
     addresses = ("web:80", f"{find_virtual_address(cluster, 'web')}:80")
     failed: list[SentRequest] = []
     with ExitStack() as stack:
-        # One process for each, since a lookup blocks it.
         runs = [stack.enter_context(send_load(cluster, client, [address], RATE)) for address in addresses]
         time.sleep(MARGIN_SECONDS)
         start = time.monotonic()
@@ -136,7 +136,7 @@ def killed(cluster: EngineCluster, name: str) -> Iterator[None]:
 @contextmanager
 def drained(cluster: EngineCluster, name: str) -> Iterator[None]:
     try:
-        cluster.cli("node", "drain", "--wait", name)
+        cluster.cli("node", "drain", *WAIT, name)
         yield
     finally:
         cluster.cli("node", "update", "--availability", "active", name)
@@ -158,14 +158,14 @@ def without_power(cluster: EngineCluster, name: str) -> Iterator[float]:
 def test_a_scale_loses_no_request(cluster):
     with no_failures(cluster):
         for replicas in (6, 1, 3):
-            cluster.cli("service", "scale", "--wait", f"web={replicas}")
+            cluster.cli("service", "scale", *WAIT, f"web={replicas}")
 
 
 @pytest.mark.parametrize("order", ["stop-first", "start-first"])
 def test_an_update_loses_no_request(cluster, order):
     before = set(cluster.tasks("web"))
     with no_failures(cluster):
-        cluster.cli("service", "update", "--wait", "--force", "--update-order", order, "web")
+        cluster.cli("service", "update", *WAIT, "--force", "--update-order", order, "web")
     assert before.isdisjoint(cluster.wait_tasks("web", 3))
 
 
@@ -176,7 +176,7 @@ def test_a_drain_and_a_rebalance_lose_no_request(cluster):
 
         def rebalance() -> bool:
             """A task may move only when it has run for some seconds."""
-            cluster.cli("rebalance", "apply", "--wait")
+            cluster.cli("rebalance", "apply", *WAIT)
             return hosts_of(cluster, "web") == list(NODES)
 
         wait_until(rebalance, "each node has a task")

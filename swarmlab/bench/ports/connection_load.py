@@ -4,11 +4,12 @@
 
 They ask the addresses in turn, whatever the answers are, until their owner sends a message. Then they send a list of
 all requests, which `swarmlab.bench.ports.outages` reads. The module imports little of swarmlab, so that it starts
-quickly. If HOST is a name, each request resolves it.
+quickly. If HOST is a name, each request sends a query for it to the first server of /etc/resolv.conf.
 """
 
 import json
 import os
+import re
 import resource
 import select
 import socket
@@ -17,8 +18,10 @@ import sys
 import time
 from collections import deque
 from collections.abc import Sequence
+from contextlib import suppress
 from errno import EINPROGRESS
 from itertools import cycle
+from pathlib import Path
 
 from swarmlab.process.message_socket import MessageSocket, connect_owner
 
@@ -34,6 +37,10 @@ _SENT_AT_ONCE = 100
 _FIRST_PORT, _PORTS = 10_000, 50_000
 #: Closes a socket with a reset.
 _RESET = struct.pack("ii", 1, 0)
+#: A query after its id: recursion is desired, and there is one question. Its end: type A, class IN.
+_QUERY_HEAD, _QUERY_END = struct.pack("!5H", 0x100, 1, 0, 0, 0), struct.pack("!B2H", 0, 1, 1)
+#: Room for the answers that a name server sends at once after a pause, and the option that sets it for root.
+_ANSWER_BYTES, _SO_RCVBUFFORCE = 8 << 20, 33
 
 
 class OpenRequest:
@@ -70,6 +77,14 @@ class ConnectionLoad:
         #: All requests, the oldest first. Some have an answer already.
         self._pending: deque[OpenRequest] = deque()
         self._sent = 0
+        #: The socket for queries. `getaddrinfo` would block, and threads are too slow for the rate.
+        self._names = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+        #: {id of a query: when its request was due, and its HOST:PORT}, the oldest first.
+        self._queries: dict[bytes, tuple[float, str]] = {}
+        if not all(_is_numeric(split_address(address)[0]) for address in addresses):
+            self._names.connect((re.findall(r"(?m)^nameserver\s+(\S+)", Path("/etc/resolv.conf").read_text())[0], 53))
+            self._names.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, _ANSWER_BYTES)
+            self._epoll.register(self._names, select.EPOLLIN)
         #: When it was due, when it ended, the address, and the reason of a failure, of each request that has ended.
         self._ended: list[tuple[float, float, str, str]] = []
 
@@ -77,7 +92,7 @@ class ConnectionLoad:
         """Send requests until the file `owner` is readable. Return all of them when they have ended."""
         self._epoll.register(owner, select.EPOLLIN)
         start, is_over = time.monotonic(), False
-        while not is_over or self._open:
+        while not is_over or self._open or self._queries:
             now = time.monotonic()
             for _ in range(0 if is_over else _SENT_AT_ONCE):
                 if (due := start + self._sent / self._rate) > now:
@@ -89,14 +104,40 @@ class ConnectionLoad:
                 if file == owner:
                     is_over = True
                     self._epoll.unregister(owner)
+                elif file == self._names.fileno():
+                    self._receive_addresses()
                 else:
                     self._on_ready(self._open[file])
+        self._names.close()
         return self._ended
 
     def _send(self, due: float) -> None:
         address, target = next(self._targets)
-        number = self._sent
         self._sent += 1
+        if _is_numeric(target[0]):
+            self._connect(due, address, target)
+            return
+        query = (self._sent & 0xFFFF).to_bytes(2)
+        self._queries[query] = due, address
+        name = b"".join(bytes([len(label)]) + label for label in target[0].encode().split(b"."))
+        # A query is never repeated: without an answer, its request fails at the timeout.
+        with suppress(ConnectionRefusedError):
+            self._names.send(query + _QUERY_HEAD + name + _QUERY_END)
+
+    def _receive_addresses(self) -> None:
+        """Connect for each answer of the name server. Its last record ends with an address."""
+        with suppress(BlockingIOError, ConnectionRefusedError):
+            for _ in range(_SENT_AT_ONCE):
+                answer = self._names.recv(4096, socket.MSG_DONTWAIT)
+                if answer[:2] not in self._queries:
+                    continue
+                due, address = self._queries.pop(answer[:2])
+                if any(answer[6:8]):
+                    self._connect(due, address, (socket.inet_ntoa(answer[-4:]), split_address(address)[1]))
+                else:
+                    self._ended.append((due, time.monotonic(), address, f"no address, DNS code {answer[3] & 0xF}"))
+
+    def _connect(self, due: float, address: str, target: tuple[str, int]) -> None:
         try:
             connection = socket.socket(socket.AF_INET, socket.SOCK_DGRAM if self._is_udp else socket.SOCK_STREAM)
         except OSError as refusal:  # Too many requests wait for an answer.
@@ -104,18 +145,13 @@ class ConnectionLoad:
             return
         connection.setblocking(False)
         if self._is_udp:
-            host, port = divmod(number, _PORTS)
+            host, port = divmod(self._sent - 1, _PORTS)
             connection.bind((f"127.0.1.{host + 1}", _FIRST_PORT + port))
         request = OpenRequest(connection, address, due)
         self._open[connection.fileno()] = request
         self._pending.append(request)
         self._epoll.register(connection, select.EPOLLOUT)
-        try:
-            error = connection.connect_ex(target)
-        except socket.gaierror as unresolved:
-            self._finish(request, str(unresolved.strerror))
-            return
-        if error not in (0, EINPROGRESS):
+        if (error := connection.connect_ex(target)) not in (0, EINPROGRESS):
             self._finish(request, os.strerror(error))
 
     def _on_ready(self, request: OpenRequest) -> None:
@@ -140,6 +176,9 @@ class ConnectionLoad:
             self._finish(request, "closed without an answer")
 
     def _expire(self, now: float) -> None:
+        while self._queries and self._queries[oldest := next(iter(self._queries))][0] + self._timeout <= now:
+            due, address = self._queries.pop(oldest)
+            self._ended.append((due, now, address, f"{NO_ANSWER} of the name server"))
         pending = self._pending
         while pending and (pending[0].connection.fileno() < 0 or pending[0].due + self._timeout <= now):
             request = pending.popleft()
@@ -150,6 +189,10 @@ class ConnectionLoad:
         self._ended.append((request.due, time.monotonic(), request.address, failure))
         del self._open[request.connection.fileno()]
         request.connection.close()
+
+
+def _is_numeric(host: str) -> bool:
+    return host.replace(".", "").isdigit()
 
 
 def split_address(address: str) -> tuple[str, int]:
