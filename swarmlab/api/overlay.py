@@ -24,6 +24,8 @@ DATA_PATH_PORTS = range(1024, 49152)
 VXLAN_BYTES, WIREGUARD_BYTES = 50, 80
 #: Seconds for which a client may keep the address of a name. A withdrawn task goes on for as long.
 NAME_TTL = 1
+#: Part of the error about a network that has a container of a user. It passes soon after that has gone.
+HAS_CONTAINER = "is in use by a container"
 _MTUS = range(576, 65536)
 
 
@@ -143,6 +145,11 @@ def overlay_mtu(network: Network, underlay: int) -> int:
     if wanted.isdecimal() and int(wanted):
         return int(wanted)
     return underlay - VXLAN_BYTES - (WIREGUARD_BYTES if is_encrypted(network) else 0)
+
+
+def tunnel_bytes(*, is_encrypted: bool) -> int:
+    """Return what the tunnels add to a packet on the wire. `WIREGUARD_BYTES` also has room for IPv6."""
+    return VXLAN_BYTES + (WIREGUARD_BYTES - 20 if is_encrypted else 0)
 
 
 def overlapping_route(routes: Iterable[HostRoute], subnet: str) -> HostRoute | None:

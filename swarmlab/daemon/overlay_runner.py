@@ -219,7 +219,7 @@ class OverlayRunner:
                 await worker(api.DetachNetworkRequest(task_id))
             wanted = f"the address {request.address}" if request.address else "an address"
             raise api.Precondition(
-                f"the container has not got {wanted} within {_READY_SECONDS:g} s; wanted: a free address, and an "
-                "active node that the network reaches ('swarmlab doctor')"
+                f"the container has not got {wanted} within {_READY_SECONDS:g} s: another container may have it, or "
+                "the subnet may be full ('swarmlab doctor')"
             ) from None
         return api.AttachContainerResponse(process.state.tasks[task_id].addresses[0].address)

@@ -163,13 +163,14 @@ def _pair_trouble(pair: _BrokenPair, network: api.Network, port: int) -> Network
     is_encrypted = api.is_encrypted(network)
     if not pair.passed:
         blocked = f"UDP port {port + is_encrypted}"
-        remedy = (
-            f"open {blocked} in both directions, in the firewalls of both machines and between them; a cluster that "
-            "is created with 'swarmlab swarm init --data-path-port' uses another port"
-        )
         text = f"{blocked} is blocked {between}"
+        remedy = f"open {blocked} in both directions, in the firewalls of both machines and between them"
+        if is_encrypted:
+            text += f", or port {port} inside WireGuard is"
+            remedy += f", and port {port} on their interfaces whose names begin with sww"
+        remedy += "; a cluster that is created with 'swarmlab swarm init --data-path-port' uses another port"
         return NetworkTrouble(cause="blocked", nodes=names, text=text, remedy=remedy)
-    path = pair.passed + api.VXLAN_BYTES + is_encrypted * api.WIREGUARD_BYTES
+    path = pair.passed + api.tunnel_bytes(is_encrypted=is_encrypted)
     remedy = f"create the network again with '--opt {api.MTU_OPTION}={pair.passed}'"
     if api.MTU_OPTION not in api.driver_options(network):
         remedy = f"set the MTU of one of the two machines to {path} ('ip link set DEVICE mtu {path}'), or {remedy}"

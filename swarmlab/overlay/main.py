@@ -220,7 +220,9 @@ class OverlayProgram:
         while True:
             await asyncio.sleep(_ROUND_SECONDS * max(1, len(self._prober.history) / _PEERS))
             if self._state is not None:
-                down = {node.address for node in self._state.nodes.values() if node.is_down}
+                # A machine that has left and joined again answers for its new node.
+                nodes = self._state.nodes.values()
+                down = {node.address for node in nodes} - {node.address for node in nodes if not node.is_down}
                 if (answering := self._prober.history.answering() & down) != self._answering:
                     self._answering = answering
                     self._use(self._state)

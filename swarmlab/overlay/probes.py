@@ -18,8 +18,8 @@ from swarmlab.overlay.wanted import probe_mac
 _ETHER_TYPE = 0x88B5
 #: Whether it is an answer, and the address of its sender.
 _HEAD = struct.Struct("?4s")
-#: Bytes of the smallest probe, and the sizes that are tried if only that one passes.
-_SMALL, _STEPS = 68, (*range(500, 1500, 25), *range(1500, 9000, 500))
+#: Bytes of the smallest probe, and the MTUs of the path that are tried if only that one passes.
+_SMALL, _STEPS = 68, (*range(600, 1500, 20), *range(1500, 9000, 500))
 #: Rounds for which an answer shows that a machine is alive, and that a size passes; rounds after which a probe fails.
 _ALIVE, _PASSES, _FAILS = 3, 6, 8
 
@@ -57,7 +57,8 @@ class ProbeHistory:
             largest = max(sizes)
             tried = {_SMALL, largest}
             if self._age(peer, largest) > 2 >= self._age(peer, _SMALL):
-                tried |= {size for size in (*sizes, *_STEPS) if size < largest}
+                steps = (step - api.tunnel_bytes(is_encrypted=peer[0]) for step in _STEPS)
+                tried |= {size for size in (*sizes, *steps) if size < largest}
             yield from ((peer, size) for size in sorted(tried))
 
     def on_answer(self, peer: ProbedPeer, size: int) -> None:

@@ -288,6 +288,11 @@ def test_a_subnet_is_nearly_full_at_four_fifths():
     ]
 
 
+def test_tasks_on_a_node_that_has_lost_its_overlays_are_an_error():
+    found = findings(own_node(1), own_node(2, lacks="no root"), tasks=[task_on(BACK, WEB, 5, "n2")])
+    assert found == [("ERROR", "the tasks on n2 are cut off from their overlays: no root")]
+
+
 def test_a_node_without_wireguard_gets_no_task_of_an_encrypted_network():
     secret, nodes = overlay(encrypted=""), (own_node(1), own_node(2, encrypts=False), own_node(3, lacks="no root"))
     assert placed_on(*nodes, network=secret) == ["n1"]

@@ -154,4 +154,4 @@ def test_probes_tell_a_blocked_port_from_a_narrow_path():
     assert play(7, 0) + play(1, 1500) == [[], []], "a short loss is no trouble"
     assert (play(20, 0), history.answering()) == ([[], [0]], frozenset())
     assert play(1, 1500) == [[]]
-    assert (play(20, 1360), history.answering()) == ([[], [1350]], {"10.0.0.2"})
+    assert (play(20, 1365), history.answering()) == ([[], [1350]], {"10.0.0.2"})

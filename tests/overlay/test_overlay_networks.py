@@ -216,6 +216,12 @@ def test_a_capture_of_an_encrypted_network_shows_no_payload(stack):
 def test_a_container_of_a_user_joins_an_attachable_network_on_a_worker(stack):
     docker = stack.cluster.docker
     assert docker("run", "--rm", "--network", "s_front", IMAGE, "wget", "-qO-", "web", on="n2") in everywhere("web")
+    [virtual] = stack.resolve("app", "n1", "web")
+    refusal = docker("run", "--network", "s_front", "--ip", virtual, IMAGE, "true", on="n2", check=False)
+    assert f"address {virtual} belongs to service s_web" in refusal
+    docker("network", "create", "-d", "overlay", "--attachable", "brief")
+    docker("run", "--rm", "--network", "brief", IMAGE, "true")
+    docker("network", "rm", "brief")
     assert "not manually attachable" in docker("run", "--network", "s_back", IMAGE, "true", on="n2", check=False)
     docker(
         "run", "-d", "--name", "solo", IMAGE, "sh", "-c", "echo solo > /tmp/index.html; exec httpd -f -h /tmp", on="n3"

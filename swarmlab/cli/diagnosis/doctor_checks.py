@@ -11,7 +11,7 @@ from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
 from swarmlab.cli.node.certificate_validity import RENEWAL, WARN_LEFT, certificate_validity
 from swarmlab.cli.output.formats import count_text, format_age, format_flapping, format_instant, some_names
 from swarmlab.cli.service.port_troubles import find_port_troubles
-from swarmlab.manager.allocator.carriers import NODES_OPTION, NetworkCarriers, why_no_overlay
+from swarmlab.manager.allocator.carriers import NODES_OPTION, NetworkCarriers, has_driver, why_no_overlay
 from swarmlab.manager.allocator.networks import driver_state_name
 from swarmlab.manager.job_labels import NOT_QUEUED, QUEUED
 from swarmlab.manager.network_troubles import find_full_subnets, find_node_troubles, held_addresses
@@ -225,19 +225,23 @@ def _missing_overlays(facts: ClusterFacts) -> Iterator[Finding]:
             "('swarmlab stack rm', then 'swarmlab stack deploy')",
         )
     overlays = list(filter(api.is_own_overlay, facts.networks))
-    lacking: dict[tuple[str, str], list[str]] = defaultdict(list)
+    #: {(what is missing, why): nodes}
+    lacking: dict[tuple[str, str], list[api.Node]] = defaultdict(list)
     for node in filter(api.hosts_tasks, facts.nodes if overlays else ()):
-        report, engine = api.node_network(node), node.description.engine if node.description is not None else None
-        encrypts = engine is not None and any(plugin.name == api.ENCRYPTED_OVERLAY for plugin in engine.plugins)
+        report = api.node_network(node)
         if report.lacks:
-            lacking["overlays", report.lacks].append(api.name_of(node))
-        elif report.machine and not encrypts and any(map(api.is_encrypted, overlays)):
-            lacking["encrypted networks", "WireGuard is missing (apt install wireguard-tools)"].append(
-                api.name_of(node)
-            )
-    for (kind, why), names in sorted(lacking.items()):
-        text = f"no task of {kind} runs on {some_names(sorted(names))}: {why}"
-        yield problem(text, "correct that, and restart the node process there")
+            lacking["overlays", report.lacks].append(node)
+        elif report.machine and not has_driver(node, api.ENCRYPTED_OVERLAY) and any(map(api.is_encrypted, overlays)):
+            lacking["encrypted networks", "WireGuard is missing (apt install wireguard-tools)"].append(node)
+    running = (task for task in facts.tasks if task.status.state is api.TaskState.RUNNING)
+    hosts = {task.node_id for task in running if any(api.is_own_overlay(one.network) for one in task.networks)}
+    for (kind, why), nodes in sorted(lacking.items()):
+        remedy = "remove that cause on the machine, and restart its node process"
+        if cut_off := sorted(api.name_of(node) for node in nodes if kind == "overlays" and node.id in hosts):
+            text = f"the tasks on {some_names(cut_off)} are cut off from their overlays: {why}"
+            yield problem(text, f"{remedy}, or drain the node", severe=True)
+        else:
+            yield problem(f"no task of {kind} runs on {some_names(sorted(map(api.name_of, nodes)))}: {why}", remedy)
 
 
 def _copied_engines(facts: ClusterFacts) -> list[Finding]:

@@ -1,5 +1,6 @@
 """Client of the control server. Its methods take and return values of `swarmlab.api`."""
 
+import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from pathlib import Path
@@ -27,6 +28,8 @@ _WATCH = watch_pb2.DESCRIPTOR.services_by_name["Watch"]
 _KINDS: dict[str, type[api.StoreObject]] = {word: kind for kind, word in api.KINDS.items()}
 #: Prefixes of methods that change nothing.
 _READ_PREFIXES = ("Get", "List", "Explain", "Forecast", "Status", "ShowStrategy", "CheckService", "PlanRebalance")
+#: Seconds between the tries to remove a network that a container is on.
+_CONTAINER_PAUSES = (0.5,) * 6
 EVERYTHING = api.Filters()
 NO_ROTATION = api.KeyRotation()
 ALL_LINES = api.LogSubscriptionOptions()
@@ -122,11 +125,21 @@ class Client:
 
     remove_service = _of(api.Service, _remove_object)
     remove_task = _of(api.Task, _remove_object)
-    remove_network = _of(api.Network, _remove_object)
     remove_secret = _of(api.Secret, _remove_object)
     remove_config = _of(api.Config, _remove_object)
     remove_extension = _of(api.Extension, _remove_object)
     remove_resource = _of(api.Resource, _remove_object)
+
+    async def remove_network(self, network_id: str) -> None:
+        """Remove a network. The managers hear a moment late that a container has ended, so one on it is waited for."""
+        for pause in _CONTAINER_PAUSES:
+            try:
+                return await self._remove_object(api.Network, network_id)
+            except api.SwarmlabError as error:
+                if api.HAS_CONTAINER not in str(error):
+                    raise
+            await asyncio.sleep(pause)
+        return await self._remove_object(api.Network, network_id)
 
     # Services
 

@@ -110,6 +110,11 @@ def why_no_overlay(network: api.Network, carriers: NetworkCarriers, nodes: Itera
     return "no node carries overlays" + (f": on {lacking[0][0]}, {lacking[0][1]}" if lacking else "")
 
 
+def has_driver(node: api.Node, driver: str) -> bool:
+    """Return whether the Engine of a node has a network driver."""
+    return api.PluginDescription("Network", driver) in _plugins(node)
+
+
 def runs_containers(node: api.Node) -> bool:
     """Return whether the node has networks that connect its tasks, whatever its state."""
     drivers = (plugin.name for plugin in _plugins(node) if plugin.type == "Network")

@@ -153,6 +153,9 @@ def require_unused(view: Snapshot, what: str, error: type[api.SwarmlabError], *r
         )
     task = next((task for task in view.find(api.Task, *references) if _needs_references(view, task)), None)
     if task is not None:
+        if task.spec.attachment is not None and task.networks and api.is_own_overlay(task.networks[0].network):
+            node = view.node(task.node_id)
+            raise error(f"{what} {api.HAS_CONTAINER} on node {api.name_of(node) if node else task.node_id}")
         service = view.service(task.service_id)
         owner = f" of service {service.spec.annotations.name}" if service is not None else ""
         raise error(f"{what} is in use by task {task.id}{owner}")

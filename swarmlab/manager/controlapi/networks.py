@@ -126,8 +126,8 @@ def _check_carriers(view: Snapshot, network: api.Network) -> None:
     # During an upgrade, networks are created as by the earlier version.
     if is_confined and all(api.node_network(node).address for node in view.nodes() if runs_containers(node)):
         raise api.Precondition(
-            f"{name} cannot connect the machines: {why_no_overlay(network, carriers, view.nodes())}. Correct that, or "
-            f"give it the option {NODES_OPTION}=one-machine, which keeps all its tasks on one"
+            f"{name} cannot connect the machines: {why_no_overlay(network, carriers, view.nodes())}. With the "
+            f"option {NODES_OPTION}=one-machine, it is created for one machine, on which all its tasks run"
         )
     for config in network.spec.ipam.configs if network.spec.ipam is not None and driver == api.OWN_OVERLAY else ():
         for node in view.nodes() if config.subnet else ():
@@ -135,7 +135,8 @@ def _check_carriers(view: Snapshot, network: api.Network) -> None:
             if route is not None and api.hosts_tasks(node):
                 raise api.Precondition(
                     f"{name}: subnet {config.subnet} overlaps with the route to {route.subnet} on {route.device} of "
-                    f"node {api.name_of(node)}, wanted: a subnet that no node uses, or none"
+                    f"node {api.name_of(node)}, wanted: a subnet to which no node has a route; "
+                    "without one, it gets a free one"
                 )
 
 

@@ -9,7 +9,9 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.objects import runtime_of, task_name
 from swarmlab.manager.allocator import find_network
+from swarmlab.manager.allocator.carriers import has_driver
 from swarmlab.manager.controlapi.lookup import EVERYTHING, filter_objects, get_object, matches_value
+from swarmlab.manager.network_troubles import unreached_nodes
 from swarmlab.manager.orchestrator.slots import DirtyCheck
 from swarmlab.store import Snapshot
 
@@ -83,16 +85,18 @@ def attach_network(
         InvalidSpec: The network or the container is missing.
         NotFound: The network or the calling node does not exist.
         Forbidden: The network is not attachable.
-        Precondition: It is being removed.
+        Precondition: It is being removed, or is an overlay on which the container could not get its address.
     """
     target = request.config.target if request.config is not None else ""
     if not target or request.config is None:
         raise api.InvalidSpec("config.target: '', wanted: the id or name of a network")
     if not request.container_id:
         raise api.InvalidSpec("container_id: '', wanted: the id of the container that is to be attached")
-    if view.node(node_id) is None:
+    if (node := view.node(node_id)) is None:
         raise api.NotFound(f"node {node_id} not found")
     network = _attachable(view, target)
+    if api.is_own_overlay(network):
+        _check_overlay(view, network, node, request.config.addresses)
     task = api.Task(
         id=api.TaskId(api.new_id(ids)),
         node_id=node_id,
@@ -122,6 +126,30 @@ def detach_network(
     if task.node_id != node_id:
         raise api.Forbidden(f"attachment {task.id} belongs to node {task.node_id}, node {node_id} cannot detach it")
     return api.Changes.atomic(api.Delete(api.Task, task.id)), api.DetachNetworkResponse()
+
+
+def _check_overlay(view: Snapshot, network: api.Network, node: api.Node, addresses: Iterable[str]) -> None:
+    """Refuse an attachment that would only wait. The address of another container is free soon after its removal."""
+    refusal = f"network {api.name_of(network)}: no container can join it on node {api.name_of(node)}"
+    if node.spec.availability is not api.Availability.ACTIVE:
+        raise api.Precondition(
+            f"{refusal}, whose availability is {node.spec.availability.name.lower()}, wanted: active"
+        )
+    if api.is_encrypted(network) and not has_driver(node, api.ENCRYPTED_OVERLAY):
+        raise api.Precondition(f"{refusal}, which has no WireGuard (apt install wireguard-tools)")
+    if why := unreached_nodes(network, view.nodes(), view.tasks()).get(node.id):
+        raise api.Precondition(f"{refusal}: {why}; 'swarmlab doctor' has the remedy")
+    if not addresses:
+        return
+    pools = network.ipam.configs if network.ipam is not None else ()
+    owners = {text: "the network itself" for pool in pools for text in (pool.gateway, *pool.reserved.values())}
+    for service in view.services():
+        own = (vip.addr for vip in (service.endpoint or api.Endpoint()).virtual_ips)
+        tasks = (task for task in view.tasks_of(service.id) if task.status.state <= api.TaskState.RUNNING)
+        for text in (*own, *(text for task in tasks for one in task.networks for text in one.addresses)):
+            owners[text.partition("/")[0]] = f"service {api.name_of(service)}"
+    for address in (one for one in addresses if one in owners):
+        raise api.Precondition(f"network {api.name_of(network)}: address {address} belongs to {owners[address]}")
 
 
 def _attachable(view: Snapshot, target: str) -> api.Network:

@@ -157,9 +157,11 @@ def _task_refusals(group: Group, table: BranchNodeTable) -> list[Refusals]:
     found = [_host_ports(group, table)] if group.host_ports else []
     if group.max_replicas:
         found.append(_max_replicas(group, table))
-    if _OWN_OVERLAY in group.drivers and (unreached := _unreached(group, table)):
+    for name, unreached in _unreached(group, table).items() if _OWN_OVERLAY in group.drivers else ():
         mask = np.fromiter((node_id in unreached for node_id in table.ids), np.bool_, len(table))
-        found.append(Refusals(read_only(mask), REASONS[NETWORK], plugin=NETWORK))
+        found.append(
+            Refusals(read_only(mask), f"network {name} has a trouble that 'swarmlab doctor' names", plugin=NETWORK)
+        )
     if POD_LABEL in group.labels:
         found += pod_refusals(group, table)
     if has_cluster_volumes(group.spec):
@@ -226,11 +228,11 @@ def _is_carrier(kind: str, name: str) -> bool:
     return kind == "Network" and (name == OVERLAY or name.startswith((api.OWN_OVERLAY, api.LOCAL_DRIVER)))
 
 
-def _unreached(group: Group, table: BranchNodeTable) -> dict[str, str]:
-    """Return {node that an overlay of the group does not reach: why}."""
+def _unreached(group: Group, table: BranchNodeTable) -> dict[str, dict[str, str]]:
+    """Return {name of an overlay of the group: {node that it does not reach: why}}, without those that reach all."""
     view = table.base.view
     service = view.service(group.service)
-    found: dict[str, str] = {}
+    found: dict[str, dict[str, str]] = {}
     for request in group.spec.networks or (service.spec.networks if service is not None else ()):
         network = find_network(view, request.target)
         if network is None or not api.is_own_overlay(network):
@@ -239,7 +241,7 @@ def _unreached(group: Group, table: BranchNodeTable) -> dict[str, str]:
         key = NETWORK, network.id, network.meta.version
         if table.base.cached(key, lambda: unreached_nodes(network, view.nodes(), ())):  # noqa: B023 - called at once
             compute = partial(unreached_nodes, network, view.nodes(), view.tasks())
-            found = table.base.cached((*key, view.version), compute) | found
+            found[api.name_of(network)] = table.base.cached((*key, view.version), compute)
     return found
 
 
@@ -248,7 +250,7 @@ def _network_text(group: Group, table: BranchNodeTable, node: api.Node) -> str:
     has = attribute_text(node, DRIVERS).split("\n")
     lacking = [name for kind, name in group.drivers if _is_carrier(kind, name) and f"{kind} {name}" not in has]
     if not lacking:
-        return _unreached(group, table).get(node.id, REASONS[NETWORK])
+        return next((one[node.id] for one in _unreached(group, table).values() if node.id in one), REASONS[NETWORK])
     if lacking[0] == OVERLAY:
         return "is no stock Docker Engine, and a network of the task belongs to those (docker swarm join)"
     if lacking[0] == api.ENCRYPTED_OVERLAY:
@@ -336,7 +338,7 @@ def refusal_texts(group: Group, table: BranchNodeTable, refused: Sequence[Refusa
     for refusal in refused:
         if refusal.mask[place]:
             found.setdefault(refusal.plugin, []).append(refusal_text(refusal, group, table, place))
-    return {plugin: "; ".join(texts) for plugin, texts in found.items()}
+    return {plugin: "; ".join(dict.fromkeys(texts) if plugin == NETWORK else texts) for plugin, texts in found.items()}
 
 
 def refusal_text(refusal: Refusals, group: Group, table: BranchNodeTable, place: int) -> str:
