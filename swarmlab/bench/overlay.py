@@ -1,4 +1,4 @@
-"""Benchmark of overlay networks: traffic compared with Docker's overlay, and the time until a new task answers.
+"""Benchmark of overlay networks: traffic compared with Docker's overlay, and the times that changes take.
 
 The Engines of three hosts run the tasks of swarmlab, and at the same time form a Docker Swarm on other ports.
 """
@@ -17,9 +17,10 @@ from swarmlab import api
 from swarmlab.bench.cluster import ProgressCallback
 from swarmlab.bench.engine_cluster import EngineCluster, TaskContainer, wait_until
 from swarmlab.bench.engine_hosts import EngineHosts, missing_for_engines
+from swarmlab.bench.overlay_change import measure_change
 from swarmlab.bench.overlay_load import CLIENT_FLAGS, IDLE, WEB_SERVER, find_virtual_address, send_load, to_monotonic
 
-CASES = ("traffic", "new-task")
+CASES = ("traffic", "new-task", "change")
 PROGRAMS = ("iperf3", "wrk", "haproxy")
 _NODES = _MANAGER, _CLIENT, _SERVER = ("n1", "n2", "n3")
 _IMAGE, _NETWORK = "load:latest", "bench"
@@ -28,7 +29,7 @@ _DOCKER = "docker"
 #: The ports and the addresses of the Docker Swarm. swarmlab has the usual ones.
 _DOCKER_PORT, _DOCKER_DATA_PORT, _DOCKER_POOL = 2378, 4790, "10.214.0.0/16"
 _SERVERS = ("sh", "-c", f"iperf3 --server > /dev/null & {WEB_SERVER}")
-_CONNECTIONS = 32
+_CONNECTIONS, _TASKS_PER_SERVICE = 32, 10
 #: Connections per second from each node to a new task. The resolution of its time is the inverse.
 _PROBE_RATE = 100
 #: Time for the start of these clients, and for the new task's first answers. No command runs meanwhile.
@@ -45,6 +46,8 @@ class OverlayBench(api.Value, frozen=True, kw_only=True):
     rounds: int = 9
     #: Length of each measurement of traffic. The load tools take whole seconds.
     seconds: int = 3
+    #: Size of the overlay whose changes are measured. It has ten tasks for each service.
+    services: int = 500
 
 
 def overlay_bench(bench: OverlayBench, progress: ProgressCallback) -> dict[str, Any]:
@@ -57,6 +60,16 @@ def overlay_bench(bench: OverlayBench, progress: ProgressCallback) -> dict[str, 
     if missing := missing_for_engines("nft", *PROGRAMS):
         raise api.StateError(f"hosts with Docker Engines and load tools need {missing}")
     found: dict[str, Any] = {"rounds": bench.rounds, "seconds": bench.seconds}
+    if "change" in bench.cases:
+        progress(f"changes among {bench.services} services")
+        found["change"] = measure_change(bench.services, _TASKS_PER_SERVICE * bench.services)
+    if set(bench.cases) - {"change"}:
+        found |= _measure_on_engines(bench, progress)
+    return found
+
+
+def _measure_on_engines(bench: OverlayBench, progress: ProgressCallback) -> dict[str, Any]:
+    found: dict[str, Any] = {}
     with EngineHosts(*_NODES) as hosts:
         progress(f"starting {len(_NODES)} nodes")
         hosts.start_engines(*_NODES)

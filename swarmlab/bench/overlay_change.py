@@ -33,7 +33,7 @@ _NETWORK = api.Network(
 )
 
 
-def measure_change(services: int = 500, tasks: int = 5000) -> dict[str, Any]:
+def measure_change(services: int, tasks: int) -> dict[str, Any]:
     """Return the seconds of the first setup, and those of single changes, with all tasks on one overlay."""
     with NetworkHosts(NetworkHost, "node") as hosts:
         host = hosts["node"]

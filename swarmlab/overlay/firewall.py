@@ -1,13 +1,26 @@
 """Writes the table of nftables, and notices when another program has changed it."""
 
+import logging
 from collections import Counter
 from typing import Any
 
 import msgspec
 
 from swarmlab import api
-from swarmlab.overlay.ruleset import Ruleset, nft_commands
+from swarmlab.overlay.ruleset import TIMEOUTS, Ruleset, nft_commands
 from swarmlab.overlay.tools import run_program
+
+_log = logging.getLogger(__name__)
+
+
+async def has_timeouts() -> bool:
+    """Return whether a rule can set the timeouts of a connection. Some small kernels are built without that."""
+    try:
+        await run_program("nft", "--check", "-f", "-", text=f"table inet swarmlab_check {{\n{TIMEOUTS}\n}}\n")
+    except api.StateError as error:
+        _log.warning("no_connection_timeouts error=%s", error)
+        return False
+    return True
 
 
 class Firewall:

@@ -20,6 +20,7 @@ from pyroute2 import AsyncIPRoute
 from swarmlab.edges.loop_driver import freeze_gc
 from swarmlab.overlay.control import OverlayCommand, OverlayReport, program_version, socket_path
 from swarmlab.overlay.events import watch_kernel
+from swarmlab.overlay.firewall import has_timeouts
 from swarmlab.overlay.host import has_address, has_wireguard, machine_id
 from swarmlab.overlay.kernel import OverlayKernel
 from swarmlab.overlay.links import list_devices
@@ -69,7 +70,7 @@ class OverlayProgram:
         self._nodes: list[_NodeConnection] = []
         #: The records in use. They stay when their node process ends.
         self._state: OverlayState | None = None
-        self._has_wireguard = False
+        self._has_wireguard = self._has_timeouts = False
         self._has_left = False
         self._wanted = NOTHING
         self._errors: dict[str, str] = {}
@@ -82,6 +83,7 @@ class OverlayProgram:
 
     async def run(self, first: socket.socket) -> None:
         """Return when the process must end."""
+        self._has_timeouts = await has_timeouts()
         self._add_node(await MessageStream.open(first))
         self._group.create_task(self._probe())
         self._group.create_task(self._end_flows())
@@ -196,7 +198,9 @@ class OverlayProgram:
 
     async def _apply_once(self, state: OverlayState) -> dict[str, str]:
         address = self._prober.address = own_address(state, self._site)
-        facts = MachineFacts(list_devices(), has_address(address), self._has_wireguard, self._answering)
+        facts = MachineFacts(
+            list_devices(), has_address(address), self._has_wireguard, self._answering, self._has_timeouts
+        )
         before, wanted = self._wanted, wanted_state(state, self._site, facts)
         # Until the kernel has it, connections to the tasks of both states are in order.
         self._wanted = wanted._replace(backends=before.backends | wanted.backends, alive=before.alive | wanted.alive)

@@ -24,9 +24,13 @@ _SETS = {
     "hairpin": "set hairpin { type ipv4_addr . ipv4_addr; }",
     "peers": "set peers { type ipv4_addr; }",
 }
+#: The Engine deletes the connections of a container that has ended, one by one. That hits a new connection which has
+#: taken the port of a closed one meanwhile. So closed ones must be forgotten before their task stops.
+TIMEOUTS = "ct timeout closed { protocol tcp; l3proto ip; policy = { time_wait: 1, close: 1 }; }"
 #: {chain: its hook}. Each comes before those of the Engine.
 _HOOKS = {
     "guard": "type filter hook prerouting priority -300;",
+    "untracked": "type filter hook output priority -300;",
     "balance": "type nat hook prerouting priority -105;",
     "inbound": "type filter hook input priority -5;",
     "transit": "type filter hook forward priority -5;",
@@ -42,6 +46,8 @@ class Ruleset(NamedTuple):
     chains: Mapping[str, Sequence[str]]
     #: {set: {key: its value, or "" in a plain set}}, in the notation of nft.
     elements: Mapping[str, Mapping[str, str]]
+    #: Declarations beside the sets. They never change while the table exists.
+    objects: Sequence[str] = ()
 
 
 class BridgeRules(NamedTuple):
@@ -70,6 +76,7 @@ def build_ruleset(
     virtual: Mapping[tuple[str, str], Sequence[str]],
     local: Iterable[str],
     tunnels: TunnelRules,
+    has_timeouts: bool,
 ) -> Ruleset:
     """Return the table.
 
@@ -79,8 +86,11 @@ def build_ruleset(
         virtual: {(bridge, virtual address): the addresses of its tasks}
         local: Addresses of the containers on this machine.
         tunnels: The tunnels.
+        has_timeouts: Whether the kernel knows `TIMEOUTS`.
     """
     chains: dict[str, list[str]] = {name: [] for name in _HOOKS}
+    if has_timeouts:
+        chains["balance"].append('meta l4proto tcp iifname . ip daddr @virtual ct timeout set "closed"')
     for chain, rule in (*_tunnel_rules(site, tunnels), *(_bridge_rules(site, bridges) if bridges else ())):
         chains[chain].append(rule)
     for count in sorted({len(tasks) for tasks in virtual.values() if tasks}):
@@ -101,7 +111,7 @@ def build_ruleset(
         "hairpin": {f"{address} . {address}": "" for address in local},
         "peers": dict.fromkeys(tunnels.peers, ""),
     }
-    return Ruleset(chains, elements)
+    return Ruleset(chains, elements, (TIMEOUTS,) if has_timeouts else ())
 
 
 def _tunnel_rules(site: OverlaySite, tunnels: TunnelRules) -> Iterator[tuple[str, str]]:
@@ -111,6 +121,9 @@ def _tunnel_rules(site: OverlaySite, tunnels: TunnelRules) -> Iterator[tuple[str
     # A container's packets get the address of its machine on their way out, or may claim that of another one.
     yield "transit", f"{ours} ip saddr != @peers drop"
     yield "guard", f'udp dport {tunnels.port} meta iifkind "bridge" fib saddr . iif oif missing drop'
+    # Nothing answers a frame at its source port. Tracking it would only cost time, and an entry for each connection.
+    yield "guard", f"{ours} notrack"
+    yield "untracked", f"{ours} notrack"
     secret = f"udp dport {tunnels.port} {_VXLAN_ID} {_format_set(tunnels.encrypted)}"
     yield "inbound", f'{secret} iifname != "{site.wireguard}" drop'
     yield "outbound", f'{secret} oifname != "{site.wireguard}" drop'
@@ -175,7 +188,7 @@ def nft_commands(table: str, present: Ruleset | None, wanted: Ruleset | None) ->
     if wanted is None:
         return "\n".join(lines)
     if present is None:
-        lines += [f"table {name} {{", *_SETS.values(), "}"]
+        lines += [f"table {name} {{", *_SETS.values(), *wanted.objects, "}"]
         present = Ruleset({}, {key: {} for key in _SETS})
     for chain, rules in wanted.chains.items():
         if chain not in present.chains:

@@ -74,6 +74,8 @@ class MachineFacts(NamedTuple):
     has_wireguard: bool = True
     #: Addresses of the machines that answer probes.
     answering: Collection[str] = ()
+    #: Whether its kernel lets a rule set the timeouts of a connection.
+    has_timeouts: bool = True
 
 
 def own_address(state: OverlayState, site: OverlaySite) -> str:
@@ -149,7 +151,7 @@ def wanted_state(state: OverlayState, site: OverlaySite, facts: MachineFacts) ->
         tunnels=tunnels,
         entries=entries,
         wireguard=wireguard,
-        ruleset=build_ruleset(site, bridges, virtual, local, _tunnel_rules(state, site, peers)),
+        ruleset=build_ruleset(site, bridges, virtual, local, _tunnel_rules(state, site, peers), facts.has_timeouts),
         backends=frozenset((address, task) for (_, address), tasks in virtual.items() for task in tasks),
         alive=frozenset(one.address for task in alive for one in task.addresses),
         probes=probes,

@@ -15,7 +15,7 @@ from swarmlab.cli.main import main
 def test_both_overlays_are_measured(temporary, capsys) -> None:
     if missing := missing_for_engines("nft", *overlay.PROGRAMS):
         pytest.skip(f"no hosts with Engines and load tools without {missing}")
-    code = main(["bench", "overlay", "--rounds", "1", "--seconds", "1", "-q"])
+    code = main(["bench", "overlay", "--rounds", "1", "--seconds", "1", "--services", "20", "-q"])
     shown = capsys.readouterr()
     assert code == 0, shown.err
     found = json.loads(shown.out)
@@ -24,6 +24,8 @@ def test_both_overlays_are_measured(temporary, capsys) -> None:
         assert list(found[figure]) == ["docker", "dnsrr", "vip", "dnsrr_ratio", "vip_ratio"]
         assert min(found[figure].values()) > 0
     assert found["new_task_seconds"]["max"] == found["new_task_seconds"]["median"] > 0
+    assert found["change"]["tasks"] == 200
+    assert found["change"]["change_seconds_median"] > 0
     assert not left_behind(temporary)
 
 

@@ -152,8 +152,10 @@ def overlay_arguments(parser: Parser) -> None:
     docker. gigabits_per_second: one TCP stream. requests_per_second: HTTP over 32 kept connections.
     connections_per_second: each request over a new connection.
     new-task: seconds from the state running of a new task until it has answered at its virtual address on all nodes.
+    change: seconds from the managers' message about one task until a node's kernel has it, among made-up services.
     """
-    parser.value("--cases", "CASE,...", "what to measure: traffic, new-task (default: all)")
+    parser.value("--cases", "CASE,...", "what to measure: traffic, new-task, change (default: all)")
+    parser.value("--services", "N", "services in the case change, with ten tasks each (default 500)", positive)
     parser.value("--rounds", "N", "measurements of each kind (default 9)", positive)
     parser.value("--seconds", "N", "length of each measurement of traffic, in whole seconds (default 3)", positive)
     add_results(parser, "json")

@@ -155,7 +155,7 @@ async def requests(options: argparse.Namespace) -> None:
 
 
 def overlay(options: argparse.Namespace) -> None:
-    """Measure traffic over overlay networks, and the time until a new task answers."""
+    """Measure traffic over overlay networks, and the times that changes take."""
     from swarmlab.bench.overlay import CASES, OverlayBench, overlay_bench
 
     cases = tuple(options.cases.split(",")) if options.cases else CASES
