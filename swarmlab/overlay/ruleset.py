@@ -30,11 +30,10 @@ TIMEOUTS = "ct timeout closed { protocol tcp; l3proto ip; policy = { time_wait: 
 #: {chain: its hook}. Each comes before those of the Engine.
 _HOOKS = {
     "guard": "type filter hook prerouting priority -300;",
-    "untracked": "type filter hook output priority -300;",
     "balance": "type nat hook prerouting priority -105;",
     "inbound": "type filter hook input priority -5;",
     "transit": "type filter hook forward priority -5;",
-    "outbound": "type filter hook output priority -5;",
+    "outbound": "type filter hook output priority -300;",
     "source": "type nat hook postrouting priority 95;",
 }
 
@@ -92,7 +91,7 @@ def build_ruleset(
     if has_timeouts:
         chains["balance"].append('meta l4proto tcp iifname . ip daddr @virtual ct timeout set "closed"')
     for chain, rule in (*_tunnel_rules(site, tunnels), *(_bridge_rules(site, bridges) if bridges else ())):
-        chains[chain].append(rule)
+        chains.setdefault(chain, []).append(rule)
     for count in sorted({len(tasks) for tasks in virtual.values() if tasks}):
         # A packet may have been led here just before a change removed its element. Then the first task gets it.
         chains[f"pick_{count}"] = [
@@ -115,20 +114,25 @@ def build_ruleset(
 
 
 def _tunnel_rules(site: OverlaySite, tunnels: TunnelRules) -> Iterator[tuple[str, str]]:
-    """Yield (chain, rule): frames come only from nodes, and those of encrypted networks only through WireGuard."""
-    ours = f"udp dport {tunnels.port} {_VXLAN_ID} {_format_set((*tunnels.plain, *tunnels.encrypted))}"
-    yield "inbound", f"{ours} ip saddr != @peers drop"
-    # A container's packets get the address of its machine on their way out, or may claim that of another one.
-    yield "transit", f"{ours} ip saddr != @peers drop"
-    yield "guard", f'udp dport {tunnels.port} meta iifkind "bridge" fib saddr . iif oif missing drop'
-    # Nothing answers a frame at its source port. Tracking it would only cost time, and an entry for each connection.
-    yield "guard", f"{ours} notrack"
-    yield "untracked", f"{ours} notrack"
-    secret = f"udp dport {tunnels.port} {_VXLAN_ID} {_format_set(tunnels.encrypted)}"
-    yield "inbound", f'{secret} iifname != "{site.wireguard}" drop'
-    yield "outbound", f'{secret} oifname != "{site.wireguard}" drop'
-    yield "guard", f'iifname "{site.wireguard}" udp dport {tunnels.port} accept'
+    """Yield (chain, rule): frames come only from nodes, and those of encrypted networks only through WireGuard.
+
+    Every packet of the machine passes these chains, so the usual ones leave them after few rules.
+    """
+    frame = f"udp dport {tunnels.port}"
+    plain, secret = (f"{_VXLAN_ID} {_format_set(ids)}" for ids in (tunnels.plain, tunnels.encrypted))
+    yield "guard", f"{frame} goto frames_in"
     yield "guard", f'iifname "{site.wireguard}" drop'
+    # A container may claim the address of a machine.
+    yield "frames_in", 'meta iifkind "bridge" fib saddr . iif oif missing drop'
+    # Nothing answers a frame at its source port. Tracking it would only cost time, and an entry for each connection.
+    yield "frames_in", f"{plain} ip saddr @peers notrack accept"
+    yield "frames_in", f'{secret} ip saddr @peers iifname "{site.wireguard}" notrack accept'
+    yield "frames_in", f"{_VXLAN_ID} {_format_set((*tunnels.plain, *tunnels.encrypted))} drop"
+    yield "inbound", f"ct state untracked {frame} accept"
+    yield "outbound", f"{frame} goto frames_out"
+    yield "frames_out", f"{plain} notrack accept"
+    yield "frames_out", f'{secret} oifname "{site.wireguard}" notrack accept'
+    yield "frames_out", f"{secret} drop"
 
 
 def _bridge_rules(site: OverlaySite, bridges: Sequence[BridgeRules]) -> Iterator[tuple[str, str]]:
@@ -190,14 +194,12 @@ def nft_commands(table: str, present: Ruleset | None, wanted: Ruleset | None) ->
     if present is None:
         lines += [f"table {name} {{", *_SETS.values(), *wanted.objects, "}"]
         present = Ruleset({}, {key: {} for key in _SETS})
+    # First, since a rule may lead to another chain.
+    for chain in (chain for chain in wanted.chains if chain not in present.chains):
+        lines.append(f"add chain {name} {chain}" + (f" {{ {_HOOKS[chain]} }}" if chain in _HOOKS else ""))
     for chain, rules in wanted.chains.items():
-        if chain not in present.chains:
-            lines.append(f"add chain {name} {chain}" + (f" {{ {_HOOKS[chain]} }}" if chain in _HOOKS else ""))
-        elif rules == present.chains[chain]:
-            continue
-        else:
-            lines.append(f"flush chain {name} {chain}")
-        lines += [f"add rule {name} {chain} {rule}" for rule in rules]
+        if rules != present.chains.get(chain):
+            lines += [f"flush chain {name} {chain}", *(f"add rule {name} {chain} {rule}" for rule in rules)]
     for key, elements in wanted.elements.items():
         before = present.elements[key]
         if elements == before:

@@ -5,6 +5,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -159,6 +160,15 @@ def test_a_scale_loses_no_request(cluster):
     with no_failures(cluster):
         for replicas in (6, 1, 3):
             cluster.cli("service", "scale", *WAIT, f"web={replicas}")
+
+
+def test_closed_connections_and_frames_leave_no_entries(cluster):
+    """The Engine would delete them with an ended container, and hit new connections with the same ports."""
+    with no_failures(cluster):
+        pass
+    entries = partial(cluster.hosts[CLIENT].run, "cat", "/proc/net/nf_conntrack")
+    kinds = (f"dst={find_virtual_address(cluster, 'web')} ", "dport=4789 ")
+    wait_until(lambda: sum(map(entries().count, kinds)) < 50, "the entries have gone", seconds=10)
 
 
 @pytest.mark.parametrize("order", ["stop-first", "start-first"])
