@@ -35,6 +35,8 @@ ELSEWHERE = dict.fromkeys(("--socket", "--wait", "--timeout", "--detach", "--qui
     **dict.fromkeys(("def swarmlab_speed(", "def swarmlab_metrics("), "tests/experiment/test_job_models.py"),
     **dict.fromkeys(("power", "speed"), "only for simulated jobs: tests/experiment/test_job_models.py"),
     "swarmlab.cluster": "Engine: tests/executors/docker",
+    "swarmlab.nodes": "a driver option: tests/overlay/test_overlay_managers.py",
+    "swarmlab.internal": "a search domain",
     "swarmlab.service": "a file name",
     "swarmlab.sock": "a file name",
     **dict.fromkeys(("swarmlab.gang.size", "swarmlab.io", "swarmlab.team"), "Kubernetes: tests/attached_kubernetes"),
