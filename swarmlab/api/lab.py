@@ -385,6 +385,8 @@ class KubernetesStatus(Value, frozen=True, kw_only=True):
     unmodelled: Mapping[str, str] = field(default_factory=dict)
     #: Pods that a move has taken from their ReplicaSet.
     released: tuple[str, ...] = ()
+    #: {KIND NAME of an object that is skipped: why it cannot be read}
+    unreadable: Mapping[str, str] = field(default_factory=dict)
 
 
 class LabStatus(Value, frozen=True, kw_only=True):

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_kubernetes.cluster_watches import ClusterWatches
-from swarmlab.attached_kubernetes.kubernetes_core import KubernetesCore, KubernetesPorts
+from swarmlab.attached_kubernetes.kubernetes_core import LISTED, KubernetesCore, KubernetesPorts
 from swarmlab.attached_kubernetes.messages import (
     ActingChanged,
     KindUnreadable,
@@ -98,6 +98,7 @@ class AttachedKubernetes(AttachedCluster):
         self._has_taken_over = False
         #: The errors that the log has.
         self._watch_error = self._lease_error = ""
+        self._unreadable: dict[str, str] = {}
 
     @property
     def description(self) -> str:
@@ -107,7 +108,8 @@ class AttachedKubernetes(AttachedCluster):
     @property
     def status(self) -> api.KubernetesStatus:
         """What this process does in the cluster."""
-        facts = replace(self._facts, watch_error=self._reading_error())
+        unreadable = dict(sorted(self._unreadable.items())[:LISTED])
+        facts = replace(self._facts, watch_error=self._reading_error(), unreadable=unreadable)
         if self.config.acts:
             facts = replace(facts, lease_holder=self._lease.holder, lease_error=str(self._lease.error or ""))
         return self.core.with_pod_facts(facts)
@@ -183,6 +185,12 @@ class AttachedKubernetes(AttachedCluster):
         self._changed.clear()
         self.core.follow(self._watches.pop_changes())
         self._update_acting()
+        self._log_unreadable()
+
+    def _log_unreadable(self) -> None:
+        before, self._unreadable = self._unreadable, self._watches.unreadable | self.core.unreadable
+        for name in sorted(self._unreadable.keys() - before.keys()):
+            self.event_log.record("attach", "object-skipped", {"object": name, "error": self._unreadable[name]})
 
     def _on_watch(self) -> None:
         """Request a commit, and log a broken watch at once: it may be current again before that commit."""
@@ -211,6 +219,7 @@ class AttachedKubernetes(AttachedCluster):
                     # One by one, since an object may be removed and created again.
                     for is_gone, raw in item.events:
                         self.core.report(ObjectsSeen(path, *(((), (bytes(raw),)) if is_gone else ((bytes(raw),), ()))))
+                self._log_unreadable()
                 answered.set()
 
     async def _follow_facts(self) -> None:

@@ -1,4 +1,8 @@
-"""The watches of nodes and pods. They collect changes until the next commit."""
+"""The watches of nodes and pods. They collect changes until the next commit.
+
+An object that cannot be read counts as gone until it can. Of a pod at the gate, the name and the gates are kept, since
+nobody else would open that gate.
+"""
 
 from collections.abc import Callable, Mapping
 from contextlib import aclosing
@@ -7,37 +11,55 @@ from typing import Generic, TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from swarmlab import api
 from swarmlab.attached_kubernetes.asking_pod import way_of
 from swarmlab.attached_kubernetes.kubernetes_core import ClusterChanges
 from swarmlab.edges.kubernetes import KubernetesClient, KubernetesError, ListPage, WatchBroken
-from swarmlab.kubernetes.objects import KubernetesNode, Pod
-from swarmlab.kubernetes.store_labels import BY_BINDING
+from swarmlab.kubernetes.decoding import ObjectDecoder, ObjectIdentity, read_identity, validate_node, validate_pod
+from swarmlab.kubernetes.objects import KubernetesNode, KubernetesValue, ObjectMeta, Pod, PodSpec
+from swarmlab.kubernetes.store_labels import BY_BINDING, BY_HINT
 from swarmlab.kubernetes.workloads import find_unknown_fields
 
 T = TypeVar("T", KubernetesNode, Pod)
 
 #: Pods that have ended hold no room. The watch reports them as gone.
 _LIVE_PODS = {"fieldSelector": "status.phase!=Succeeded,status.phase!=Failed"}
-_NODE, _POD = msgspec.json.Decoder(KubernetesNode), msgspec.json.Decoder(Pod)
+
+
+class _GatedSpec(KubernetesValue, frozen=True, kw_only=True):
+    scheduling_gates: tuple[Mapping[str, str], ...] = ()
+
+
+class _GatedPod(KubernetesValue, frozen=True, kw_only=True):
+    spec: _GatedSpec = _GatedSpec()
+
+
+_NODE, _POD, _GATED_POD = ObjectDecoder(KubernetesNode), ObjectDecoder(Pod), ObjectDecoder(_GatedPod)
 
 
 class KindWatch(Generic[T]):
     """The changes of one kind of object.
 
     Args:
-        read: Returns the key and the object from its JSON.
+        kind: "node" or "pod". The key of a node is its name, and that of a pod its uid.
+        read: Returns the object from its JSON, or raises InvalidSpec.
+        read_rest: Returns what is kept of an object that cannot be read; None: nothing.
         on_change: Called when there are new changes, and when `is_current` or `error` has changed.
     """
 
     def __init__(
         self,
-        path: str,
+        kind: str,
         query: Mapping[str, str],
-        read: Callable[[msgspec.Raw], tuple[str, T]],
+        read: Callable[[msgspec.Raw], T],
         on_change: Callable[[], None],
+        read_rest: Callable[[msgspec.Raw], T | None] = lambda _: None,
     ) -> None:
-        self._path, self._query, self._on_change = path, query, on_change
-        self._read: Callable[[msgspec.Raw], tuple[str, T]] = read
+        self._kind, self._query, self._on_change = kind, query, on_change
+        self._read_whole: Callable[[msgspec.Raw], T] = read
+        self._read_rest: Callable[[msgspec.Raw], T | None] = read_rest
+        #: {key: (the object in words, why it cannot be read)}
+        self.unreadable: dict[str, tuple[str, str]] = {}
         self._changes: dict[str, T | None] = {}
         #: {key: resourceVersion}. Only what differs from it is taken from a new list.
         self._versions: dict[str, str] = {}
@@ -52,14 +74,16 @@ class KindWatch(Generic[T]):
     async def follow(self, client: KubernetesClient) -> None:
         """List and watch, for ever."""
         listed: dict[str, T | None] = {}
-        async with aclosing(client.follow(self._path, self._query)) as items:
+        async with aclosing(client.follow(f"/api/v1/{self._kind}s", self._query)) as items:
             async for item in items:
                 if isinstance(item, WatchBroken):
                     self.is_current, self.error = False, item.error
                 elif isinstance(item, ListPage):
-                    listed = {} if item.is_first else listed
+                    if item.is_first:
+                        listed, self.unreadable = {}, {}
                     for key, found in map(self._read, item.items):
-                        listed[key] = found if found.metadata.resource_version != self._versions.get(key) else None
+                        if found is not None:
+                            listed[key] = found if found.metadata.resource_version != self._versions.get(key) else None
                     if not item.is_last:
                         continue
                     self._take_list(listed)
@@ -68,7 +92,25 @@ class KindWatch(Generic[T]):
                     for is_gone, raw in item.events:
                         key, found = self._read(raw)
                         self._set(key, None if is_gone else found)
+                        if is_gone:
+                            self.unreadable.pop(key, None)
                 self._on_change()
+
+    def _read(self, raw: msgspec.Raw) -> tuple[str, T | None]:
+        """Return the key and the object; None if it is skipped."""
+        try:
+            found = self._read_whole(raw)
+        except api.InvalidSpec as error:
+            identity = read_identity(raw)
+            key = self._to_key(identity)
+            self.unreadable[key] = identity.describe(self._kind), str(error)
+            return key, self._read_rest(raw)
+        key = self._to_key(found.metadata)
+        self.unreadable.pop(key, None)
+        return key, found
+
+    def _to_key(self, metadata: ObjectMeta | ObjectIdentity) -> str:
+        return metadata.name if self._kind == "node" else metadata.uid
 
     def _take_list(self, listed: Mapping[str, T | None]) -> None:
         """Take a whole list, in which None stands for an object that has not changed."""
@@ -91,8 +133,8 @@ class ClusterWatches:
     """The watches of nodes and of pods. `on_change`: as for `KindWatch`."""
 
     def __init__(self, on_change: Callable[[], None]) -> None:
-        self.nodes = KindWatch("/api/v1/nodes", {}, self._read_node, on_change)
-        self.pods = KindWatch("/api/v1/pods", _LIVE_PODS, self._read_pod, on_change)
+        self.nodes = KindWatch("node", {}, self._read_node, on_change)
+        self.pods = KindWatch("pod", _LIVE_PODS, self._read_pod, on_change, _read_gated_pod)
         #: That of the API server. A node without a kubelet gets it, since the strategy `kube` reads it from the nodes.
         self.version = ""
         self._unknown_fields: dict[str, tuple[str, ...]] = {}
@@ -106,21 +148,38 @@ class ClusterWatches:
         """Why nodes or pods cannot be followed."""
         return self.nodes.error or self.pods.error
 
+    @property
+    def unreadable(self) -> dict[str, str]:
+        """The skipped objects, as {object in words: why it cannot be read}."""
+        return dict((*self.nodes.unreadable.values(), *self.pods.unreadable.values()))
+
     def pop_changes(self) -> ClusterChanges:
         """Return the changes since the last call."""
         pods = self.pods.pop_changes()
         unknown = {uid: self._unknown_fields.pop(uid) for uid in list(self._unknown_fields) if uid in pods}
         return ClusterChanges(self.nodes.pop_changes(), pods, unknown)
 
-    def _read_pod(self, raw: msgspec.Raw) -> tuple[str, Pod]:
+    def _read_pod(self, raw: msgspec.Raw) -> Pod:
         pod = _POD.decode(raw)
+        validate_pod(pod)
         if way_of(pod) == BY_BINDING and (fields := find_unknown_fields(bytes(raw))):
             self._unknown_fields[pod.metadata.uid] = fields
-        return pod.metadata.uid, pod
+        return pod
 
-    def _read_node(self, raw: msgspec.Raw) -> tuple[str, KubernetesNode]:
+    def _read_node(self, raw: msgspec.Raw) -> KubernetesNode:
         node = _NODE.decode(raw)
+        validate_node(node)
         info = node.status.node_info
         if not info.kubelet_version.startswith("v1."):
             node = replace(node, status=replace(node.status, node_info=replace(info, kubelet_version=self.version)))
-        return node.metadata.name, node
+        return node
+
+
+def _read_gated_pod(raw: msgspec.Raw) -> Pod | None:
+    """Return a pod that has only its name and its gate; None unless it waits at the gate of swarmlab alone."""
+    try:
+        spec = PodSpec(scheduling_gates=_GATED_POD.decode(raw).spec.scheduling_gates)
+    except api.InvalidSpec:
+        return None
+    pod = Pod(metadata=ObjectMeta(**msgspec.structs.asdict(read_identity(raw))), spec=spec)
+    return pod if way_of(pod) == BY_HINT else None

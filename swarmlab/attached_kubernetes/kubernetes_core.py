@@ -24,7 +24,7 @@ from swarmlab.serving.attached_core import AttachedCore
 from swarmlab.store import Committed
 
 #: Most pods in a list of the status.
-_LISTED = 20
+LISTED = 20
 
 
 class ClusterChanges(NamedTuple):
@@ -131,6 +131,11 @@ class KubernetesCore(AttachedCore):
             raise api.Precondition(f"this process moves no pod: {self.why_not_acting}")
         return super().rebalance_apply(order)
 
+    @property
+    def unreadable(self) -> dict[str, str]:
+        """As `PodMover.unreadable`."""
+        return self._pod_mover.unreadable
+
     def with_pod_facts(self, status: api.KubernetesStatus) -> api.KubernetesStatus:
         """Return the status with what the components know."""
         placer, gated, unbound = self._placer, self._waiting(BY_HINT), self._waiting(BY_BINDING)
@@ -145,12 +150,12 @@ class KubernetesCore(AttachedCore):
             followed_hints=placer.counts["followed"],
             bindings=placer.counts["bound"],
             late_gates=placer.counts["deadline"],
-            gated=tuple(map(pod_name, sorted(gated, key=age_key)[:_LISTED])),
+            gated=tuple(map(pod_name, sorted(gated, key=age_key)[:LISTED])),
             gated_count=len(gated),
-            unbound=tuple(map(pod_name, unbound[:_LISTED])),
+            unbound=tuple(map(pod_name, unbound[:LISTED])),
             unbound_count=len(unbound),
-            unmodelled=dict(unmodelled[:_LISTED]),
-            released=tuple(sorted(self._mirror.released.values())[:_LISTED]),
+            unmodelled=dict(unmodelled[:LISTED]),
+            released=tuple(sorted(self._mirror.released.values())[:LISTED]),
         )
 
     def placing_metrics(self) -> MetricsSnapshot:

@@ -13,7 +13,6 @@ comes to another one, the task is removed and created again.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from datetime import datetime
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -23,6 +22,7 @@ from swarmlab import api
 from swarmlab.attached_kubernetes.held_units import choose_held_units, needs_devices
 from swarmlab.attached_kubernetes.released_pods import is_released, to_owner_pod
 from swarmlab.attached_kubernetes.workload_table import SPEC_VERSION, WorkloadTable
+from swarmlab.kubernetes.decoding import to_instant
 from swarmlab.kubernetes.objects import KubernetesNode, Pod
 from swarmlab.kubernetes.store_labels import BY_HINT, HINT, KUBERNETES, PLACED_BY
 from swarmlab.kubernetes.workloads import to_node
@@ -241,9 +241,3 @@ def pod_name(pod: Pod) -> str:
 def age_key(pod: Pod) -> tuple[str, str, str]:
     """Return the key that sorts older pods first."""
     return pod.metadata.creation_timestamp or "", pod.metadata.namespace, pod.metadata.name
-
-
-@lru_cache(1024)
-def to_instant(text: str | None) -> api.Instant | None:
-    """Return a time of Kubernetes, which has whole seconds."""
-    return api.Instant(round(datetime.fromisoformat(text).timestamp()) * api.SECOND) if text else None

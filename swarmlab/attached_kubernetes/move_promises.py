@@ -53,6 +53,8 @@ _COMMON = MovePromise(default_order=START_FIRST)
 
 def find_protection(pod: PodFacts, workloads: WorkloadIndex) -> str:
     """Return what forbids the release or the eviction of this pod at any time; empty if nothing does."""
+    if unread := [name for (namespace, _), (name, _) in workloads.unreadable.items() if namespace == pod.namespace]:
+        return f"the {min(unread)} cannot be read, and may be about it"
     services = [each for each in workloads.services.group((pod.namespace, "")) if each.selects(pod.labels)]
     if services:
         name = min(each.metadata.name for each in services)

@@ -109,6 +109,11 @@ class PodMover:
         has_work = bool(self._moves or self._claims or self._surplus)
         return self._writer.is_idle and not self._reports and not (has_work and self._is_acting)
 
+    @property
+    def unreadable(self) -> dict[str, str]:
+        """The skipped objects of the further kinds, as {object in words: why it cannot be read}."""
+        return dict(self._workloads.unreadable.values())
+
     def is_claimed(self, uid: str) -> bool:
         """Return whether the placer has to leave the pod at its gate. It gets the pod again if the claim ends."""
         return uid in self._claims
@@ -150,9 +155,9 @@ class PodMover:
                     self._writer.forget(facts.uid)
                 self._claims.on_pods(event, new, self._moves.values(), now)
             case ObjectsSeen() | KindUnreadable():
-                error = self._workloads.error
+                gaps = self._workloads.error, self._workloads.unreadable
                 self._promises.mark_objects(self._workloads.apply(event))
-                if error != self._workloads.error:
+                if gaps != (self._workloads.error, self._workloads.unreadable):
                     self._promises.mark_all()
             case ActingChanged(is_acting) if is_acting != self._is_acting:
                 self._is_acting = is_acting

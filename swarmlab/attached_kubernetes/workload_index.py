@@ -7,12 +7,13 @@ secrets.
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Generic, TypeVar
 
-import msgspec
 from msgspec import field
 
+from swarmlab import api
 from swarmlab.attached_kubernetes.messages import GATE, KindUnreadable, ObjectsSeen
 from swarmlab.attached_kubernetes.pod_index import OwnerKey
 from swarmlab.attached_kubernetes.released_pods import HASH
+from swarmlab.kubernetes.decoding import ObjectDecoder, read_identity
 from swarmlab.kubernetes.objects import KubernetesValue, Labels, LabelSelector, OwnerReference, PodCondition
 
 REPLICA_SETS, DEPLOYMENTS = "/apis/apps/v1/replicasets", "/apis/apps/v1/deployments"
@@ -220,13 +221,15 @@ _Object = TypeVar("_Object", bound=WorkloadObject)
 
 
 class KindTable(Generic[_Object]):
-    """The objects of one kind."""
+    """The objects of one kind. One that cannot be read counts as gone."""
 
     def __init__(self, kind: type[_Object], plural: str) -> None:
-        self._decoder = msgspec.json.Decoder(kind)
+        self._decoder = ObjectDecoder(kind)
         self._plural = plural
         self._objects: dict[OwnerKey, _Object] = {}
         self._groups: dict[OwnerKey, dict[OwnerKey, _Object]] = {}
+        #: {key: (the object in words, why it cannot be read)}
+        self.unreadable: dict[OwnerKey, tuple[str, str]] = {}
         #: Why the objects are not known; empty while they are.
         self.error = f"the {plural} have not been read yet"
 
@@ -243,11 +246,26 @@ class KindTable(Generic[_Object]):
         if isinstance(event, KindUnreadable):
             self.error = f"nothing moves without the rights to list and watch {self._plural}: {event.error}"
             return []
-        changed = {each.key: each for each in map(self._decoder.decode, event.changed)}
-        gone = [self._decoder.decode(raw).key for raw in event.gone]
+        if event.is_list:
+            self.unreadable = {}
+        changed = dict(map(self._read, event.changed))
+        gone = [key for key, _ in map(self._read, event.gone)]
+        for key in gone:
+            self.unreadable.pop(key, None)
         if event.is_list:
             self.error, gone = "", [key for key in self._objects if key not in changed]
         return [each for key, new in (changed | dict.fromkeys(gone)).items() for each in self._replace(key, new)]
+
+    def _read(self, raw: bytes) -> tuple[OwnerKey, _Object | None]:
+        try:
+            found = self._decoder.decode(raw)
+        except api.InvalidSpec as error:
+            identity = read_identity(raw)
+            key = identity.namespace or "default", identity.uid
+            self.unreadable[key] = identity.describe(self._plural.removesuffix("s")), str(error)
+            return key, None
+        self.unreadable.pop(found.key, None)
+        return found.key, found
 
     def _replace(self, key: OwnerKey, new: _Object | None) -> Iterator[_Object]:
         old = self._objects.get(key)
@@ -280,6 +298,12 @@ class WorkloadIndex:
     def error(self) -> str:
         """Why one of the kinds is not known; empty if all are."""
         return self.replica_sets.error or self.deployments.error or self.services.error or self.budgets.error
+
+    @property
+    def unreadable(self) -> dict[OwnerKey, tuple[str, str]]:
+        """`KindTable.unreadable` of all kinds."""
+        tables = self.replica_sets, self.deployments, self.services, self.budgets
+        return {key: each for table in tables for key, each in table.unreadable.items()}
 
     def apply(self, event: ObjectsSeen | KindUnreadable) -> list[WorkloadObject]:
         """Take a change. Return the objects that differ, as they were and as they are."""

@@ -50,7 +50,7 @@ _WARNINGS = frozenset(
             "other-cluster-moved",
         ),
         *("port-taken", "routes-unconfirmed", "restore-failed", "pause-failed", "task-replaced"),
-        "move-request-failed",
+        *("move-request-failed", "object-skipped"),
     }
 )
 #: Matches the key of a field in a message template: " key=".

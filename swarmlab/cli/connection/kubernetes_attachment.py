@@ -47,6 +47,8 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
                 )
                 cluster = await stack.enter_async_context(AttachedKubernetes(config, client))
                 print_line(f"This is {cluster.description}; 'swarmlab attach' does not run here for it.", error=True)
+                for name, why in cluster.status.unreadable.items():
+                    print_line(f"Warning: the {name} cannot be read, and is skipped: {why}", error=True)
         yield path
 
 

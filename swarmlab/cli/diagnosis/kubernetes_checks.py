@@ -45,6 +45,11 @@ def _server(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
         found.append(problem(text, "try 'kubectl get nodes'; swarmlab connects again by itself", severe=True))
     if status.write_error:
         found.append(problem(f"a write failed: {status.write_error}", "'swarmlab events' shows all failed writes"))
+    for name, why in sorted(status.unreadable.items()):
+        kind, path = name.split(" ", 1)
+        namespace, own = path.rpartition("/")[::2]
+        command = f"kubectl get {kind} {own}{f' --namespace {namespace}' if namespace else ''} -o yaml"
+        found.append(problem(f"the {name} cannot be read, and is skipped: {why}", f"'{command}' shows the field"))
     return found or "the API server answers"
 
 

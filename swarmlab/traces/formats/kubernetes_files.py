@@ -8,6 +8,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from swarmlab import api
+from swarmlab.kubernetes.decoding import without_nulls
 from swarmlab.kubernetes.objects import KubernetesNode, KubernetesValue, Labels, ObjectMeta, Pod
 from swarmlab.kubernetes.pod_terms import SPEC_FIELDS
 from swarmlab.traces.documents import ObjectFilter
@@ -73,11 +74,4 @@ def _convert(item: Any, kind: type[_Object]) -> _Object:
         return msgspec.convert(item, kind)
     except msgspec.ValidationError:
         # Manifests that people write may have empty fields.
-        return msgspec.convert(_without_nulls(item), kind)
-
-
-def _without_nulls(value: Any) -> Any:
-    """Return the value without empty fields: null means that a field is missing."""
-    if isinstance(value, dict):
-        return {key: _without_nulls(item) for key, item in value.items() if item is not None}
-    return [_without_nulls(item) for item in value] if isinstance(value, list) else value
+        return msgspec.convert(without_nulls(item), kind)
