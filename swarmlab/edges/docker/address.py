@@ -77,6 +77,8 @@ def _tls_context(config: TLSConfig | None) -> ssl.SSLContext | None:
     if config is None:
         return None
     context = ssl.create_default_context(cafile=config.ca_cert if config.verify else None)
+    # As the `docker` command: it trusts an intermediate authority, and demands no further extensions.
+    context.verify_flags = context.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
     if not config.verify:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE

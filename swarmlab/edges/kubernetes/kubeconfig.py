@@ -243,6 +243,8 @@ def _create_tls(config: SingleConfig, where: str) -> ssl.SSLContext:
         ) from None
     # Python 3.13 demands extensions that the authorities of older clusters lack, and that kubectl does not demand.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    # Go trusts each certificate of the bundle, also an intermediate one. Python does so only from 3.13 on.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     return context
 
 
