@@ -387,6 +387,8 @@ class KubernetesStatus(Value, frozen=True, kw_only=True):
     released: tuple[str, ...] = ()
     #: {KIND NAME of an object that is skipped: why it cannot be read}
     unreadable: Mapping[str, str] = field(default_factory=dict)
+    #: Pods that still have a hint which kube-scheduler has refused.
+    refused_hints: tuple[str, ...] = ()
 
 
 class LabStatus(Value, frozen=True, kw_only=True):

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_kubernetes.asking_pod import way_of
+from swarmlab.attached_kubernetes.hint_reclaimer import has_hint
 from swarmlab.attached_kubernetes.kubernetes_core import ClusterChanges
 from swarmlab.edges.kubernetes import KubernetesClient, KubernetesError, ListPage, WatchBroken
 from swarmlab.kubernetes.decoding import ObjectDecoder, ObjectIdentity, read_identity, validate_node, validate_pod
@@ -138,6 +139,7 @@ class ClusterWatches:
         #: That of the API server. A node without a kubelet gets it, since the strategy `kube` reads it from the nodes.
         self.version = ""
         self._unknown_fields: dict[str, tuple[str, ...]] = {}
+        self._hinted: set[str] = set()
 
     @property
     def is_current(self) -> bool:
@@ -157,11 +159,17 @@ class ClusterWatches:
         """Return the changes since the last call."""
         pods = self.pods.pop_changes()
         unknown = {uid: self._unknown_fields.pop(uid) for uid in list(self._unknown_fields) if uid in pods}
-        return ClusterChanges(self.nodes.pop_changes(), pods, unknown)
+        hinted = frozenset(self._hinted.intersection(pods))
+        self._hinted -= hinted
+        return ClusterChanges(self.nodes.pop_changes(), pods, unknown, hinted)
 
     def _read_pod(self, raw: msgspec.Raw) -> Pod:
         pod = _POD.decode(raw)
         validate_pod(pod)
+        if has_hint(pod, raw):
+            self._hinted.add(pod.metadata.uid)
+        else:
+            self._hinted.discard(pod.metadata.uid)
         if way_of(pod) == BY_BINDING and (fields := find_unknown_fields(bytes(raw))):
             self._unknown_fields[pod.metadata.uid] = fields
         return pod

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_kubernetes.asking_pod import PlacingStep
+from swarmlab.attached_kubernetes.hint_reclaimer import HintReclaimer
 from swarmlab.attached_kubernetes.messages import ActingChanged, KubernetesAnswer, KubernetesRequest, PodsSeen
 from swarmlab.attached_kubernetes.mirror import KubernetesMirror, age_key, pod_name
 from swarmlab.attached_kubernetes.placer import PodPlacer, RefreshPods
@@ -36,6 +37,7 @@ class ClusterChanges(NamedTuple):
     pods: dict[str, Pod | None]
     #: As in `PodsSeen`.
     unknown_fields: Mapping[str, tuple[str, ...]] = {}
+    hinted: frozenset[str] = frozenset()
 
 
 class KubernetesPorts(NamedTuple):
@@ -66,6 +68,7 @@ class KubernetesCore(AttachedCore):
     ) -> None:
         self._host, self._deadline, self._request_commit = host, deadline, kubernetes.request_commit
         self._pod_mover = PodMover(lambda view, now: self._scheduler.current_view(view, now), acts=kubernetes.acts)
+        self._hints = HintReclaimer()
         #: Pods whose roles have changed since the last commit, as an ordered set.
         self._new_roles: dict[str, None] = {}
         self.is_acting = False
@@ -79,7 +82,7 @@ class KubernetesCore(AttachedCore):
         self._placer = PodPlacer(self._scheduler, self._host, self._pod_mover.is_claimed, self._deadline)
         # The mover reads the scheduler's columns, so the scheduler gets each commit first.
         others = (each for each in super()._create_components(rng) if each is not self._scheduler)
-        return self._scheduler, *others, self._placer
+        return self._scheduler, *others, self._placer, self._hints
 
     def _refresh(self, _: str, effect: RefreshPods) -> None:
         self._new_roles |= dict.fromkeys(effect.uids)
@@ -112,8 +115,8 @@ class KubernetesCore(AttachedCore):
             self._post(PodPlacer.name, Committed(self.view, ()))  # It waits for this commit.
 
     def report(self, event: Event) -> None:
-        """Send news of Kubernetes to the mover and the placer."""
-        for component in (PodMover.name, PodPlacer.name):
+        """Send news of Kubernetes to the components that write."""
+        for component in (PodMover.name, PodPlacer.name, HintReclaimer.name):
             self._post(component, event)
 
     def answer(self, component: str, answer: KubernetesAnswer) -> None:
@@ -144,7 +147,7 @@ class KubernetesCore(AttachedCore):
         return replace(
             status,
             is_acting=self.is_acting,
-            write_error=next(iter(placer.errors.values()), ""),
+            write_error=next(iter(placer.errors.values()), self._hints.error),
             deadline=self._deadline,
             hints=placer.counts["followed"] + placer.counts["not-followed"],
             followed_hints=placer.counts["followed"],
@@ -155,6 +158,7 @@ class KubernetesCore(AttachedCore):
             unbound=tuple(map(pod_name, unbound[:LISTED])),
             unbound_count=len(unbound),
             unmodelled=dict(unmodelled[:LISTED]),
+            refused_hints=tuple(self._hints.refused[:LISTED]),
             released=tuple(sorted(self._mirror.released.values())[:LISTED]),
         )
 
@@ -178,4 +182,4 @@ class KubernetesCore(AttachedCore):
 
 def _to_event(changes: ClusterChanges) -> PodsSeen:
     gone = tuple(uid for uid, pod in changes.pods.items() if pod is None)
-    return PodsSeen(tuple(filter(None, changes.pods.values())), gone, changes.unknown_fields)
+    return PodsSeen(tuple(filter(None, changes.pods.values())), gone, changes.unknown_fields, changes.hinted)

@@ -47,6 +47,8 @@ class PodsSeen(Event, frozen=True):
     gone: tuple[str, ...] = ()
     #: {uid: fields of its spec that swarmlab does not know} of the changed pods that wait for a binding.
     unknown_fields: Mapping[str, tuple[str, ...]] = {}
+    #: The uids of the changed pods that have no node, and a hint of any instance.
+    hinted: frozenset[str] = frozenset()
 
 
 class ObjectsSeen(Event, frozen=True):

@@ -159,11 +159,12 @@ class PodPlacer:
                 self._take_back(asking)
             return
         if asking is not None and asking.is_hinted and not pod.metadata.deletion_timestamp:
-            if not (pod.spec.node_name or was_rejected(pod)):
+            if pod.spec.node_name or was_rejected(pod):
+                self.counts["followed" if pod.spec.node_name == asking.node else "not-followed"] += 1
+            elif pod.status.nominated_node_name:  # Otherwise the hint was taken back.
                 asking.pod = pod
                 self._on_written(asking)
                 return
-            self.counts["followed" if pod.spec.node_name == asking.node else "not-followed"] += 1
         elif asking is not None and asking.way == BY_BINDING and asking.node and pod.spec.node_name == asking.node:
             self.counts["bound"] += 1
         self._forget(uid)

@@ -108,7 +108,7 @@ class SwarmlabProcess:
         self.core.follow(self._to_changes(events))
 
     def _to_changes(self, events: list[WatchEvent]) -> ClusterChanges:
-        changes = ClusterChanges({}, {})
+        changes, hinted = ClusterChanges({}, {}), {}
         for kind, is_gone, raw in events:
             if kind == "Node":
                 node = msgspec.json.decode(raw, type=KubernetesNode)
@@ -116,7 +116,9 @@ class SwarmlabProcess:
             else:
                 pod = msgspec.json.decode(raw, type=Pod)
                 changes.pods[pod.metadata.uid] = None if is_gone or pod.status.phase == "Failed" else pod
-        return changes
+                # The scheduler of the model nominates no node.
+                hinted[pod.metadata.uid] = pod.status.nominated_node_name and not pod.spec.node_name
+        return changes._replace(hinted=frozenset(filter(hinted.get, hinted)))
 
     def _list(self, kind: str) -> list[WatchEvent]:
         return [WatchEvent(kind, False, json.dumps(each).encode()) for each in self._model.all(kind)]

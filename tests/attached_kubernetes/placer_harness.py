@@ -39,6 +39,8 @@ class PlacerHarness:
         #: {kind of write: the status with which it fails}
         self.failing = {}
         self.records = []
+        #: {uid: the node of the last hint}; and the pods that kube-scheduler refuses without clearing their hints.
+        self.hints, self.refused = {}, set()
         self._changes, self._numbers = ClusterChanges({}, {}), itertools.count(1)
         self._wants_commit = False
         host = Host.load(strategy, ("affinity", "gang", *plugins), preemption_budget=0, **options)
@@ -61,7 +63,9 @@ class PlacerHarness:
 
     def _pop_changes(self):
         changes, self._changes = self._changes, ClusterChanges({}, {})
-        return changes
+        waiting = {uid: pod for uid, pod in changes.pods.items() if pod is not None and not pod.spec.node_name}
+        hinted = (uid for uid, pod in waiting.items() if pod.status.nominated_node_name == self.hints.get(uid))
+        return changes._replace(hinted=frozenset(hinted))
 
     # The API server
 
@@ -122,7 +126,9 @@ class PlacerHarness:
                 return 409
             self.bind(rest[0], body["target"]["name"])
             return 200
-        pod["status"] |= body.get("status", {})
+        pod["status"] = {key: value for key, value in (pod["status"] | body.get("status", {})).items() if value}
+        if "nominatedNodeName" in body.get("status", ()):
+            self.hints[pod["metadata"]["uid"]] = body["status"]["nominatedNodeName"]
         annotations = pod["metadata"]["annotations"] | body["metadata"].get("annotations", {})
         pod["metadata"]["annotations"] = {key: value for key, value in annotations.items() if value is not None}
         for gate in body.get("spec", {}).get("schedulingGates", ()):
@@ -144,7 +150,11 @@ class PlacerHarness:
             if not any(map(pod["spec"].get, ("nodeName", "schedulingGates", "schedulerName"))):
                 tried = (pod["status"].get("nominatedNodeName"), *self.nodes)
                 node = next((node for node in tried if node in self.nodes and self.free_cpu(node) >= _cpu_of(pod)), "")
-                if node:
+                if name in self.refused:
+                    if "conditions" not in pod["status"]:
+                        pod["status"] |= copy.deepcopy(_UNSCHEDULABLE)
+                        self.touch(pod)
+                elif node:
                     self.bind(name, node)
                 elif pod["status"] != _UNSCHEDULABLE:
                     pod["status"] = copy.deepcopy(_UNSCHEDULABLE)

@@ -113,6 +113,9 @@ def _hints(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
             f"versions after {TESTED_VERSION} may ignore hints"
         )
         found.append(problem(followed_text(status), remedy))
+    if status.refused_hints and not (status.is_acting or status.lease_holder):
+        text = f"refused hints keep room from other pods, and no instance acts: {some_names(status.refused_hints)}"
+        found.append(problem(text, f"'swarmlab attach --kube' removes them, and so does the watchdog of {_MANIFEST}"))
     if status.late_gates:
         deadline = api.format_duration(status.deadline)
         text = f"{count_text(status.late_gates, 'pod')} left the gate without a hint, at the deadline of {deadline}"

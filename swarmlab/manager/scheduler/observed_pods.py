@@ -20,7 +20,7 @@ def describe_observed_pod(task: api.Task, where: str) -> str:
     scheduler, hint = other_scheduler(task), task.annotations.labels.get(HINT)
     if task.status.state is api.TaskState.ASSIGNED and scheduler:
         return f"nominated for {where}, where {scheduler} will try it first"
-    if hint is not None:
+    if hint not in (None, task.node_id):
         return f"on {where}, which kube-scheduler chose; it did not follow the hint to {hint}"
     return f"on {where}, which {scheduler} chose" if scheduler else f"on {where}; the reasons are no longer known"
 
