@@ -98,8 +98,13 @@ def _find_misplaced_label(deployment: Deployment) -> str:
     return ""
 
 
-def make_promise(pod: PodFacts, pods: PodIndex, workloads: WorkloadIndex, *, is_moving: bool = False) -> MovePromise:
-    """Return the promise for the service of this pod. `is_moving`: a pod of its ReplicaSet is being moved."""
+def make_promise(
+    pod: PodFacts, pods: PodIndex, workloads: WorkloadIndex, *, is_moving: bool = False, is_return: bool = False
+) -> MovePromise:
+    """Return the promise for the service of this pod.
+
+    `is_moving`: a pod of its ReplicaSet is being moved. `is_return`: a failed pod moves back, so none need be ready.
+    """
     if pod.objection and not pod.is_protected:
         return replace(_COMMON, objection=pod.objection)
     # Only with `picks_task`, the end of an objection leads to a new plan.
@@ -117,7 +122,7 @@ def make_promise(pod: PodFacts, pods: PodIndex, workloads: WorkloadIndex, *, is_
     gates = (gate.get("name") for gate in replica_set.spec.template.spec.scheduling_gates)
     if other := next((name for name in gates if name != GATE), None):
         return replace(_COMMON, objection=f"its template has the further gate {other}, which may hold a new pod back")
-    if why := _find_objection(pod, pods, workloads, replica_set, deployment, is_moving=is_moving):
+    if why := _find_objection(pod, pods, workloads, replica_set, deployment, is_moving=is_moving, is_return=is_return):
         return replace(promise, objection=why)
     replicas = pods.replicas_of(pod.owner)
     protected = {uid: replicas[uid].objection for uid in sorted(replicas) if replicas[uid].objection}
@@ -140,6 +145,7 @@ def _find_objection(
     deployment: Deployment,
     *,
     is_moving: bool,
+    is_return: bool,
 ) -> str:
     """Return why no pod of a Deployment that has opted in can be moved now; empty if one can."""
     if deployment.metadata.deletion_timestamp or replica_set.metadata.deletion_timestamp:
@@ -154,6 +160,8 @@ def _find_objection(
         return BEING_MOVED
     if replica_set.failure:
         return f"its ReplicaSet cannot create a pod: {replica_set.failure}"
+    if is_return:
+        return "" if len(pods.replicas_of(pod.owner)) == deployment.spec.replicas else NOT_ALL_READY
     if not has_ready_replicas(pods, replica_set, deployment):
         return NOT_ALL_READY
     return next(filter(None, map(_find_shortage, workloads.budgets_of(pod.namespace, pod.labels))), "")

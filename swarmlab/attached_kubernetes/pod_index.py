@@ -69,6 +69,7 @@ class PodFacts(api.Value, frozen=True, kw_only=True):
     is_ready: bool = False
     is_stopping: bool = False
     has_ended: bool = False
+    has_restarted: bool = False
     #: The message of kube-scheduler if that has found no node; and that of the condition Ready while it is false.
     unschedulable: str = ""
     unready: str = ""
@@ -82,6 +83,13 @@ class PodFacts(api.Value, frozen=True, kw_only=True):
     def owner(self) -> OwnerKey:
         """Its ReplicaSet."""
         return self.namespace, self.replica_set
+
+    @property
+    def fault(self) -> str:
+        """What has gone wrong, if the pod was ready before; empty if nothing has."""
+        if self.has_restarted:
+            return "has restarted a container"
+        return "" if self.is_ready else "has turned unready"
 
     @property
     def is_surplus(self) -> bool:
@@ -127,6 +135,9 @@ def to_facts(seen: Pod) -> PodFacts:
         is_ready=pod.is_ready,
         is_stopping=metadata.deletion_timestamp is not None,
         has_ended=pod.status.phase in ("Succeeded", "Failed"),
+        has_restarted=any(
+            each.restart_count for each in (*pod.status.init_container_statuses, *pod.status.container_statuses)
+        ),
         unschedulable=(scheduled.message or "no node") if scheduled and scheduled.reason == "Unschedulable" else "",
         unready=ready.message if ready is not None else "",
         note=None if pod is seen else read_note(seen),

@@ -21,7 +21,8 @@ which is then undone. The first row that applies counts.
 | the target has lost its room, or has got a cordon, a taint or other labels | none | a new plan |
 | kube-scheduler finds no node | `UNSCHEDULABLE_TIME` | none to the target |
 | the new pod has no node | twice `ANSWER_TIME` | none of the service |
-| it is not ready, or not for `minReadySeconds` | the progress deadline | none to the target |
+| it has restarted a container, or has turned unready | none | none to the target |
+| it is not ready, or not for `minReadySeconds` and `HOLD_TIME` | the progress deadline | none to the target |
 | other pods are not ready | the progress deadline | a new plan |
 | a budget refuses the eviction | `EVICTION_TIME` | a new plan |
 | the eviction fails otherwise | `EVICTION_TIME` | none of the service |
@@ -51,6 +52,8 @@ ANSWER_TIME = api.Duration(30 * api.SECOND)
 UNSCHEDULABLE_TIME = api.Duration(5 * api.SECOND)
 #: A budget counts the new pod only after its controller has seen that it is ready.
 EVICTION_TIME = api.Duration(15 * api.SECOND)
+#: The old pod stays until the new one has been ready for this time. It is the default `monitor` of a Docker service.
+HOLD_TIME = api.Duration(5 * api.SECOND)
 _AT_ONCE = api.Duration(0)
 
 
@@ -92,6 +95,8 @@ class PodMove(Struct, kw_only=True):
     #: The rebalancer has requested it; and has received `MoveBegun`.
     is_requested: bool = False
     is_reported: bool = False
+    #: It takes back an earlier move, whose new pod has failed.
+    is_return: bool = False
     #: The API server has accepted the release; and the watch has shown it.
     is_written: bool = False
     is_released: bool = False
@@ -100,6 +105,7 @@ class PodMove(Struct, kw_only=True):
     #: The uid of the replacement, and since when it is ready.
     new: str = ""
     ready_since: api.Instant | None = None
+    was_ready: bool = False
     #: Why the target refuses it; and what showed this: the version of the store at the gate, and later the node.
     lack: str = ""
     checked: tuple[int, api.Node | None] | None = None
@@ -150,12 +156,13 @@ class PodMove(Struct, kw_only=True):
         longest = MOVE_TIMEOUT + replica_set.spec.min_ready_seconds * api.SECOND
         return api.Duration(min(deployment.spec.progress_deadline_seconds * api.SECOND, longest))
 
-    def available_at(self, workloads: WorkloadIndex) -> api.Instant | None:
-        """Return when the new pod has been ready for `minReadySeconds`; None while it is not ready."""
-        replica_set = workloads.replica_sets.get(self.owner)
+    def available_at(self, around: MoveSurroundings) -> api.Instant | None:
+        """Return when the new pod has been ready for long enough; None while it is not ready."""
+        replica_set = around.workloads.replica_sets.get(self.owner)
         if self.ready_since is None or replica_set is None:
             return None
-        return api.after(self.ready_since, api.seconds(replica_set.spec.min_ready_seconds))
+        hold = HOLD_TIME if around.serves(around.pods.get(self.move.task)) else _AT_ONCE
+        return api.after(self.ready_since, max(hold, api.seconds(replica_set.spec.min_ready_seconds)))
 
     def find_obstacle(self, around: MoveSurroundings, now: api.Instant) -> Obstacle | None:
         """Return the first row of the table that applies; None if the old pod may be evicted."""
@@ -213,11 +220,13 @@ class PodMove(Struct, kw_only=True):
         if not new.node:
             why = _failed("service", "the new pod has got no node; does kube-scheduler run, and has it another gate?")
             return why._replace(patience=api.Duration(2 * ANSWER_TIME))
-        available_at = self.available_at(around.workloads)
+        if needs_target and (new.has_restarted or self.was_ready) and new.fault:
+            return _failed("target", "the new pod {} {}", new.name, new.fault)
+        available_at = self.available_at(around)
         if available_at is None or now < available_at:
             limit, cause = self.limit(around.workloads), f": {new.unready}" if new.unready else ""
             why = _failed("target", "the new pod was not ready within {}{}", format_duration(limit), cause)
-            return why._replace(patience=limit)
+            return why._replace(patience=limit if available_at is None else api.Duration(limit + HOLD_TIME))
         return None
 
     def _to_lack(self, view: Snapshot) -> Obstacle:

@@ -10,6 +10,7 @@ killed between any two requests.
 2. *Hint* this new pod, which waits at the gate, and open the gate if the target has room (`pod_claims`).
 3. *Wait* until nothing is in the way (`pod_move`): the new pod is ready on the target, and so are all others.
 4. *Evict* the old pod. The API server checks its disruption budget.
+5. *Follow* the new pod for its cool-down (`cooling_pods`). If it fails, another move of the same steps takes it back.
 
 A move that cannot end is *undone*: the new pod is marked as surplus, and the old one returns to its ReplicaSet. That
 has one pod too many then, and deletes one that is not ready, or else the marked one. If it needs all, the mark goes.
@@ -21,7 +22,8 @@ a killed one has begun. Each write names the version of its pod. So a write whos
 a pod that another instance has restored is not evicted.
 
 **Invariants.** A pod has at most one request under way. A claimed pod passes the gate or returns to the placer.
-Each requested move gets one `MoveEnded`, after the promise of its service is up to date.
+Each requested move gets one `MoveEnded`, after the promise of its service is up to date. A failure in the cool-down is
+reported as a further move that has begun and failed.
 
 **Limits.** The status of the Deployment does not count the released pod, so it shows one ready pod less during a move.
 A pod that fails between the last event of the watch and the eviction is caught only by a disruption budget.
@@ -34,6 +36,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_kubernetes import released_pods
+from swarmlab.attached_kubernetes.cooling_pods import RETURN_BACKOFF, CoolingPods, find_way_back
 from swarmlab.attached_kubernetes.messages import (
     ActingChanged,
     KindUnreadable,
@@ -76,7 +79,7 @@ _TAKEN_BACK = Obstacle(api.Reason("other", "somebody else has given the old pod 
 class PodMover:
     """The mover of Kubernetes; see `swarmlab.manager.moves`. It also ends the moves of killed instances.
 
-    `ReturnRequested` needs nothing: a move that fails leaves the old pod, and a ReplicaSet replaces its pods itself.
+    `ReturnRequested` needs nothing: a move that fails leaves the old pod, or the mover has begun the return itself.
 
     Args:
         to_view: Returns the cluster at a commit. It is called to check the target of a move.
@@ -94,6 +97,7 @@ class PodMover:
         #: {uid of the old pod: its move}
         self._moves: dict[str, PodMove] = {}
         self._claims = PodClaims(self._pods, self._workloads)
+        self._cooling = CoolingPods(self._pods)
         #: {surplus pod: when its mark goes at the latest; None while its move is under way}
         self._surplus: dict[str, api.Instant | None] = {}
         #: Events for the rebalancer that wait until the promises are stored.
@@ -124,6 +128,7 @@ class PodMover:
         for moving in list(self._moves.values()):
             effects += self._advance(moving, now)
         if self._is_acting:
+            effects += self._return_failed_pods(now)
             effects += self._remove_marks(now)
         effects += self._claims.hand_back(self._moves.values(), now)
         self._due += self._claims.deadlines
@@ -139,6 +144,7 @@ class PodMover:
         match event:
             case BecameLeader(view):
                 self._view = view
+                self._cooling.load(view)
                 self._promises.mark_services(service.id for service in view.services())
             case Committed(view, changes):
                 self._view = view
@@ -191,12 +197,19 @@ class PodMover:
 
     def _accept(self, move: Move, now: api.Instant) -> None:
         pod = self._pods.get(move.task)
-        is_moving = pod is not None and any(each.owner == pod.owner for each in self._moves.values())
-        refusal = self._find_refusal(pod, move, is_moving=is_moving)
-        replica_set = self._workloads.replica_sets.get(pod.owner) if pod is not None else None
-        if refusal is not None or pod is None or replica_set is None:
+        refusal = self._find_refusal(pod, move, is_moving=pod is not None and self._is_moving(pod))
+        if refusal is not None or pod is None:
             self._report_end(move, refusal)
-            return
+        else:
+            self._add_move(pod, move, now).is_requested = True
+
+    def _is_moving(self, pod: PodFacts) -> bool:
+        """Return whether a pod of the same ReplicaSet is being moved."""
+        return any(each.owner == pod.owner for each in self._moves.values())
+
+    def _add_move(self, pod: PodFacts, move: Move, now: api.Instant) -> PodMove:
+        replica_set = self._workloads.replica_sets.get(pod.owner)
+        assert replica_set is not None, "a pod without its ReplicaSet has an objection"
         note = ReleaseNote(
             pod=pod.uid,
             template_hash=replica_set.spec.selector.match_labels[HASH],
@@ -207,10 +220,13 @@ class PodMover:
             reason=move.reason,
         )
         move = replace(move, source=api.NodeId(pod.node))
-        self._moves[pod.uid] = PodMove(move=move, namespace=pod.namespace, note=note, begun_at=now, is_requested=True)
+        moving = self._moves[pod.uid] = PodMove(move=move, namespace=pod.namespace, note=note, begun_at=now)
         self._promises.mark_owner(pod.owner)
+        return moving
 
-    def _find_refusal(self, pod: PodFacts | None, move: Move, *, is_moving: bool = False) -> Obstacle | None:
+    def _find_refusal(
+        self, pod: PodFacts | None, move: Move, *, is_moving: bool = False, is_return: bool = False
+    ) -> Obstacle | None:
         """Return why the pod must not be released."""
         if self._is_stopped:
             return _STOPPED
@@ -218,7 +234,7 @@ class PodMover:
             return Obstacle(api.Reason("other", NOT_ACTING))
         if pod is None or pod.is_stopping:
             return Obstacle(TASK_GONE)
-        promise = make_promise(pod, self._pods, self._workloads, is_moving=is_moving)
+        promise = make_promise(pod, self._pods, self._workloads, is_moving=is_moving, is_return=is_return)
         if why := promise.objection or pod.objection or promise.refused_orders.get(move.order):
             return Obstacle(api.Reason("policy", "{}", (why,)))
         return None if self._around.is_up(move.to) else Obstacle(api.Reason("target", "the target takes no tasks"))
@@ -291,7 +307,7 @@ class PodMover:
         deadline = api.after(moving.begun_at, ANSWER_TIME)
         failure = moving.failure
         if failure is None and (old is None or not moving.is_written):
-            failure = self._find_refusal(old, moving.move)
+            failure = self._find_refusal(old, moving.move, is_return=moving.is_return)
         if failure is None and now >= deadline:
             failure = Obstacle(
                 api.Reason("other", "the API server has not confirmed the release of the pod"), "service"
@@ -318,7 +334,7 @@ class PodMover:
         if not self._around.serves(new):
             moving.ready_since = None
         elif moving.ready_since is None:
-            moving.ready_since = now
+            moving.ready_since, moving.was_ready = now, True
         return new
 
     def _has_arrived(self, moving: PodMove, new: PodFacts) -> bool:
@@ -336,7 +352,7 @@ class PodMover:
             return obstacle
         if self._is_stopped or now >= deadline:
             moving.failure = _STOPPED if now < deadline else obstacle
-        self._due += filter(None, (deadline, moving.available_at(self._workloads)))
+        self._due += filter(None, (deadline, moving.available_at(self._around)))
         return obstacle
 
     def _undo(self, moving: PodMove, old: PodFacts, new: PodFacts | None, now: api.Instant) -> Iterator[Effect]:
@@ -371,6 +387,23 @@ class PodMover:
         else:
             yield from self._writer.write(PodWrite.HINT, new, partial(hint_request, node=moving.note.target), now)
 
+    def _return_failed_pods(self, now: api.Instant) -> Iterator[Effect]:
+        """Report the pods that have failed in their cool-down, and begin to move them back."""
+        for uid, move, why in self._cooling.pop_failures({each.new for each in self._moves.values()}, now):
+            new = self._view.task(api.TaskId(uid))
+            yield move_record(MOVE_FAILED, move, new, None, **{"from": move.source}, why=str(why))
+            self._reports += MoveBegun(move.task, move, api.TaskId(uid)), MoveEnded(move.task, why, "target")
+        for pod, cooling in self._cooling.failed:
+            if now >= cooling.return_at and not self._is_moving(pod):
+                cooling.return_at = api.after(now, RETURN_BACKOFF)
+                node = find_way_back(self._to_view(self._view, now), pod.uid, cooling.move)
+                move = Move(api.TaskId(pod.uid), node or api.NodeId(""), f"a move to {pod.node} has failed")
+                if self._find_refusal(pod, move, is_return=True) is None:
+                    moving = self._add_move(pod, move, now)
+                    moving.is_return = True
+                    yield from self._advance(moving, now)
+            self._due.append(cooling.return_at)
+
     def _remove_marks(self, now: api.Instant) -> Iterator[Effect]:
         """Remove the marks of the surplus pods that their ReplicaSet has kept."""
         for uid, deadline in list(self._surplus.items()):
@@ -403,6 +436,11 @@ class PodMover:
         del self._moves[moving.move.task]
         if failure is not None:
             self._claims.on_failure(moving, now)
+            self._cooling.remove(moving.new)
+            if failure.scope:
+                self._cooling.remove(moving.move.task)  # Another return would fail, too.
+        elif moving.is_reported and not moving.is_return:
+            self._cooling.add(moving.new, moving.move, self._view, now)
         self._promises.mark_owner(moving.owner)
         if moving.is_requested or moving.is_reported or self._is_acting:
             why, seconds = str(failure.why) if failure else "", api.between(moving.begun_at, now) / api.SECOND

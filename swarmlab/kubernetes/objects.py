@@ -273,11 +273,12 @@ class PodCondition(KubernetesValue, frozen=True, kw_only=True):
 
 
 class ContainerResources(KubernetesValue, frozen=True, kw_only=True):
-    """Resources that a container has on its node. They differ from its requests while it is resized in place."""
+    """Status of a container. Its resources differ from its requests while it is resized in place."""
 
     name: str = ""
     resources: Requirements | None = None
     allocated_resources: Mapping[str, Quantity] | None = None
+    restart_count: int = 0
 
 
 class PodStatus(KubernetesValue, frozen=True, kw_only=True):

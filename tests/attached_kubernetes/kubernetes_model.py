@@ -95,6 +95,8 @@ class KubernetesModel:
         self.refusing: set[str] = set()
         self.broken: set[str] = set()
         self.stopped: set[str] = set()
+        #: {node: how long its containers run}. After a crash the pod stays, and is never ready again.
+        self.crashing: dict[str, api.Duration] = {}
         self.denied: dict[str, int] = {}
         #: As the admission plugin OwnerReferencesPermissionEnforcement.
         self.denies_blocking = False
@@ -170,6 +172,8 @@ class KubernetesModel:
             return 500
         for budget in budgets if is_active(pod) else ():
             allowed = budget["status"].get("disruptionsAllowed", 0)
+            if not is_ready(pod) and budget["status"]["currentHealthy"] >= budget["status"]["desiredHealthy"]:
+                continue  # The default of `unhealthyPodEvictionPolicy`.
             if allowed < 1:
                 return 429
             self.patch("PodDisruptionBudget", name_of(budget), {"status": {"disruptionsAllowed": allowed - 1}})
@@ -319,8 +323,13 @@ class KubernetesModel:
                 del self._due[name]
                 self._remove("Pod", name)
                 yield True
+            elif pod["status"]["phase"] == "Running":
+                del self._due[name]
+                yield self.patch("Pod", name, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
             elif node_of(pod) not in self.broken and is_ready(self.objects["Node"][node_of(pod)]):
                 del self._due[name]
+                if node_of(pod) in self.crashing:
+                    self._due[name] = api.after(self.now, self.crashing[node_of(pod)])
                 ready = {"type": "Ready", "status": "True", "lastTransitionTime": self._time()}
                 yield is_active(pod) and self.patch(
                     "Pod", name, {"status": {"phase": "Running", "conditions": [ready]}}

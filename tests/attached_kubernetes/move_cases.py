@@ -6,6 +6,7 @@ from attached_kubernetes.kubernetes_model import COST, HASH, Json, KubernetesMod
 from attached_kubernetes.move_harness import MoveHarness
 from kubernetes_builders import deployment, node
 
+from swarmlab import api
 from swarmlab.attached_kubernetes.released_pods import MOVE, RELEASED, SURPLUS
 
 #: The progress deadline of the Deployment, and a time after which every move has ended.
@@ -113,6 +114,7 @@ def select_hash(model: KubernetesModel) -> None:
 
 
 UNREADY = {"status": {"conditions": [{"type": "Ready", "status": "False"}]}}
+RESTARTED = {"status": {"containerStatuses": [{"name": "main", "restartCount": 1}]}}
 _NEVER = {"metadata": {"labels": {"swarmlab.rebalance": "never"}}}
 _PROTECTED = {"metadata": {"annotations": {"karpenter.sh/do-not-disrupt": "true"}}}
 #: {name: (what happens; the result if it does so right after the release: a part of the reason, or None for a move;
@@ -123,6 +125,8 @@ DISTURBANCES: dict[str, tuple[Callable[[KubernetesModel], object], str | None, l
     "the same node": (lambda model: model.refusing.update({"n2", "n3"}), "has put the new pod on n1", ["n3"]),
     "no node": (lambda model: model.refusing.update({"n1", "n2", "n3"}), "no node for the new pod: 0/3", ["n3"]),
     "never ready": (lambda model: model.broken.add("n3"), "was not ready within 2m", ["n3"]),
+    "crashes": (lambda model: model.crashing.update(n3=api.seconds(3)), "has turned unready", ["n3"]),
+    "new pod restarts": (on_pod(replacement, RESTARTED), "has restarted a container", ["n3"]),
     "quota": (lambda model: setattr(model, "quota", 3), "cannot create a pod: exceeded quota", [""]),
     "no controllers": (lambda model: model.stopped.add("controllers"), "does kube-controller-manager run?", [""]),
     "no scheduler": (lambda model: model.stopped.add("scheduler"), "does kube-scheduler run", [""]),

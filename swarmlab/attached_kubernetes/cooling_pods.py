@@ -1,0 +1,92 @@
+"""Follows the new pods of moves until their cool-down ends.
+
+A container that crashes is restarted in its pod, so the task never ends, and its ReplicaSet never replaces it. A pod
+that restarts a container or turns unready in this time has *failed*: the mover reports that, and moves it back.
+"""
+
+from collections.abc import Collection, Iterator
+
+import numpy as np
+from msgspec import Struct
+
+from swarmlab import api
+from swarmlab.attached_kubernetes.pod_index import PodFacts, PodIndex
+from swarmlab.manager.rebalancer.rules import is_closed
+from swarmlab.manager.rebalancer.state import load_state
+from swarmlab.manager.scheduler import filters
+from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.plugin import Move
+from swarmlab.store import Snapshot
+
+#: Pause between two attempts to move a failed pod back, and for how long they are made.
+RETURN_BACKOFF, RETURN_TIME = api.Duration(10 * api.SECOND), api.Duration(10 * api.MINUTE)
+
+
+class CoolingPod(Struct):
+    """The new pod of a move that has ended."""
+
+    move: Move
+    #: The end of its cool-down; after a failure, of the attempts to move it back.
+    until: api.Instant
+    #: Why it has failed, and when to try the next move back.
+    failure: api.Reason | None = None
+    return_at: api.Instant = api.Instant(0)
+
+
+class CoolingPods:
+    """The pods in their cool-down, by uid."""
+
+    def __init__(self, pods: PodIndex) -> None:
+        self._pods = pods
+        self._cooling: dict[str, CoolingPod] = {}
+
+    def load(self, view: Snapshot) -> None:
+        """Follow the moves that an earlier process has saved."""
+        for made in load_state(view).made:
+            if made.new_task and not made.undone:
+                move = Move(
+                    made.task, made.target, made.reason, service=made.service, slot=made.slot, source=made.source
+                )
+                self.add(made.new_task, move, view, made.at)
+
+    def add(self, uid: str, move: Move, view: Snapshot, now: api.Instant) -> None:
+        """Begin the cool-down of a pod."""
+        self._cooling[uid] = CoolingPod(move, api.after(now, load_state(view).settings.cooldown))
+
+    def remove(self, uid: str) -> None:
+        """Stop following a pod."""
+        self._cooling.pop(uid, None)
+
+    def pop_failures(self, moving: Collection[str], now: api.Instant) -> Iterator[tuple[str, Move, api.Reason]]:
+        """Yield (uid, its move, why) once for each pod that has failed. `moving`: pods that are part of a move."""
+        for uid, cooling in list(self._cooling.items()):
+            pod = self._pods.get(uid)
+            if pod is None or pod.is_stopping or now >= cooling.until:
+                del self._cooling[uid]
+            elif cooling.failure is None and uid not in moving and (fault := pod.fault):
+                cooling.failure = api.Reason("other", "the new pod {} {} before its cool-down ended", (pod.name, fault))
+                cooling.until = api.after(now, RETURN_TIME)
+                yield uid, cooling.move, cooling.failure
+
+    @property
+    def failed(self) -> list[tuple[PodFacts, CoolingPod]]:
+        """The pods that have to move back."""
+        found = ((self._pods.get(uid), each) for uid, each in self._cooling.items() if each.failure is not None)
+        return [(pod, each) for pod, each in found if pod is not None]
+
+
+def find_way_back(view: SchedulerView, uid: str, move: Move) -> api.NodeId | None:
+    """Return the node for the successor of a failed pod: the source of its move, else one with the fewest replicas."""
+    task, nodes = view.snapshot.task(api.TaskId(uid)), view.nodes
+    if task is None:
+        return None
+    allowed = np.ones(len(nodes), np.bool_)
+    for refusal in filters.refusals(view.group_of(task.service_id), view.table):
+        allowed &= ~refusal.mask
+    source = nodes.index(move.source)
+    if source is not None and allowed[source]:
+        return move.source
+    closed = {move.to, *(each.target for each in load_state(view.snapshot).failures if each.service == task.service_id)}
+    order = np.argsort(nodes.tasks_of(task.service_id), kind="stable")
+    found = (view.snapshot.node(nodes.ids[at]) for at in order[allowed[order]].tolist())
+    return next((node.id for node in found if node is not None and node.id not in closed and not is_closed(node)), None)

@@ -1,0 +1,92 @@
+"""A new pod that fails before its cool-down ends is a failed move, and its replica comes back."""
+
+import pytest
+from attached_kubernetes.move_cases import (
+    AFTER,
+    BEFORE,
+    LONG,
+    RESTARTED,
+    budget,
+    check_tidy,
+    failures,
+    moving,
+    on_pod,
+    on_web,
+    replacement,
+)
+
+from swarmlab import api
+
+
+def moved(*more, **options):
+    harness = moving(*more, **options)
+    harness.run(60)
+    assert harness.model.serving() == AFTER
+    return harness
+
+
+@pytest.mark.parametrize("seconds", [1, 4.9, 5.1, 8, 30, 590])
+@pytest.mark.parametrize("seed", range(2))
+def test_the_replica_comes_back_and_the_target_is_avoided(seconds, seed):
+    harness = moving(budget(minAvailable=3), seed=seed)
+    harness.model.crashing["n3"] = api.seconds(seconds)
+    harness.run(seconds + 15)
+    assert (harness.model.serving(), failures(harness)) == (BEFORE, ["n3"])
+    assert seconds >= 5 or not harness.model.evicted
+    harness.run(2 * LONG)
+    check_tidy(harness)
+    [fields] = harness.process.fields_of("move-failed")
+    assert (fields["from"], fields["to"], "has turned unready" in fields["why"]) == ("n1", "n3", True)
+    assert not harness.plan().moves
+
+
+def test_a_restart_counts_although_the_pod_is_ready_again():
+    harness = moved()
+    on_pod(replacement, RESTARTED)(harness.model)
+    harness.run(LONG)
+    check_tidy(harness)
+    assert (harness.model.serving(), failures(harness)) == (BEFORE, ["n3"])
+
+
+@pytest.mark.parametrize(
+    ("seconds", "change"),
+    [(LONG, on_pod(replacement, RESTARTED)), (0, on_pod(replacement, None)), (0, on_web({"replicas": 0}))],
+)
+def test_a_later_crash_or_a_deletion_is_no_failure(seconds, change):
+    harness = moved()
+    harness.run(seconds)
+    change(harness.model)
+    harness.run(LONG)
+    assert (failures(harness), len(harness.model.evicted)) == ([], 1)
+
+
+def test_without_room_on_the_source_the_replica_goes_to_another_node_once_there_is_one():
+    harness = moved()
+    model = harness.model
+    for name in ("n1", "n2"):
+        model.patch("Node", name, {"spec": {"unschedulable": True}})
+    on_pod(replacement, RESTARTED)(model)
+    harness.run(60)
+    assert (model.serving(), failures(harness)) == (AFTER, ["n3"])
+    model.patch("Node", "n2", {"spec": {"unschedulable": None}})
+    harness.run(60)
+    check_tidy(harness)
+    assert model.serving() == {"n1": 1, "n2": 2}
+
+
+def test_a_pod_that_also_crashes_on_its_old_node_does_not_move_again():
+    harness = moving()
+    harness.model.crashing = dict.fromkeys(("n1", "n2", "n3"), api.seconds(30))
+    harness.run(3 * LONG)
+    check_tidy(harness)
+    assert len(harness.model.evicted) == 2
+
+
+def test_the_cool_down_outlasts_the_process():
+    harness = moved()
+    harness.kill(keeps_state=True)
+    on_pod(replacement, RESTARTED)(harness.model)
+    harness.start()
+    harness.run(60)
+    check_tidy(harness)
+    assert (harness.model.serving(), failures(harness)) == (BEFORE, ["n3"])
