@@ -1,4 +1,4 @@
-# The rights of swarmlab, and the watchdog that opens its gates when it is gone:
+# The rights of swarmlab, and the watchdog that opens its gates and undoes its moves when it is gone:
 #
 #     kubectl apply -f examples/kubernetes/swarmlab.yml
 #
@@ -105,6 +105,8 @@ metadata: {name: swarmlab-watchdog}
 rules:
   # `kubectl patch` reads the pod first.
   - {apiGroups: [""], resources: [pods], verbs: [list, get, patch]}
+  # Removes hints.
+  - {apiGroups: [""], resources: [pods/status], verbs: [get, patch]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -139,50 +141,96 @@ spec:
           resources:
             requests: {cpu: 10m, memory: 64Mi}
           env:
-            # A gate opens after once to twice this time. Keep it above the `--deadline` of swarmlab.
+            # swarmlab is gone if it has not renewed its Lease for this time. A successor needs up to 15 s.
             - {name: LIMIT_SECONDS, value: "60"}
           command:
             - sh
             - -c
             - |
-              # No clocks are compared: a pod has waited long enough if two lists in a row have it.
               gate=swarmlab.io/placement
-
-              # Prints a line `UID NAMESPACE NAME [held]` for each pod with the gate.
-              list_gated() {
-                kubectl get pods --all-namespaces --field-selector spec.nodeName= -o go-template='
-                  {{- range $pod := .items}}{{range .spec.schedulingGates}}{{if eq .name "'$gate'"}}
-                    {{- with $pod.metadata}}{{.uid}} {{.namespace}} {{.name}}
-                      {{- range $key, $_ := .annotations}}{{if eq $key "swarmlab.io/held"}} held{{end}}{{end}}
-                    {{- end}}{{"\n"}}
-                  {{- end}}{{end}}{{end}}'
-              }
 
               read_renewal() {
                 kubectl get lease swarmlab --namespace kube-system --ignore-not-found -o jsonpath='{.spec.renewTime}'
               }
 
-              # The uid protects a new pod with the same name. Other gates stay.
-              open_gate() {
-                kubectl patch pod "$3" --namespace "$2" --patch '{
-                  "metadata": {"uid": "'"$1"'", "annotations": {"swarmlab.io/held": null}},
-                  "spec": {"schedulingGates": [{"name": "'$gate'", "$patch": "delete"}]}}'
+              is_still_gone() {
+                now=$(read_renewal) && [ "$now" = "$renewal" ]
               }
 
-              before=$(list_gated)
-              while true; do
-                # swarmlab is gone if its Lease stays the same. While the API server is away, it cannot renew the Lease.
-                gone=yes
-                first=$(read_renewal) || gone=no
-                for _ in 1 2 3 4; do
-                  sleep $(((LIMIT_SECONDS + 3) / 4)) || exit
-                  renewal=$(read_renewal) && [ "$renewal" = "$first" ] || gone=no
+              # Prints `UID VERSION NAMESPACE NAME MORE` for some pods. $1: a template that sets $more for these pods.
+              list_pods() {
+                template=$1
+                shift
+                kubectl get pods --all-namespaces "$@" -o go-template='{{range $pod := .items}}{{$more := ""}}'"$template"'
+                  {{- if $more}}{{with .metadata}}{{.uid}} {{.resourceVersion}} {{.namespace}} {{.name}} {{end}}
+                  {{- $more}}{{"\n"}}{{end}}{{end}}'
+              }
+
+              # Sets $value to a field of the note of a move, which is quoted JSON.
+              read_field() {
+                value=${note#*'\"'"$1"'\":\"'}
+                [ "$value" != "$note" ] && value=${value%%\\*}
+              }
+
+              # Gives each released pod back to its ReplicaSet, which then deletes the pod that it has too many.
+              undo_moves() {
+                list_pods '{{range $key, $note := .metadata.annotations}}{{if eq $key "swarmlab.io/move"}}
+                  {{- $more = printf "%q" $note}}{{end}}{{end}}' --selector swarmlab.io/released |
+                while read -r uid version namespace name note; do
+                  read_field pod && [ "$value" = "$uid" ] || continue  # A copy of a pod is not released.
+                  read_field templateHash && hash=$value && read_field deploymentUid && deployment=$value &&
+                    read_field replicaSet && owner=$value && read_field replicaSetUid && is_still_gone || continue
+                  # An admission plugin may demand a further right for the first form.
+                  for blocks in true false; do
+                    kubectl patch pod "$name" --namespace "$namespace" --patch '{"metadata": {
+                      "uid": "'"$uid"'", "resourceVersion": "'"$version"'", "annotations": {"swarmlab.io/move": null},
+                      "labels": {"pod-template-hash": "'"$hash"'", "swarmlab.io/released": null},
+                      "ownerReferences": [{"uid": "'"$deployment"'", "$patch": "delete"},
+                        {"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "'"$owner"'", "uid": "'"$value"'",
+                         "controller": true, "blockOwnerDeletion": '$blocks'}]}}' && break
+                  done
                 done
-                now=$(list_gated) || continue
-                echo "$now" | while read -r uid namespace name held; do
-                  case $before in *"$uid $namespace "*) ;; *) continue ;; esac
-                  # A living swarmlab holds back gangs and queues on purpose.
-                  if [ -z "$held" ] || [ $gone = yes ]; then open_gate "$uid" "$namespace" "$name"; fi
+              }
+
+              # A nomination stays if another program has written it, or if pods on its node are being preempted.
+              remove_hints() {
+                list_pods '{{range .metadata.managedFields}}{{if eq .manager "swarmlab"}}
+                  {{- with index .fieldsV1 "f:status"}}{{range $key, $_ := .}}{{if eq $key "f:nominatedNodeName"}}
+                  {{- $more = $pod.status.nominatedNodeName}}{{end}}{{end}}{{end}}{{end}}{{end}}' --field-selector spec.nodeName= |
+                while read -r uid version namespace name node; do
+                  victims=$(list_pods '{{range .status.conditions}}{{if eq (print .reason) "PreemptionByScheduler"}}
+                    {{- $more = "victim"}}{{end}}{{end}}' --field-selector "spec.nodeName=$node") || continue
+                  [ -n "$victims" ] || kubectl patch pod "$name" --namespace "$namespace" --subresource status --patch '{
+                    "metadata": {"uid": "'"$uid"'", "resourceVersion": "'"$version"'"}, "status": {"nominatedNodeName": null}}'
                 done
-                before=$now
+              }
+
+              # A pod with a further gate keeps both: swarmlab may be back when that one opens.
+              open_gates() {
+                list_pods '{{with .spec.schedulingGates}}{{if and (eq (len .) 1) (eq (index . 0).name "'$gate'")}}
+                  {{- $more = "waits"}}{{range $key, $_ := $pod.metadata.annotations}}
+                  {{- if eq $key "swarmlab.io/held"}}{{$more = "held"}}{{end}}{{end}}{{end}}{{end}}' --field-selector spec.nodeName= |
+                while read -r uid version namespace name state; do
+                  # Many gates take minutes. A swarmlab that has returned holds back gangs and queues on purpose.
+                  [ "$state" != held ] || is_still_gone || continue
+                  kubectl patch pod "$name" --namespace "$namespace" --patch '{
+                    "metadata": {"uid": "'"$uid"'", "annotations": {"swarmlab.io/held": null}},
+                    "spec": {"schedulingGates": [{"name": "'$gate'", "$patch": "delete"}]}}'
+                done
+              }
+
+              # No clocks are compared: swarmlab is gone if its Lease has stayed the same for four pauses in a row.
+              # While the API server is away, swarmlab cannot renew the Lease, so the count begins again.
+              pauses=0
+              renewal=$(read_renewal) || renewal=unknown
+              while sleep $(((LIMIT_SECONDS + 3) / 4)); do
+                if ! now=$(read_renewal); then
+                  pauses=0 renewal=unknown
+                elif [ "$now" != "$renewal" ]; then
+                  pauses=0 renewal=$now
+                elif [ $((pauses += 1)) -ge 4 ]; then
+                  undo_moves
+                  remove_hints
+                  open_gates
+                fi
               done

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from swarmlab.attached_kubernetes.messages import GATE, SCHEDULER_NAME
-from swarmlab.attached_kubernetes.placing_writes import PendingNote
+from swarmlab.attached_kubernetes.placing_writes import HELD, PendingNote
 from swarmlab.kubernetes.objects import Pod
 from swarmlab.kubernetes.store_labels import BY_BINDING, BY_HINT
 
@@ -61,3 +61,8 @@ def was_rejected(pod: Pod) -> bool:
     """Return whether kube-scheduler has tried the pod and has not bound it."""
     scheduled = (each for each in pod.status.conditions if each.type == "PodScheduled")
     return any(each.status == "False" and each.reason != "SchedulingGated" for each in scheduled)
+
+
+def was_left_waiting(pod: Pod) -> bool:
+    """Return whether an instance has kept a pod that asks from every node, perhaps for a queue or a quota."""
+    return HELD in pod.metadata.annotations or was_rejected(pod)

@@ -61,6 +61,8 @@ class KubernetesConfig(AttachmentConfig, frozen=True, kw_only=True):
     deadline: api.Duration = api.Duration(30 * api.SECOND)
     #: Namespace of the Lease. All instances for one cluster need the same.
     lease_namespace: str = "kube-system"
+    #: Leave the pods alone that an earlier instance has kept waiting: this one lacks its queue and its quotas.
+    keeps_holds: bool = False
 
 
 class AttachedKubernetes(AttachedCluster):
@@ -124,7 +126,9 @@ class AttachedKubernetes(AttachedCluster):
         own_ports = KubernetesPorts(
             lambda source, request: self._run(self._send(source, request)), self._changed.set, config.acts
         )
-        self.core = KubernetesCore(new_seed(), host, ports, own_ports, cluster_id, config.deadline)
+        self.core = KubernetesCore(
+            new_seed(), host, ports, own_ports, cluster_id, config.deadline, keeps_holds=config.keeps_holds
+        )
         self._lease = LeaderLease(client, config.lease_namespace, _LEASE_NAME, self._identity, note=self._pause_note)
         if config.acts:
             # Before the first list, which then has all that an earlier holder has written.

@@ -57,6 +57,7 @@ class KubernetesCore(AttachedCore):
     Args:
         cluster_id: Id of the cluster object.
         deadline: Longest wait of a pod at the gate.
+        keeps_holds: As for `PodPlacer`.
     """
 
     refusal_of_other_moves = (
@@ -64,8 +65,17 @@ class KubernetesCore(AttachedCore):
     )
 
     def __init__(
-        self, seed: int, host: Host, ports: Ports, kubernetes: KubernetesPorts, cluster_id: str, deadline: api.Duration
+        self,
+        seed: int,
+        host: Host,
+        ports: Ports,
+        kubernetes: KubernetesPorts,
+        cluster_id: str,
+        deadline: api.Duration,
+        *,
+        keeps_holds: bool = False,
     ) -> None:
+        self._keeps_holds = keeps_holds
         self._host, self._deadline, self._request_commit = host, deadline, kubernetes.request_commit
         self._pod_mover = PodMover(lambda view, now: self._scheduler.current_view(view, now), acts=kubernetes.acts)
         self._hints = HintReclaimer()
@@ -79,7 +89,9 @@ class KubernetesCore(AttachedCore):
         self._mirror = KubernetesMirror(self.store, cluster_id, self._placer.role_of)
 
     def _create_components(self, rng: Callable[[str], random.Random]) -> Sequence[Component]:
-        self._placer = PodPlacer(self._scheduler, self._host, self._pod_mover.is_claimed, self._deadline)
+        self._placer = PodPlacer(
+            self._scheduler, self._host, self._pod_mover.is_claimed, self._deadline, keeps_holds=self._keeps_holds
+        )
         # The mover reads the scheduler's columns, so the scheduler gets each commit first.
         others = (each for each in super()._create_components(rng) if each is not self._scheduler)
         return self._scheduler, *others, self._placer, self._hints

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from swarmlab import api
 from swarmlab.attached_kubernetes.admission import PodAdmission, find_label_fault, gang_of
-from swarmlab.attached_kubernetes.asking_pod import AskingPod, PlacingStep, was_rejected, way_of
+from swarmlab.attached_kubernetes.asking_pod import AskingPod, PlacingStep, was_left_waiting, was_rejected, way_of
 from swarmlab.attached_kubernetes.messages import (
     SCHEDULER_NAME,
     ActingChanged,
@@ -66,13 +66,21 @@ class PodPlacer:
         scheduler, host: They have the reasons of pending tasks.
         is_claimed: Returns whether the mover places the pod with this uid.
         deadline: Longest wait of a pod at the gate.
+        keeps_holds: Leave the pods alone that an earlier instance has kept waiting.
     """
 
     name = "placer"
 
     def __init__(
-        self, scheduler: Scheduler, host: Host, is_claimed: Callable[[str], bool], deadline: api.Duration
+        self,
+        scheduler: Scheduler,
+        host: Host,
+        is_claimed: Callable[[str], bool],
+        deadline: api.Duration,
+        *,
+        keeps_holds: bool = False,
     ) -> None:
+        self._keeps_holds = keeps_holds
         self._scheduler, self._host, self._is_claimed, self._deadline = scheduler, host, is_claimed, deadline
         self._view = EMPTY
         self._acting = ActingChanged(is_acting=False)
@@ -168,6 +176,8 @@ class PodPlacer:
         elif asking is not None and asking.way == BY_BINDING and asking.node and pod.spec.node_name == asking.node:
             self.counts["bound"] += 1
         self._forget(uid)
+        if self._keeps_holds and was_left_waiting(pod):
+            return
         if way:
             self.pods[uid] = AskingPod(pod, way, unknown_fields, is_held=HELD in pod.metadata.annotations)
             self._arrived[uid] = None

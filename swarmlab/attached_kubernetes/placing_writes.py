@@ -19,7 +19,7 @@ from swarmlab.attached_kubernetes.messages import (
 )
 from swarmlab.kubernetes.objects import Pod
 
-#: Annotation of a pod that swarmlab holds at the gate on purpose: the reason. The watchdog leaves such pods alone.
+#: Annotation of a pod that swarmlab holds at the gate on purpose: the reason.
 HELD = "swarmlab.io/held"
 #: Most requests under way. They cannot be taken back, so there are few.
 MOST_SENT = 16

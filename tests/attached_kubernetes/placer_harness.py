@@ -31,7 +31,7 @@ def millis(quantity):
 class PlacerHarness:
     """Nothing happens by itself: `deliver` is the watch, `answer` the API server, `schedule` kube-scheduler."""
 
-    def __init__(self, *objects, strategy="spread", plugins=(), acting=ACTING, **options):
+    def __init__(self, *objects, strategy="spread", plugins=(), acting=ACTING, keeps_holds=False, **options):
         self.time = EventQueue()
         self.nodes, self.pods, self.events = {}, {}, []
         #: The requests that were not answered yet, and (kind of write, pod) of all that were.
@@ -51,7 +51,7 @@ class PlacerHarness:
             record=lambda _, name, fields: self.records.append((name, fields)),
         )
         own = KubernetesPorts(lambda *request: self.requests.append(request), self._request_commit)
-        self.core = KubernetesCore(1, host, ports, own, "cluster", DEADLINE)
+        self.core = KubernetesCore(1, host, ports, own, "cluster", DEADLINE, keeps_holds=keeps_holds)
         self.create(*objects)
         first = self._pop_changes()
         self.core.load(first)

@@ -557,3 +557,13 @@ def test_a_lack_of_room_does_not_let_a_job_pass_its_queue():
     cluster.create(node("late", 8))
     cluster.settle()
     assert cluster.status.followed_hints == 1
+
+
+@pytest.mark.parametrize(("keeps_holds", "waiting"), [(True, 2), (False, 0)])
+def test_a_lone_command_leaves_the_pods_that_an_earlier_instance_has_held(keeps_holds, waiting):
+    condition = {"type": "PodScheduled", "status": "False", "reason": "Waiting", "message": "quota of blue"}
+    held = pod("gated", annotations={HELD: "quota of blue"}, **GATED)
+    unbound = pod("unbound", **BINDING) | {"status": {"conditions": [condition]}}
+    cluster = PlacerHarness(*nodes(1), held, unbound, pod("new", **GATED), keeps_holds=keeps_holds)
+    cluster.settle(90)
+    assert (cluster.per_node()[""], cluster.pods["new"]["spec"]["nodeName"]) == (waiting, "n1")

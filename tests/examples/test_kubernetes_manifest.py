@@ -1,18 +1,23 @@
 """The files of examples/kubernetes on a real API server: rights, workloads, and the script of the watchdog."""
 
+import json
 import os
 import shutil
 import signal
 import subprocess
 from datetime import UTC, datetime, timedelta
 
+import msgspec
 import pytest
 import yaml
-from kubernetes_plane import API_SERVER, GATE, MANIFEST, pod
+from kubernetes_plane import API_SERVER, GATE, MANIFEST, deployment, is_ready, node, pod
 from waiting import wait_until
 
 from swarmlab.attached_kubernetes import rights
+from swarmlab.attached_kubernetes.messages import hint_request, open_gate_request, patch_request
 from swarmlab.attached_kubernetes.pod_mover import PodMover
+from swarmlab.attached_kubernetes.released_pods import HASH, ReleaseNote, release_request
+from swarmlab.kubernetes.objects import Pod
 
 OBJECTS = list(yaml.safe_load_all(MANIFEST.read_text()))
 HELD = {"swarmlab.io/held": "its gang is not complete"}
@@ -47,7 +52,7 @@ def test_each_account_has_its_rights_and_no_others(kubernetes):
     for account, everywhere, in_system in (
         ("swarmlab-reader", READING, lease),
         ("swarmlab", READING | WRITING, lease | {"update leases swarmlab"}),
-        ("swarmlab-watchdog", {"list pods", "get pods", "patch pods"}, lease),
+        ("swarmlab-watchdog", {"list pods", "get pods", "patch pods", "get pods/status", "patch pods/status"}, lease),
     ):
         assert rights_of(kubernetes, account, "default") == everywhere
         assert rights_of(kubernetes, account, "kube-system") == everywhere | in_system
@@ -136,28 +141,72 @@ def renew(plane, hours):
     plane.patch("leases", "swarmlab", {"spec": {"holderIdentity": "a", "renewTime": now}}, "kube-system")
 
 
-def test_the_watchdog_opens_old_gates_and_held_ones_only_when_swarmlab_is_gone(kubernetes, tmp_path):
+def test_the_watchdog_opens_gates_only_when_swarmlab_is_gone(kubernetes, tmp_path):
     kubernetes.create_namespace("shop")
     other = {"name": "example.com/quota"}
     kubernetes.create(
         pod("old", gated=True, namespace="shop"),
-        pod("replaced", gated=True),
         pod("held", gated=True, annotations=HELD),
-        pod("two-gates", schedulingGates=[other, {"name": GATE}]),
+        pod("two-gates", schedulingGates=[{"name": GATE}, other]),
         pod("foreign", schedulingGates=[other]),
         pod("plain"),
     )
-    foreign = {"two-gates": [other["name"]], "foreign": [other["name"]]}
+    foreign = {"two-gates": [GATE, other["name"]], "foreign": [other["name"]]}
     with Watchdog(kubernetes, tmp_path) as watchdog:
-        kubernetes.delete("pods", "replaced")
-        kubernetes.create(pod("replaced", gated=True), pod("young", gated=True))
-        renew(kubernetes, -5)
-        assert len(watchdog.advance(45)) == 6
-        assert watchdog.advance(15) == {"held": [GATE], "young": [GATE], "replaced": [GATE], **foreign}
-        assert watchdog.advance(60) == foreign
-        assert sorted(watchdog.output.splitlines()) == [
-            f"pod/{name} patched" for name in ("held", "old", "replaced", "two-gates", "young")
-        ]
+        for hours in (-5, 5):
+            renew(kubernetes, hours)
+            assert len(watchdog.advance(60)) == 4
+        assert watchdog.advance(15) == foreign
+        kubernetes.create(pod("young", gated=True))
+        assert watchdog.advance(15) == foreign
+        assert sorted(watchdog.output.splitlines()) == [f"pod/{name} patched" for name in ("held", "old", "young")]
+
+
+def send(plane, request, manager="swarmlab"):
+    headers = {"Content-Type": request.content_type, "User-Agent": manager}
+    plane.request(request.method, request.path, json.loads(request.body), headers=headers)
+
+
+def release(plane, app):
+    """Release the only pod of a Deployment, as a move does, and return it as it was."""
+    [old] = plane.wait_for_pods(1, is_ready, labelSelector=f"app={app}")
+    found = msgspec.convert(old, Pod)
+    note = ReleaseNote(
+        pod=found.metadata.uid,
+        template_hash=found.metadata.labels[HASH],
+        replica_set=found.owner.name,
+        replica_set_uid=found.owner.uid,
+        deployment_uid=plane.get("deployments", app)["metadata"]["uid"],
+        target="n2",
+        reason='a "quoted"\nreason',
+    )
+    send(plane, release_request("", found, note, app))
+    return old
+
+
+def test_the_watchdog_ends_what_a_killed_swarmlab_has_left(kubernetes, tmp_path):
+    kubernetes.create(node("n1"), deployment("web", gated=True), deployment("worker"))
+    [first] = kubernetes.wait_for_pods(1, bool, labelSelector="app=web")
+    send(kubernetes, open_gate_request("", msgspec.convert(first, Pod)))
+    web, _ = release(kubernetes, "web"), release(kubernetes, "worker")
+    kubernetes.patch("deployments", "worker", {"spec": {"replicas": 0}})
+    preempted = {"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"}
+    preempted["lastTransitionTime"] = f"{datetime.now(UTC):%Y-%m-%dT%H:%M:%SZ}"  # A controller resets an old one.
+    nominations = {"hinted": ("swarmlab", "n1"), "nominated": ("kube-scheduler", "n1"), "preempts": ("swarmlab", "n2")}
+    kubernetes.create(*(pod(name, schedulerName="absent") for name in nominations), pod("victim", nodeName="n2"))
+    kubernetes.wait_for_pods(1, is_ready, fieldSelector="metadata.name=victim")  # Its kubelet replaces all conditions.
+    pods = {each["metadata"]["name"]: msgspec.convert(each, Pod) for each in kubernetes.list("pods")}
+    for name, (manager, target) in nominations.items():
+        send(kubernetes, hint_request("", pods[name], target), manager)
+    send(kubernetes, patch_request("", pods["victim"], {"status": {"conditions": [preempted]}}, "status"))
+    with Watchdog(kubernetes, tmp_path) as watchdog:
+        watchdog.advance(60)
+    left = {each["metadata"]["name"] for each in kubernetes.list("pods") if each["status"].get("nominatedNodeName")}
+    assert left == {"nominated", "preempts"}, watchdog.output
+    kubernetes.wait_for_pods(0, bool, labelSelector="app=worker")
+    [kept] = kubernetes.wait_for_pods(1, is_ready, labelSelector="app=web")
+    for field in ("uid", "labels", "annotations", "ownerReferences"):
+        assert kept["metadata"].get(field) == web["metadata"].get(field)
 
 
 @pytest.mark.long
@@ -177,5 +226,5 @@ def test_the_watchdog_outlasts_the_api_server_and_does_not_blame_swarmlab(kubern
         kubernetes.stop_program(API_SERVER)
         watchdog.advance(75)
         kubernetes.start()
-        assert watchdog.advance(45) == {"held": [GATE]}
-        assert watchdog.advance(60) == {}
+        assert watchdog.advance(60) == {"held": [GATE]}
+        assert watchdog.advance(15) == {}

@@ -43,7 +43,7 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
                     wait_for_moves(options)
                 path = stack.enter_context(temporary_socket())
                 config = KubernetesConfig(
-                    socket=path, failures_dir=runtime_directory(), context=options.kube, acts=acts
+                    socket=path, failures_dir=runtime_directory(), context=options.kube, acts=acts, keeps_holds=True
                 )
                 cluster = await stack.enter_async_context(AttachedKubernetes(config, client))
                 print_line(f"This is {cluster.description}; 'swarmlab attach' does not run here for it.", error=True)
