@@ -34,6 +34,7 @@ from swarmlab.edges.kubernetes import (
 from swarmlab.edges.loop_driver import cancel_and_wait, new_seed
 from swarmlab.edges.plugins.plugin_process import PluginProcess
 from swarmlab.manager.rebalancer.state import load_state, pause
+from swarmlab.manager.scheduler.pods.default_spread import gives_up_spreading
 from swarmlab.metrics.registry import MetricsSnapshot
 from swarmlab.plugin import Host
 from swarmlab.plugin.host import LIMITS
@@ -63,6 +64,8 @@ class KubernetesConfig(AttachmentConfig, frozen=True, kw_only=True):
     lease_namespace: str = "kube-system"
     #: Leave the pods alone that an earlier instance has kept waiting: this one lacks its queue and its quotas.
     keeps_holds: bool = False
+    #: Keep the default spreading by zone and node, unless the strategy packs.
+    default_spread: bool = True
 
 
 class AttachedKubernetes(AttachedCluster):
@@ -116,6 +119,14 @@ class AttachedKubernetes(AttachedCluster):
             facts = replace(facts, lease_holder=self._lease.holder, lease_error=str(self._lease.error or ""))
         return self.core.with_pod_facts(facts)
 
+    @property
+    def why_not_spread(self) -> str:
+        """What gives up the default spreading by zone and node; empty if it is kept."""
+        strategy = self.core.strategy
+        if gives_up_spreading(strategy):
+            return f"strategy {strategy.name}, which packs,"
+        return "" if self.config.default_spread else "--no-default-spread"
+
     async def _start(self, stack: AsyncExitStack) -> None:
         config = self.config
         client = self._client = self._given_client or await connect_kubernetes(config.context)
@@ -127,7 +138,14 @@ class AttachedKubernetes(AttachedCluster):
             lambda source, request: self._run(self._send(source, request)), self._changed.set, config.acts
         )
         self.core = KubernetesCore(
-            new_seed(), host, ports, own_ports, cluster_id, config.deadline, keeps_holds=config.keeps_holds
+            new_seed(),
+            host,
+            ports,
+            own_ports,
+            cluster_id,
+            config.deadline,
+            keeps_holds=config.keeps_holds,
+            default_spread=config.default_spread,
         )
         self._lease = LeaderLease(client, config.lease_namespace, _LEASE_NAME, self._identity, note=self._pause_note)
         if config.acts:

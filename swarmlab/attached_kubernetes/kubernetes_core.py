@@ -20,7 +20,7 @@ from swarmlab.kubernetes.workloads import find_unmodelled
 from swarmlab.manager.scheduler.scheduler import TICK, Scheduler
 from swarmlab.metrics.registry import MetricsSnapshot
 from swarmlab.node import Ports
-from swarmlab.plugin import Host
+from swarmlab.plugin import Host, Strategy
 from swarmlab.serving.attached_core import AttachedCore
 from swarmlab.store import Committed
 
@@ -58,6 +58,7 @@ class KubernetesCore(AttachedCore):
         cluster_id: Id of the cluster object.
         deadline: Longest wait of a pod at the gate.
         keeps_holds: As for `PodPlacer`.
+        default_spread: As for `WorkloadTable`.
     """
 
     refusal_of_other_moves = (
@@ -74,6 +75,7 @@ class KubernetesCore(AttachedCore):
         deadline: api.Duration,
         *,
         keeps_holds: bool = False,
+        default_spread: bool = True,
     ) -> None:
         self._keeps_holds = keeps_holds
         self._host, self._deadline, self._request_commit = host, deadline, kubernetes.request_commit
@@ -86,7 +88,7 @@ class KubernetesCore(AttachedCore):
         self.why_not_acting = ""
         handlers = effect_handler(KubernetesRequest, kubernetes.send), effect_handler(RefreshPods, self._refresh)
         super().__init__(seed, host, ports, handlers, self._pod_mover, places=True)
-        self._mirror = KubernetesMirror(self.store, cluster_id, self._placer.role_of)
+        self._mirror = KubernetesMirror(self.store, cluster_id, self._placer.role_of, default_spread=default_spread)
 
     def _create_components(self, rng: Callable[[str], random.Random]) -> Sequence[Component]:
         self._placer = PodPlacer(
@@ -145,6 +147,11 @@ class KubernetesCore(AttachedCore):
         if not self.is_acting:
             raise api.Precondition(f"this process moves no pod: {self.why_not_acting}")
         return super().rebalance_apply(order)
+
+    @property
+    def strategy(self) -> Strategy:
+        """The strategy of pods that do not choose one."""
+        return self._host.strategy
 
     @property
     def unreadable(self) -> dict[str, str]:

@@ -50,12 +50,15 @@ class KubernetesMirror:
         store: Its proposer commits at once.
         cluster_id: Id of the cluster object.
         role_of: Returns the role of a pod by its uid; None if another scheduler places it.
+        default_spread: As for `WorkloadTable`.
     """
 
-    def __init__(self, store: Store, cluster_id: str, role_of: Callable[[str], PodRole | None]) -> None:
+    def __init__(
+        self, store: Store, cluster_id: str, role_of: Callable[[str], PodRole | None], *, default_spread: bool = True
+    ) -> None:
         self._store = store
         self._role_of = role_of
-        self._workloads = WorkloadTable()
+        self._workloads = WorkloadTable(default_spread=default_spread)
         spec = api.ClusterSpec(annotations=api.Annotations("default", {KUBERNETES: "true"}))
         self._cluster: api.Cluster | None = api.Cluster(id=api.ClusterId(cluster_id), spec=spec)
         #: Pods without a node. Their tasks also change with their roles.

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.kubernetes.objects import Pod
-from swarmlab.kubernetes.store_labels import INVALID_LABELS, WORKLOAD
+from swarmlab.kubernetes.pod_terms import SPREAD_BY_DEFAULT
+from swarmlab.kubernetes.store_labels import DEFAULT_SPREAD, INVALID_LABELS, WORKLOAD
 from swarmlab.kubernetes.workloads import to_service_spec, workload_key
 from swarmlab.manager.controlapi.services import find_invalid_labels
 
@@ -20,7 +21,7 @@ SPEC_VERSION = api.Version(1)
 class LiveWorkload:
     """Equal pods of one controller."""
 
-    def __init__(self, key: bytes, pod: Pod, created: api.Instant | None) -> None:
+    def __init__(self, key: bytes, pod: Pod, created: api.Instant | None, *, default_spread: bool) -> None:
         self.key = key
         #: It follows from the key, so it is the same in every process.
         self.id = api.ServiceId(api.base36(int.from_bytes(b"\1" + hashlib.sha256(key).digest()))[-api.ID_LENGTH :])
@@ -30,6 +31,8 @@ class LiveWorkload:
         invalid = find_invalid_labels(spec.annotations.labels)
         labels = {key: value for key, value in spec.annotations.labels.items() if key not in invalid}
         labels |= {WORKLOAD: _controller(pod)} | ({INVALID_LABELS: "; ".join(invalid.values())} if invalid else {})
+        if default_spread and self.kind in SPREAD_BY_DEFAULT:
+            labels.setdefault(DEFAULT_SPREAD, "true")
         self.annotations = replace(spec.annotations, labels=labels)
         self.spec = spec
         self.created = created
@@ -80,9 +83,11 @@ class WorkloadTable:
     """The workloads that have pods. Their names are unique.
 
     During a rollout, two workloads want the same name. The later one has a suffix until the earlier one is gone.
+    `default_spread`: the value of `DEFAULT_SPREAD` for pods that do not set it.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, *, default_spread: bool = True) -> None:
+        self._default_spread = default_spread
         self.members: dict[str, WorkloadMember] = {}
         self._by_key: dict[bytes, LiveWorkload] = {}
         #: {name in lower case: the workloads that want it, its holder first}
@@ -131,7 +136,7 @@ class WorkloadTable:
         yield from changed.values()
 
     def _create(self, key: bytes, pod: Pod, created: api.Instant | None) -> LiveWorkload:
-        workload = self._by_key[key] = LiveWorkload(key, pod, created)
+        workload = self._by_key[key] = LiveWorkload(key, pod, created, default_spread=self._default_spread)
         rivals = self._by_name.setdefault(workload.wanted_name.lower(), [])
         if rivals:
             workload.annotations = replace(workload.annotations, name=f"{workload.wanted_name}-{workload.id[:6]}")

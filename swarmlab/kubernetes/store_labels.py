@@ -8,6 +8,8 @@ KUBERNETES = "swarmlab.io/kubernetes"
 WORKLOAD = "swarmlab.io/workload"
 #: Label of a service: why labels of its pods are invalid, and were left out.
 INVALID_LABELS = "swarmlab.io/invalid-labels"
+#: Label of a service: whether its pods keep the default spreading of Kubernetes. A pod may set it, too.
+DEFAULT_SPREAD = "swarmlab.default-spread"
 #: Label of a task whose node a strategy chooses, and its values: how the choice reaches Kubernetes.
 PLACED_BY = "swarmlab.io/placed-by"
 BY_HINT, BY_BINDING = "hint", "binding"

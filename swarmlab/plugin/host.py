@@ -555,6 +555,7 @@ def _place_batches(strategy: Strategy, groups: Sequence[Group], view: ClusterVie
     """Return the validated plans of a strategy for the batches of `groups`, as one."""
     batches = view.batches(groups)
     if len(batches) < 2:
+        groups = batches[0] if batches else groups
         return validate_plan(strategy.place(groups, view), groups, view)
     placements: list[Placement] = []
     unplaced = None

@@ -201,7 +201,8 @@ class ClusterView(RenamedMembers, ABC):
     def spread_preferences(self, group: Group) -> tuple[str, ...]:
         """Return the spread preferences of the group, outermost first. Provisional.
 
-        For pods, they are the labels of their soft spread, and of their preferred anti-affinity to each other.
+        For pods, they are the labels of their soft spread, and of their preferred anti-affinity to each other;
+        and the zone, where they keep the default spreading of Kubernetes.
         """
         return group.preferences
 

@@ -41,6 +41,7 @@ ELSEWHERE = dict.fromkeys(("--socket", "--wait", "--timeout", "--detach", "--qui
     "swarmlab.sock": "a file name",
     **dict.fromkeys(("swarmlab.gang.size", "swarmlab.io", "swarmlab.team"), "Kubernetes: tests/attached_kubernetes"),
     **dict.fromkeys(("swarmlab.kube.node", "swarmlab.kube.pod"), "Kubernetes: tests/manager/scheduler/pods"),
+    "swarmlab.default-spread": "Kubernetes: tests/attached_kubernetes/test_default_spread.py",
     "swarmlab.yml": "a file name",
     "swarmlab.tar.gz": "a file name",
 }

@@ -31,7 +31,9 @@ def millis(quantity):
 class PlacerHarness:
     """Nothing happens by itself: `deliver` is the watch, `answer` the API server, `schedule` kube-scheduler."""
 
-    def __init__(self, *objects, strategy="spread", plugins=(), acting=ACTING, keeps_holds=False, **options):
+    def __init__(
+        self, *objects, strategy="spread", plugins=(), acting=ACTING, keeps_holds=False, default_spread=True, **options
+    ):
         self.time = EventQueue()
         self.nodes, self.pods, self.events = {}, {}, []
         #: The requests that were not answered yet, and (kind of write, pod) of all that were.
@@ -51,7 +53,9 @@ class PlacerHarness:
             record=lambda _, name, fields: self.records.append((name, fields)),
         )
         own = KubernetesPorts(lambda *request: self.requests.append(request), self._request_commit)
-        self.core = KubernetesCore(1, host, ports, own, "cluster", DEADLINE, keeps_holds=keeps_holds)
+        self.core = KubernetesCore(
+            1, host, ports, own, "cluster", DEADLINE, keeps_holds=keeps_holds, default_spread=default_spread
+        )
         self.create(*objects)
         first = self._pop_changes()
         self.core.load(first)

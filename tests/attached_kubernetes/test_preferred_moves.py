@@ -26,6 +26,7 @@ def soft_spread(key: str) -> Json:
     return {"topologySpreadConstraints": [{**term, "whenUnsatisfiable": "ScheduleAnyway"}]}
 
 
+UNSPREAD = {"labels": {"swarmlab.default-spread": "false"}}
 BY_ZONE = [soft_spread(ZONE), prefers("podAntiAffinity", "web", ZONE)]
 
 
@@ -114,16 +115,16 @@ def test_zones_are_levelled_before_nodes(spec: Json, counts: dict, nodes: tuple,
     assert not plan.kept
 
 
-@pytest.mark.parametrize("spec", BY_ZONE)
+@pytest.mark.parametrize("spec", [*BY_ZONE, {}])
 def test_the_load_of_a_node_brings_no_two_pods_into_one_zone(spec: Json) -> None:
     large = pod("large", cpu=3, memory="12Gi", nodeName="b1")
-    assert ("b1", "a2") in moves_of(running({"a1": 1, "b1": 1}, {}, *zones("a1", "a2", "b1"), large).plan())
+    assert ("b1", "a2") in moves_of(running({"a1": 1, "b1": 1}, UNSPREAD, *zones("a1", "a2", "b1"), large).plan())
     assert not running({"a1": 1, "b1": 1}, spec, *zones("a1", "a2", "b1"), large).plan().moves
 
 
 def test_the_soft_spread_of_another_pod_counts() -> None:
     plan = running(
-        {"a1": 1, "a2": 1, "b1": 2}, {}, *zones("a1", "a2", "a3", "b1"), db("a1", **soft_spread(ZONE))
+        {"a1": 1, "a2": 1, "b1": 2}, UNSPREAD, *zones("a1", "a2", "a3", "b1"), db("a1", **soft_spread(ZONE))
     ).plan()
     assert not plan.moves
     assert "the soft spread of pods with app=web" in plan.kept[0].reason

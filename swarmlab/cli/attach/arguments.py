@@ -10,7 +10,7 @@ from swarmlab.cli.run.arguments import add_log, add_metrics, add_strategies
 
 _COMMAND = "swarmlab attach"
 _DOCKER_FLAGS = ("--docker", "--rollback-time")
-_KUBERNETES_FLAGS = ("--deadline", "--lease-namespace", "--read-only")
+_KUBERNETES_FLAGS = ("--deadline", "--lease-namespace", "--no-default-spread", "--read-only")
 #: Flags that have no effect if nothing is written.
 _WRITING_FLAGS = ("--auto", "--queue", "--deadline")
 
@@ -61,6 +61,9 @@ def attach_arguments(parser: Parser) -> None:
         "DURATION",
         "with --kube: longest wait of a gated pod for the strategy; then kube-scheduler alone places it (default 30s)",
         _deadline,
+    )
+    parser.switch(
+        "--no-default-spread", "with --kube: let the strategy and moves put all replicas into one zone, or on one node"
     )
     parser.value(
         "--lease-namespace",

@@ -76,12 +76,15 @@ async def _kubernetes(options: argparse.Namespace, shared: dict[str, Any]) -> As
             stack.push_async_callback(client.close)
             state_dir = state_directory(options.state_dir or str(server_directory(client.server)))
             own = {"state_dir": state_dir, "context": options.kube, "acts": not options.read_only}
+            own["default_spread"] = not options.no_default_spread
             config = call_with_flags(KubernetesConfig, options, **own, **shared)
             cluster = await stack.enter_async_context(AttachedKubernetes(config, client))
         _say(f"attached to {cluster.description}, socket {config.socket}")
         if config.acts:
             pods = "pods with the gate swarmlab.io/placement or with 'schedulerName: swarmlab'"
             _say(f"strategy {config.strategy} places {pods}")
+            if cause := cluster.why_not_spread:
+                _say(f"{cause} gives up the default spreading of Kubernetes: all replicas may share a zone, or a node")
             conflict = cluster.core.rebalance_status().conflict
             _say(f"no pod is moved: {conflict}" if conflict else f"pods move {_when_moves(options)}")
             for text in _limits(cluster.status, config.queue):

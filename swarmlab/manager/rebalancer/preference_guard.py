@@ -6,6 +6,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.kubernetes.rules import POD_LABEL
+from swarmlab.manager.scheduler.pods.default_spread import is_less_spread
 from swarmlab.manager.scheduler.pods.pod_filter import PodFilter, filter_of
 from swarmlab.manager.scheduler.pods.preference_costs import find_worsened, preference_costs
 from swarmlab.manager.scheduler.view import SchedulerView
@@ -48,5 +49,9 @@ class PreferenceGuard:
         source, target = done.nodes.index(move.source), done.nodes.index(move.to)
         if pod is None or source is None or target is None:
             return None
-        name = find_worsened(pod, move.service, done.without_tasks((move.task,)).table, source, target)
+        table = done.without_tasks((move.task,)).table
+        name = find_worsened(pod, move.service, table, source, target)
+        is_default = not name and done.spread_by_default(done.group_of(move.service)) is not None
+        if is_default and is_less_spread(pod, move.service, table, source, target):
+            name = "the default spreading by zone and node"
         return api.Reason("policy", "{} is met less on the target", (name,)) if name else None

@@ -205,7 +205,7 @@ class SchedulingRound:
         def note(view: SchedulerView, placement: Placement) -> LazyDecisionRecord | None:
             if placement.group not in recorded:
                 return None
-            group = groups[placement.group]
+            group = view.to_offered(groups[placement.group])
             strategy = self._host.registry.select(group).strategy
             return self._host.caller.run_untimed(lambda: record_placement(view, group, placement, self._host, strategy))
 
@@ -351,7 +351,8 @@ class SchedulingRound:
         if self._history is not None:
             record = self._view.note_for(placement) if recorded else None
             if recorded and (record is None or record.strategy != _strategy_name(strategy)):
-                record = record_placement(self._view, group, placement, self._host, strategy)
+                offered = group if strategy is None else self._view.to_offered(group)
+                record = record_placement(self._view, offered, placement, self._host, strategy)
             self._history.add(record if record is None or proof is None else record.with_proof(proof), names)
         devices: DeviceChoice = self._view.table.choose_devices(group, placement) if group.reservation.devices else {}
         self._view = self._view.after(placement)

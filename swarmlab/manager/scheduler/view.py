@@ -10,7 +10,8 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import POD_LABEL, NodeRules, parse_label, to_label
+from swarmlab.kubernetes.rules import POD_LABEL, ZONE, NodeRules, parse_label, to_label, to_label_name
+from swarmlab.kubernetes.store_labels import DEFAULT_SPREAD
 from swarmlab.manager.allocator import future_networks
 from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.scheduler import affinity, filters
@@ -18,8 +19,9 @@ from swarmlab.manager.scheduler.affinity_index import AffinityIndex
 from swarmlab.manager.scheduler.decision_history import LazyDecisionRecord
 from swarmlab.manager.scheduler.demand import group_of_service, occupies_node, reservation_of
 from swarmlab.manager.scheduler.node_table import BaseColumns, BranchNodeTable, with_task_moved
+from swarmlab.manager.scheduler.pods import default_spread
 from swarmlab.manager.scheduler.pods.pod_batches import split_batch
-from swarmlab.manager.scheduler.pods.pod_filter import filter_of
+from swarmlab.manager.scheduler.pods.pod_filter import PodFilter, filter_of
 from swarmlab.manager.scheduler.pods.pod_preferences import assumed_requests, pod_preferences, preference_scores
 from swarmlab.manager.scheduler.pods.pod_violations import find_pod_violations
 from swarmlab.manager.scheduler.pods.preference_costs import preference_ranks, spread_preferences
@@ -432,6 +434,8 @@ class SchedulerView(ClusterView):
             found += affinity.hard_refusals(group, terms, table)
         if root.has_limits:
             found += [refusal for refusal in map(_limit_refusals, self.limits(group)) if refusal.mask.any()]
+        if default_spread.is_marked(group) and (pod := self.spread_by_default(group)) is not None:
+            found += default_spread.crowded_nodes(pod, group.service, table, found)
         return found
 
     def _filter(self, group: Group) -> list[Refusals]:
@@ -457,7 +461,8 @@ class SchedulerView(ClusterView):
         cached = self._cache_of(group)
         if cached.capacity is None:
             root = self._root
-            if group.count == 1 and not (root.has_filters or root.has_limits or self.binding_terms(group)):
+            has_filters = root.has_filters or root.has_limits or default_spread.is_marked(group)
+            if group.count == 1 and not (has_filters or self.binding_terms(group)):
                 # Only built-in filters refuse nodes, and few callers need to know which one does.
                 cached.capacity = filters.fits_one(group, self.table)
             else:
@@ -503,9 +508,25 @@ class SchedulerView(ClusterView):
     def batches(self, groups: Sequence[Group]) -> tuple[tuple[Group, ...], ...]:
         if not self._root.base.pod_services:
             return (tuple(groups),)
-        found = tuple(split_batch(groups, self.table, self._to_single))
+        found = tuple(split_batch([*map(self.to_offered, groups)], self.table, self._to_single))
         self._root.batched = tuple(groups) if len(found) > 1 else ()
         return found
+
+    def spread_by_default(self, group: Group) -> PodFilter | None:
+        """Return the filter of pods that keep the default spreading of Kubernetes; None for other tasks."""
+        pod = filter_of(group, self._root.base) if DEFAULT_SPREAD in group.labels else None
+        if pod is None or not default_spread.wants_spreading(group, pod.rules):
+            return None
+        return None if default_spread.gives_up_spreading(self._root.host.registry.select(group).strategy) else pod
+
+    def to_offered(self, group: Group) -> Group:
+        """Return the group as its strategy gets it: marked, if default spreading needs the filter."""
+        pod = self.spread_by_default(group)
+        if pod is None:
+            return group
+        strategy = self._root.host.registry.select(group).strategy
+        needs_mark = default_spread.needs_mark(pod, group.service, self.table, strategy)
+        return default_spread.with_mark(group) if needs_mark else group
 
     @property
     def batched_groups(self) -> tuple[Group, ...]:
@@ -533,7 +554,13 @@ class SchedulerView(ClusterView):
 
     def spread_preferences(self, group: Group) -> tuple[str, ...]:
         pod = filter_of(group, self._root.base) if POD_LABEL in group.labels else None
-        return group.preferences if pod is None else (*group.preferences, *spread_preferences(pod, self.table))
+        if pod is None:
+            return group.preferences
+        keys = (*group.preferences, *spread_preferences(pod, self.table))
+        by_default = self.spread_by_default(group) is not None and not default_spread.is_marked(group)
+        if by_default and default_spread.can_level_zones(pod, group.service, self.table):
+            return tuple(dict.fromkeys((*keys, f"node.labels.{to_label_name(ZONE)}")))
+        return keys
 
     def preference_ranks(self, group: Group) -> Ints | None:
         pod = filter_of(group, self._root.base) if POD_LABEL in group.labels else None
@@ -637,7 +664,8 @@ class SchedulerView(ClusterView):
         for placement in plan.placements[start:]:
             group = self._root.groups[placement.group]
             if group.id in self._root.singles and placement.total == 1:
-                group = self._root.singles[group.id]
+                # Default spreading is a preference, so a plan against it is valid.
+                group = default_spread.without_mark(self._root.singles[group.id])
             room = view.capacity(group)
             # `capacity` splits the limit of a domain among its nodes. More tasks on one node are fine if no term is
             # broken.

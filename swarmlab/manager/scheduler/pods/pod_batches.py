@@ -10,6 +10,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.manager.scheduler.node_table import BranchNodeTable
+from swarmlab.manager.scheduler.pods.default_spread import is_marked
 from swarmlab.manager.scheduler.pods.pod_filter import filter_of
 from swarmlab.plugin import Group, Placement
 
@@ -30,7 +31,7 @@ def split_batch(
             batch.append(group)
             continue
         # Placements only add pods, so a group that is not stepwise now is not after the batches before it.
-        is_stepwise = group.count > 1 and rules.is_stepwise(table)
+        is_stepwise = group.count > 1 and (is_marked(group) or rules.is_stepwise(table))
         if batch and (is_stepwise or group.service in read or not placed.isdisjoint(rules.reads)):
             yield tuple(batch)
             batch, placed, read = [], set(), set()

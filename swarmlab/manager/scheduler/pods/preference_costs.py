@@ -1,6 +1,6 @@
 """The preferences of a pod as costs of nodes. `spread` places pods by them, and no move may raise one."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -91,6 +91,11 @@ def preference_ranks(pod: PodFilter, service: api.ServiceId, table: BranchNodeTa
         columns = [soft_taints(pod.rules.nodes, table.base.traits)]
     else:
         columns = [each.costs for each in preference_costs(pod, service, table) if not each.spreads]
+    return to_ranks(columns)
+
+
+def to_ranks(columns: Sequence[Ints]) -> Ints | None:
+    """Return the rank of each node by these costs, the most important first; None if all nodes are equal."""
     ranks = None
     for costs in columns:
         if len(costs) and np.ptp(costs):
