@@ -389,6 +389,8 @@ class KubernetesStatus(Value, frozen=True, kw_only=True):
     unreadable: Mapping[str, str] = field(default_factory=dict)
     #: Pods that still have a hint which kube-scheduler has refused.
     refused_hints: tuple[str, ...] = ()
+    #: {NAMESPACE/KIND/NAME of a workload whose ReplicaSet cannot create pods: how many it lacks, and why}
+    lacking: Mapping[str, str] = field(default_factory=dict)
 
 
 class LabStatus(Value, frozen=True, kw_only=True):

@@ -158,6 +158,16 @@ class KubernetesCore(AttachedCore):
         """As `PodMover.unreadable`."""
         return self._pod_mover.unreadable
 
+    def explain_service(self, service_id: api.ServiceId) -> api.ServiceExplanation:
+        """Explain the service, with the pods that its ReplicaSet has not created."""
+        found, task = super().explain_service(service_id), next(iter(self.view.tasks_of(service_id)), None)
+        lack = self._pod_mover.find_lacking_beside(task.id) if task is not None else None
+        if lack is None:
+            return found
+        wanted = found.wanted + lack.lacking
+        summary = found.summary.replace(f" of {found.wanted} run", f" of {wanted} run", 1)
+        return replace(found, wanted=wanted, summary=f"{summary}; {lack}")
+
     def with_pod_facts(self, status: api.KubernetesStatus) -> api.KubernetesStatus:
         """Return the status with what the components know."""
         placer, gated, unbound = self._placer, self._waiting(BY_HINT), self._waiting(BY_BINDING)
@@ -178,6 +188,7 @@ class KubernetesCore(AttachedCore):
             unbound_count=len(unbound),
             unmodelled=dict(unmodelled[:LISTED]),
             refused_hints=tuple(self._hints.refused[:LISTED]),
+            lacking={each.workload: str(each) for each in self._pod_mover.refused_pods[:LISTED]},
             released=tuple(sorted(self._mirror.released.values())[:LISTED]),
         )
 

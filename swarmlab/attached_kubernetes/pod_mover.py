@@ -37,6 +37,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.attached_kubernetes import released_pods
 from swarmlab.attached_kubernetes.cooling_pods import RETURN_BACKOFF, CoolingPods, find_way_back
+from swarmlab.attached_kubernetes.lacking_pods import LackingPods, find_lacking_pods
 from swarmlab.attached_kubernetes.messages import (
     ActingChanged,
     KindUnreadable,
@@ -117,6 +118,18 @@ class PodMover:
     def unreadable(self) -> dict[str, str]:
         """The skipped objects of the further kinds, as {object in words: why it cannot be read}."""
         return dict(self._workloads.unreadable.values())
+
+    @property
+    def refused_pods(self) -> list[LackingPods]:
+        """What the ReplicaSets lack that cannot create a pod, sorted."""
+        failing = (each for each in self._workloads.replica_sets if each.failure)
+        return sorted(filter(None, (find_lacking_pods(each, self._pods, self._workloads) for each in failing)))
+
+    def find_lacking_beside(self, uid: str) -> LackingPods | None:
+        """Return what the ReplicaSet of this pod lacks; None if it lacks nothing, or is not known."""
+        pod = self._pods.get(uid)
+        replica_set = self._workloads.replica_sets.get(pod.owner) if pod is not None else None
+        return None if replica_set is None else find_lacking_pods(replica_set, self._pods, self._workloads)
 
     def is_claimed(self, uid: str) -> bool:
         """Return whether the placer has to leave the pod at its gate. It gets the pod again if the claim ends."""

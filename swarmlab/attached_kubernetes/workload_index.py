@@ -233,6 +233,9 @@ class KindTable(Generic[_Object]):
         #: Why the objects are not known; empty while they are.
         self.error = f"the {plural} have not been read yet"
 
+    def __iter__(self) -> Iterator[_Object]:
+        return iter(self._objects.values())
+
     def get(self, key: OwnerKey) -> _Object | None:
         """Return the object with this key; None if there is none."""
         return self._objects.get(key)

@@ -1,10 +1,12 @@
 """What `explain`, the page and forecasts say about pods."""
 
 import pytest
+from attached_kubernetes.move_harness import MoveHarness
 from attached_kubernetes.placer_harness import PlacerHarness, owned
-from kubernetes_builders import node, pod
+from kubernetes_builders import deployment, node, pod
 
 from swarmlab import api
+from swarmlab.cli.diagnosis.pod_names import PodNames
 from swarmlab.manager.forecast import compute_forecasts
 from swarmlab.manager.service_health import slot_name
 from swarmlab.page import PlacementHistory
@@ -81,3 +83,23 @@ def test_the_page_has_a_place_for_each_waiting_pod_of_a_daemon_set_and_shows_cor
     history = PlacementHistory(PlacerHarness(node("n1"), node("n2", unschedulable=True), *daemons).core.view)
     assert sorted(history.places) == ["agent.abc", "agent.xyz"]
     assert history.states == {"n1": "ready", "n2": "paused"}
+
+
+def test_pods_that_a_quota_prevents_count_as_wanted():
+    harness = MoveHarness(node("n1"), deployment("web", 4))
+    harness.model.quota = 3
+    core = harness.start().core
+    harness.run(10)
+    harness.model.create(deployment("late", 2))
+    harness.run(10)
+    [service] = core.view.services()
+    found, lacking = core.explain_service(service.id), core.with_pod_facts(api.KubernetesStatus()).lacking
+    assert (found.running, found.wanted, found.summary[:10]) == (3, 4, "3 of 4 run")
+    assert found.summary.endswith("1 of 4 pods was not created: exceeded quota: pods")
+    assert list(lacking) == ["default/deployment/late", "default/deployment/web"]
+    error = PodNames([service], (), "default", lacking).not_found("deploy/late")
+    assert str(error) == "default/deployment/late has no pod: 2 of 2 pods were not created: exceeded quota: pods"
+    harness.model.quota = 6
+    harness.run(10)
+    assert "created" not in core.explain_service(service.id).summary
+    assert not core.with_pod_facts(api.KubernetesStatus()).lacking

@@ -147,6 +147,15 @@ def _released(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     return [problem(text, "'swarmlab rebalance apply --kube' or 'swarmlab attach --kube' ends these moves")]
 
 
+def _created(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
+    found = []
+    for workload, why in sorted(status.lacking.items()):
+        namespace = workload.partition("/")[0]
+        remedy = f"'kubectl describe resourcequotas,limitranges --namespace {namespace}' shows the limits"
+        found.append(problem(f"{workload}: {why}", remedy, severe=True))
+    return found or "no ReplicaSet is known that cannot create its pods"
+
+
 def _with_status(check: Callable[[ClusterFacts, api.KubernetesStatus], CheckResult], *, is_live: bool = False) -> Check:
     """Return a check. One that `is_live` needs the present state of the cluster."""
 
@@ -171,5 +180,6 @@ KUBERNETES_CHECKS: Mapping[str, Check] = {
     "hints": _with_status(_hints),
     "unmodelled": _with_status(_unmodelled),
     "released": _with_status(_released, is_live=True),
+    "created": _with_status(_created, is_live=True),
     **{name: CHECKS[name] for name in ("plugins", "rebalancer", "services", "tasks", "metrics")},
 }

@@ -2,7 +2,8 @@
 
 import argparse
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from types import MappingProxyType
 from typing import NamedTuple
 
 from swarmlab import api
@@ -54,10 +55,17 @@ class PodNames:
 
     Args:
         namespace: It is searched first for a name without a namespace.
+        lacking: `KubernetesStatus.lacking`.
     """
 
-    def __init__(self, services: Sequence[api.Service], tasks: Sequence[api.Task], namespace: str) -> None:
-        self._namespace = namespace
+    def __init__(
+        self,
+        services: Sequence[api.Service],
+        tasks: Sequence[api.Task],
+        namespace: str,
+        lacking: Mapping[str, str] = MappingProxyType({}),
+    ) -> None:
+        self._namespace, self._lacking = namespace, lacking
         self._objects: dict[KubernetesName, list[api.Service | api.Task]] = defaultdict(list)
         for service in sorted(services, key=lambda one: (one.meta.created_at or 0, one.id)):
             name = KubernetesName(*service.spec.annotations.labels[WORKLOAD].split("/", 2))
@@ -82,6 +90,9 @@ class PodNames:
 
     def not_found(self, word: str) -> api.NotFound:
         """Return the error for a word that names nothing, with similar names."""
+        for workload, why in sorted(self._lacking.items()):
+            if KubernetesName(*workload.split("/", 2)).matches(word):
+                return api.NotFound(f"{workload} has no pod: {why}")
         last = word.rpartition("/")[2]
         same = sorted(str(name) for name in self._objects if name.name == last)
         hint = suggest_names(last, sorted({name.name for name in self._objects}))
@@ -102,4 +113,5 @@ async def read_pod_names(
     namespace = getattr(options, "namespace", status.namespace)
     namespaces = {service.spec.annotations.labels[WORKLOAD].partition("/")[0] for service in services}
     names = tuple(f"{each}/{word.rpartition('/')[2]}" for each in sorted(namespaces) for word in words)
-    return PodNames(services, await client.list_tasks(api.Filters(names=names)) if names else (), namespace)
+    tasks = await client.list_tasks(api.Filters(names=names)) if names else ()
+    return PodNames(services, tasks, namespace, status.lacking)

@@ -72,6 +72,7 @@ def test_all_is_well(status: api.KubernetesStatus) -> None:
         (replace(ACTING, unmodelled={"a/db": "volumes"}), "unmodelled", WARNING, "can judge volumes: a/db"),
         (replace(READING, refused_hints=("a/w0",)), "hints", WARNING, "a/w0: 'swarmlab attach --kube' removes"),
         (replace(ACTING, unreadable={"pod a/w0": "why"}), "server", WARNING, "'kubectl get pod w0 --namespace a -o"),
+        (replace(READING, lacking={"a/deployment/w": "quota"}), "created", ERROR, "a/deployment/w: quota"),
         (replace(READING, released=("a/w0",)), "released", WARNING, "a/w0: 'swarmlab rebalance apply --kube'"),
     ],
 )
