@@ -41,7 +41,7 @@ _START_ANYWAY = (
     f"but pods are moved only by starting the new one first; the annotation {ORDER}={START_FIRST} in the pod template "
     "says that two may run together"
 )
-_STOPS_FIRST = f"it would have to stop first (by its label, a writable volume or as the only replica), {_START_ANYWAY}"
+_STOPS_FIRST = f"it would have to stop first (by its label, or because of a writable volume), {_START_ANYWAY}"
 _NO_SURGE = (
     f"it would have to stop first, since its Deployment has the strategy Recreate or maxSurge 0, {_START_ANYWAY}"
 )
@@ -131,6 +131,7 @@ def make_promise(
     return replace(
         promise,
         staying_tasks=protected,
+        surges=deployment.surges,
         default_order=START_FIRST if deployment.surges else STOP_FIRST,
         refused_orders={STOP_FIRST: _STOPS_FIRST if deployment.surges else _NO_SURGE},
         notes=() if replica_set.spec.template.spec.has_probe else (_NO_PROBE,),

@@ -71,6 +71,8 @@ class MovePromise(api.Value, frozen=True, kw_only=True):
     staying_tasks: Mapping[str, str] = {}
     #: What the owner has to know before a move.
     notes: tuple[str, ...] = ()
+    #: The service's own rollouts start the new task first, so two may run together even of a single replica.
+    surges: bool = False
 
 
 _DEFAULT_PROMISE = MovePromise()

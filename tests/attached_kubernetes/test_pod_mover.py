@@ -308,3 +308,15 @@ def test_a_move_waits_a_while_for_a_broken_watch(seconds: int, outcome: str) -> 
     harness.run(LONG)
     check_tidy(harness)
     assert result(harness)[0] == outcome
+
+
+@pytest.mark.parametrize(("strategy", "moves"), [("RollingUpdate", 1), ("Recreate", 0)])
+def test_the_flag_for_single_replicas_moves_those_whose_rollouts_start_first(strategy: str, moves: int) -> None:
+    harness = uneven(replicas=1, spec={"strategy": {"type": strategy}})
+    harness.model.create(merge(deployment("other", 1), {"spec": {"template": {"spec": {"nodeName": "n1"}}}}))
+    harness.run(10)
+    harness.start({"allow": "one-replica"})
+    assert len(harness.apply().moves) == moves
+    harness.run(LONG)
+    check_tidy(harness)
+    assert len(harness.model.evicted) == moves

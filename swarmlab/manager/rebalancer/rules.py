@@ -169,6 +169,7 @@ class SlotRules(MoveRules):
         if api.update_config(spec).order == api.UpdateOrder.START_FIRST:
             return START_FIRST
         is_single = spec.replicated is not None and spec.replicated.replicas < 2
+        is_single = is_single and not self.promise_of(service.id).surges
         if find_shared_writes(spec.task) or (is_single and ONE_REPLICA not in split_list(labels.get(self.ALLOW, ""))):
             return STOP_FIRST
         return self.promise_of(service.id).default_order or update_order(service)
