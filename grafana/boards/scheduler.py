@@ -54,7 +54,7 @@ def create_board() -> Dashboard:
         .with_panel(
             number(
                 "Nodes in use",
-                "Ready nodes with at least one task; the others could be switched off.",
+                "Ready nodes with a task that is not global; the others could be switched off.",
                 "short",
                 "max(swarmlab_placement_nodes_used{@})",
             )

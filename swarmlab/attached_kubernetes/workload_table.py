@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.kubernetes.objects import Pod
 from swarmlab.kubernetes.pod_terms import SPREAD_BY_DEFAULT
-from swarmlab.kubernetes.store_labels import DEFAULT_SPREAD, INVALID_LABELS, WORKLOAD
+from swarmlab.kubernetes.store_labels import DEFAULT_SPREAD, INVALID_LABELS, NODE_BOUND, WORKLOAD
 from swarmlab.kubernetes.workloads import to_service_spec, workload_key
 from swarmlab.manager.controlapi.services import find_invalid_labels
 
@@ -31,6 +31,8 @@ class LiveWorkload:
         invalid = find_invalid_labels(spec.annotations.labels)
         labels = {key: value for key, value in spec.annotations.labels.items() if key not in invalid}
         labels |= {WORKLOAD: _controller(pod)} | ({INVALID_LABELS: "; ".join(invalid.values())} if invalid else {})
+        if self.kind == "Node":
+            labels[NODE_BOUND] = "true"
         if default_spread and self.kind in SPREAD_BY_DEFAULT:
             labels.setdefault(DEFAULT_SPREAD, "true")
         self.annotations = replace(spec.annotations, labels=labels)

@@ -9,6 +9,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.kubernetes.store_labels import is_node_bound
 from swarmlab.manager.job_labels import STOPPED
 from swarmlab.manager.moves import MOVE_FROM
 from swarmlab.manager.rebalancer.state import RESOURCE_ID, load_state, state_changes
@@ -343,10 +344,11 @@ class _IntervalCounter:
 def _measure(view: Snapshot) -> tuple[float, float, float, float]:
     """Return the number of used nodes, and the imbalance of tasks, CPU and memory over the ready nodes."""
     used, rows = 0, []
+    bound = {service.id for service in view.services() if is_node_bound(service)}
     for node in view.nodes():
         here = [task for task in view.tasks_on(node.id) if occupies_node(task)]
         count = sum(map(is_active, here))
-        used += count > 0
+        used += any(is_active(task) and task.service_id not in bound for task in here)
         has = node.description.resources if node.description is not None else None
         if api.node_takes_tasks(node):
             wanted = [reservations(task.spec) for task in here]

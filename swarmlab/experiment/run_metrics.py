@@ -15,6 +15,7 @@ from swarmlab.component import derived_rng
 from swarmlab.component.virtual_time import EventQueue
 from swarmlab.experiment.repacking import PackingEstimate
 from swarmlab.experiment.runs import Run, RunResult
+from swarmlab.kubernetes.store_labels import is_node_bound
 from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.manager.scheduler.demand import to_group
 from swarmlab.manager.scheduler.view import SchedulerView
@@ -304,17 +305,20 @@ class RunMetrics:
         fits = np.array([view.capacity(group) for group in self._typical], np.bool_)
         fits = fits.reshape(len(self._typical), len(view.nodes))
         if self._cache is None or self._cache[0] is not view.snapshot or self._cache[1] != fits.tobytes():
-            self._cache = view.snapshot, fits.tobytes(), self._values(view.nodes, fits)
+            self._cache = view.snapshot, fits.tobytes(), self._values(view, fits)
             most = max(value for name, value in self._cache[2].items() if name.startswith("allocation_"))
             if most > self._highest_allocation:
                 self._highest_allocation, self._fullest = most, view.snapshot
         return self._cache[2]
 
-    def _values(self, nodes: NodeTable, fits: NDArray[np.bool_]) -> dict[str, float]:
+    def _values(self, view: SchedulerView, fits: NDArray[np.bool_]) -> dict[str, float]:
         """Compute the series. `fits` has a row for each typical task and a column for each node."""
+        nodes = view.nodes
         ready = slice(None) if np.count_nonzero(nodes.ready) == len(nodes) else nodes.ready
         tasks, fits = nodes.tasks[ready], fits[:, ready]
-        values = {"tasks": float(nodes.tasks.sum()), "nodes_used": float(np.count_nonzero(tasks))}
+        bound = (nodes.tasks_of(service.id)[ready] for service in view.snapshot.services() if is_node_bound(service))
+        occupying = tasks - sum(bound)
+        values = {"tasks": float(nodes.tasks.sum()), "nodes_used": float(np.count_nonzero(occupying))}
         totals, frees = [], []
         for name, (total, free) in resources_of(nodes).items():
             total, free = total[ready], free[:, ready]
@@ -339,7 +343,7 @@ class RunMetrics:
                 values[f"stranded_{name}"] = quality.stranded(free, fits) if wanted else 0.0
         if self._run.all_series:
             values["imbalance_tasks"] = quality.imbalance(tasks.astype(np.float64))
-            values["packing"] = quality.packing(np.array(totals), np.array(frees), tasks)
+            values["packing"] = quality.packing(np.array(totals), np.array(frees), occupying)
         # Convert numpy's numbers, which have another text form.
         return {name: float(value) for name, value in values.items()}
 

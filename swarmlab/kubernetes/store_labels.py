@@ -10,6 +10,8 @@ WORKLOAD = "swarmlab.io/workload"
 INVALID_LABELS = "swarmlab.io/invalid-labels"
 #: Label of a service: whether its pods keep the default spreading of Kubernetes. A pod may set it, too.
 DEFAULT_SPREAD = "swarmlab.default-spread"
+#: Label of a service whose pods come and go with their nodes: static pods, and in traces those of a DaemonSet.
+NODE_BOUND = "swarmlab.kube.node-bound"
 #: Label of a task whose node a strategy chooses, and its values: how the choice reaches Kubernetes.
 PLACED_BY = "swarmlab.io/placed-by"
 BY_HINT, BY_BINDING = "hint", "binding"
@@ -20,3 +22,8 @@ HINT = "swarmlab.io/hint"
 def is_kubernetes(cluster: api.Cluster | None) -> bool:
     """Return whether this is the cluster object of an attached Kubernetes cluster."""
     return cluster is not None and KUBERNETES in cluster.spec.annotations.labels
+
+
+def is_node_bound(service: api.Service) -> bool:
+    """Return whether the tasks of the service leave a node empty, as autoscalers count. Those of a global one do."""
+    return service.spec.global_ is not None or NODE_BOUND in service.spec.annotations.labels

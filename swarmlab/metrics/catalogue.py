@@ -204,7 +204,7 @@ _DEFINITIONS = {
         "swarmlab_placement_fragmentation_ratio": _series(
             "Share of the free resource on nodes where the typical task does not fit", RESOURCE
         ),
-        "swarmlab_placement_nodes_used": _series("Ready nodes with at least one task", unit="nodes"),
+        "swarmlab_placement_nodes_used": _series("Ready nodes with a task that is not global", unit="nodes"),
         "swarmlab_placement_regret_ratio": _series(
             "Relative distance of the last evaluated plan from the optimum, as computed by an evaluator or solver"
         ),

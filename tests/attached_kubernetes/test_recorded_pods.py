@@ -165,3 +165,17 @@ def test_a_rerun_has_the_pods_of_daemon_sets_and_jobs_that_the_cluster_had(recor
     assert (other.tasks["agent"], other.waiting) == ({"n1": 1, "n2": 1}, 0)
     assert {name: sum(nodes.values()) for name, nodes in other.tasks.items()} == {"agent": 2, "train": 2, "waiting": 1}
     assert len(other.tasks["train"]) == 2, "kube-scheduler has put all on n1"
+
+
+def test_pods_that_belong_to_their_nodes_use_none(record, tmp_path):
+    objects = [
+        *(node(f"n{number}") for number in (1, 2, 3)),
+        *(replica("agent", number, "DaemonSet", nodeName=f"n{number}") for number in (1, 2, 3)),
+        *(replica("web", number, nodeName=f"n{number}") for number in (1, 2)),
+        owned(pod("proxy-n3", nodeName="n3"), "Node", "n3"),
+    ]
+    recording, inventory = record(PlacerHarness(*objects)), tmp_path / "cluster.json"
+    inventory.write_bytes(msgspec.json.encode({"apiVersion": "v1", "kind": "List", "items": objects}))
+    for path in (recording, inventory):
+        assert simulate(Run(workload=str(path), strategy="binpack")).series["nodes_used"][-1] == 1
+    assert compute_counterfactual(lambda: frames_of(recording), "spread", {}).recorded.nodes_used == 2

@@ -304,7 +304,7 @@ class ManagerMeter:
             pending = self._scheduler.count_pending()
             self.registry.set_gauges("swarmlab_scheduler_pending_tasks", {(code,): n for code, n in pending.items()})
             loads = NodeLoads(self._scheduler.columns)
-            loads.write_gauges(self.registry)
+            loads.write_gauges(self.registry, self._view)
             names = {key: service.name for key, service in self._store_counters.services.items()}
             arm = loads.arm_sample(self._view, waiting=sum(pending.values()), moves=self._moves)
             labels = live_arm_labels(self._host.strategy.name, "live", self._view.cluster())

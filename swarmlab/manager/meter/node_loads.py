@@ -10,6 +10,7 @@ import numpy as np
 import numpy.typing as npt
 
 from swarmlab import api
+from swarmlab.kubernetes.store_labels import is_node_bound
 from swarmlab.manager.scheduler.node_columns import CopyOnWriteArray, NodeColumns
 from swarmlab.metrics import quality
 from swarmlab.metrics.arm_sample import ArmSample
@@ -41,7 +42,20 @@ class NodeLoads:
     def _of(self, column: CopyOnWriteArray) -> npt.NDArray[Any]:
         return column.snapshot()[self._node_rows.rows]
 
-    def write_gauges(self, registry: MetricRegistry) -> None:
+    def _occupying(self, view: Snapshot) -> npt.NDArray[Any]:
+        """Return the tasks of each ready node that keep it from being empty."""
+        bound, there = (
+            np.zeros(int(self._node_rows.rows.max(initial=0)) + 1, np.int32),
+            self._columns.services.snapshot(),
+        )
+        for service in filter(is_node_bound, view.services()):
+            for row, count in there.get(service.id, {}).items():
+                if row < len(bound):
+                    bound[row] += count
+        occupying: npt.NDArray[Any] = (self.tasks - bound[self._node_rows.rows])[self.ready]
+        return occupying
+
+    def write_gauges(self, registry: MetricRegistry, view: Snapshot) -> None:
         """Write the gauges for balance, allocation and fragmentation of the ready nodes."""
         uneven: dict[Labels, float] = {(name,): value for name, value in self.imbalances().items()}
         filled: dict[Labels, float] = {}
@@ -50,7 +64,7 @@ class NodeLoads:
         registry.set_gauges("swarmlab_placement_imbalance_ratio", uneven)
         registry.set_gauges("swarmlab_placement_allocated_ratio", filled)
         registry.set_gauges("swarmlab_placement_fragmentation_ratio", self._stranded())
-        registry.set_gauge("swarmlab_placement_nodes_used", int(np.count_nonzero(self.tasks[self.ready])))
+        registry.set_gauge("swarmlab_placement_nodes_used", int(np.count_nonzero(self._occupying(view))))
 
     def lazy_gauges(self, view: Snapshot, services: Mapping[api.ServiceId, str]) -> dict[str, LazyGauge]:
         """Return the gauges of each node and each service, computed when they are read. `services`: {id: name}."""
@@ -106,10 +120,11 @@ class NodeLoads:
         """Return the placement as an arm of a comparison. `waiting` tasks have no node; `moves` were made so far."""
         tasks = self.tasks[self.ready]
         total, free = (np.array(amounts)[:, self.ready] for amounts in zip(*self.resources.values(), strict=True))
-        used = int(np.count_nonzero(tasks))
+        occupying = self._occupying(view)
+        used = int(np.count_nonzero(occupying))
         measures = {
             "imbalance_tasks": quality.imbalance(tasks.astype(np.float64)),
-            "packing": quality.packing(total, free, tasks),
+            "packing": quality.packing(total, free, occupying),
             "nodes_used": used,
             "nodes_empty": len(tasks) - used,
             "waiting": waiting,

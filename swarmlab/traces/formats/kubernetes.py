@@ -17,6 +17,7 @@ from swarmlab.kubernetes.objects import Affinity, KubernetesNode, Pod, parse_qua
 from swarmlab.kubernetes.pod_terms import DAEMON_NODE, NAMESPACE_TERMS, daemon_node, pinned_rules, to_pod_rules
 from swarmlab.kubernetes.resources import ALIBABA, is_gpu, node_resources, requested_names, to_kind
 from swarmlab.kubernetes.rules import HOSTNAME, POD_LABEL, REPLICA_LABELS, PodRules, to_label, to_label_name
+from swarmlab.kubernetes.store_labels import NODE_BOUND
 from swarmlab.kubernetes.workloads import (
     IMAGE,
     IMAGES,
@@ -211,6 +212,8 @@ class _Inventory:
             rules = pinned_rules(rules, [node.metadata.name for node in self._nodes if node.metadata.name not in own])
         elif pod.owner.kind == "Node":
             rules, constraints = pinned_rules(rules, ()), (f"node.hostname=={pod.spec.node_name or pod.owner.name}",)
+        if workload.belongs_to_nodes:
+            labels[NODE_BOUND] = "true"
         labels[POD_LABEL] = to_label(rules)
         if not self._needs_rules(rules):
             del labels[POD_LABEL]

@@ -19,7 +19,7 @@ from swarmlab import api
 from swarmlab.edges.disk.recording import frames_of
 from swarmlab.kubernetes.pod_terms import pinned_rules
 from swarmlab.kubernetes.rules import NODE_LABEL, POD_LABEL, pod_rules, to_label
-from swarmlab.kubernetes.store_labels import is_kubernetes
+from swarmlab.kubernetes.store_labels import NODE_BOUND, is_kubernetes
 from swarmlab.manager.recording.frames import AnyFrame, Gap, RecordingEnd
 from swarmlab.manager.recording.history import HistoryStep, RecordedHistory, SlotPosition, slot_position
 from swarmlab.store import Snapshot
@@ -298,7 +298,7 @@ class _PodHistoryReader(_HistoryReader):
                 rules = pod_rules(kind.labels)
                 assert rules is not None, "each workload has rules"
                 pinned = to_label(pinned_rules(rules, sorted(self._nodes.keys() - own)))
-                self._kinds[number] = replace(kind, labels={**kind.labels, POD_LABEL: pinned})
+                self._kinds[number] = replace(kind, labels={**kind.labels, POD_LABEL: pinned, NODE_BOUND: "true"})
 
 
 def _belongs_to_nodes(service: api.Service) -> bool:

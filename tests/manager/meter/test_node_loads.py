@@ -17,11 +17,12 @@ def a_node(key: str, name: str, state: api.NodeState = api.NodeState.READY) -> a
 
 
 def sample_of(nodes: Sequence[api.Node], services: Mapping[str, Sequence[api.Node]]) -> ArmSample:
-    """`services` is {name: the node of each task}."""
+    """`services` is {name: the node of each task}. The one named "global" is global."""
     objects: list[api.StoreObject] = [*nodes]
     for name, places in services.items():
         key = api.ServiceId(name)
-        objects.append(api.Service(id=key, spec=api.ServiceSpec(annotations=api.Annotations(name=name))))
+        mode = api.GlobalService() if name == "global" else None
+        objects.append(api.Service(id=key, spec=api.ServiceSpec(annotations=api.Annotations(name=name), global_=mode)))
         objects += [
             api.Task(
                 id=api.TaskId(f"{name}.{slot}"),
@@ -62,3 +63,9 @@ def test_services_are_whole_or_left_out_and_the_largest_come_first() -> None:
     sample = sample_of(nodes, {f"s{size}": nodes * size for size in range(1, 6)})
     assert {name: len(on) for name, on in sample.services.items()} == {"s5": 20, "s4": 20, "s3": 20}
     assert len(sample_of(nodes, {f"s{number}": nodes[:1] for number in range(30)}).services) == ARM_SERVICES
+
+
+def test_a_node_with_only_global_tasks_is_empty() -> None:
+    nodes = [a_node(name, name) for name in "abc"]
+    sample = sample_of(nodes, {"global": nodes, "web": nodes[1:2]})
+    assert (sample.measures["nodes_used"], sample.measures["nodes_empty"]) == (1, 2)
