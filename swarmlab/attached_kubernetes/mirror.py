@@ -9,7 +9,7 @@
 
 The scheduler's own changes of an offered task stay until the pod is bound or no longer offered. So a decision holds its
 room before Kubernetes knows of it, as an assumed pod does in kube-scheduler. A task never changes its node: if its pod
-comes to another one, the task is removed and created again.
+comes to another one, or is resized, the task is removed and created again.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -78,6 +78,8 @@ class KubernetesMirror:
         for pod in present:
             self._set_pod(pod.metadata.uid, pod)
         present += [self._unbound[uid] for uid in new_roles if uid in self._unbound and uid not in pods]
+        if regrouped := self._workloads.pop_regrouped():
+            present = list({pod.metadata.uid: pod for pod in (*present, *regrouped)}.values())
         new_nodes = {change.object.id: change.object for change in changes if isinstance(change.object, api.Node)}
         services, renamed = self._service_changes()
         tasks = {task.id: task for task in renamed if task.id not in pods}
@@ -143,13 +145,16 @@ class KubernetesMirror:
             task = self._to_task(pod, old)
             node = task.node_id
             if node and not task.assigned_generic_resources:
-                held = units.get(task.service_id)
+                is_usual = task.spec is self._workloads.members[task.id].workload.spec.task
+                held = units.get(task.service_id) if is_usual else None
                 if held is None and needs_devices(task.spec):
                     others = neighbours.setdefault(node, {other.id: other for other in view.tasks_on(node)})
                     others.pop(task.id, None)
                     held = choose_held_units(task.spec, new_nodes.get(node) or view.node(node), others.values())
                 elif held is None:
-                    held = units[task.service_id] = choose_held_units(task.spec, None, ())
+                    held = choose_held_units(task.spec, None, ())
+                    if is_usual:
+                        units[task.service_id] = held
                 task = replace(task, assigned_generic_resources=held)
             if node in neighbours:
                 neighbours[node][task.id] = task
@@ -157,9 +162,9 @@ class KubernetesMirror:
 
     def _to_task(self, pod: Pod, old: api.Task | None) -> api.Task:
         """Return the task of a pod. It has units only if it keeps those of `old`."""
-        workload, slot, _ = self._workloads.members[pod.metadata.uid]
+        workload, slot, _, _, spec = self._workloads.members[pod.metadata.uid]
         hinted = old.node_id if old is not None and old.annotations.labels.get(PLACED_BY) == BY_HINT else ""
-        old = old if old is not None and old.service_id == workload.id else None
+        old = old if old is not None and (old.service_id, old.spec) == (workload.id, spec) else None
         role = None if pod.spec.node_name else self._role_of(pod.metadata.uid)
         if role is not None and role.offered and old is not None and PLACED_BY in old.annotations.labels:
             return replace(old, service_annotations=workload.annotations)
@@ -179,8 +184,8 @@ class KubernetesMirror:
         return api.Task(
             id=api.TaskId(pod.metadata.uid),
             meta=old.meta if old is not None else api.Meta(created_at=created, updated_at=created),
-            spec=workload.spec.task,
-            spec_version=SPEC_VERSION,
+            spec=spec,
+            spec_version=SPEC_VERSION if pod.spec.node_name else workload.version_of(spec),
             service_id=workload.id,
             slot=slot,
             node_id=node,
@@ -221,7 +226,7 @@ def _to_status(pod: Pod, role: PodRole | None, created: api.Instant | None) -> t
 
 def _can_follow(old: api.Task, new: api.Task) -> bool:
     """Return whether a task of a swarm could change in this way. The scheduler's indexes rely on that."""
-    if old.service_id != new.service_id:
+    if (old.service_id, old.spec) != (new.service_id, new.spec):
         return False
     if old.node_id:
         return old.node_id == new.node_id

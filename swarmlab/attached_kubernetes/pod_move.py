@@ -231,7 +231,7 @@ class PodMove(Struct, kw_only=True):
 
     def _to_lack(self, view: Snapshot) -> Obstacle:
         old, new = view.task(self.move.task), view.task(api.TaskId(self.new))
-        if old is not None and new is not None and old.service_id != new.service_id:
+        if old is not None and new is not None and (old.service_id, old.spec) != (new.service_id, new.spec):
             # A new plan would count with the old pod again.
             text = "the new pod differs from the old one, as after a new LimitRange or webhook, and {} refuses it: {}"
             return _failed("service", text, self.note.target, self.lack)

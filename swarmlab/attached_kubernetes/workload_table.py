@@ -1,47 +1,76 @@
-"""Workload table: sorts pods into services, and gives each pod a slot."""
+"""Workload table: sorts pods into services, and gives each pod a slot.
+
+Equal pods of a controller are one service. So are replicas that differ only in their requests, as after a resize in
+place, or in labels that no term of any pod is about, as after the election of a leader. Each task has the requests of
+its own pod. The service has those of the newest pod, which are most likely those of the template.
+"""
 
 import hashlib
 import heapq
 from collections.abc import Iterator
 from typing import NamedTuple
+from zlib import crc32
 
+import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.objects import Pod
-from swarmlab.kubernetes.pod_terms import SPREAD_BY_DEFAULT
+from swarmlab.kubernetes.objects import Labels, Pod
+from swarmlab.kubernetes.pod_terms import NO_KNOWLEDGE, SPREAD_BY_DEFAULT, shared_labels, to_pod_rules
 from swarmlab.kubernetes.store_labels import DEFAULT_SPREAD, INVALID_LABELS, NODE_BOUND, WORKLOAD
-from swarmlab.kubernetes.workloads import to_service_spec, workload_key
+from swarmlab.kubernetes.workloads import family_key, to_service_spec, workload_key, workload_name
 from swarmlab.manager.controlapi.services import find_invalid_labels
 
-#: The spec of a workload never changes: pods with another one are another workload.
+#: The version of all services and of all bound tasks. With different ones, a service would count as being updated.
 SPEC_VERSION = api.Version(1)
 
 
 class LiveWorkload:
-    """Equal pods of one controller."""
+    """The pods of one service.
 
-    def __init__(self, key: bytes, pod: Pod, created: api.Instant | None, *, default_spread: bool) -> None:
-        self.key = key
-        #: It follows from the key, so it is the same in every process.
-        self.id = api.ServiceId(api.base36(int.from_bytes(b"\1" + hashlib.sha256(key).digest()))[-api.ID_LENGTH :])
+    Args:
+        identity: The id follows from it, so it is the same in every process.
+        family: The `family_key` of replicas; the `workload_key` of other pods.
+        pod: Its first pod.
+    """
+
+    def __init__(
+        self, identity: bytes, family: bytes, pod: Pod, created: api.Instant | None, *, default_spread: bool
+    ) -> None:
+        self.identity, self.family, self._default_spread = identity, family, default_spread
+        self.id = api.ServiceId(api.base36(int.from_bytes(b"\1" + hashlib.sha256(identity).digest()))[-api.ID_LENGTH :])
         self.kind = pod.owner.kind
-        spec = to_service_spec(pod)
-        self.wanted_name = spec.annotations.name
-        invalid = find_invalid_labels(spec.annotations.labels)
-        labels = {key: value for key, value in spec.annotations.labels.items() if key not in invalid}
-        labels |= {WORKLOAD: _controller(pod)} | ({INVALID_LABELS: "; ".join(invalid.values())} if invalid else {})
-        if self.kind == "Node":
-            labels[NODE_BOUND] = "true"
-        if default_spread and self.kind in SPREAD_BY_DEFAULT:
-            labels.setdefault(DEFAULT_SPREAD, "true")
-        self.annotations = replace(spec.annotations, labels=labels)
-        self.spec = spec
-        self.created = created
+        #: The labels that terms about pods read.
+        self.pod_labels = shared_labels(pod, NO_KNOWLEDGE)
+        self._own_labels = pod.metadata.labels
+        self.wanted_name = workload_name(pod)
+        self.annotations = api.Annotations(self.wanted_name)
+        self.set_template(pod)
+        self._first_task = self.spec.task
+        #: When its first pod, and its newest, was created.
+        self.created = self.newest = created
         #: Numbers of all its pods, and of those that count as replicas.
         self.pods = self.replicas = 0
         self._free_slots: list[int] = []
         self._next_slot = 1
+
+    def set_template(self, pod: Pod) -> None:
+        """Take the spec of a pod for the service."""
+        pod = replace(pod, metadata=replace(pod.metadata, labels=self._own_labels))
+        self.key, self.spec = workload_key(pod), to_service_spec(pod)
+        invalid = find_invalid_labels(self.spec.annotations.labels)
+        labels = {key: value for key, value in self.spec.annotations.labels.items() if key not in invalid}
+        labels |= {WORKLOAD: _controller(pod)} | ({INVALID_LABELS: "; ".join(invalid.values())} if invalid else {})
+        if self.kind == "Node":
+            labels[NODE_BOUND] = "true"
+        if self._default_spread and self.kind in SPREAD_BY_DEFAULT:
+            labels.setdefault(DEFAULT_SPREAD, "true")
+        self.annotations = replace(self.annotations, labels=labels)
+
+    def version_of(self, task: api.TaskSpec) -> api.Version:
+        """Return the version of a pending task. The scheduler takes those with the same version for equal."""
+        is_first = task is self._first_task or task == self._first_task
+        return SPEC_VERSION if is_first else api.Version(SPEC_VERSION.index + 1 + crc32(msgspec.json.encode(task)))
 
     def take_slot(self) -> int:
         """Return the smallest free slot; 0 for a DaemonSet, whose tasks are named by their nodes."""
@@ -79,6 +108,9 @@ class WorkloadMember(NamedTuple):
     slot: int
     #: It is neither stopping nor being replaced by a move.
     is_replica: bool
+    #: The `workload_key` of the pod, and the spec of its task.
+    key: bytes
+    task: api.TaskSpec
 
 
 class WorkloadTable:
@@ -92,6 +124,12 @@ class WorkloadTable:
         self._default_spread = default_spread
         self.members: dict[str, WorkloadMember] = {}
         self._by_key: dict[bytes, LiveWorkload] = {}
+        self._by_family: dict[bytes, list[LiveWorkload]] = {}
+        #: The keys of the labels that any term has been about, and whether they are more than at `pop_regrouped`.
+        self._selected_labels: set[str] = set()
+        self._has_new_terms = False
+        #: {uid: (pod, when it was created)} of the pods whose labels differ from those of their workload.
+        self._relabelled: dict[str, tuple[Pod, api.Instant | None]] = {}
         #: {name in lower case: the workloads that want it, its holder first}
         self._by_name: dict[str, list[LiveWorkload]] = {}
         self._changed: dict[api.ServiceId, LiveWorkload] = {}
@@ -100,23 +138,75 @@ class WorkloadTable:
         """Add or update a pod."""
         uid, key = pod.metadata.uid, workload_key(pod)
         old = self.members.get(uid)
-        if old is not None and old.workload.key == key:
-            if old.is_replica == is_replica:
-                return
-            workload, slot = old.workload, old.slot
+        if old is not None and old.key == key and uid not in self._relabelled:
+            workload, task = old.workload, old.task
+        else:
+            workload = self._by_key.get(key) or self._find_workload(key, pod, created)
+            task = workload.spec.task if key == workload.key else to_service_spec(pod).task
+        if old is not None and old.workload is workload:
+            slot = old.slot
             workload.replicas -= old.is_replica
         else:
-            workload = self._by_key.get(key) or self._create(key, pod, created)
             self.remove(uid)
             slot = workload.take_slot()
             workload.pods += 1
+        if old is None and (created or 0) >= (workload.newest or 0):
+            workload.newest = created
+            if task != workload.spec.task:
+                del self._by_key[workload.key]
+                workload.set_template(pod)
+                self._by_key[workload.key] = workload
+        self._relabelled.pop(uid, None)
+        if key != workload.key and shared_labels(pod, NO_KNOWLEDGE) != workload.pod_labels:
+            self._relabelled[uid] = pod, created
         workload.replicas += is_replica
-        self.members[uid] = WorkloadMember(workload, slot, is_replica)
-        self._changed[workload.id] = workload
+        new = self.members[uid] = WorkloadMember(
+            workload, slot, is_replica, workload.key if key == workload.key else key, task
+        )
+        if new != old:
+            self._changed[workload.id] = workload
+
+    def pop_regrouped(self) -> list[Pod]:
+        """Return the pods that leave their service now, since a new term is about a label in which they differ."""
+        found = []
+        for uid, (pod, created) in list(self._relabelled.items()) if self._has_new_terms else ():
+            member = self.members[uid]
+            if not self._looks_equal(shared_labels(pod, NO_KNOWLEDGE), member.workload.pod_labels):
+                self.add(pod, created, is_replica=member.is_replica)
+                found.append(pod)
+        self._has_new_terms = False
+        return found
+
+    def _looks_equal(self, labels: Labels, others: Labels) -> bool:
+        """Return whether no term tells pods with these labels apart."""
+        return all(labels.get(key) == others.get(key) for key in self._selected_labels.intersection((*labels, *others)))
+
+    def _find_workload(self, key: bytes, pod: Pod, created: api.Instant | None) -> LiveWorkload:
+        """Return the workload of a pod that equals no template, or a new one."""
+        selected = {each.key for term in to_pod_rules(pod).terms for each in term.pods.labels}
+        self._has_new_terms |= not selected <= self._selected_labels
+        self._selected_labels |= selected
+        family, labels = (
+            family_key(pod) if pod.owner.kind in SPREAD_BY_DEFAULT else key,
+            shared_labels(pod, NO_KNOWLEDGE),
+        )
+        relatives = self._by_family.setdefault(family, [])
+        if found := next((each for each in relatives if self._looks_equal(labels, each.pod_labels)), None):
+            return found
+        is_taken = any(each.identity == family for each in relatives)
+        identity = family + msgspec.json.encode(labels, order="deterministic") if is_taken else family
+        workload = self._by_key[key] = LiveWorkload(identity, family, pod, created, default_spread=self._default_spread)
+        relatives.append(workload)
+        rivals = self._by_name.setdefault(workload.wanted_name.lower(), [])
+        if rivals:
+            workload.annotations = replace(workload.annotations, name=f"{workload.wanted_name}-{workload.id[:6]}")
+        rivals.append(workload)
+        return workload
 
     def remove(self, uid: str) -> None:
         """Remove a pod, if it is there."""
         old = self.members.pop(uid, None)
+        self._relabelled.pop(uid, None)
         if old is not None:
             old.workload.pods -= 1
             old.workload.replicas -= old.is_replica
@@ -128,6 +218,9 @@ class WorkloadTable:
         changed, self._changed = self._changed, {}
         for workload in [workload for workload in changed.values() if not workload.pods]:
             del self._by_key[workload.key]
+            self._by_family[workload.family].remove(workload)
+            if not self._by_family[workload.family]:
+                del self._by_family[workload.family]
             rivals = self._by_name[workload.wanted_name.lower()]
             rivals.remove(workload)
             if rivals:
@@ -136,14 +229,6 @@ class WorkloadTable:
             else:
                 del self._by_name[workload.wanted_name.lower()]
         yield from changed.values()
-
-    def _create(self, key: bytes, pod: Pod, created: api.Instant | None) -> LiveWorkload:
-        workload = self._by_key[key] = LiveWorkload(key, pod, created, default_spread=self._default_spread)
-        rivals = self._by_name.setdefault(workload.wanted_name.lower(), [])
-        if rivals:
-            workload.annotations = replace(workload.annotations, name=f"{workload.wanted_name}-{workload.id[:6]}")
-        rivals.append(workload)
-        return workload
 
 
 def _controller(pod: Pod) -> str:

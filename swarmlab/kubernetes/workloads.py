@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.objects import Container, KubernetesNode, NodeAffinity, Pod
+from swarmlab.kubernetes.objects import Container, KubernetesNode, NodeAffinity, Pod, Requirements
 from swarmlab.kubernetes.pod_mounts import to_mounts
 from swarmlab.kubernetes.pod_terms import (
     NO_KNOWLEDGE,
@@ -107,6 +107,17 @@ def workload_key(pod: Pod, known: ClusterKnowledge = NO_KNOWLEDGE) -> bytes:
     return _KEY_ENCODER.encode(
         (namespace, owner.kind, owner.name, spec, labels, annotations, find_unmodelled(pod, known), to_mounts(pod))
     )
+
+
+def family_key(pod: Pod) -> bytes:
+    """Return the `workload_key` without the requests and the ordinary labels, which may change in a running pod."""
+    containers, init_containers = (
+        tuple(replace(each, resources=Requirements()) for each in some)
+        for some in (pod.spec.containers, pod.spec.init_containers)
+    )
+    spec = replace(pod.spec, containers=containers, init_containers=init_containers, resources=Requirements())
+    labels = {key: value for key, value in pod.metadata.labels.items() if _is_setting(key)}
+    return workload_key(Pod(metadata=replace(pod.metadata, labels=labels), spec=spec))
 
 
 def _unmounted(containers: tuple[Container, ...]) -> tuple[Container, ...]:

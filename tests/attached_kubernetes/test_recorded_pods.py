@@ -179,3 +179,12 @@ def test_pods_that_belong_to_their_nodes_use_none(record, tmp_path):
     for path in (recording, inventory):
         assert simulate(Run(workload=str(path), strategy="binpack")).series["nodes_used"][-1] == 1
     assert compute_counterfactual(lambda: frames_of(recording), "spread", {}).recorded.nodes_used == 2
+
+
+def test_a_resized_pod_keeps_its_size_in_a_workload_and_in_a_replay(record):
+    cluster = PlacerHarness(node("n1"), node("n2"), replica("web", 1, cpu=3, nodeName="n1"))
+    path = record(cluster, lambda: cluster.create(*(replica("web", n, cpu=2, gated=True) for n in (2, 3))))
+    trace = open_trace(str(path))
+    assert sorted(trace.kinds[kind].resources.nano_cpus // 10**9 for kind in trace.kind) == [2, 2, 3]
+    result = replay(frames_of(path))
+    assert (result.placements, result.same) == (2, 2)

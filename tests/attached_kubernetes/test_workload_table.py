@@ -1,0 +1,62 @@
+"""The replicas of a controller are one service, although single ones differ."""
+
+import pytest
+from attached_kubernetes.kubernetes_model import name_of
+from attached_kubernetes.move_cases import AFTER, LONG, check_tidy, uneven
+from attached_kubernetes.placer_harness import PlacerHarness, owned
+from kubernetes_builders import node, pod
+
+LEADER = {"metadata": {"labels": {"role": "leader"}}}
+RESIZED = {"spec": {"containers": pod("web", "300m")["spec"]["containers"]}}
+NO_LEADER = {
+    "podAntiAffinity": {
+        "requiredDuringSchedulingIgnoredDuringExecution": [
+            {"topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"role": "leader"}}}
+        ]
+    }
+}
+
+
+def replica(number, *size, **fields):
+    return owned(pod(f"db-{number}", *size, **fields), "ReplicaSet", "db")
+
+
+@pytest.mark.parametrize("patch", [LEADER, RESIZED])
+@pytest.mark.parametrize("number", range(3))
+@pytest.mark.parametrize("is_running", [True, False])
+def test_a_deployment_with_a_differing_pod_gets_even(patch, number, is_running):
+    harness = uneven()
+    if is_running:
+        harness.start()
+    harness.model.patch("Pod", name_of(harness.model.all("Pod")[number]), patch)
+    harness.run(1)
+    core = (harness.process if is_running else harness.start()).core
+    assert [each.spec.replicated.replicas for each in core.view.services()] == [3]
+    harness.apply()
+    harness.run(LONG)
+    check_tidy(harness)
+    assert harness.model.serving() == AFTER
+
+
+def test_each_pod_holds_and_gets_its_own_requests():
+    cluster = PlacerHarness(node("n1"), replica(1, 1, nodeName="n1"))
+    cluster.pods["db-1"]["spec"]["containers"] = pod("db", 3)["spec"]["containers"]
+    cluster.touch(cluster.pods["db-1"])
+    cluster.create(*(replica(number, cpu, schedulerName="swarmlab") for number, cpu in ((2, 2), (3, 1), (4, 2))))
+    cluster.settle()
+    assert [name for name, each in cluster.pods.items() if "nodeName" in each["spec"]] == ["db-1", "db-3"]
+    assert len({cluster.task(f"db-{number}").service_id for number in (2, 3, 4)}) == 1
+
+
+@pytest.mark.parametrize("leader", [1, 2])
+def test_a_later_term_about_the_differing_label_is_kept(leader):
+    replicas = (replica(n, labels={"role": "leader" if n == leader else "follower"}, nodeName=f"n{n}") for n in (1, 2))
+    cluster = PlacerHarness(node("n1"), node("n2"), *replicas)
+    assert cluster.task("db-1").service_id == cluster.task("db-2").service_id
+    cluster.create(*(pod(f"backup-{n}", affinity=NO_LEADER, schedulerName="swarmlab") for n in range(3)))
+    cluster.settle()
+    assert cluster.per_node() == {f"n{leader}": 1, f"n{3 - leader}": 4}
+    for name in list(cluster.pods):
+        cluster.delete(name)
+    cluster.settle()
+    assert not list(cluster.core.view.services())
