@@ -59,8 +59,10 @@ metadata: {name: swarmlab-write}
 rules:
   # Opens gates, and releases pods for a move. Kubernetes has no narrower right: this one also allows to change a pod's
   # image. To limit it, replace the ClusterRoleBinding below by a RoleBinding in each namespace that uses swarmlab.
+  # With the admission plugin OwnerReferencesPermissionEnforcement, as on OpenShift, moves also need the verb `delete`,
+  # here and in the role swarmlab-watchdog.
   - {apiGroups: [""], resources: [pods], verbs: [patch]}
-  # Writes hints, and the reasons why pods wait.
+  # Writes hints, the reasons why pods wait, and the results of moves.
   - {apiGroups: [""], resources: [pods/status], verbs: [patch]}
   - {apiGroups: [""], resources: [events], verbs: [create]}
   # Only for `schedulerName: swarmlab`.

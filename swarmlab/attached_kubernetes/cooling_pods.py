@@ -57,8 +57,8 @@ class CoolingPods:
         """Stop following a pod."""
         self._cooling.pop(uid, None)
 
-    def pop_failures(self, moving: Collection[str], now: api.Instant) -> Iterator[tuple[str, Move, api.Reason]]:
-        """Yield (uid, its move, why) once for each pod that has failed. `moving`: pods that are part of a move."""
+    def pop_failures(self, moving: Collection[str], now: api.Instant) -> Iterator[tuple[PodFacts, Move, api.Reason]]:
+        """Yield (pod, its move, why) once for each pod that has failed. `moving`: pods that are part of a move."""
         for uid, cooling in list(self._cooling.items()):
             pod = self._pods.get(uid)
             if pod is None or pod.is_stopping or now >= cooling.until:
@@ -66,7 +66,7 @@ class CoolingPods:
             elif cooling.failure is None and uid not in moving and (fault := pod.fault):
                 cooling.failure = api.Reason("other", "the new pod {} {} before its cool-down ended", (pod.name, fault))
                 cooling.until = api.after(now, RETURN_TIME)
-                yield uid, cooling.move, cooling.failure
+                yield pod, cooling.move, cooling.failure
 
     @property
     def failed(self) -> list[tuple[PodFacts, CoolingPod]]:

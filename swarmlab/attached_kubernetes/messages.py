@@ -1,10 +1,12 @@
 """Effects and events between the components and the connection to Kubernetes, and the requests that several make."""
 
 from collections.abc import Mapping
+from datetime import UTC, datetime
 from typing import Any
 
 import msgspec
 
+from swarmlab import api
 from swarmlab.component import Effect, Event
 from swarmlab.kubernetes.objects import Pod
 
@@ -95,3 +97,23 @@ def hint_request(tag: str, pod: Pod, node: str) -> KubernetesRequest:
 def open_gate_request(tag: str, pod: Pod) -> KubernetesRequest:
     """Return the request that removes the gate of swarmlab, and no other."""
     return patch_request(tag, pod, {"spec": {"schedulingGates": [{"$patch": "delete", "name": GATE}]}})
+
+
+def event_request(
+    tag: str, subject: Mapping[str, str], reason: str, text: str, now: api.Instant, *, is_warning: bool
+) -> KubernetesRequest:
+    """Return the request that creates an event. `subject`: kind, namespace, name and uid of its object."""
+    time = f"{datetime.fromtimestamp(now // api.SECOND, UTC):%Y-%m-%dT%H:%M:%SZ}"
+    event = {
+        "metadata": {"generateName": f"{subject['name'][:200].rstrip('.-')}-"},
+        "involvedObject": subject,
+        "type": "Warning" if is_warning else "Normal",
+        "reason": reason,
+        "message": text,
+        "source": {"component": SCHEDULER_NAME},
+        "firstTimestamp": time,
+        "lastTimestamp": time,
+        "count": 1,
+    }
+    path = f"/api/v1/namespaces/{subject['namespace']}/events"
+    return KubernetesRequest(tag, "POST", path, msgspec.json.encode(event))

@@ -24,7 +24,7 @@ from swarmlab.attached_kubernetes.released_pods import is_released, to_owner_pod
 from swarmlab.attached_kubernetes.workload_table import SPEC_VERSION, WorkloadTable
 from swarmlab.kubernetes.decoding import to_instant
 from swarmlab.kubernetes.objects import KubernetesNode, Pod
-from swarmlab.kubernetes.store_labels import BY_HINT, HINT, KUBERNETES, PLACED_BY
+from swarmlab.kubernetes.store_labels import AT_GATES, BY_HINT, HINT, KUBERNETES, PLACED_BY
 from swarmlab.kubernetes.workloads import to_node
 from swarmlab.manager.scheduler.pending_tasks import OBSERVED
 from swarmlab.serving.followed_changes import follow_in_steps, to_change
@@ -215,7 +215,7 @@ def _to_status(pod: Pod, role: PodRole | None, created: api.Instant | None) -> t
     elif pod.status.nominated_node_name:
         node, state = pod.status.nominated_node_name, _ASSIGNED
     elif pod.spec.scheduling_gates:
-        why = f"waits at the scheduling gate {', '.join(gate.get('name', '') for gate in pod.spec.scheduling_gates)}"
+        why = AT_GATES + ", ".join(gate.get("name", "") for gate in pod.spec.scheduling_gates)
     else:
         # The node of a DaemonSet's pod is no choice, so shadows must not decide about it.
         state = _NEW if pod.owner.kind == "DaemonSet" else _PENDING

@@ -46,6 +46,7 @@ _NO_SURGE = (
     f"it would have to stop first, since its Deployment has the strategy Recreate or maxSurge 0, {_START_ANYWAY}"
 )
 _NO_PROBE = "without a readiness probe, a new pod counts as soon as it runs"
+_UNAVAILABLE = "all replicas serve during a move, but Available is False, since maxUnavailable comes to 0 pods"
 
 #: The part that all promises share.
 _COMMON = MovePromise(default_order=START_FIRST)
@@ -134,7 +135,8 @@ def make_promise(
         surges=deployment.surges,
         default_order=START_FIRST if deployment.surges else STOP_FIRST,
         refused_orders={STOP_FIRST: _STOPS_FIRST if deployment.surges else _NO_SURGE},
-        notes=() if replica_set.spec.template.spec.has_probe else (_NO_PROBE,),
+        notes=(_NO_PROBE,) * (not replica_set.spec.template.spec.has_probe)
+        + (_UNAVAILABLE,) * deployment.needs_all_replicas,
     )
 
 

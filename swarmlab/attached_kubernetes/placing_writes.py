@@ -2,7 +2,6 @@
 
 import heapq
 from collections.abc import Callable, Iterator
-from datetime import UTC, datetime
 from typing import Literal, NamedTuple, cast
 
 import msgspec
@@ -10,8 +9,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_kubernetes.messages import (
-    SCHEDULER_NAME,
     KubernetesRequest,
+    event_request,
     hint_request,
     open_gate_request,
     patch_request,
@@ -113,23 +112,12 @@ def to_note_request(
         return patch_request(write.tag, pod, {"metadata": {"annotations": {HELD: note and note.text}}})
     if note is None:
         return None
-    time = f"{datetime.fromtimestamp(now // api.SECOND, UTC):%Y-%m-%dT%H:%M:%SZ}"
     metadata = pod.metadata
     if write.kind == "condition":
         condition = {"type": "PodScheduled", "status": "False", "reason": note.reason, "message": note.text}
         # With the version, it fails if the pod was bound meanwhile.
         patch = {"metadata": {"resourceVersion": metadata.resource_version}, "status": {"conditions": [condition]}}
         return patch_request(write.tag, pod, patch, "status")
-    event = {
-        "metadata": {"generateName": f"{metadata.name[:200].rstrip('.-')}-"},
-        "involvedObject": {"kind": "Pod", "namespace": metadata.namespace, "name": metadata.name, "uid": metadata.uid},
-        "type": "Normal" if note.reason == "Waiting" else "Warning",
-        "reason": "Waiting" if note.reason == "Waiting" else "FailedScheduling",
-        "message": note.text,
-        "source": {"component": SCHEDULER_NAME},
-        "firstTimestamp": time,
-        "lastTimestamp": time,
-        "count": 1,
-    }
-    path = f"/api/v1/namespaces/{metadata.namespace}/events"
-    return KubernetesRequest(write.tag, "POST", path, msgspec.json.encode(event))
+    reason = "Waiting" if note.reason == "Waiting" else "FailedScheduling"
+    subject = {"kind": "Pod", "namespace": metadata.namespace, "name": metadata.name, "uid": metadata.uid}
+    return event_request(write.tag, subject, reason, note.text, now, is_warning=note.reason != "Waiting")

@@ -44,12 +44,13 @@ from swarmlab.attached_kubernetes.messages import (
     KubernetesAnswer,
     ObjectsSeen,
     PodsSeen,
+    event_request,
     hint_request,
     open_gate_request,
 )
 from swarmlab.attached_kubernetes.move_promises import NOT_ACTING, PromiseWriter, make_promise
 from swarmlab.attached_kubernetes.pod_claims import PodClaims, ViewFunction, find_lack
-from swarmlab.attached_kubernetes.pod_index import PodFacts, PodIndex
+from swarmlab.attached_kubernetes.pod_index import OwnerKey, PodFacts, PodIndex
 from swarmlab.attached_kubernetes.pod_move import ANSWER_TIME, MoveSurroundings, Obstacle, PodMove
 from swarmlab.attached_kubernetes.pod_writer import PodWrite, PodWriter, is_refusal
 from swarmlab.attached_kubernetes.released_pods import HASH, ReleaseNote
@@ -73,8 +74,14 @@ from swarmlab.plugin import Move
 from swarmlab.store import EMPTY, BecameLeader, Committed
 
 _TIMER = "moves"
+#: Tag of the requests that create events. They are not repeated.
+_EVENT = "event"
 _STOPPED = Obstacle(api.Reason("other", "the program that makes the moves was stopped"))
 _TAKEN_BACK = Obstacle(api.Reason("other", "somebody else has given the old pod back to its ReplicaSet"))
+_OWNER_RIGHT = (
+    "; the admission plugin OwnerReferencesPermissionEnforcement demands the right to delete pods, so add the verb "
+    "delete for pods to the roles swarmlab-write and swarmlab-watchdog"
+)
 
 
 class PodMover:
@@ -106,13 +113,15 @@ class PodMover:
         #: The times at which this step has to be repeated, and the timer that is set.
         self._due: list[api.Instant] = []
         self._timer: api.Instant | None = None
+        self._unanswered_events = 0
         self._has_pods = self._is_acting = self._is_stopped = self._is_proposing = False
 
     @property
     def is_idle(self) -> bool:
         """Whether nothing of a move is left to do, as far as this instance may do it."""
         has_work = bool(self._moves or self._claims or self._surplus)
-        return self._writer.is_idle and not self._reports and not (has_work and self._is_acting)
+        is_sending = self._unanswered_events > 0 or not self._writer.is_idle
+        return not is_sending and not self._reports and not (has_work and self._is_acting)
 
     @property
     def unreadable(self) -> dict[str, str]:
@@ -190,6 +199,8 @@ class PodMover:
                     self._accept(move, now)
             case StopMoves():
                 self._is_stopped = True
+            case KubernetesAnswer(tag) if tag == _EVENT:
+                self._unanswered_events -= 1
             case KubernetesAnswer():
                 yield from self._on_answer(event, now)
             case TimerFired():
@@ -262,7 +273,8 @@ class PodMover:
             return
         match write:
             case PodWrite.RELEASE if is_refused:
-                why = api.Reason("other", "the pod cannot be released: {}", (answer.error,))
+                remedy = _OWNER_RIGHT if "cannot set an ownerRef" in answer.error else ""
+                why = api.Reason("other", "the pod cannot be released: {}{}", (answer.error, remedy))
                 moving.failure = Obstacle(why, "service")
             case PodWrite.RELEASE if not answer.error:
                 moving.is_written = True
@@ -402,10 +414,11 @@ class PodMover:
 
     def _return_failed_pods(self, now: api.Instant) -> Iterator[Effect]:
         """Report the pods that have failed in their cool-down, and begin to move them back."""
-        for uid, move, why in self._cooling.pop_failures({each.new for each in self._moves.values()}, now):
-            new = self._view.task(api.TaskId(uid))
-            yield move_record(MOVE_FAILED, move, new, None, **{"from": move.source}, why=str(why))
-            self._reports += MoveBegun(move.task, move, api.TaskId(uid)), MoveEnded(move.task, why, "target")
+        for pod, move, why in self._cooling.pop_failures({each.new for each in self._moves.values()}, now):
+            new = api.TaskId(pod.uid)
+            yield move_record(MOVE_FAILED, move, self._view.task(new), None, **{"from": move.source}, why=str(why))
+            yield from self._create_event(pod.owner, move, str(why), now)
+            self._reports += MoveBegun(move.task, move, new), MoveEnded(move.task, why, "target")
         for pod, cooling in self._cooling.failed:
             if now >= cooling.return_at and not self._is_moving(pod):
                 cooling.return_at = api.after(now, RETURN_BACKOFF)
@@ -459,6 +472,21 @@ class PodMover:
             why, seconds = str(failure.why) if failure else "", api.between(moving.begun_at, now) / api.SECOND
             yield self._record(MOVE_FAILED if failure else MOVED, moving, why=why, seconds=seconds)
             self._report_end(moving.move, failure)
+            if moving.is_released:
+                yield from self._create_event(moving.owner, moving.move, why, now)
+
+    def _create_event(self, owner: OwnerKey, move: Move, failure: str, now: api.Instant) -> Iterator[Effect]:
+        """Leave the result of a move at the Deployment, which outlasts both pods."""
+        replica_set = self._workloads.replica_sets.get(owner)
+        deployment = self._workloads.deployments.get(replica_set.owner) if replica_set is not None else None
+        if deployment is not None and self._is_acting:
+            namespace, uid = deployment.key
+            subject = {"apiVersion": "apps/v1", "kind": "Deployment", "namespace": namespace, "uid": uid}
+            subject["name"] = deployment.metadata.name
+            verb, reason = ("Could not move", "MoveFailed") if failure else ("Moved", "Moved")
+            text = f"{verb} a pod from {move.source} to {move.to}: {failure or move.reason}"
+            self._unanswered_events += 1
+            yield event_request(_EVENT, subject, reason, text, now, is_warning=bool(failure))
 
     def _report_end(self, move: Move, failure: Obstacle | None) -> None:
         self._reports.append(MoveEnded(move.task, failure.why, failure.scope) if failure else MoveEnded(move.task))

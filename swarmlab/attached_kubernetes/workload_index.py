@@ -130,6 +130,7 @@ class RollingUpdate(KubernetesValue, frozen=True, kw_only=True):
     """The limits of a rollout."""
 
     max_surge: int | str = "25%"
+    max_unavailable: int | str = "25%"
 
 
 class RolloutStrategy(KubernetesValue, frozen=True, kw_only=True):
@@ -166,6 +167,14 @@ class Deployment(WorkloadObject, frozen=True, kw_only=True):
         """Whether its rollouts may have more pods than replicas."""
         strategy = self.spec.strategy
         return strategy.type != "Recreate" and strategy.rolling_update.max_surge not in (0, "0%")
+
+    @property
+    def needs_all_replicas(self) -> bool:
+        """Whether its condition Available is false as soon as its ReplicaSets lack one ready pod."""
+        strategy, limit = self.spec.strategy, self.spec.strategy.rolling_update.max_unavailable
+        if strategy.type == "Recreate" or isinstance(limit, int):
+            return strategy.type == "Recreate" or limit == 0
+        return limit[:-1].isdecimal() and int(limit[:-1]) * self.spec.replicas < 100
 
 
 class KubernetesServiceSpec(KubernetesValue, frozen=True, kw_only=True):

@@ -8,14 +8,20 @@ from swarmlab.kubernetes.objects import Pod
 
 #: Label of a volume: the word for it in messages.
 VOLUME_KIND = "swarmlab.kind"
+#: Annotations with which a pod lets Cluster Autoscaler drop its local data: all, or that of the volumes in a list.
+SAFE_TO_EVICT = "cluster-autoscaler.kubernetes.io/safe-to-evict"
+_SAFE_VOLUMES = f"{SAFE_TO_EVICT}-local-volumes"
 
 
 def to_mounts(pod: Pod) -> tuple[api.Mount, ...]:
-    """Return the mounts of `emptyDir` (unless it is in memory), `gitRepo`, `hostPath` and `nfs`.
+    """Return the mounts of `emptyDir` (unless it is in memory, or safe to evict), `gitRepo`, `hostPath` and `nfs`.
 
     If containers mount several at one path, each further one has that path with a slash more.
     """
     volumes = {each.get("name"): found for each in pod.spec.volumes if (found := _to_options(each)) is not None}
+    for each in pod.spec.volumes if volumes else ():
+        if "emptyDir" in each and _is_safe_to_evict(pod, each.get("name", "")):
+            volumes.pop(each.get("name"), None)
     if not volumes:
         return ()
     #: {(volume, path): whether all containers only read there}
@@ -34,6 +40,12 @@ def to_mounts(pod: Pod) -> tuple[api.Mount, ...]:
             type=api.MountType.VOLUME, target=target, readonly=readonly or is_readonly, volume_options=options
         )
     return tuple(mounts.values())
+
+
+def _is_safe_to_evict(pod: Pod, volume: str) -> bool:
+    annotations = pod.metadata.annotations
+    listed = map(str.strip, str(annotations.get(_SAFE_VOLUMES, "")).split(","))
+    return str(annotations.get(SAFE_TO_EVICT)).lower() == "true" or volume in listed
 
 
 def _to_options(volume: Mapping[str, Any]) -> tuple[api.VolumeOptions, bool] | None:

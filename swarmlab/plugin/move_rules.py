@@ -107,6 +107,9 @@ class MoveRules:
             return None
         kind, source, target = data
         way_out = f"{self.ALLOW}={VOLUMES} moves it without that data"
+        if kind == "emptyDir":
+            text = "it has a local emptyDir at {}; in its pod template, {}, and so does the annotation {}=true"
+            return api.Reason("volume", text, (target, way_out, "cluster-autoscaler.kubernetes.io/safe-to-evict"))
         if not source:
             return api.Reason(
                 "volume", "it has a local {} at {}; mount shared storage there, or {}", (kind, target, way_out)

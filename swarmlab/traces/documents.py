@@ -39,6 +39,7 @@ def read_documents(path: Path) -> Iterator[tuple[Path, dict[str, Any]]]:
     files = [path]
     if path.is_dir():
         files = [file for file in sorted(path.iterdir()) if plain_name(file).endswith((".json", ".yaml", ".yml"))]
+        files += sorted(path.glob("*/pods.json"))  # `kubectl cluster-info dump` has a folder for each namespace.
     for file in files:
         text = read_text(file)
         documents = _read_json(file, text) if text.lstrip().startswith(("{", "[")) else _read_yaml(file, text)

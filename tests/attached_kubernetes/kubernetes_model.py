@@ -98,11 +98,13 @@ class KubernetesModel:
         #: {node: how long its containers run}. After a crash the pod stays, and is never ready again.
         self.crashing: dict[str, api.Duration] = {}
         self.denied: dict[str, int] = {}
+        self.denial_text = ""
         #: As the admission plugin OwnerReferencesPermissionEnforcement.
         self.denies_blocking = False
         #: (who, pod) of each deletion that has left fewer serving pods than the Deployment wants.
         self.harms: list[tuple[str, str]] = []
         self.evicted: list[str] = []
+        self.created_events: list[Json] = []
         self._count = 0
         #: {pod: when its kubelet does the next step}
         self._due: dict[str, api.Instant] = {}
@@ -143,12 +145,16 @@ class KubernetesModel:
             self.harms.append((by, name))
 
     def handle(self, request: KubernetesRequest) -> KubernetesAnswer:
-        """Carry out a request of swarmlab. It may only be about pods."""
+        """Carry out a request of swarmlab. It may only be about pods, or create an event."""
+        if request.path == "/api/v1/namespaces/default/events":
+            self.created_events.append(json.loads(request.body or b"{}"))
+            return KubernetesAnswer(request.tag, 200)
         prefix, _, rest = request.path.partition("/pods/")
         assert prefix == "/api/v1/namespaces/default", request
         name, _, subresource = rest.partition("/")
         status = self.denied.get(subresource) or self._handle(name, subresource, json.loads(request.body or b"{}"))
-        return KubernetesAnswer(request.tag, status, error="" if status == 200 else f"status {status} for {rest}")
+        error = "" if status == 200 else f"status {status} for {rest}{self.denial_text}"
+        return KubernetesAnswer(request.tag, status, error=error)
 
     def _handle(self, name: str, subresource: str, body: Json) -> int:
         pod = self.objects["Pod"].get(name)

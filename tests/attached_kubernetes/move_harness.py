@@ -149,7 +149,7 @@ class MoveHarness:
         self.processes: list[SwarmlabProcess] = []
         self._rng = random.Random(seed)
         self._state = b""
-        #: The requests that were carried out.
+        #: The requests about pods that were carried out.
         self.handled: list[KubernetesRequest] = []
         #: The share of requests whose answer is lost, before or after their effect.
         self.loss = 0.0
@@ -204,7 +204,7 @@ class MoveHarness:
         component, request, seen = process.requests.popleft()
         is_lost, answer = self._rng.random() < self.loss, None
         if not is_lost or self._rng.random() < 0.5:
-            self.handled.append(request)
+            self.handled += [request] * ("/pods/" in request.path)
             harms = len(self.model.harms)
             answer = self.model.handle(request)
             self.is_excused |= seen <= self.disturbed_at and len(self.model.harms) > harms

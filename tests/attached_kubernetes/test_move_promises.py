@@ -43,7 +43,7 @@ def mounting(volume: Json, *, read_only: bool = False) -> Json:
         (mounting({"ephemeral": {}}), "its volume data is of the kind ephemeral"),
         (mounting({"csi": {"driver": "disk"}}), "its volume data is of the kind csi"),
         ({"resourceClaims": [{"name": "gpu"}]}, "it has a resource claim"),
-        (mounting({"emptyDir": {}}), f"a local emptyDir at /data; mount shared storage there, or {ALLOW}=volumes"),
+        (mounting({"emptyDir": {}}), f"a local emptyDir at /data; in its pod template, {ALLOW}=volumes"),
         (mounting({"hostPath": {"path": "/srv"}}, read_only=True), "it has a local hostPath at /data (/srv); --shared"),
         (mounting({"hostPath": {"path": "/srv"}}), "it has a local hostPath at /data (/srv)"),
         ({**mounting({"hostPath": {"path": "/srv"}}), "annotations": {ALLOW: "volumes"}}, f"{ORDER}=start-first"),
@@ -90,13 +90,14 @@ def test_what_does_not(fields: Json) -> None:
 
 
 def test_notes_name_lost_data_and_a_missing_probe_but_no_image() -> None:
-    harness = uneven(**mounting({"emptyDir": {}}), annotations={ALLOW: "volumes"})
+    spare = {"strategy": {"rollingUpdate": {"maxUnavailable": 1}}}
+    harness = uneven(**mounting({"emptyDir": {}}), annotations={ALLOW: "volumes"}, spec=spare)
     harness.start()
     assert harness.plan().notes == (
         "data on the old node stays behind, as the label allows: web",
         "without a readiness probe, a new pod counts as soon as it runs: web",
     )
-    harness = uneven(containers=[{"name": "main", "readinessProbe": {"tcpSocket": {"port": 80}}}])
+    harness = uneven(containers=[{"name": "main", "readinessProbe": {"tcpSocket": {"port": 80}}}], spec=spare)
     harness.start()
     assert (len(harness.plan().moves), harness.plan().notes) == (1, ())
     assert not harness.process.core.rebalance_status().unknown_images

@@ -103,3 +103,10 @@ def test_pods_that_a_quota_prevents_count_as_wanted():
     harness.run(10)
     assert "created" not in core.explain_service(service.id).summary
     assert not core.with_pod_facts(api.KubernetesStatus()).lacking
+
+
+def test_a_missing_gpu_has_its_name_in_kubernetes():
+    cluster = PlacerHarness(node("n1"), pod("train", resources={"nvidia.com/gpu": 1}, schedulerName="swarmlab"))
+    cluster.settle()
+    found = str(cluster.core.explain(cluster.task("train").id))
+    assert ("1 nvidia.com/gpu" in found, "thousandths" in found) == (True, False)

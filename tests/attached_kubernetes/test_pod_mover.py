@@ -320,3 +320,47 @@ def test_the_flag_for_single_replicas_moves_those_whose_rollouts_start_first(str
     harness.run(LONG)
     check_tidy(harness)
     assert len(harness.model.evicted) == moves
+
+
+@pytest.mark.parametrize(
+    ("seconds", "reasons"), [(None, ["Moved"]), (1, ["MoveFailed"]), (60, ["Moved", "MoveFailed", "Moved"])]
+)
+def test_the_deployment_gets_an_event_for_each_result(seconds: int | None, reasons: list[str]) -> None:
+    harness = moving()
+    harness.model.crashing = {"n3": api.seconds(seconds)} if seconds else {}
+    harness.run(LONG)
+    events = harness.model.created_events
+    assert [each["reason"] for each in events] == reasons
+    assert (events[0]["involvedObject"]["name"], " a pod from n1 to n3: " in events[0]["message"]) == ("web", True)
+
+
+def test_the_right_that_an_admission_plugin_demands_is_named() -> None:
+    harness = moving()
+    harness.model.denied[""] = 403
+    harness.model.denial_text = ": cannot set an ownerRef on a resource you can't delete"
+    harness.run(LONG)
+    assert "demands the right to delete pods" in result(harness)[1]
+
+
+@pytest.mark.parametrize(
+    ("annotations", "moves"),
+    [({}, 0), ({"": "true"}, 1), ({"-local-volumes": "logs, cache"}, 1), ({"-local-volumes": "logs"}, 0)],
+)
+def test_an_empty_dir_that_is_safe_to_evict_keeps_no_pod(annotations: dict[str, str], moves: int) -> None:
+    key = "cluster-autoscaler.kubernetes.io/safe-to-evict"
+    harness = uneven(
+        annotations={key + end: value for end, value in annotations.items()},
+        volumes=[{"name": "cache", "emptyDir": {}}],
+        containers=[{"name": "main", "volumeMounts": [{"name": "cache", "mountPath": "/cache"}]}],
+    )
+    harness.start()
+    plan = harness.plan()
+    assert len(plan.moves) == moves
+    assert moves or f"{key}=true" in plan.kept[0].reason
+
+
+@pytest.mark.parametrize(("limit", "warns"), [(0, True), ("25%", True), ("34%", False), (1, False)])
+def test_the_plan_warns_if_a_move_makes_the_deployment_unavailable(limit: int | str, warns: bool) -> None:
+    harness = uneven(spec={"strategy": {"rollingUpdate": {"maxUnavailable": limit}}})
+    harness.start()
+    assert ("Available is False" in str(harness.plan().notes)) == warns

@@ -21,6 +21,7 @@ from swarmlab.kubernetes.workloads import (
     to_service_spec,
     workload_key,
 )
+from swarmlab.traces.sources import open_trace
 
 
 def typed(item: dict[str, Any], **metadata: Any) -> Pod:
@@ -188,3 +189,12 @@ def test_no_amount_overflows(huge: str) -> None:
     pods = [pod(f"p{n}", huge, huge, resources=more) for n in range(2)]
     cluster = PodCluster(node("n1", huge, huge, resources={"example.com/x": huge}), *pods, pod("tiny", "1e-2000000000"))
     assert list(cluster.pending()) == ["p0", "p1"]
+
+
+def test_a_folder_of_cluster_info_dump_has_its_pods(tmp_path):
+    (tmp_path / "shop").mkdir()
+    for file, found in (("nodes.json", node("n1")), ("shop/pods.json", pod("web", namespace="shop"))):
+        (tmp_path / file).write_text(
+            json.dumps({"kind": f"{found.pop('kind')}List", "apiVersion": "v1", "items": [found]})
+        )
+    assert [kind.name for kind in open_trace(str(tmp_path)).kinds] == ["shop_web"]

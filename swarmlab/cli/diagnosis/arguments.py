@@ -11,8 +11,8 @@ NODES = 10
 def doctor_arguments(parser: Parser) -> None:
     """Checks nodes, quorum, certificates, clocks, versions, plugins, the rebalancer, pending tasks, free disk
     space, metrics, and the Docker Engine of this machine. On Kubernetes, it checks rights, the Lease, pods that
-    wait for swarmlab, followed hints, pods with what is not modelled, released pods and the version instead of
-    what only swarms have.
+    wait for swarmlab, followed hints, pods with what is not modelled, released or lacking pods and the version
+    instead of what only swarms have.
     """
     parser.own_exits = {
         Exit.OK: "no error was found; there may be warnings",

@@ -9,11 +9,13 @@ from contextlib import suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, is_kube
 from swarmlab.cli.connection.paths import socket_path
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Finding, Level, no_leader_finding, run_checks
-from swarmlab.cli.diagnosis.kubernetes_checks import KUBERNETES_CHECKS
+from swarmlab.cli.diagnosis.kubernetes_checks import KUBERNETES_CHECKS, with_kube_flag
 from swarmlab.cli.exit_codes import Exit, Unreachable
 from swarmlab.cli.output.formats import show
 from swarmlab.cli.output.table import Column
@@ -39,6 +41,8 @@ async def doctor(options: argparse.Namespace) -> int:
         if is_kube(options):
             remedy = "'kubectl get nodes,pods -A' must work with the same kubeconfig and context"
         found = [Finding(check="cluster", level=Level.ERROR, text=str(error), remedy=remedy)]
+    if is_kube(options):
+        found = [replace(one, remedy=with_kube_flag(one.remedy, options.kube)) for one in found]
     shown = [one for one in found if one.level is not Level.OK] if options.quiet else found
     show(shown, _COLUMNS, output=options.output, name=lambda one: one.check)
     return Exit.ERROR if any(one.level is Level.ERROR for one in found) else Exit.OK

@@ -1,18 +1,31 @@
 """The checks of `doctor` for a Kubernetes cluster."""
 
 import re
+import shlex
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
+
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.diagnosis.doctor_checks import CHECKS, Check, CheckResult, ClusterFacts, problem
 from swarmlab.cli.output.formats import count_text, some_names
+from swarmlab.kubernetes.store_labels import AT_GATES
 
 #: The version of Kubernetes whose scheduler the rules and the hints were compared with.
 TESTED_VERSION = "1.34"
 #: A smaller share of followed hints is reported, once there are this many hints.
 FOLLOWED_SHARE, LEAST_HINTS = 0.9, 10
+_GATE = "swarmlab.io/placement"
 _MANIFEST = "examples/kubernetes/swarmlab.yml"
+#: A quoted command that takes --kube: its words, and the rest.
+_COMMAND = re.compile(r"'(swarmlab (?:attach|status|explain|top|doctor|rebalance \w+))((?: [^']*)?)'")
+
+
+def with_kube_flag(remedy: str, context: str) -> str:
+    """Return the remedy with --kube in the commands that take it, so that they work as typed."""
+    flag = f"--kube={shlex.quote(context)}" if context else "--kube"
+    return _COMMAND.sub(lambda found: f"'{found[1]}{found[2].replace(' --kube', '')} {flag}'", remedy)
 
 
 def followed_text(status: api.KubernetesStatus) -> str:
@@ -156,6 +169,24 @@ def _created(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     return found or "no ReplicaSet is known that cannot create its pods"
 
 
+def _services(facts: ClusterFacts) -> CheckResult:
+    """Check the services, except those that lack only pods at the gate of another controller, which may hold them."""
+    held: dict[api.ServiceId, list[str]] = defaultdict(list)
+    faulty = set[api.ServiceId]()
+    for task in facts.tasks:
+        gates = task.status.err.partition(AT_GATES)[2]
+        if gates and gates != _GATE:
+            held[task.service_id].append(task.annotations.name)
+        elif task.status.state is not api.TaskState.RUNNING:
+            faulty.add(task.service_id)
+    excused = held.keys() - faulty
+    found = CHECKS["services"](replace(facts, services=[each for each in facts.services if each.id not in excused]))
+    if excused and isinstance(found, str):
+        pods = sorted(pod for service in excused for pod in held[service])
+        return f"all have their pods, except those at the gate of another controller: {_pods(pods, len(pods))}"
+    return found
+
+
 def _with_status(check: Callable[[ClusterFacts, api.KubernetesStatus], CheckResult], *, is_live: bool = False) -> Check:
     """Return a check. One that `is_live` needs the present state of the cluster."""
 
@@ -181,5 +212,7 @@ KUBERNETES_CHECKS: Mapping[str, Check] = {
     "unmodelled": _with_status(_unmodelled),
     "released": _with_status(_released, is_live=True),
     "created": _with_status(_created, is_live=True),
-    **{name: CHECKS[name] for name in ("plugins", "rebalancer", "services", "tasks", "metrics")},
+    **{name: CHECKS[name] for name in ("plugins", "rebalancer")},
+    "services": _services,
+    **{name: CHECKS[name] for name in ("tasks", "metrics")},
 }

@@ -119,10 +119,25 @@ def find_access(context: str, kubeconfig: Path | None = None) -> KubernetesAcces
     return _to_access(config._replace(context_name="in-cluster"), "the service account", {}, {})
 
 
+class _KubeconfigLoader(yaml.SafeLoader):
+    """Reads a date as text, as kubectl does: a context may be named `2024-05-01`."""
+
+
+_KubeconfigLoader.add_constructor("tag:yaml.org,2002:timestamp", lambda _, node: node.value)
+
+
+def _parse(data: bytes) -> object:
+    """Parse JSON, which unlike YAML may be indented with tabs, or else YAML."""
+    try:
+        return msgspec.json.decode(data)
+    except msgspec.DecodeError:
+        return yaml.load(data, _KubeconfigLoader)  # noqa: S506 - a SafeLoader
+
+
 def _read_file(path: Path) -> _KubeconfigFile:
     """Decode one file. The parser's message is not used, since it quotes the text."""
     try:
-        return msgspec.convert(yaml.safe_load(path.read_bytes()) or {}, _KubeconfigFile)
+        return msgspec.convert(_parse(path.read_bytes()) or {}, _KubeconfigFile)
     except OSError as error:
         raise KubernetesError(f"cannot read the kubeconfig {path}: {error.strerror}; check KUBECONFIG") from None
     except (yaml.YAMLError, ValueError) as error:

@@ -13,6 +13,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.kubernetes.rules import POD_LABEL
+from swarmlab.kubernetes.store_labels import WORKLOAD
 from swarmlab.manager.allocator.networks import OVERLAY, find_network
 from swarmlab.manager.constraint import (
     DRIVERS,
@@ -33,6 +34,7 @@ from swarmlab.manager.scheduler.pods.pod_filter import (
     pod_refusals,
 )
 from swarmlab.plugin import (
+    WHOLE,
     Flags,
     Group,
     Ints,
@@ -191,7 +193,9 @@ def _needs(group: Group, table: BranchNodeTable) -> list[tuple[int, Ints, str]]:
     found = _amounts(group, table, 1)
     for family, amount in group.reservation.devices.items():
         width, depth = split_device_request(amount)
-        if width > 1:
+        if family == "gpu" and depth == WHOLE and WORKLOAD in group.labels:  # A pod of a live cluster.
+            found.append((width, table.devices(family).totals[WHOLES], "nvidia.com/gpu"))
+        elif width > 1:
             found.append((width, table.devices(family).totals[WHOLES], f"whole devices of {family}"))
         else:
             found.append((depth, table.devices(family).totals[WIDEST], f"thousandths of one {family}"))

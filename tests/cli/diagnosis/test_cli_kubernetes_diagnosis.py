@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Level, run_checks
-from swarmlab.cli.diagnosis.kubernetes_checks import KUBERNETES_CHECKS
+from swarmlab.cli.diagnosis.kubernetes_checks import KUBERNETES_CHECKS, with_kube_flag
 from swarmlab.cli.diagnosis.pod_names import PodNames
 from swarmlab.cli.exit_codes import CommandError
-from swarmlab.kubernetes.store_labels import WORKLOAD
+from swarmlab.kubernetes.store_labels import AT_GATES, WORKLOAD
 
 ACTING = api.KubernetesStatus(
     version="v1.34.3-eks", acts=True, is_acting=True, lease="ns/swarmlab", lease_holder="me", deadline=api.seconds(30)
@@ -86,6 +86,21 @@ def test_a_node_that_is_not_ready_is_left_to_kubectl() -> None:
     node = replace(a_node("n1", api.NodeState.DOWN), id=api.NodeId("n1"))
     [(_, _, text)] = problems(ACTING, nodes=(node,))
     assert text == "1 of 1 nodes are not ready: n1: 'kubectl describe node n1' shows why"
+
+
+@pytest.mark.parametrize(("gate", "levels"), [("kueue.x-k8s.io/admission", []), ("swarmlab.io/placement", [ERROR])])
+def test_a_pod_at_the_gate_of_another_controller_is_no_problem(gate: str, levels: list[Level]) -> None:
+    meta, service = api.Meta(created_at=api.Instant(NOW - api.seconds(600))), a_service("web")
+    service = replace(service, meta=meta, spec=replace(service.spec, replicated=api.ReplicatedService(1)))
+    task = replace(a_task(service, 1), meta=meta, status=api.TaskStatus(state=api.TaskState.NEW, err=AT_GATES + gate))
+    assert [level for _, level, _ in problems(ACTING, services=(service,), tasks=(task,))] == levels
+
+
+def test_remedies_have_the_flag_and_the_context_of_the_command() -> None:
+    remedy = "'swarmlab explain a/w0', 'swarmlab attach --kube', 'swarmlab rebalance resume' or 'swarmlab events'"
+    wanted = "'swarmlab explain a/w0 {0}', 'swarmlab attach {0}', 'swarmlab rebalance resume {0}' or 'swarmlab events'"
+    assert with_kube_flag(remedy, "") == wanted.format("--kube")
+    assert with_kube_flag(remedy, "prod") == wanted.format("--kube=prod")
 
 
 def names(namespace: str) -> PodNames:

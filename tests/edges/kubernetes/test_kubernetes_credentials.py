@@ -95,7 +95,7 @@ async def test_without_the_extra_one_sentence_says_what_to_install(connect, monk
     [
         (f"users:\n- token: '{SECRET}\n  a: [", "is not YAML"),
         (SECRET, "Expected `object`, got `str`"),
-        (f"a: 2024-13-45\nb: {SECRET}", "is not YAML"),
+        (f"a: !!int x\nb: {SECRET}", "is not YAML"),
         ("", "has no current context; add one"),
         ("current-context: a\ncontexts: [{name: a, context: {cluster: b}}]", "has no cluster b; add one"),
     ],
@@ -259,3 +259,15 @@ async def test_a_renewal_that_fails_is_not_repeated_for_each_request(server, con
         text = await message_of(client.request("GET", "/version"))
         assert text.startswith("the token has expired, and the exec plugin login ended with exit code 1")
     assert (tmp_path / "runs").read_text() == "\n\n"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        json.dumps({"contexts": [{"name": "2024-05-01", "context": {}}]}, indent="\t"),
+        "current-context: 2024-05-01\ncontexts: [{name: 2024-05-01, context: {}}]",
+    ],
+)
+def test_tabs_in_json_and_dates_as_names_are_read(text, tmp_path, monkeypatch):
+    monkeypatch.setenv("KUBECONFIG", str(write(tmp_path / "config", text)))
+    assert list_contexts() == ("2024-05-01",)
