@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm.mirror import PATHS, SwarmMirror
-from swarmlab.attached_swarm.mover_messages import ReadService, RemoveTask, WriteService
+from swarmlab.attached_swarm.mover_messages import NodeRead, ReadNode, ReadService, RemoveTask, WriteService
 from swarmlab.attached_swarm.node_marks import MarkNode, UnmarkNode
 from swarmlab.attached_swarm.swarm_connection import SwarmConnection, connect_swarm
 from swarmlab.attached_swarm.swarm_core import SwarmCore
@@ -104,6 +104,7 @@ class AttachedSwarm(AttachedCluster):
             ports,
             (
                 effect_handler(ReadService, lambda _, effect: self._run(self._read_service(effect))),
+                effect_handler(ReadNode, lambda _, effect: self._run(self._read_node(effect))),
                 effect_handler(WriteService, lambda _, effect: self._run(self._write_service(effect))),
                 effect_handler(MarkNode, lambda _, effect: self._run(self._report(connection.mark_node(effect)))),
                 effect_handler(UnmarkNode, lambda _, effect: self._run(self._report(connection.unmark_node(effect)))),
@@ -234,6 +235,16 @@ class AttachedSwarm(AttachedCluster):
             read, lists = await self._connection.read_service(effect.service)
             self._mirror.apply(lists, self.clock(), effect.service)
         self.core.report(read)
+
+    async def _read_node(self, effect: ReadNode) -> None:
+        error = ""
+        async with self._reading:
+            try:
+                self._mirror.apply_node(await self._connection.read_node(effect.node), self.clock(), effect.node)
+            except api.ExecutorError as failure:
+                error = str(failure)
+            self.core.report(self._mirror.remains)
+        self.core.report(NodeRead(effect.node, effect.service, error))
 
     async def _write_service(self, effect: WriteService) -> None:
         self.core.report(await self._connection.write_service(effect.service, effect.version, effect.spec))

@@ -171,6 +171,10 @@ class SwarmMirror:
         tasks = tuple(self._tasks.get(service, ()))
         self._apply(lists, now, {api.Service: (service,), api.Task: tasks} if service else {})
 
+    def apply_node(self, lists: Mapping[type[api.StoreObject], bytes], now: api.Instant, node: api.NodeId) -> None:
+        """Commit the differences to these lists, of which that of the tasks has only those on this node."""
+        self._apply(lists, now, {api.Task: [task.id for task in self._store.view.tasks_on(node)]})
+
     def apply_events(self, events: Iterable[api.WatchEvent], now: api.Instant) -> set[api.ServiceId]:
         """Commit the states of tasks that SwarmKit has reported. Return the services that have to be read.
 

@@ -4,10 +4,10 @@
 at any time, a write may fail after it has happened, and this program may be killed between any two requests.
 
 **The idea.** After a change of a service's placement, SwarmKit replaces the tasks whose nodes no longer fit. So the
-mover marks the source (`node_marks`), and writes a temporary spec that excludes the mark, steers the new task to the
-target, and waits a day between two tasks (`spec_edits`). SwarmKit replaces one task. The mover follows that
-(`move_attempt`), and restores the owner's spec. With SwarmKit's control socket, a move that stops first may remove its
-task instead.
+mover writes a temporary spec that excludes the source, steers the new task to the target, and waits a day between two
+tasks (`spec_edits`). SwarmKit replaces one task. The mover follows that (`move_attempt`), and restores the owner's
+spec. Only if other tasks of the service stay on the source, it marks that node, and excludes the mark (`node_marks`).
+With SwarmKit's control socket, a move that stops first may remove its task instead.
 
 **The words.** A *request* is the rebalancer's order to move one task. An *objection* is a reason not to begin it now,
 such as an update under way. There are three temporary specs: `EVICT` makes the move, `RETURN` brings a replica back
@@ -30,8 +30,11 @@ again later.
 | | an objection to the request | refuses it | `WAITING` |
 | | a request whose task can be removed | removes the task | `FOLLOWING` |
 | | a request, and tasks whose login may be old | writes `PROBE` | `FOLLOWING` |
-| | a request, and no other mark in its way | marks the source | `MARKING` |
-| `MARKING` | the node cannot be marked, or the service read | refuses the request | `WAITING` |
+| | a request whose turn it is | reads the source | `MARKING` |
+| `MARKING` | the source or the service cannot be read | refuses the request | `WAITING` |
+| | a mark is needed, and would disturb a task | refuses the request | `WAITING` |
+| | a mark is needed | marks the source | `MARKING` |
+| | the node cannot be marked | refuses the request | `WAITING` |
 | | another mark, a temporary spec, or an objection | gives up its mark | `WAITING` |
 | | anything else | writes `EVICT` | `FOLLOWING` |
 | `FOLLOWING` | the write was overtaken by another | removes the mark | `WAITING` |
@@ -48,18 +51,20 @@ A request that has not ended when its service returns to `WAITING` begins again:
 write, and up to `TRIES` times if SwarmKit has replaced no task.
 
 **Why it is correct.** The other tasks of the source survive, since that node is paused while it has the mark, and the
-mark goes as soon as the new task has a node; `node_marks` has the one exception. Each write of a spec names the version
-that was read, so it never overwrites a change by the owner. After an error, the next reading shows whether the write
-has happened. All that is needed to end a move is in the label of the temporary spec. So an instance ends what a killed
-one has begun, and two instances that follow the same move write the same specs. The owner's spec returns only if no
-running task then stops for one that does not run, or if an update by the owner has waited for `UPDATE_TIMEOUT`.
+mark goes as soon as the new task has a node; `node_marks` has the one exception. No mark is set or removed while a
+temporary spec excludes the id of that node. Each write of a spec names the version that was read, so it never
+overwrites a change by the owner. After an error, the next reading shows whether the write has happened. All that is
+needed to end a move is in the label of the temporary spec. So an instance ends what a killed one has begun, and two
+instances that follow the same move write the same specs. The owner's spec returns only if no running task then stops
+for one that does not run, or if an update by the owner has waited for `UPDATE_TIMEOUT`.
 
 **Invariants.** A service has at most one request, and one reading or write under way (`is_busy`). It has an `attempt`
 exactly from `FOLLOWING` to `SETTLING`. An instance holds one mark at a time, and gives it up with the first reading
 that is `MARK_TIME` after the write, or earlier. Each request gets one `MoveEnded`.
 
 **Limits.** If a move is given up because its new task finds no node, and this one finds a node just then, SwarmKit may
-keep it and stop the old one. So it may if the owner changes the service while the new task starts.
+keep it and stop the old one. So it may if the owner changes the service while the new task starts. If others change a
+node whose id is excluded, SwarmKit stops the old task before the new one runs.
 """
 
 from collections.abc import Iterator, Sequence
@@ -79,6 +84,8 @@ from swarmlab.attached_swarm.move_attempt import (
     to_attempt,
 )
 from swarmlab.attached_swarm.mover_messages import (
+    NodeRead,
+    ReadNode,
     ReadService,
     RemainsRead,
     RemoveTask,
@@ -90,10 +97,10 @@ from swarmlab.attached_swarm.node_marks import MARK_TIME, NodeMarked, NodeMarks,
 from swarmlab.attached_swarm.promises import find_objection, is_removable
 from swarmlab.attached_swarm.service_move import MoveState, ServiceMove, report_begin, report_end, report_side_effects
 from swarmlab.attached_swarm.spec_edits import (
-    EARLIER,
     Json,
     count_live,
     doubled_slots,
+    find_excluded,
     find_label,
     find_live,
     find_repair,
@@ -103,12 +110,12 @@ from swarmlab.attached_swarm.spec_edits import (
     is_running,
     is_safe_to_restore,
     needs_probe,
-    read_label,
     to_evict_spec,
     to_probe_spec,
     to_return_spec,
 )
 from swarmlab.component import DELAY_TIMER, DelayQueue, Effect, Event, PostEvent, Record, TimerFired
+from swarmlab.manager.bystanders import find_bystander, find_misplaced_sibling, needs_mark
 from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.moves import (
     REBALANCER,
@@ -171,7 +178,7 @@ class SwarmMover:
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects = list(self._on_event(event, now))
-        needed = {each.paused for each in self._services.values()}
+        needed = self._excluded_nodes()
         effects += self._marks.pop_requests(needed, now)
         self._readings.schedule(_MARKS_KEY, self._marks.next_request_at(needed))
         self._schedule_turn(now)
@@ -203,6 +210,8 @@ class SwarmMover:
                 yield from self._on_read(self._services[service], event, now)
             case ServiceWritten(service=service):
                 yield from self._on_written(self._services[service], event, now)
+            case NodeRead(service=service):
+                yield from self._on_source_read(self._services[service], event, now)
             case NodeMarked():
                 yield from self._on_marked(self._services[self._marks.holder], event, now)
             case NodeUnmarked(node, error):
@@ -245,20 +254,28 @@ class SwarmMover:
         )
 
     def _schedule_turn(self, now: api.Instant) -> None:
-        """Read the service that can be the first to mark its source, at that time."""
+        """Read the service whose move can be the first to begin, at that time."""
         waiting = [(each.request, each.id) for each in self._services.values() if each.needs_turn and each.request]
-        times = [(at, key) for move, key in waiting if (at := self._marks.free_at(move.source, move.to, now))]
+        times = [(at, key) for move, key in waiting if (at := self._free_at(move, now))]
         if times:
             at, key = min(times, key=lambda turn: turn[0])
             self._readings.schedule(key, min(at, self._readings.time_of(key) or at))
+
+    def _free_at(self, move: Move, now: api.Instant) -> api.Instant | None:
+        """Return when the move may begin; None while another one is in its way."""
+        if move.source in self._excluded_nodes() and needs_mark(self._view, move.service, move.source):
+            return None
+        return self._marks.free_at(move.source, move.to, now)
 
     def _write(self, moving: ServiceMove, service: Json, spec: Json) -> Effect:
         moving.is_busy = True
         return WriteService(moving.id, service["Version"]["Index"], spec)
 
-    def _write_temporary(self, moving: ServiceMove, service: Json, spec: Json, attempt: MoveAttempt) -> Effect:
+    def _write_temporary(
+        self, moving: ServiceMove, service: Json, tasks: Sequence[Json], spec: Json, attempt: MoveAttempt
+    ) -> Effect:
         moving.state, moving.attempt, moving.has_written = MoveState.FOLLOWING, attempt, True
-        moving.is_own = moving.failed is None
+        moving.is_own, moving.excluded = moving.failed is None, find_excluded(spec, tasks)
         return self._write(moving, service, spec)
 
     def _on_written(self, moving: ServiceMove, event: ServiceWritten, now: api.Instant) -> Iterator[Effect]:
@@ -289,8 +306,7 @@ class SwarmMover:
         if service is None:
             yield from self._on_unreadable(moving, read, now)
             return
-        parts = read_label(service["Spec"])
-        moving.paused = parts.source if parts is not None and parts.kind == EARLIER else api.NodeId("")
+        moving.excluded = find_excluded(service["Spec"], tasks)
         if moving.error and moving.attempt is not None and not _was_written(moving.attempt, service, tasks):
             why = api.Reason("other", "the service cannot be written: {}", (moving.error,))
             self._return_to_waiting(moving, now)
@@ -358,16 +374,34 @@ class SwarmMover:
             yield RemoveTask(moving.id, move.task)
         elif not moving.is_probed and needs_probe(service, tasks):
             yield self._probe(moving, service, tasks, now)
-        elif self._marks.free_at(move.source, move.to, now) != now:
+        elif self._free_at(move, now) != now:
             moving.needs_turn = True
         else:
             moving.state, moving.is_busy, moving.is_probed = MoveState.MARKING, True, True
+            moving.mark = f"{moving.id}.{service['Version']['Index']}"
+            self._marks.take_turn(moving.id)
+            yield ReadNode(move.source, moving.id)
+
+    def _on_source_read(self, moving: ServiceMove, read: NodeRead, now: api.Instant) -> Iterator[Effect]:
+        """Mark the source if that is needed, and disturbs no task."""
+        move = moving.request
+        assert move is not None, "only a request reads its source"
+        marks = needs_mark(self._view, moving.id, move.source)
+        why = find_bystander(self._view, move.source) if marks else None
+        why = api.Reason("other", "its node cannot be read: {}", (read.error,)) if read.error else why
+        if why:
+            self._return_to_waiting(moving, now)
+            yield from self._refuse(moving, why)
+        elif marks:
             pauses = not side_effects.has_foreign_data(self._view, move)
-            yield self._marks.mark(moving.id, move.source, f"{moving.id}.{service['Version']['Index']}", pauses=pauses)
+            yield self._marks.mark(move.source, moving.mark, pauses=pauses)
+            return
+        moving.is_busy, moving.mark = False, ""
+        yield from self._read(moving.id)
 
     def _probe(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Effect:
         spec = to_probe_spec(service, tasks, self._open_nodes())
-        return self._write_temporary(moving, service, spec, LoginProbe(spec, tasks, now))
+        return self._write_temporary(moving, service, tasks, spec, LoginProbe(spec, tasks, now))
 
     def _on_marked(self, moving: ServiceMove, event: NodeMarked, now: api.Instant) -> Iterator[Effect]:
         moving.is_busy, moving.mark = False, event.mark
@@ -388,14 +422,16 @@ class SwarmMover:
     def _evict(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
         move = moving.request
         assert move is not None, "only a request marks a node"
-        if find_label(service["Spec"]) is not None or self._find_objection(moving, move, service, tasks):
+        # The removal of another instance's mark would stop all tasks on an excluded node.
+        lacks_mark = not moving.mark and (count_live(tasks)[move.source] > 1 or self._marks.is_marked(move.source))
+        if lacks_mark or find_label(service["Spec"]) is not None or self._find_objection(moving, move, service, tasks):
             self._return_to_waiting(moving, now)
             return
-        # A task that leaves its room to others must not come back to it.
-        mark = "" if move.releases else moving.mark
-        spec = to_evict_spec(service, tasks, self._open_nodes(), (move.source, move.to), move.order, mark)
+        spec = to_evict_spec(service, tasks, self._open_nodes(), (move.source, move.to), move.order, moving.mark)
         moving.tries += 1
-        yield self._write_temporary(moving, service, spec, TaskEviction(spec, tasks, now, waits_for_room=move.releases))
+        yield self._write_temporary(
+            moving, service, tasks, spec, TaskEviction(spec, tasks, now, waits_for_room=move.releases)
+        )
 
     def _follow(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
         attempt = moving.attempt
@@ -461,7 +497,9 @@ class SwarmMover:
                 spec = to_return_spec(service, tasks, self._open_nodes(), strays[0], move.source)
         if spec is not None and not moving.is_probed and needs_probe(service, tasks):
             return self._probe(moving, service, tasks, now)
-        writes = None if spec is None else self._write_temporary(moving, service, spec, to_attempt(spec, tasks, now))
+        writes = (
+            None if spec is None else self._write_temporary(moving, service, tasks, spec, to_attempt(spec, tasks, now))
+        )
         moving.failed = None
         return writes
 
@@ -469,6 +507,9 @@ class SwarmMover:
 
     def _open_nodes(self) -> list[api.NodeId]:
         return [node.id for node in self._view.nodes() if api.node_takes_tasks(node)]
+
+    def _excluded_nodes(self) -> set[api.NodeId]:
+        return {each.excluded for each in self._services.values()}
 
     def _removes(self, move: Move, service: Json) -> bool:
         """Return whether the move removes its task. That deletes its volumes, and may bring it back to its node."""
@@ -483,13 +524,17 @@ class SwarmMover:
         """Return why the move must not begin."""
         if self._is_stopped:
             return _STOPPED
+        removes = self._removes(move, service)
         # The spec for rollbacks may be that of the probe.
-        if why := find_objection({**service, "PreviousSpec": None}, tasks, removes=self._removes(move, service)):
+        if why := find_objection({**service, "PreviousSpec": None}, tasks, removes=removes):
             return why
         if {task["ID"] for task in find_live(tasks)} != moving.planned_tasks:
             return TASKS_CHANGED
         if not api.node_takes_tasks(self._view.node(move.to)):
             return api.Reason("target", "the target takes no tasks")
+        found = self._view.service(moving.id)
+        if found is not None and not removes and (why := find_misplaced_sibling(self._view, found, move.source)):
+            return why
         return NOT_ALONE if move.releases and count_live(tasks)[move.source] > 1 else None
 
     def _is_old_task_stopping(self, attempt: MoveAttempt, tasks: Sequence[Json]) -> bool:

@@ -13,6 +13,14 @@ class ReadService(Effect, frozen=True):
     service: api.ServiceId
 
 
+class ReadNode(Effect, frozen=True):
+    """Read all that a write of the node acts on: the nodes, the services, and the node's tasks. `NodeRead` follows."""
+
+    node: api.NodeId
+    #: The service whose move is to leave the node.
+    service: api.ServiceId
+
+
 class WriteService(Effect, frozen=True):
     """Write the spec of a service if it still has this version. `ServiceWritten` follows."""
 
@@ -37,6 +45,14 @@ class ServiceRead(Event, frozen=True):
     service: api.ServiceId
     data: Json | None
     tasks: tuple[Json, ...]
+    error: str = ""
+
+
+class NodeRead(Event, frozen=True):
+    """The store has what `ReadNode` has requested, unless there is an error."""
+
+    node: api.NodeId
+    service: api.ServiceId
     error: str = ""
 
 

@@ -1,11 +1,13 @@
-"""Marks the node that a task is to leave, for a moment.
+"""Marks the node that one of several tasks of a service is to leave, for a moment.
 
-SwarmKit replaces a task if its node does not fit the constraints of its service. So the temporary spec of a move
-excludes the label that the source has. The label goes as soon as the new task has a node: SwarmKit's update goes on,
-and the other tasks of the source fit again.
+SwarmKit replaces a task if its node does not fit the constraints of its service. If the task is the only one of its
+service there, the temporary spec of a move excludes the id of the node, and the node is not written. Otherwise it
+excludes a label that the source gets, unless that write would disturb a task (`swarmlab.manager.bystanders`).
 
-Until then, any change of the node would make SwarmKit stop all tasks of the service there, unless the node is paused.
-So it is paused with the label. The exception is a node on which Docker might want to restart a task with local data.
+The label goes as soon as the new task has a node: SwarmKit's update goes on, and the other tasks of the source fit
+again. Until then, any change of the node would make SwarmKit stop all tasks of the service there, unless the node is
+paused. So it is paused with the label. The exception is a node on which Docker might want to restart a task with local
+data.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -90,10 +92,10 @@ def to_owner_node(spec: dict[str, Any], token: str = "") -> dict[str, Any] | Non
 
 
 class NodeMarks:
-    """The one mark of this instance, and those of others. With one at a time, no move finds its target paused."""
+    """The one mark of this instance, and those of others. Moves begin in turns, so none finds its target paused."""
 
     def __init__(self) -> None:
-        #: The service whose move has the mark, from the request until the removal is requested; its node and token.
+        #: The service whose turn it is, until its new task has a node; the node and token of its mark, if it has one.
         self.holder = api.ServiceId("")
         self._node, self._token = api.NodeId(""), ""
         #: {node: (its mark as it was last read, since when)}
@@ -110,19 +112,29 @@ class NodeMarks:
 
     def free_at(self, source: api.NodeId, target: api.NodeId, now: api.Instant) -> api.Instant | None:
         """Return when a move between these nodes may mark its source; None while another mark is in its way."""
-        if self.holder or any(node in self._seen or node in self._removals for node in (source, target)):
+        if self.holder or self.is_marked(source) or self.is_marked(target):
             return None
         return max(now, api.after(self._unmarked_at.get(source, api.Instant(0)), MARK_GAP))
 
-    def mark(self, service: api.ServiceId, node: api.NodeId, token: str, *, pauses: bool) -> MarkNode:
-        """Return the request for the mark of this service's move."""
-        self.holder, self._node, self._token = service, node, token
+    def is_marked(self, node: api.NodeId) -> bool:
+        """Return whether the node has a mark that has yet to be removed, as far as it was read."""
+        return node in self._seen or node in self._removals
+
+    def take_turn(self, service: api.ServiceId) -> None:
+        """Let no other move begin until `release`."""
+        self.holder, self._node = service, api.NodeId("")
+
+    def mark(self, node: api.NodeId, token: str, *, pauses: bool) -> MarkNode:
+        """Return the request for the mark of the move whose turn it is."""
+        self._node, self._token = node, token
         return MarkNode(node, token, pauses)
 
     def release(self, service: api.ServiceId, now: api.Instant) -> None:
-        """Remove the mark if the service has it."""
+        """End the turn of the service, if it is its turn, and remove its mark."""
         if self.holder == service:
-            self.holder, self._removals[self._node] = api.ServiceId(""), (self._token, now)
+            self.holder = api.ServiceId("")
+            if self._node:
+                self._removals[self._node] = self._token, now
 
     def on_taken(self, now: api.Instant) -> None:
         """Give up the mark: the node has that of another instance."""
@@ -148,18 +160,18 @@ class NodeMarks:
         }
 
     def pop_requests(self, needed: Collection[api.NodeId], now: api.Instant) -> Iterator[UnmarkNode]:
-        """Yield the removals that are due. `needed`: nodes that the move of an earlier release needs paused."""
+        """Yield the removals that are due. `needed`: nodes that a temporary spec excludes, so they must not change."""
         for node, at in self._stale_times(needed).items():
             if at <= now:
                 self._removals[node] = self._seen[node][0], now
         for node, (token, due) in list(self._removals.items()):
-            if due is not None and due <= now:
+            if due is not None and due <= now and node not in needed:
                 self._removals[node] = token, None
                 yield UnmarkNode(node, token)
 
     def next_request_at(self, needed: Collection[api.NodeId]) -> api.Instant | None:
         """Return when `pop_requests` has something next."""
-        retries = (due for _, due in self._removals.values() if due is not None)
+        retries = (due for node, (_, due) in self._removals.items() if due is not None and node not in needed)
         return min((*retries, *self._stale_times(needed).values()), default=None)
 
     def _stale_times(self, needed: Collection[api.NodeId]) -> dict[api.NodeId, api.Instant]:

@@ -60,6 +60,7 @@ def make_promise(
         default_order=START_FIRST,
         prepares_first=False,
         picks_task=True,
+        edits_placement=not removes,
         notes=tuple(note for note, holds in notes.items() if holds),
     )
 

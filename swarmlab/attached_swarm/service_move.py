@@ -43,7 +43,7 @@ class ServiceMove(Struct):
     #: What follows the last write, from `FOLLOWING` to `SETTLING`; and whether it is that of `request`.
     attempt: MoveAttempt | None = None
     is_own: bool = False
-    #: The mark of the source, in `MARKING`.
+    #: The mark of the source, in `MARKING`; empty if it needs none.
     mark: str = ""
     #: A reading or a write is under way; the error of a write that may have happened.
     is_busy: bool = False
@@ -58,8 +58,8 @@ class ServiceMove(Struct):
     monitored_until: api.Instant = api.Instant(0)
     #: Another task that Docker has stopped because of the move.
     side_effect: str = ""
-    #: The node that the move of an earlier release needs paused.
-    paused: api.NodeId = api.NodeId("")
+    #: The node whose id the temporary spec excludes. No other move writes it, since that would stop the old task.
+    excluded: api.NodeId = api.NodeId("")
 
 
 def report_begin(view: Snapshot, moving: ServiceMove, attempt: MoveAttempt) -> Iterator[Effect]:

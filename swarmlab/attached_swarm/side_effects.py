@@ -4,13 +4,15 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm.node_marks import SOURCE
+from swarmlab.attached_swarm.spec_edits import EXCLUDED
+from swarmlab.manager.bystanders import constraints_of
 from swarmlab.manager.constraint import unmet_constraints
 from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.plugin import Move
 from swarmlab.store import Snapshot
 
-NODE_CHANGED = "its node changed while it was marked for a move"
+NODE_CHANGED = "its node changed while the temporary spec of a move excluded it"
 TEMPORARY_SPEC = "it was replaced for the temporary spec of a move"
 RENEWED_AFTER_MOVE = "a move has started it, and Docker replaces such a task once when the registry login changes"
 
@@ -52,7 +54,12 @@ def find_cause(change: api.Change, view: Snapshot, *, is_moving: bool) -> str:
     if is_moving:
         return TEMPORARY_SPEC
     is_new_write = (service.meta.updated_at or 0) > (task.meta.created_at or 0)
-    return RENEWED_AFTER_MOVE if is_new_write and any(SOURCE in each for each in _constraints(task.spec)) else ""
+    return RENEWED_AFTER_MOVE if is_new_write and _has_temporary_placement(task, service) else ""
+
+
+def _has_temporary_placement(task: api.Task, service: api.Service) -> bool:
+    added = set(constraints_of(task.spec)) - set(constraints_of(service.spec.task))
+    return any(SOURCE in each or each.startswith(EXCLUDED) for each in added)
 
 
 def _serves(task: api.Task) -> bool:
@@ -65,13 +72,9 @@ def _fits(task: api.Task, service: api.Service, node: api.Node) -> bool:
     before = service.previous_spec
     has_same_ports = before is None or before.endpoint == service.spec.endpoint
     is_same = task.spec == replace(spec, placement=task.spec.placement) and has_same_ports
-    return is_same and not unmet_constraints(_constraints(spec), node)
+    return is_same and not unmet_constraints(constraints_of(spec), node)
 
 
 def _is_pinned(task: api.Task) -> bool:
-    texts = (each.replace(" ", "").lower() for each in _constraints(task.spec))
+    texts = (each.replace(" ", "").lower() for each in constraints_of(task.spec))
     return any(text.startswith(("node.id==", "node.hostname==")) for text in texts)
-
-
-def _constraints(spec: api.TaskSpec) -> tuple[str, ...]:
-    return spec.placement.constraints if spec.placement is not None else ()

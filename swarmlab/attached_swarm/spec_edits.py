@@ -6,7 +6,7 @@ Its label has what to restore, so any later run can do that. There are three kin
 
 | kind | tasks that no longer fit | where a new task can go |
 |---|---|---|
-| `EVICT` | those on the marked node; see `node_marks` | the target, and nodes with as few tasks of the service |
+| `EVICT` | those on the source; see `node_marks` | the target, and nodes with as few tasks of the service |
 | `RETURN` | the failed new task of a move, which is alone on its node | the former node, and those with as few |
 | `PROBE` | none, unless the service's registry login has changed since their start | nowhere |
 
@@ -40,7 +40,8 @@ DEFAULT_UPDATE: Json = {"Parallelism": 1, "FailureAction": "pause", "Monitor": 5
 #: A write would resume a paused update, and restart the others without their failure action.
 BUSY = frozenset({"updating", "paused", "rollback_started", "rollback_paused"})
 
-_EXCLUDED = "node.id!="
+#: Beginning of a constraint that excludes one node.
+EXCLUDED = "node.id!="
 #: Earlier releases would remove only one of the added constraints. With these update settings, they write nothing.
 _FOR_LATER_RELEASES: Json = {"Order": "only a later release of swarmlab can restore this service"}
 
@@ -67,12 +68,12 @@ class TemporaryParts(api.Value, frozen=True):
     @property
     def source(self) -> api.NodeId:
         """The node that a task leaves."""
-        return api.NodeId(self.constraint.removeprefix(_EXCLUDED) if self.kind == EARLIER else self.leaves)
+        return api.NodeId(self.constraint.removeprefix(EXCLUDED) if self.kind == EARLIER else self.leaves)
 
     @property
     def constraints(self) -> list[str]:
         """All constraints that the move adds."""
-        return [*filter(None, [self.constraint]), *(f"{_EXCLUDED}{node}" for node in self.closed)]
+        return [*filter(None, [self.constraint]), *(f"{EXCLUDED}{node}" for node in self.closed)]
 
     @property
     def temporary_update(self) -> Json:
@@ -97,7 +98,7 @@ def to_evict_spec(
         mark: That of the source; empty: its id is excluded instead, for the whole move.
     """
     source, target = way
-    constraint = f"node.labels.{SOURCE}!={mark}" if mark else f"{_EXCLUDED}{source}"
+    constraint = f"node.labels.{SOURCE}!={mark}" if mark else f"{EXCLUDED}{source}"
     return _to_temporary(
         service, tasks, nodes, target, TemporaryParts(constraint, 0, (0, 0), None, order, EVICT, source)
     )
@@ -112,7 +113,7 @@ def to_return_spec(service: Json, tasks: Sequence[Json], nodes: Iterable[str], s
     if node == home or has_older_tasks(service, tasks) or (node and count_live(tasks)[node] > 1):
         return None
     order = START_FIRST if doubled_slots(tasks) else STOP_FIRST
-    parts = TemporaryParts(f"{_EXCLUDED}{node}" if node else "", 0, (0, 0), None, order, RETURN, node)
+    parts = TemporaryParts(f"{EXCLUDED}{node}" if node else "", 0, (0, 0), None, order, RETURN, node)
     return _to_temporary(service, tasks, (each for each in nodes if each != node), home, parts)
 
 
@@ -280,6 +281,15 @@ def has_owner_update(service: Json, tasks: Sequence[Json]) -> bool:
     update, parts = service["Spec"].get("UpdateConfig") or {}, read_label(service["Spec"])
     is_changed = parts is not None and any(update.get(key) != value for key, value in parts.temporary_update.items())
     return is_changed or has_older_tasks(service, tasks)
+
+
+def find_excluded(spec: Json, tasks: Sequence[Json]) -> api.NodeId:
+    """Return the node whose id the temporary spec excludes, while a write of it would stop a task; else an empty id."""
+    parts = read_label(spec)
+    is_excluded = parts is not None and parts.constraint.startswith(EXCLUDED)
+    if parts is not None and is_excluded and (parts.kind == EARLIER or count_live(tasks)[parts.source]):
+        return parts.source
+    return api.NodeId("")
 
 
 def has_older_tasks(service: Json, tasks: Sequence[Json]) -> bool:

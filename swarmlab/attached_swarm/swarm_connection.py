@@ -72,6 +72,13 @@ class SwarmConnection:
         read = ServiceRead(service, msgspec.json.decode(data), tuple(msgspec.json.decode(tasks)))
         return read, {api.Service: b"[" + data + b"]", api.Task: tasks}
 
+    async def read_node(self, node: api.NodeId) -> Lists:
+        """Return the lists of all nodes and services, and that of the node's tasks."""
+        chosen = {"filters": msgspec.json.encode({"node": [node]}).decode()}
+        # Services come last: a task may be new, or be stopped, because its service has changed.
+        tasks = await self.engine.request("GET", PATHS[api.Task], chosen)
+        return {api.Task: tasks, **await self.read((api.Node, api.Service))}
+
     async def write_service(self, service: api.ServiceId, version: int, spec: Mapping[str, Any]) -> ServiceWritten:
         """Write a spec, if the service still has the version that was read."""
         path, body = f"{_path_of(service)}/update", msgspec.json.encode(spec)

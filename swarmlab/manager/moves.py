@@ -67,6 +67,8 @@ class MovePromise(api.Value, frozen=True, kw_only=True):
     prepares_first: bool = True
     #: The cluster's own controllers pick the old or the new task. So it moves one task of the service at a time.
     picks_task: bool = False
+    #: It writes the placement of the service, and may write the node of a task; see `swarmlab.manager.bystanders`.
+    edits_placement: bool = False
     #: Why it cannot move single tasks: {task: reason}.
     staying_tasks: Mapping[str, str] = {}
     #: What the owner has to know before a move.

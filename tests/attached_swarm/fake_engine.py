@@ -58,7 +58,10 @@ async def model_engine(folder: Path, swarm: SwarmKitModel) -> AsyncIterator[str]
                 found = nodes if kind == "nodes" else [*swarm.services.values()]
                 return 200, next(each for each in found if each["ID"] == rest[0]) if rest else found
             case "tasks", _:
-                wanted = json.loads(request.query.get("filters", "{}")).get("service")
+                filters = json.loads(request.query.get("filters", "{}"))
+                if "node" in filters:
+                    return 200, swarm.read_on(filters["node"][0])[1]
+                wanted = filters.get("service")
                 return 200, swarm.tasks_of(wanted[0]) if wanted else [*swarm.tasks.values()]
             case "images", _:
                 if not swarm.images.get(unquote("/".join(rest[:-1])), ImageModel()).is_on_manager:

@@ -13,7 +13,15 @@ from attached_swarm.swarmkit_model import Json, OutdatedVersionError, SwarmKitMo
 from swarmlab import api
 from swarmlab.attached_swarm.mirror import SwarmMirror
 from swarmlab.attached_swarm.mover import SwarmMover
-from swarmlab.attached_swarm.mover_messages import ReadService, RemoveTask, ServiceRead, ServiceWritten, WriteService
+from swarmlab.attached_swarm.mover_messages import (
+    NodeRead,
+    ReadNode,
+    ReadService,
+    RemoveTask,
+    ServiceRead,
+    ServiceWritten,
+    WriteService,
+)
 from swarmlab.attached_swarm.node_marks import (
     MarkNode,
     NodeMarked,
@@ -31,7 +39,7 @@ from swarmlab.node import Ports
 from swarmlab.plugin import Host, Move
 from swarmlab.store import BecameLeader, ImmediateProposer, Store
 
-REQUESTS = (ReadService, WriteService, RemoveTask, MarkNode, UnmarkNode)
+REQUESTS = (ReadService, ReadNode, WriteService, RemoveTask, MarkNode, UnmarkNode)
 
 
 class ServiceApi(Protocol):
@@ -48,6 +56,9 @@ class ServiceApi(Protocol):
 
     def read_nodes(self) -> list[Json]:
         """Return all nodes."""
+
+    def read_on(self, node: str) -> tuple[list[Json], list[Json]]:
+        """Return all services, and the tasks on the node."""
 
     def write_node(self, node: str, spec: Json) -> None:
         """Replace the spec of a node."""
@@ -66,6 +77,10 @@ def carry_out(effect: Effect, swarm: ServiceApi, mirror: SwarmMirror, now: api.I
     match effect:
         case ReadService(service):
             return mirror_service(swarm, mirror, service, now)
+        case ReadNode(node, service):
+            lists = zip((api.Node, api.Service, api.Task), (swarm.read_nodes(), *swarm.read_on(node)), strict=True)
+            mirror.apply_node({kind: msgspec.json.encode(each) for kind, each in lists}, now, node)
+            return NodeRead(node, service)
         case RemoveTask(service, task):
             return ServiceWritten(service) if swarm.remove_task(task) else ServiceWritten(service, "gone", True)
         case WriteService(service, version, spec):
@@ -172,8 +187,11 @@ class MoverHarness:
         if self.requests:
             request = self.requests.popleft()
             self.writes += isinstance(request, WriteService)
-            self.changes += not isinstance(request, ReadService)
-            self.step(carry_out(request, self._swarm, self._mirror, self._now()))
+            self.changes += not isinstance(request, ReadService | ReadNode)
+            answer = carry_out(request, self._swarm, self._mirror, self._now())
+            if isinstance(answer, NodeRead):
+                self.step(self._mirror.remains)
+            self.step(answer)
             return True
         for name, at in self.timers.items():
             if at <= self._now():

@@ -63,6 +63,7 @@ class SmallSwarm:
         self.services: dict[str, ServiceFacts] = {}
         for number in range(rng.randint(5, 9)):
             self._create(f"s{number}")
+        self._create_bystanders(random.Random(f"bystanders {seed}"))
         self._allows_single = rng.random() < 0.85
         self._settings = {"mode": "auto", "cooldown": "20s", "drift": "20s", "halt-after": "9"}
         self._settings["allow"] = "one-replica" if self._allows_single else ""
@@ -108,6 +109,22 @@ class SmallSwarm:
         self.services[name] = ServiceFacts(kind, image, copy.deepcopy(spec))
         if replicas > 1 and rng.random() < 0.2:
             swarm.log_in(name, "renewed")
+
+    def _create_bystanders(self, rng: random.Random) -> None:
+        """Create services that never move, and that nobody touches. Some of them suffer from a write of their node."""
+        swarm = self.swarm
+        here = [node == "n1" for node in swarm.nodes]
+        kind = rng.choice(("", "", "", "", "jobs", "jobs", "update", "update", "constraint"))
+        if kind == "jobs":
+            resources = {"Reservations": {"MemoryBytes": swarm.memory["n1"] // rng.choice((4, 20))}}
+            swarm.create_job("report", *(6 * each for each in here), Resources=resources)
+            swarm.create("db", *(2 * each for each in here), Resources=resources)
+        elif kind == "update":
+            swarm.create_global("proxy", rng.choice(("paused", "paused", "updating", "")))
+        elif kind == "constraint":
+            swarm.create("db", *map(int, here), Placement={"Constraints": ["node.labels.disk==ssd"]})
+        if "db" in swarm.services:
+            swarm.services["db"]["Spec"]["Labels"]["swarmlab.rebalance"] = "never"
 
     # --- what happens from outside
 
@@ -205,8 +222,8 @@ class SmallSwarm:
         for (name, _), count in Counter(
             (each["ServiceID"], each["Slot"]) for each in swarm.containers.values()
         ).items():
-            facts = self.services[name]
-            if count > 1 and facts.kind == "share" and not facts.is_updated:
+            facts = self.services.get(name)
+            if count > 1 and facts and facts.kind == "share" and not facts.is_updated:
                 raise HarmError(f"two writers: {name}")
         self._paused_since = {
             node: self._paused_since.get(node, now)
@@ -244,11 +261,13 @@ class SmallSwarm:
         return has_failed and any(task.get("NodeID") == stop["NodeID"] for task in waiting for stop in stops[-1:])
 
     def _is_settled_data(self, task: Json) -> bool:
-        facts = self.services[task["ServiceID"]]
-        return facts.kind in ("volume", "declared") and not facts.disturbed
+        facts = self.services.get(task["ServiceID"])
+        return facts is not None and facts.kind in ("volume", "declared") and not facts.disturbed
 
     def _check_stop(self, stop: TaskStop) -> None:
         name = stop.task["ServiceID"]
+        if name not in self.services:
+            raise HarmError(f"a bystander is stopped ({stop.cause}): {name}")
         facts = self.services[name]
         if facts.is_updated:
             return
@@ -301,11 +320,17 @@ class SmallSwarm:
         """Check that the next task is created at least `delay` after the last one has begun to run."""
         for name, facts in self.services.items():
             delay = facts.spec.get("UpdateConfig", {}).get("Delay", 0)
-            tasks = [task for task in self.swarm.tasks_of(name) if "node.labels" in str(task["Spec"]["Placement"])]
+            tasks = [task for task in self.swarm.tasks_of(name) if _is_evicted_from_first_node(task)]
             for task in tasks if self._is_calm(name) else ():
                 since = _to_instant(task["Status"]["Timestamp"]) if task["Status"]["State"] == "running" else 0
                 if any(other is not task and 0 <= _to_instant(other["CreatedAt"]) - since < delay for other in tasks):
                     raise HarmError(f"the delay does not hold: {name}")
+
+
+def _is_evicted_from_first_node(task: Json) -> bool:
+    """Return whether a move has created the task, from a marked node or from that on which all tasks begin."""
+    first, *_ = task["Spec"]["Placement"].get("Constraints") or [""]
+    return first.startswith("node.labels") or first == "node.id!=n1"
 
 
 def _to_instant(text: str) -> int:

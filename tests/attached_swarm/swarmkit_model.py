@@ -1,5 +1,6 @@
 """A model of stock SwarmKit: versions, the updater, restarts, the enforcer of constraints, and the choice of nodes.
 
+Jobs are finished, and the updates of global services stand still: both act only when a node changes.
 Its steps have a random order. Containers take time to start and to stop, as their image says.
 """
 
@@ -44,7 +45,7 @@ class ImageModel:
 
 
 class TaskStop(NamedTuple):
-    """A running task that the managers have stopped: by an "update", a "removal", or the "enforcer"."""
+    """A running task that the managers have stopped: by an "update", a "removal", the "enforcer", or as "global"."""
 
     at: api.Instant
     task: Json
@@ -105,6 +106,8 @@ class SwarmKitModel:
         #: {service: the fewest replicas that ran at once}
         self.fewest: Counter[str] = Counter()
         self.stops: list[TaskStop] = []
+        #: The node of each write of one.
+        self.written_nodes: list[str] = []
 
     # --- the API
 
@@ -125,6 +128,32 @@ class SwarmKitModel:
             self.containers[task["ID"]] = task
         self.fewest[name] = sum(counts)
         return name
+
+    def create_job(self, name: str, *counts: int, **template: Any) -> str:
+        """Create a job that has completed so many tasks on each node."""
+        self.create(name, *counts, **template)
+        self.services[name]["Spec"]["Mode"] = {"ReplicatedJob": {"MaxConcurrent": 1, "TotalCompletions": sum(counts)}}
+        for task in self.tasks_of(name):
+            task |= {"DesiredState": "complete", "Status": {"State": "complete"}}
+            del self.containers[task["ID"]]
+        return name
+
+    def create_global(self, name: str, update: str = "", **template: Any) -> str:
+        """Create a global service. With the state of an `update`, that has not reached any node yet."""
+        self.create(name, *(self.fits(template, node) for node in self.nodes), **template)
+        service = self.services[name]
+        service["Spec"]["Mode"] = {"Global": {}}
+        for task in self.tasks_of(name):
+            task["Slot"] = 0
+        if update:
+            service["PreviousSpec"] = copy.deepcopy(service["Spec"])
+            service["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] = ["NEXT=1"]
+            service["UpdateStatus"] = {"State": update, "StartedAt": format_time(self.now)}
+        return name
+
+    def read_on(self, node: str) -> tuple[list[Json], list[Json]]:
+        """Return all services, and the tasks on the node. They are not copied."""
+        return [*self.services.values()], [task for task in self.tasks.values() if task["NodeID"] == node]
 
     def read(self, service: str) -> tuple[Json | None, tuple[Json, ...]]:
         """Return the service and its tasks."""
@@ -162,6 +191,7 @@ class SwarmKitModel:
     def write_node(self, node: str, spec: Json) -> None:
         """Replace the spec of a node."""
         self.node_specs[node] = spec
+        self.written_nodes.append(node)
         self.change_node(node)
 
     def remove_task(self, task: str) -> bool:
@@ -174,14 +204,26 @@ class SwarmKitModel:
         return removed is not None
 
     def change_node(self, node: str) -> None:
-        """Change anything of a node. Its tasks are stopped if they do not fit their service, unless it is paused."""
-        for task in self.tasks.values():
+        """Change anything of a node. Unless it is paused, the enforcer and the global orchestrator check its tasks.
+
+        The enforcer sums up the reservations in the order of the ids, also those of finished jobs.
+        """
+        if self.node_specs[node]["Availability"] != "active":
+            return
+        left = self.memory[node]
+        for task in sorted(self.read_on(node)[1], key=lambda task: task["ID"]):
             spec = self.services[task["ServiceID"]]["Spec"]
-            is_live = task["DesiredState"] != "shutdown" and task["Status"]["State"] not in ENDED
-            is_active = self.node_specs[node]["Availability"] == "active"
-            if task["NodeID"] == node and is_live and is_active and not self.fits(spec["TaskTemplate"], node):
+            reserved = task["Spec"].get("Resources", {}).get("Reservations", {}).get("MemoryBytes", 0)
+            if task["DesiredState"] == "shutdown":
+                continue
+            if self.fits(spec["TaskTemplate"], node) and reserved <= left:
+                left -= reserved
+            elif task["Status"]["State"] not in ENDED:
                 self._stop_container(task, "enforcer")
                 task["Status"] = {"State": "rejected", "Err": "assigned node no longer meets constraints"}
+            if "Global" in spec["Mode"] and task["Spec"]["ContainerSpec"] != spec["TaskTemplate"]["ContainerSpec"]:
+                self._shut_down(task, "global")
+                self._new_task(task["ServiceID"], 0, "running").update(NodeID=node, Status={"State": "assigned"})
 
     def remove(self, service: str) -> None:
         """Remove the service and its tasks."""
@@ -274,6 +316,8 @@ class SwarmKitModel:
             if desired == "shutdown":
                 if state not in ENDED and key not in self.containers and node not in self.down:
                     steps.append((self._report_shutdown, task))
+            elif desired == "complete" or (not task["Slot"] and node in self.down):
+                continue
             elif key in self._starts and self._may_start(key):
                 steps.append((self._start, task))
             elif state in ENDED or node in self.down:
@@ -387,6 +431,8 @@ class SwarmKitModel:
         if policy.get("Condition") != "none":
             new = self._new_task(task["ServiceID"], task["Slot"], "ready")
             self._starts[new["ID"]] = self.now + policy.get("Delay", RESTART_DELAY), "", self.now
+            if not task["Slot"]:
+                new.update(NodeID=task["NodeID"], Status={"State": "assigned"})
 
     def _shut_down(self, task: Json, cause: str) -> None:
         if task["DesiredState"] != "shutdown":

@@ -7,15 +7,14 @@ from collections.abc import Callable
 
 import pytest
 from attached_swarm.mover_harness import MoverHarness
-from attached_swarm.small_swarms import SmallSwarm
 from attached_swarm.swarmkit_model import Json, SwarmKitModel
 
 from swarmlab import api
 from swarmlab.attached_swarm import mover as mover_module
 from swarmlab.attached_swarm.mover import NOT_ALONE
-from swarmlab.attached_swarm.mover_messages import ServiceRead, ServiceWritten, WriteService
+from swarmlab.attached_swarm.mover_messages import NodeRead, ReadNode, ServiceRead, ServiceWritten, WriteService
 from swarmlab.attached_swarm.service_move import ServiceMove
-from swarmlab.attached_swarm.spec_edits import DEFAULT_UPDATE, find_label, has_remains
+from swarmlab.attached_swarm.spec_edits import DEFAULT_UPDATE, find_excluded, find_label, has_remains
 from swarmlab.component import TimerFired
 from swarmlab.manager.moves import ORDER, TASKS_CHANGED
 
@@ -360,6 +359,19 @@ def test_an_unreadable_service_is_read_again_during_a_move() -> None:
     assert (swarm.spread(web), has_remains(swarm.services[web])) == ((3, 2, 1), False)
 
 
+def test_nothing_is_written_if_the_source_cannot_be_read() -> None:
+    swarm = SwarmKitModel(*NODES)
+    web = swarm.create("web", 4, 2, 0)
+    mover = _mover(swarm)
+    mover.move(web, "w1", "w3")
+    mover.act()
+    read = mover.requests.popleft()
+    assert isinstance(read, ReadNode)
+    mover.step(NodeRead(read.node, read.service, "no answer"))
+    _settle(swarm, mover)
+    assert (list(mover.failed.values()), mover.changes) == (["its node cannot be read: no answer"], 0)
+
+
 class _ServiceOwner:
     """Changes a service at random, and records what its spec has to be."""
 
@@ -392,6 +404,11 @@ class _ServiceOwner:
             case _:
                 team = str(self._rng.random())
                 self._edit(lambda spec: spec["Labels"].update(team=team))
+
+    def accept_change_of(self, node: str) -> None:
+        """Accept what the manual warns of: a change of an excluded node stops the task that is to leave it."""
+        tasks = self._swarm.tasks_of(self._service)
+        self.fewest -= find_excluded(_spec(self._swarm, self._service), tasks) == node
 
     def _edit(self, change: Callable[[Json], object]) -> None:
         self._swarm.edit(self._service, change)
@@ -427,7 +444,10 @@ def test_whatever_happens_no_running_task_is_lost(seed: int) -> None:
             faulty = rng.choice((swarm.failing, swarm.hanging, swarm.full))
             faulty ^= {rng.choice(swarm.nodes)}
         elif action < 0.09:
-            swarm.change_node(rng.choice(swarm.nodes))
+            node = rng.choice(swarm.nodes)
+            for owner in owners:
+                owner.accept_change_of(node)
+            swarm.change_node(node)
         elif action < 0.13:
             service, (source, target) = rng.choice(tuple(swarm.services)), rng.sample(swarm.nodes, 2)
             count = min(2, swarm.spread(service)[swarm.nodes.index(source)])
@@ -472,7 +492,7 @@ def test_the_table_of_the_mover_has_the_transitions_that_happen(monkeypatch: pyt
             super().__setattr__(name, value)
 
     monkeypatch.setattr(mover_module, "ServiceMove", WatchedMove)
-    for seed in (0, 9):  # The second one gives up a move whose source is marked.
-        SmallSwarm(seed).run()
+    test_a_killed_move_is_finished_or_undone(0)
+    test_nothing_is_written_if_the_source_cannot_be_read()
     test_after_an_error_the_state_is_read_again(is_written=False)
     assert transitions == _read_transitions(mover_module.__doc__)

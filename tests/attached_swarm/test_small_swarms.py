@@ -6,6 +6,7 @@ from attached_swarm.small_swarms import HarmError, SmallSwarm
 from swarmlab.attached_swarm import mover, promises, side_effects, spec_edits
 from swarmlab.attached_swarm.mirror import SwarmMirror
 from swarmlab.attached_swarm.node_marks import NodeMarks
+from swarmlab.manager import bystanders
 from swarmlab.manager.rebalancer import plan_executor, rules
 from swarmlab.manager.rebalancer.plan_execution import PlanExecution
 from swarmlab.manager.rebalancer.state import RebalancerState
@@ -55,6 +56,9 @@ RULES = {
     "true results": ("the result is not true", 1, (PlanExecution, "set_begun", _as_planned)),
     "logins": ("a needless restart", 7, (mover, "needs_probe", _nothing)),
     "specs are restored": ("a spec is changed", 0, (spec_edits, "_restore_update", lambda now, _: now)),
+    "reservations": ("a bystander is stopped (enforcer)", 0, (bystanders, "_find_overbooked", lambda *_: ())),
+    "constraints": ("a bystander is stopped (enforcer)", 0, (bystanders, "_find_misplaced", lambda *_: ())),
+    "global updates": ("a bystander is stopped (global)", 0, (bystanders, "_find_outdated", lambda *_: ())),
     "marks are removed": ("a node is changed", 3, (NodeMarks, "_stale_times", lambda *_: {})),
 }
 

@@ -55,6 +55,10 @@ class ManagerApi:
         """Return all nodes."""
         return list(self._client.nodes())
 
+    def read_on(self, node: str) -> tuple[list[Json], list[Json]]:
+        """Return all services, and the tasks on the node."""
+        return self._client.services(), self._client.tasks(filters={"node": node})
+
     def write_node(self, node: str, spec: Json) -> None:
         """Replace the spec of a node."""
         self._client.update_node(node, self._client.inspect_node(node)["Version"]["Index"], spec)

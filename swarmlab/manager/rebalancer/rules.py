@@ -7,6 +7,7 @@
 | two writers | a task with a writable mount stops first | `order_of` |
 | work is lost | a job stays | `check_service`, `check_task` |
 | the mover cannot keep the order | the task stays | `check_service` |
+| the mover's writes stop other tasks | the task stays | `check_task` |
 | a failure is repeated | the node takes no further move of the service | `closed_nodes` |
 
 `PlanExecutor` holds the rest: the `delay` and `monitor` of a service, and its running replicas. The budgets, which
@@ -22,6 +23,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
+from swarmlab.manager.bystanders import find_bystander, find_misplaced_sibling, needs_mark
 from swarmlab.manager.mounts import find_shared_writes, mounts_engine_socket
 from swarmlab.manager.moves import (
     MAX_UNAVAILABLE,
@@ -117,6 +119,9 @@ class SlotRules(MoveRules):
             self._failures.setdefault(failure.service, {})[failure.target] = failure.why
         self._arrived = () if self._is_requested else context.arrived
         self._promises: dict[api.ServiceId, MovePromise] = {}
+        #: Caches of what the mover's writes would disturb: those of a node, and all for the move of a service from it.
+        self._node_effects: dict[api.NodeId, api.Reason | None] = {}
+        self._effects: dict[tuple[api.ServiceId, api.NodeId], api.Reason | None] = {}
 
     # --- services
 
@@ -207,7 +212,19 @@ class SlotRules(MoveRules):
             return api.Reason("policy", text)
         if self.waits_for_image(task, service):
             return UNREADABLE_IMAGE
-        return None
+        return self._check_writes(owner, node.id) if self.promise_of(service.id).edits_placement else None
+
+    def _check_writes(self, service: api.Service, node: api.NodeId) -> api.Reason | None:
+        """Return which other task Docker would stop if a task of the service left the node."""
+        view, key = self._snapshot, (service.id, node)
+        if key not in self._effects:
+            why = find_misplaced_sibling(view, service, node)
+            if why is None and needs_mark(view, service.id, node):
+                if node not in self._node_effects:
+                    self._node_effects[node] = find_bystander(view, node)
+                why = self._node_effects[node]
+            self._effects[key] = why
+        return self._effects[key]
 
     def waits_for_image(self, task: api.Task, service: ServiceView) -> bool:
         """Return whether the task's image may declare a volume, and nobody has accepted that."""

@@ -1,0 +1,141 @@
+"""Finds the tasks that stock SwarmKit would stop or start because of the writes of a move, beside the one that moves.
+
+SwarmKit checks a node after each write of it, whatever has changed. So a write sets off all that was wrong before.
+
+| write | part of SwarmKit's `manager/orchestrator` | acts on | found by |
+|---|---|---|---|
+| an active node | `constraintenforcer` | tasks that break the constraints of their service | `_find_misplaced` |
+| | | tasks whose reservations, with those of finished jobs, exceed the node | `_find_overbooked` |
+| | | tasks with a generic resource that the node has lost | `_find_lost_resource` |
+| | `global`, `reconcileOneNode` | outdated global tasks, whatever the state of their update | `_find_outdated` |
+| the placement of a service | `update` | any of its tasks that breaks its constraints | `find_misplaced_sibling` |
+
+The replicated orchestrator and the restart supervisor act only on nodes that are down or drained. The scheduler and
+the allocator stop no task. The functions err on the safe side: they name a task that one tested Engine would stop.
+"""
+
+from collections.abc import Iterator, Sequence
+from operator import attrgetter
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.manager.constraint import unmet_constraints
+from swarmlab.manager.orchestrator.slots import age_key, created_at, has_stopped, is_live
+from swarmlab.store import Snapshot
+
+_UNFINISHED = (
+    api.UpdateState.UPDATING,
+    api.UpdateState.PAUSED,
+    api.UpdateState.ROLLBACK_STARTED,
+    api.UpdateState.ROLLBACK_PAUSED,
+)
+#: {field of `api.Resources`: its name in a message}
+_AMOUNTS = {"memory_bytes": "memory", "nano_cpus": "CPU"}
+
+
+def needs_mark(view: Snapshot, service: api.ServiceId, node: api.NodeId) -> bool:
+    """Return whether a constraint that excludes the node would hit several tasks of the service."""
+    return sum(task.service_id == service and is_live(task) for task in view.tasks_on(node)) > 1
+
+
+def find_bystander(view: Snapshot, node_id: api.NodeId) -> api.Reason | None:
+    """Return which task a write of the node would disturb, and the way out; None if it would disturb none."""
+    node = view.node(node_id)
+    if node is None or node.spec.availability != api.Availability.ACTIVE:
+        return None
+    tasks = sorted(view.tasks_on(node_id), key=age_key)
+    for find in (_find_misplaced, _find_overbooked, _find_lost_resource, _find_outdated):
+        for effect in find(view, node, tasks):
+            return api.Reason("policy", "its move has to mark {}, and Docker would {}", (api.node_name(node), effect))
+    return None
+
+
+def find_misplaced_sibling(view: Snapshot, service: api.Service, source: api.NodeId) -> api.Reason | None:
+    """Return why a new placement might replace a task on another node than `source`; None if it would not."""
+    constraints = constraints_of(service.spec.task)
+    others = {task.node_id for task in view.tasks_of(service.id) if is_live(task)} - {source} if constraints else set()
+    for node in filter(None, map(view.node, sorted(others))):
+        if unmet := unmet_constraints(constraints, node):
+            text = "Docker might replace its task on {} instead, which breaks {}; change the node or the constraint"
+            return api.Reason("policy", text, (api.node_name(node), str(unmet[0])))
+    return None
+
+
+def constraints_of(spec: api.TaskSpec) -> tuple[str, ...]:
+    """Return the placement constraints of the spec."""
+    return spec.placement.constraints if spec.placement is not None else ()
+
+
+def _find_misplaced(view: Snapshot, node: api.Node, tasks: Sequence[api.Task]) -> Iterator[str]:
+    for task in filter(is_live, tasks):
+        service = view.service(task.service_id)
+        if service is not None and (unmet := unmet_constraints(constraints_of(service.spec.task), node)):
+            name = api.name_of(service)
+            yield f"reject the task of {name} there, which breaks {unmet[0]}; change the constraint of {name}"
+
+
+def _find_overbooked(view: Snapshot, node: api.Node, tasks: Sequence[api.Task]) -> Iterator[str]:
+    """The enforcer sums up in the order of the ids. It counts finished jobs, which the scheduler does not."""
+    for field, what in _AMOUNTS.items():
+        amount = attrgetter(field)
+        holders = [task for task in tasks if is_live(task) and amount(_reservation(task))]
+        if sum(amount(_reservation(task)) for task in holders) <= amount(_resources(node)):
+            continue
+        running = _to_names(view, [task for task in holders if not has_stopped(task)])
+        finished = _to_names(view, [task for task in holders if has_stopped(task)])
+        effect = f"reject tasks of {', '.join(running or finished)} there"
+        if finished:
+            way_out = f"once they are done, 'docker service rm {' '.join(finished)}' frees it"
+            yield f"{effect}, since it still counts the {what} that finished jobs have reserved; {way_out}"
+        else:
+            yield f"{effect}, since they reserve more {what} than the node has; lower their reservations"
+
+
+def _find_lost_resource(view: Snapshot, node: api.Node, tasks: Sequence[api.Task]) -> Iterator[str]:
+    offered = _resources(node).generic
+    left = {amount.kind: amount.value for each in offered if (amount := each.discrete_resource_spec) is not None}
+    for task in filter(is_live, tasks):
+        for each in task.assigned_generic_resources:
+            if (amount := each.discrete_resource_spec) is not None:
+                left[amount.kind] = left.get(amount.kind, 0) - amount.value
+            if each not in offered if amount is None else left[amount.kind] < 0:
+                [name] = _to_names(view, [task])
+                yield (
+                    f"reject the task of {name} there, whose generic resource is gone or counted twice; restore the "
+                    f"resource, or remove {name} if it is a finished job"
+                )
+
+
+def _find_outdated(view: Snapshot, node: api.Node, tasks: Sequence[api.Task]) -> Iterator[str]:
+    """If the restart policy has given up, the last task counts. Docker's API does not show the ports of a task."""
+    for service in view.services():
+        spec, status = service.spec.task, service.update_status
+        if api.mode_of(service.spec) != api.Mode.GLOBAL or unmet_constraints(constraints_of(spec), node):
+            continue
+        own = [task for task in tasks if task.service_id == service.id]
+        current = [task for task in own if is_live(task)] or own[-1:]
+        begun = (status.started_at or 0) if status is not None and status.state in _UNFINISHED else 0
+        if len(current) > 1 or any(
+            task.spec != replace(spec, placement=task.spec.placement) or created_at(task) < begun for task in current
+        ):
+            name = api.name_of(service)
+            yield (
+                f"replace the outdated task of {name} there at once; let the update of {name} end, or type "
+                f"'docker service rollback {name}'"
+            )
+
+
+def _reservation(task: api.Task) -> api.Resources:
+    resources = task.spec.resources
+    return (resources.reservations if resources is not None else None) or api.Resources()
+
+
+def _resources(node: api.Node) -> api.Resources:
+    return (node.description.resources if node.description is not None else None) or api.Resources()
+
+
+def _to_names(view: Snapshot, tasks: Sequence[api.Task]) -> list[str]:
+    """Return the names of the services of these tasks, sorted."""
+    services = {task.service_id: view.service(task.service_id) for task in tasks}
+    return sorted(api.name_of(service) if service is not None else key for key, service in services.items())

@@ -1,0 +1,140 @@
+"""What the writes of a move do to other tasks, under all that `swarmlab attach` runs."""
+
+from collections.abc import Callable
+
+import pytest
+from attached_swarm.mover_harness import AttachedHarness
+from attached_swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
+
+from swarmlab import api
+
+NEVER = {"swarmlab.rebalance": "never"}
+
+
+def _reserving(field: str, amount: int) -> Json:
+    return {"Resources": {"Reservations": {field: amount}}}
+
+
+def _stay(swarm: SwarmKitModel, name: str, *counts: int, **template: object) -> None:
+    swarm.services[swarm.create(name, *counts, **template)]["Spec"]["Labels"] |= NEVER
+
+
+def _finished_jobs(swarm: SwarmKitModel) -> None:
+    swarm.create_job("backup", 9, 0, **_reserving("MemoryBytes", 1 << 30))
+    _stay(swarm, "ledger", 1, 0, **_reserving("MemoryBytes", 3 << 30))
+
+
+def _too_few_cores(swarm: SwarmKitModel) -> None:
+    _stay(swarm, "encoder", 2, 0, **_reserving("NanoCPUs", 3 * 10**9))
+
+
+def _lost_label(swarm: SwarmKitModel) -> None:
+    _stay(swarm, "ledger", 1, 0, Placement={"Constraints": ["node.labels.disk==ssd"]})
+
+
+def _lost_gpu(swarm: SwarmKitModel) -> None:
+    _stay(swarm, "trainer", 1, 0)
+    swarm.tasks_of("trainer")[0]["GenericResources"] = [{"NamedResourceSpec": {"Kind": "gpu", "Value": "a"}}]
+
+
+def _new_ports(swarm: SwarmKitModel) -> None:
+    """Docker's JSON of the tasks does not show that they are outdated."""
+    service = swarm.services[swarm.create_global("agent", "updating")]
+    service["Spec"] = {**service["PreviousSpec"], "EndpointSpec": {"Ports": [{"TargetPort": 80}]}}
+
+
+#: {what is on the first node: the words of the plan}
+HAZARDS: dict[Callable[[SwarmKitModel], object], tuple[str, ...]] = {
+    _finished_jobs: ("reject tasks of ledger there", "'docker service rm backup'"),
+    _too_few_cores: ("reject tasks of encoder there", "more CPU than the node has"),
+    _lost_label: ("reject the task of ledger there", "node.labels.disk"),
+    _lost_gpu: ("reject the task of trainer there", "generic resource"),
+    _new_ports: ("replace the outdated task of agent",),
+    lambda swarm: swarm.create_global("agent", "rollback_paused"): ("task of agent", "'docker service rollback agent'"),
+}
+
+
+def _attach(swarm: SwarmKitModel, seconds: float = 60, **settings: str) -> AttachedHarness:
+    attached = AttachedHarness(swarm, {"mode": "auto", **settings})
+    attached.run(seconds)
+    return attached
+
+
+def _reasons(attached: AttachedHarness) -> str:
+    return "\n".join(each.reason for each in attached.core.rebalance_plan(api.RebalanceOrder()).kept)
+
+
+def _stopped(swarm: SwarmKitModel) -> list[str]:
+    return [stop.task["ServiceID"] for stop in swarm.stops]
+
+
+@pytest.mark.parametrize("hazard", HAZARDS)
+def test_a_task_stays_if_its_mark_would_stop_another(hazard: Callable[[SwarmKitModel], object]) -> None:
+    swarm = SwarmKitModel("a", "b")
+    swarm.create("site", 4, 0)
+    hazard(swarm)
+    reasons = _reasons(_attach(swarm))
+    assert (swarm.spread("site"), swarm.written_nodes, swarm.stops) == ((4, 0), [], [])
+    assert [words for words in ("has to mark a", *HAZARDS[hazard]) if words not in reasons] == []
+
+
+@pytest.mark.parametrize("hazard", HAZARDS)
+def test_the_only_task_of_its_service_on_a_node_leaves_without_a_mark(
+    hazard: Callable[[SwarmKitModel], object],
+) -> None:
+    swarm = SwarmKitModel("a", "b")
+    for name in ("mail", "wiki", "chat", "shop"):
+        swarm.create(name, 1, 0)
+    hazard(swarm)
+    _attach(swarm, allow="one-replica")
+    assert swarm.written_nodes == []
+    assert set() < set(_stopped(swarm)) <= {"mail", "wiki", "chat", "shop"}
+
+
+def test_bystanders_that_no_write_disturbs_keep_no_task() -> None:
+    swarm = SwarmKitModel("a", "b")
+    swarm.create("site", 4, 0)
+    swarm.create_job("backup", 5, 9, **_reserving("MemoryBytes", 1 << 30))
+    _stay(swarm, "ledger", 1, 0, **_reserving("MemoryBytes", 3 << 30))
+    swarm.create_global("agent")
+    swarm.create_global("proxy", "paused", Placement={"Constraints": ["node.id==b"]})
+    _attach(swarm)
+    assert (swarm.spread("site"), _stopped(swarm)) == ((2, 2), ["site"] * 2)
+
+
+def test_the_source_is_read_again_before_its_mark() -> None:
+    """The jobs have run since the last reading of all tasks."""
+    swarm = SwarmKitModel("a", "b")
+    swarm.create("site", 2, 0)
+    attached = _attach(swarm, 0.5, mode="plan")
+    attached.core.rebalance_apply(api.RebalanceOrder())
+    _finished_jobs(swarm)
+    attached.run(1)
+    [result] = attached.fields_of("rebalance-move")
+    assert (result["outcome"], "ledger" in result["why"], swarm.written_nodes) == ("failed", True, [])
+
+
+def test_a_task_stays_if_docker_might_replace_a_misplaced_one_instead() -> None:
+    swarm = SwarmKitModel("a", "b", "c")
+    swarm.create("site", 5, 1, 0, Placement={"Constraints": ["node.id!=b"]})
+    attached = _attach(swarm, 1, mode="plan")
+    plan = attached.core.rebalance_plan(api.RebalanceOrder())
+    assert {move.source for move in plan.moves} <= {"b"}
+    assert "might replace its task on b instead" in _reasons(attached)
+
+
+def test_no_node_is_marked_while_another_move_excludes_it() -> None:
+    """The removal of the mark would stop the only replica before its new task runs."""
+    swarm = SwarmKitModel("a", "b")
+    swarm.images["slow"] = ImageModel(start=30)
+    swarm.create("mail", 1, 0, ContainerSpec={"Image": "slow"})
+    swarm.services["mail"]["Spec"]["Labels"]["swarmlab.rebalance.allow"] = "one-replica"
+    _stay(swarm, "ledger", 3, 0)
+    attached = _attach(swarm, 5)
+    assert len(swarm.live("mail")) == 2
+    swarm.create("site", 2, 0)
+    other = AttachedHarness(swarm, {"mode": "auto"})
+    for _ in range(600):
+        attached.run(0.05)
+        other.run(0.05)
+    assert (swarm.spread("mail"), swarm.spread("site"), swarm.fewest["mail"]) == ((0, 1), (1, 1), 1)
