@@ -45,7 +45,8 @@ again later.
 | | the temporary spec is gone, or is another one | | `SETTLING` |
 | | no running task stops because of the write | writes the owner's spec | `RESTORING` |
 | | a new task that does not run would be kept | writes a spec that stops it | `RESTORING` |
-| `SETTLING` | one task in each slot, a temporary spec, or a timeout | reports `MoveEnded` | `WAITING` |
+| `SETTLING` | one task in each slot, and the source was read after its mark | reports `MoveEnded` | `WAITING` |
+| | a temporary spec, or a timeout | reports `MoveEnded` | `WAITING` |
 
 A request that has not ended when its service returns to `WAITING` begins again: after a probe, after an overtaken
 write, and up to `TRIES` times if SwarmKit has replaced no task.
@@ -57,6 +58,9 @@ overwrites a change by the owner. After an error, the next reading shows whether
 needed to end a move is in the label of the temporary spec. So an instance ends what a killed one has begun, and two
 instances that follow the same move write the same specs. The owner's spec returns only if no running task then stops
 for one that does not run, or if an update by the owner has waited for `UPDATE_TIMEOUT`.
+
+**The tripwire.** The swarm may change between a reading and a write. So the tasks of a node are read again after its
+mark is gone. If Docker has stopped a task that was not to move, the mover reports `TaskDisturbed` (`side_effects`).
 
 **Invariants.** A service has at most one request, and one reading or write under way (`is_busy`). It has an `attempt`
 exactly from `FOLLOWING` to `SETTLING`. An instance holds one mark at a time, and gives it up with the first reading
@@ -180,6 +184,7 @@ class SwarmMover:
         effects = list(self._on_event(event, now))
         needed = self._excluded_nodes()
         effects += self._marks.pop_requests(needed, now)
+        effects += map(ReadNode, self._marks.pop_checks(now))
         self._readings.schedule(_MARKS_KEY, self._marks.next_request_at(needed))
         self._schedule_turn(now)
         return [*effects, *self._readings.timer()]
@@ -190,7 +195,7 @@ class SwarmMover:
                 self._view = view
             case Committed(view, changes):
                 self._view = view
-                yield from report_side_effects(self._view, self._services, changes, now)
+                yield from report_side_effects(self._view, self._services, self._marks.written, changes, now)
             case MovesRequested(moves):
                 yield PostEvent(REBALANCER, MovesQueued(tuple(move.task for move in moves)))
                 for move in moves:
@@ -210,6 +215,8 @@ class SwarmMover:
                 yield from self._on_read(self._services[service], event, now)
             case ServiceWritten(service=service):
                 yield from self._on_written(self._services[service], event, now)
+            case NodeRead(node, "", error):
+                self._marks.on_checked(node, now, has_failed=bool(error) and self._view.node(node) is not None)
             case NodeRead(service=service):
                 yield from self._on_source_read(self._services[service], event, now)
             case NodeMarked():
@@ -470,7 +477,12 @@ class SwarmMover:
         attempt, is_own = moving.attempt, moving.is_own
         assert attempt is not None, "an attempt has ended"
         is_temporary = find_label(service["Spec"]) is not None
-        if doubled_slots(tasks) and not is_temporary and now < api.after(attempt.ended_at or now, BEGIN_TIMEOUT):
+        # The result of a move includes what the writes of its source have done.
+        is_unchecked = (
+            attempt.why is None and moving.request is not None and moving.request.source in self._marks.written
+        )
+        is_open = (is_own and is_unchecked) or bool(doubled_slots(tasks))
+        if is_open and not is_temporary and now < api.after(attempt.ended_at or now, BEGIN_TIMEOUT):
             self._read_later(moving, now, now)
             return
         self._return_to_waiting(moving, now)

@@ -17,8 +17,8 @@ class ReadNode(Effect, frozen=True):
     """Read all that a write of the node acts on: the nodes, the services, and the node's tasks. `NodeRead` follows."""
 
     node: api.NodeId
-    #: The service whose move is to leave the node.
-    service: api.ServiceId
+    #: The service whose move is to leave the node; empty: the node was written a moment ago.
+    service: api.ServiceId = api.ServiceId("")
 
 
 class WriteService(Effect, frozen=True):

@@ -27,6 +27,8 @@ _EARLIER = "earlier:"
 MARK_TIME = api.Duration(2 * api.SECOND)
 #: Time between two marks of a node. SwarmKit's scheduler places a waiting task within a second.
 MARK_GAP = api.Duration(3 * api.SECOND // 2)
+#: So long after the removal of a mark, SwarmKit has checked the node, and its tasks are read.
+CHECK_DELAY = api.SECOND
 #: If the mark of another instance stays for so long, that instance was killed. Earlier releases keep theirs for up to
 #: 10 s between two moves, and the others know a new move after at most 8 s.
 STALE_AFTER, EARLIER_STALE_AFTER = api.Duration(5 * api.SECOND), api.Duration(20 * api.SECOND)
@@ -104,11 +106,18 @@ class NodeMarks:
         self._removals: dict[api.NodeId, tuple[str, api.Instant | None]] = {}
         #: {node: when its last mark was removed}
         self._unmarked_at: dict[api.NodeId, api.Instant] = {}
+        #: {node whose mark was removed: when to read its tasks; None while that is under way}
+        self._checks: dict[api.NodeId, api.Instant | None] = {}
 
     @property
     def is_idle(self) -> bool:
-        """Whether no node has a mark."""
-        return not (self.holder or self._seen or self._removals)
+        """Whether no node has a mark, and the effects of all writes were read."""
+        return not (self.holder or self._seen or self._removals or self._checks)
+
+    @property
+    def written(self) -> set[api.NodeId]:
+        """The nodes that this instance writes, until their tasks have been read afterwards."""
+        return {*self._removals, *self._checks, *([self._node] if self.holder and self._node else ())}
 
     def free_at(self, source: api.NodeId, target: api.NodeId, now: api.Instant) -> api.Instant | None:
         """Return when a move between these nodes may mark its source; None while another mark is in its way."""
@@ -147,9 +156,22 @@ class NodeMarks:
             self._removals[event.node] = token, api.after(now, MARK_GAP)
             return
         self._unmarked_at = {node: at for node, at in self._unmarked_at.items() if api.after(at, MARK_GAP) > now}
-        self._unmarked_at[event.node] = now
+        self._unmarked_at[event.node], self._checks[event.node] = now, api.after(now, CHECK_DELAY)
         if event.node in self._seen and self._seen[event.node][0].startswith(token):
             del self._seen[event.node]
+
+    def on_checked(self, node: api.NodeId, now: api.Instant, *, has_failed: bool) -> None:
+        """End the check of the node, unless it was written again meanwhile. After a failure, try again."""
+        if has_failed:
+            self._checks[node] = api.after(now, MARK_GAP)
+        elif node in self._checks and self._checks[node] is None:
+            del self._checks[node]
+
+    def pop_checks(self, now: api.Instant) -> list[api.NodeId]:
+        """Return the nodes whose tasks are to be read now."""
+        due = [node for node, at in self._checks.items() if at is not None and at <= now]
+        self._checks |= dict.fromkeys(due)
+        return due
 
     def on_read(self, marks: Mapping[api.NodeId, str], now: api.Instant) -> None:
         """Store the marks that the nodes have."""
@@ -170,9 +192,10 @@ class NodeMarks:
                 yield UnmarkNode(node, token)
 
     def next_request_at(self, needed: Collection[api.NodeId]) -> api.Instant | None:
-        """Return when `pop_requests` has something next."""
+        """Return when `pop_requests` or `pop_checks` has something next."""
         retries = (due for node, (_, due) in self._removals.items() if due is not None and node not in needed)
-        return min((*retries, *self._stale_times(needed).values()), default=None)
+        checks = (at for at in self._checks.values() if at is not None)
+        return min((*retries, *checks, *self._stale_times(needed).values()), default=None)
 
     def _stale_times(self, needed: Collection[api.NodeId]) -> dict[api.NodeId, api.Instant]:
         return {

@@ -3,7 +3,7 @@
 SwarmKit chooses the task and the node, so a report says what the tasks show, not what was requested.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from enum import Enum, auto
 
 from msgspec import Struct, field
@@ -14,7 +14,16 @@ from swarmlab.attached_swarm import side_effects
 from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, TaskEviction
 from swarmlab.attached_swarm.spec_edits import Json, find_live, is_running
 from swarmlab.component import Effect, PostEvent, Record
-from swarmlab.manager.moves import MOVE_BEGUN, MOVE_FAILED, MOVED, REBALANCER, MoveBegun, MoveEnded, move_record
+from swarmlab.manager.moves import (
+    MOVE_BEGUN,
+    MOVE_FAILED,
+    MOVED,
+    REBALANCER,
+    MoveBegun,
+    MoveEnded,
+    TaskDisturbed,
+    move_record,
+)
 from swarmlab.plugin import Move
 from swarmlab.store import Snapshot
 
@@ -102,33 +111,51 @@ def _record(view: Snapshot, name: str, move: Move, attempt: MoveAttempt, **more:
 
 
 def report_side_effects(
-    view: Snapshot, services: Mapping[api.ServiceId, ServiceMove], changes: Iterable[api.Change], now: api.Instant
+    view: Snapshot,
+    services: Mapping[api.ServiceId, ServiceMove],
+    written: Container[api.NodeId],
+    changes: Iterable[api.Change],
+    now: api.Instant,
 ) -> Iterator[Effect]:
-    """Report the tasks that Docker stops because of a move, beside the one that moves.
+    """Report the tasks that Docker stops because of a move, beside the one that moves, and halt further moves.
 
-    They are added to the result of that move, which ends if it has no new task yet.
+    Those of the moving service are added to the result of its move, which ends if it has no new task yet. `written`:
+    the nodes that this instance has just written.
     """
     for change in changes:
         task = change.object
         if not isinstance(task, api.Task):
             continue
         moving = services.get(task.service_id)
-        attempt = moving.attempt if moving is not None else None
-        cause = side_effects.find_cause(change, view, is_moving=attempt is not None)
-        is_leaving = isinstance(attempt, TaskEviction) and task.node_id == attempt.source
-        if not cause or (attempt is not None and task.id == attempt.new):
+        cause = _find_cause(change, task, view, moving)
+        if not cause and task.node_id in written and side_effects.may_follow_node_write(change, view):
+            cause = side_effects.NODE_WRITTEN
+        if not cause:
             continue
-        if not is_leaving or cause == side_effects.NODE_CHANGED:
-            fields = {"service": task.service_id, "slot": task.slot, "task": task.id, "node": task.node_id}
-            yield Record("task-replaced", {**fields, "why": cause})
-            if moving is not None and attempt is not None:
-                node = view.node(task.node_id)
-                name = api.node_name(node) if node is not None else task.node_id
-                which = f"of slot {task.slot} on {name}"
-                first = f"Docker has stopped the task {which}: {cause}"
-                moving.side_effect = f"{moving.side_effect}; also that {which}" if moving.side_effect else first
-                if attempt.ended_at is None and not attempt.new:
-                    attempt.end(now, NOTHING_REPLACED)
+        fields = {"service": task.service_id, "slot": task.slot, "task": task.id, "node": task.node_id}
+        yield Record("task-replaced", {**fields, "why": cause})
+        if cause == side_effects.RENEWED_AFTER_MOVE:  # The owner's write has stopped it, as the plan has said.
+            continue
+        node = view.node(task.node_id)
+        place = f"on {api.node_name(node) if node is not None else task.node_id}"
+        name = task.service_annotations.name or task.service_id
+        yield PostEvent(REBALANCER, TaskDisturbed(f"Docker has stopped a task of {name} {place}: {cause}"))
+        if moving is not None and (attempt := moving.attempt) is not None:
+            which = f"of slot {task.slot} {place}"
+            first = f"Docker has stopped the task {which}: {cause}"
+            moving.side_effect = f"{moving.side_effect}; also that {which}" if moving.side_effect else first
+            if attempt.ended_at is None and not attempt.new:
+                attempt.end(now, NOTHING_REPLACED)
+
+
+def _find_cause(change: api.Change, task: api.Task, view: Snapshot, moving: ServiceMove | None) -> str:
+    """Return why a write of the task's service has stopped it; empty if none has, or if that was its purpose."""
+    attempt = moving.attempt if moving is not None else None
+    cause = side_effects.find_cause(change, view, is_moving=attempt is not None)
+    if moving is None or attempt is None:
+        return cause
+    is_leaving = task.node_id == (attempt.source if isinstance(attempt, TaskEviction) else moving.excluded)
+    return "" if task.id == attempt.new or (is_leaving and cause != side_effects.NODE_CHANGED) else cause
 
 
 def _to_actual(move: Move, attempt: MoveAttempt) -> Move:

@@ -14,6 +14,7 @@ from swarmlab.store import Snapshot
 
 NODE_CHANGED = "its node changed while the temporary spec of a move excluded it"
 TEMPORARY_SPEC = "it was replaced for the temporary spec of a move"
+NODE_WRITTEN = "its node was written for a move at that time"
 RENEWED_AFTER_MOVE = "a move has started it, and Docker replaces such a task once when the registry login changes"
 
 #: The error of a task that SwarmKit rejects when its node changes.
@@ -55,6 +56,19 @@ def find_cause(change: api.Change, view: Snapshot, *, is_moving: bool) -> str:
         return TEMPORARY_SPEC
     is_new_write = (service.meta.updated_at or 0) > (task.meta.created_at or 0)
     return RENEWED_AFTER_MOVE if is_new_write and _has_temporary_placement(task, service) else ""
+
+
+def may_follow_node_write(change: api.Change, view: Snapshot) -> bool:
+    """Return whether this change stops a task as SwarmKit does after a write of its node, whatever its service."""
+    task, old = change.object, change.old
+    if not isinstance(task, api.Task) or not isinstance(old, api.Task) or not is_live(old):
+        return False
+    if task.status.state == api.TaskState.REJECTED:
+        return old.status.state != task.status.state and _REJECTED in task.status.err
+    service = view.service(task.service_id)
+    is_global = service is not None and api.mode_of(service.spec) == api.Mode.GLOBAL
+    is_stopped = task.desired_state == _SHUTDOWN and (task.status.state <= _RUNNING or task.status.state == _SHUTDOWN)
+    return is_global and is_stopped and api.hosts_tasks(view.node(task.node_id))
 
 
 def _has_temporary_placement(task: api.Task, service: api.Service) -> bool:

@@ -10,6 +10,7 @@ Swarm, `PodMover` on Kubernetes. The rebalancer knows only its name, and the fol
 | the new task has a node | reports which task it replaces, and where | `MoveBegun` |
 | the new task runs, or never will | reports what has happened | `MoveEnded` |
 | others have made the plan obsolete | requests another | `PlanOutdated` |
+| a write has disturbed another task, or may have | halts all moves | `TaskDisturbed` |
 | on `ReturnRequested` | starts a replica that a failed move has cost on its former node | |
 
 Promises are in the store because plans are also made in other processes: for the page, in shadow, and in a replay.
@@ -148,6 +149,15 @@ class MoveEnded(Event, frozen=True):
 
 class PlanOutdated(Event, frozen=True):
     """A move has failed because the cluster has changed, as by a rollout. Another plan may succeed."""
+
+
+class TaskDisturbed(Event, frozen=True):
+    """A write of the mover has stopped a task that was not to move, or may have. `why` names the task and the cause.
+
+    The plan under way ends as stopped, and the rebalancer halts until it is resumed.
+    """
+
+    why: str
 
 
 def move_record(name: str, move: Move, new: api.Task | None, old: api.Task | None, **more: str | float) -> Record:

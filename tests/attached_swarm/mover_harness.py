@@ -33,7 +33,15 @@ from swarmlab.attached_swarm.node_marks import (
 )
 from swarmlab.attached_swarm.swarm_core import SwarmCore
 from swarmlab.component import CancelTimer, Effect, Event, PostEvent, Record, SetTimer, TimerFired
-from swarmlab.manager.moves import MoveBegun, MoveEnded, MovesQueued, MovesRequested, ReturnRequested, update_order
+from swarmlab.manager.moves import (
+    MoveBegun,
+    MoveEnded,
+    MovesQueued,
+    MovesRequested,
+    ReturnRequested,
+    TaskDisturbed,
+    update_order,
+)
 from swarmlab.manager.rebalancer.state import configure_start, encode_state, restore_state
 from swarmlab.node import Ports
 from swarmlab.plugin import Host, Move
@@ -119,6 +127,7 @@ class MoverHarness:
         self.queued: list[str] = []
         self.failed: dict[str, str] = {}
         self.records: list[tuple[str, dict[str, Any]]] = []
+        self.disturbed: list[str] = []
         #: Writes of services, and all changes of the swarm.
         self.writes = self.changes = 0
         #: {service: (source, target, releases) of its moves, the one under way first}
@@ -229,6 +238,8 @@ class MoverHarness:
                 self.begun.append(move)
             case PostEvent("rebalancer", MoveEnded() as ended):
                 self._on_ended(ended)
+            case PostEvent("rebalancer", TaskDisturbed(why)):
+                self.disturbed.append(why)
             case _:
                 assert isinstance(effect, REQUESTS), effect
                 self.requests.append(effect)

@@ -7,6 +7,7 @@ from attached_swarm.mover_harness import AttachedHarness
 from attached_swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
 
 from swarmlab import api
+from swarmlab.manager.rebalancer.state import encode_failures, resume
 
 NEVER = {"swarmlab.rebalance": "never"}
 
@@ -138,3 +139,73 @@ def test_no_node_is_marked_while_another_move_excludes_it() -> None:
         attached.run(0.05)
         other.run(0.05)
     assert (swarm.spread("mail"), swarm.spread("site"), swarm.fewest["mail"]) == ((0, 1), (1, 1), 1)
+
+
+def _run_until_marked(swarm: SwarmKitModel, attached: AttachedHarness) -> None:
+    while not swarm.marked:
+        attached.run(0.01)
+
+
+@pytest.mark.parametrize(
+    ("hazard", "victim"), [(_lost_label, "ledger"), (lambda swarm: swarm.create_global("agent", "paused"), "agent")]
+)
+@pytest.mark.parametrize("replicas", [2, 6])
+def test_an_unforeseen_stop_halts_all_moves(
+    hazard: Callable[[SwarmKitModel], object], victim: str, replicas: int
+) -> None:
+    """The hazard appears while the node has its mark. The halt outlasts the process, also that of a single command."""
+    swarm = SwarmKitModel("a", "b")
+    swarm.create("site", replicas, 0)
+    swarm.services["site"]["Spec"]["UpdateConfig"] = {"Parallelism": 1, "Monitor": 1}
+    attached = _attach(swarm, 0)
+    _run_until_marked(swarm, attached)
+    hazard(swarm)
+    attached.refresh()
+    attached.PERIOD = api.HOUR
+    attached.run(60)
+    status = attached.core.rebalance_status()
+    assert f"Docker has stopped a task of {victim} on a" in status.halted
+    assert [(plan.state, plan.why) for plan in status.plans] == [("stopped", status.halted)]
+    assert swarm.spread("site") == (replicas - 1, 1)
+    later = AttachedHarness(swarm, {"mode": "auto"}, encode_failures(attached.core.view))
+    later.run(60)
+    assert (later.core.rebalance_status().halted, swarm.spread("site")[1]) == (status.halted, 1)
+    swarm.remove(victim)
+    later.core.store.commit(resume(later.core.view)[0])
+    later.run(60)
+    assert swarm.spread("site") == (replicas // 2, replicas // 2)
+
+
+def test_the_removal_of_a_killed_instances_mark_is_watched_too() -> None:
+    swarm = SwarmKitModel("a", "b")
+    swarm.create("site", 2, 0)
+    _run_until_marked(swarm, _attach(swarm, 0))
+    swarm.create_global("agent", "paused")
+    assert "a task of agent on a" in _attach(swarm, mode="plan").core.rebalance_status().halted
+
+
+def test_a_change_of_an_excluded_node_halts_all_moves() -> None:
+    swarm = SwarmKitModel("a", "b")
+    swarm.images["slow"] = ImageModel(start=30)
+    swarm.create("mail", 1, 0, ContainerSpec={"Image": "slow"})
+    swarm.services["mail"]["Spec"]["Labels"]["swarmlab.rebalance.allow"] = "one-replica"
+    _stay(swarm, "ledger", 3, 0)
+    attached = _attach(swarm, 5)
+    swarm.change_node("a")
+    attached.run(60)
+    assert "a task of mail on a: its node changed" in attached.core.rebalance_status().halted
+
+
+def test_a_crash_or_a_later_stop_halts_nothing() -> None:
+    swarm = SwarmKitModel("a", "b")
+    swarm.create("site", 2, 0)
+    swarm.create_global("agent")
+    attached = _attach(swarm, 0)
+    _run_until_marked(swarm, attached)
+    swarm.crash(next(task for task in swarm.live("agent") if task["NodeID"] == "a"))
+    attached.run(20)
+    _lost_label(swarm)
+    attached.run(5)
+    swarm.change_node("a")
+    attached.run(5)
+    assert ("ledger" in _stopped(swarm), attached.core.rebalance_status().halted) == (True, "")

@@ -12,7 +12,8 @@ from swarmlab.plugin import Move
 
 #: Outcomes of moves; see `Move.outcome`.
 MOVED, FAILED, LEFT, WAITS, BEGUN = "moved", "failed", "left", "waits", "begun"
-#: States of a plan. "done": all moves succeeded; "stopped": some failed or never began; "dropped": the leader changed.
+#: States of a plan. "done": all moves succeeded; "stopped": some failed, never began, or disturbed another task;
+#: "dropped": the leader changed.
 UNDER_WAY, DONE, STOPPED, DROPPED = "under way", "done", "stopped", "dropped"
 SERVICE_FAILED = api.Reason("other", "an earlier move of its service failed")
 
@@ -30,6 +31,8 @@ class PlanExecution(Struct, kw_only=True):
     planned_tasks: set[api.TaskId] = field(default_factory=set)
     #: Whether a move has failed in a way that would happen again.
     has_lasting_failure: bool = False
+    #: The first task that the mover's writes have disturbed, with the cause.
+    disturbance: str = ""
 
     @property
     def number(self) -> int:
@@ -74,5 +77,5 @@ class PlanExecution(Struct, kw_only=True):
         """Return the result of the ended plan, as it is saved."""
         failed, left = self.count(FAILED), self.count(LEFT)
         whys = (move.why for outcome in (FAILED, LEFT) for move in self.moves if move.outcome == outcome)
-        state = STOPPED if failed or left else DONE
-        return replace(self.record, state=state, moved=self.count(MOVED), failed=failed, why=str(next(whys, "")))
+        state, why = STOPPED if failed or left or self.disturbance else DONE, self.disturbance or str(next(whys, ""))
+        return replace(self.record, state=state, moved=self.count(MOVED), failed=failed, why=why)

@@ -156,6 +156,13 @@ class PlanExecutor:
             yield from self._records(self.execution.leave_waiting(why))
             yield from self._close_if_ended()
 
+    def halt(self, why: str) -> Iterator[Effect]:
+        """Halt the rebalancer because a move has disturbed a task. The plan under way does not count as done."""
+        self.state_writer.enqueue(lambda state: replace(state, halted=state.halted or why))
+        if self.execution is not None:
+            self.execution.disturbance = self.execution.disturbance or why
+        yield from self.stop(f"halted: {why}")
+
     def _close_if_ended(self) -> Iterator[Effect]:
         """Close the plan if its last move has ended."""
         execution = self.execution

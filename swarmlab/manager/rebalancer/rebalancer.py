@@ -17,6 +17,7 @@ from swarmlab.manager.moves import (
     MoveEnded,
     MovesQueued,
     PlanOutdated,
+    TaskDisturbed,
     load_promise,
     promise_id,
 )
@@ -233,6 +234,8 @@ class Rebalancer:
                 return self._run_executor(self.plan_executor.on_ended(event, context), now)
             case PlanOutdated():
                 return self._plan_again(now)
+            case TaskDisturbed(why):
+                return self._run_executor(self.plan_executor.halt(why), now)
         return ()
 
     def _begin_term(self, view: Snapshot, now: api.Instant) -> Iterator[Effect]:

@@ -179,9 +179,10 @@ def encode_state(view: Snapshot) -> bytes:
 
 
 def encode_failures(view: Snapshot) -> bytes:
-    """Return a state with only the failed moves, as `restore_state` reads it; empty if there are none."""
-    failures = load_state(view).failures
-    return msgspec.json.encode(RebalancerState(failures=failures)) if failures else b""
+    """Return a state with only the failed moves and the halt, as `restore_state` reads it; empty without either."""
+    state = load_state(view)
+    kept = RebalancerState(failures=state.failures, halted=state.halted)
+    return msgspec.json.encode(kept) if kept.failures or kept.halted else b""
 
 
 def restore_state(view: Snapshot, data: bytes) -> api.Changes:
