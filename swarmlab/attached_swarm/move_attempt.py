@@ -47,7 +47,7 @@ RENEWED_LOGIN = api.Reason(
 )
 _SAME_NODE = api.Reason("room", "Docker's managers have placed the new task on the same node")
 #: States of a task that has ended by itself.
-_FAILURES = ("complete", "failed", "rejected")
+FAILURES = ("complete", "failed", "rejected")
 
 
 class MoveAttempt(ABC):
@@ -102,7 +102,7 @@ class MoveAttempt(ABC):
             why = api.Reason(
                 "other", "the new task is {}: {}", (status["State"], status.get("Err") or "it was stopped")
             )
-            self.end(now, why, "target" if status["State"] in _FAILURES else "")
+            self.end(now, why, "target" if status["State"] in FAILURES else "")
         elif waited > MOVE_TIMEOUT:
             self.end(now, api.Reason("other", "the new task did not run in time"), "target")
         elif not self.target and has_no_node and not waits_for_room:
@@ -154,7 +154,7 @@ class TaskEviction(MoveAttempt):
 
     def _find_new(self, tasks: Sequence[Json]) -> None:
         """Find the task that the update has created. One that follows a failure is a restart."""
-        failed = {task["ID"] for task in tasks if task["Status"]["State"] in _FAILURES}
+        failed = {task["ID"] for task in tasks if task["Status"]["State"] in FAILURES}
         slots = {slot for slot, old in self._leaving.items() if old not in failed}
         added = [task for task in tasks if task["ID"] not in self._earlier_tasks and task.get("Slot") in slots]
         if added:

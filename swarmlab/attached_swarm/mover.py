@@ -12,7 +12,8 @@ With SwarmKit's control socket, a move that stops first may remove its task inst
 **The words.** A *request* is the rebalancer's order to move one task. An *objection* is a reason not to begin it now,
 such as an update under way. There are three temporary specs: `EVICT` makes the move, `RETURN` brings a replica back
 after a failed one, and `PROBE` finds out whether a changed registry login would restart tasks. Docker keeps the spec
-before the last write for rollbacks, so the mover has to replace a temporary spec there, too.
+before the last write for rollbacks, so the mover has to replace a temporary spec there, too. An update by the owner may
+copy a temporary spec; `copied_updates` has the way out.
 
 **The states.** A move without trouble goes from `WAITING` through `MARKING`, `FOLLOWING`, `RESTORING` and `SETTLING`
 back to `WAITING`. Each service is in one `MoveState`. A step begins with a reading of the service and its tasks, or
@@ -24,6 +25,7 @@ again later.
 | any | the service is gone | ends the request, forgets the service | `WAITING` |
 | `WAITING` | the service cannot be read | refuses the request | `WAITING` |
 | | a temporary spec, as of another instance | refuses the request, follows that spec | `FOLLOWING` |
+| | an update that was taken back | refuses the request, repeats the update | `WAITING` |
 | | a failed move has cost a replica | writes `RETURN`, or `PROBE` before it | `FOLLOWING` |
 | | a temporary spec as the one for rollbacks | writes the spec again, after any update | `WAITING` |
 | | no request, and no task to monitor | forgets the service | `WAITING` |
@@ -43,6 +45,7 @@ again later.
 | | the new task has a node | removes the mark, reports `MoveBegun` | `FOLLOWING` |
 | `RESTORING` | the old task is still stopping | waits, at most `UPDATE_TIMEOUT` | `RESTORING` |
 | | the temporary spec is gone, or is another one | | `SETTLING` |
+| | an update has copied the temporary spec | waits for its first task, or takes it back | `RESTORING` |
 | | no running task stops because of the write | writes the owner's spec | `RESTORING` |
 | | a new task that does not run would be kept | writes a spec that stops it | `RESTORING` |
 | `SETTLING` | one task in each slot, and the source was read after its mark | reports `MoveEnded` | `WAITING` |
@@ -76,7 +79,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm import side_effects
+from swarmlab.attached_swarm import copied_updates, side_effects
 from swarmlab.attached_swarm.move_attempt import (
     BEGIN_TIMEOUT,
     NOTHING_REPLACED,
@@ -122,6 +125,7 @@ from swarmlab.component import DELAY_TIMER, DelayQueue, Effect, Event, PostEvent
 from swarmlab.manager.bystanders import find_bystander, find_misplaced_sibling, needs_mark
 from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.moves import (
+    MOVE_TIMEOUT,
     REBALANCER,
     STOP_FIRST,
     TASK_GONE,
@@ -132,6 +136,7 @@ from swarmlab.manager.moves import (
     MovesRequested,
     ReturnRequested,
     StopMoves,
+    TaskDisturbed,
 )
 from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.plugin import Move
@@ -152,6 +157,7 @@ TRIES = 3
 _STOPPED = api.Reason("other", "the program that makes the moves was stopped")
 #: Its node is excluded for the whole move, so SwarmKit would stop the others, too.
 NOT_ALONE = api.Reason("room", "it would have to leave its room to another task, beside tasks of its own service")
+_UPDATING = api.Reason("update", "the service is being updated")
 #: Key of the delay queue for the next removal of a mark. The others are ids of services.
 _MARKS_KEY = ""
 
@@ -178,7 +184,7 @@ class SwarmMover:
         """Whether nothing of a move is left to do, unless it has to wait for an update by the owner."""
         moves = self._services.values()
         is_busy = any(each.is_busy or each.attempt or each.request or each.failed or each.has_written for each in moves)
-        return not is_busy and self._marks.is_idle
+        return not is_busy and all(each.reverted_since is None for each in moves) and self._marks.is_idle
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects = list(self._on_event(event, now))
@@ -305,6 +311,7 @@ class SwarmMover:
         """Drop the attempt and the mark. A request that has not ended begins again."""
         self._marks.release(moving.id, now)
         moving.state, moving.attempt, moving.is_own, moving.error = MoveState.WAITING, None, False, ""
+        moving.updated_since = None
 
     def _on_read(self, moving: ServiceMove, read: ServiceRead, now: api.Instant) -> Iterator[Effect]:
         """Make the next step of the service's move."""
@@ -348,16 +355,28 @@ class SwarmMover:
     # --- the states
 
     def _wait(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
+        repeat = copied_updates.find_repeat(service)
+        if moving.reverted_since is not None and copied_updates.is_overwritten(service):
+            why = "was taken back for a moment, and a second update has overwritten it; deploy the service again"
+            yield PostEvent(REBALANCER, TaskDisturbed(f"an update of {service['Spec']['Name']} during a move {why}"))
+        moving.reverted_since = None if repeat is None else moving.reverted_since or now
         if find_label(service["Spec"]) is not None:
             yield from self._refuse(moving, TASKS_CHANGED)
             moving.state, moving.attempt = MoveState.FOLLOWING, to_attempt(service["Spec"], tasks, now)
+        elif repeat is not None:
+            yield from self._refuse(moving, _UPDATING)
+            is_late = now > api.after(moving.reverted_since or now, UPDATE_TIMEOUT)
+            if is_late or copied_updates.has_converged(service, tasks):
+                yield self._write(moving, service, repeat)
+            else:
+                self._read_later(moving, now, now)
         elif moving.failed is not None and (writes := self._bring_back(moving, moving.failed, service, tasks, now)):
             yield writes
         elif has_remains(service) and not (moving.is_probed and moving.request is not None and moving.has_written):
             if (spec := find_repair(service)) is not None:
                 yield self._write(moving, service, spec)
             else:
-                yield from self._refuse(moving, api.Reason("update", "the service is being updated"))
+                yield from self._refuse(moving, _UPDATING)
                 self._readings.schedule(
                     moving.id, api.after(now, POLL_INTERVAL if moving.has_written else RETRY_INTERVAL)
                 )
@@ -464,6 +483,13 @@ class SwarmMover:
             self._read_later(moving, now, now)  # The task that follows the new one would not wait for it.
         elif label is None or label != attempt.label:
             moving.state = MoveState.SETTLING
+        elif (reverted := copied_updates.to_reverted_spec(service)) and not self._has_held(moving, service, tasks, now):
+            is_safe = is_late or is_safe_to_restore({**service, "Spec": reverted}, tasks)
+            if is_safe and copied_updates.find_first_updated(service, tasks) is None:
+                moving.reverted_since = now
+                yield self._write(moving, service, reverted)
+            else:
+                self._read_later(moving, now, now)
         # SwarmKit may keep the new task of an update although it never runs. That is up to the owner.
         elif is_safe_to_restore(service, tasks) or (is_late and has_older_tasks(service, tasks)):
             yield self._write(moving, service, find_repair(service) or {})
@@ -548,6 +574,16 @@ class SwarmMover:
         if found is not None and not removes and (why := find_misplaced_sibling(self._view, found, move.source)):
             return why
         return NOT_ALONE if move.releases and count_live(tasks)[move.source] > 1 else None
+
+    def _has_held(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> bool:
+        """Return whether the first task of a copied update has run for the monitor, or was awaited for too long."""
+        first, found = copied_updates.find_first_updated(service, tasks), self._view.service(moving.id)
+        moving.updated_since = (moving.updated_since or now) if first is not None and is_running(first) else None
+        if first is None or found is None or moving.attempt is None:
+            return False
+        monitor = api.update_config(found.spec).monitor or api.Duration(0)
+        has_run = moving.updated_since is not None and now >= api.after(moving.updated_since, monitor)
+        return has_run or now > api.after(moving.attempt.ended_at or now, MOVE_TIMEOUT)
 
     def _is_old_task_stopping(self, attempt: MoveAttempt, tasks: Sequence[Json]) -> bool:
         """Return whether the old task of a stop-first move may still run, and its node will report the end."""

@@ -65,6 +65,10 @@ class ServiceMove(Struct):
     has_written: bool = False
     #: Until then, the rebalancer monitors the new task. Docker has no events for it, so it is read often.
     monitored_until: api.Instant = api.Instant(0)
+    #: Since when the first task of an update that has copied the temporary spec runs; and since when such an update
+    #: waits to be repeated.
+    updated_since: api.Instant | None = None
+    reverted_since: api.Instant | None = None
     #: Another task that Docker has stopped because of the move.
     side_effect: str = ""
     #: The node whose id the temporary spec excludes. No other move writes it, since that would stop the old task.

@@ -29,6 +29,8 @@ Json = dict[str, Any]
 
 #: Label of a service during a move: what to restore, as JSON.
 RESTORE = "swarmlab.move.restore"
+#: Label of the spec with which an update was taken back; see `copied_updates`.
+REPEAT = "swarmlab.move.repeat"
 #: Kinds of temporary specs. That of earlier releases excludes the id of the source, which has to stay paused.
 EVICT, RETURN, PROBE, EARLIER = "evict", "return", "probe", ""
 #: No second task is replaced before this is over.
@@ -192,13 +194,21 @@ def read_label(spec: Json) -> TemporaryParts | None:
         return None
 
 
+def has_repeat_label(spec: Json | None) -> bool:
+    """Return whether this spec has taken back an update."""
+    return REPEAT in ((spec or {}).get("Labels") or {})
+
+
 def has_remains(service: Json) -> bool:
     """Return whether a move has left temporary parts in the spec, or in the one that a rollback would restore."""
-    return find_label(service["Spec"]) is not None or find_label(service.get("PreviousSpec")) is not None
+    is_temporary = find_label(service["Spec"]) is not None or has_repeat_label(service["Spec"])
+    return is_temporary or find_label(service.get("PreviousSpec")) is not None
 
 
 def to_owner_spec(spec: Json) -> Json:
     """Return the spec without the temporary parts of a move. Whatever its owner changed meanwhile stays."""
+    if has_repeat_label(spec):
+        spec = {**spec, "Labels": {key: text for key, text in spec["Labels"].items() if key != REPEAT}}
     if find_label(spec) is None:
         return spec
     parts, spec = read_label(spec), copy.deepcopy(spec)
@@ -243,7 +253,7 @@ def find_repair(service: Json) -> Json | None:
     """
     if find_label(service["Spec"]) is not None:
         return to_owner_spec(service["Spec"])
-    return dict(service["Spec"]) if has_remains(service) and update_state(service) not in BUSY else None
+    return to_owner_spec(service["Spec"]) if has_remains(service) and update_state(service) not in BUSY else None
 
 
 def is_safe_to_restore(service: Json, tasks: Sequence[Json]) -> bool:

@@ -39,6 +39,8 @@ class ImageModel:
     stop: float = 0
     volumes: tuple[str, ...] = ()
     is_on_manager: bool = True
+    #: It fails on all nodes, before it is healthy.
+    is_broken: bool = False
     #: Nodes that cannot pull it, and {node: time after which it fails there}.
     missing_on: tuple[str, ...] = ()
     dies_on: dict[str, float] = field(default_factory=dict)
@@ -383,7 +385,11 @@ class SwarmKitModel:
         if key in self.tasks and self.tasks[key]["Status"]["State"] == "running":
             for task in old:
                 self._shut_down(task, "update")
-        elif updater.config.get("FailureAction", "pause") == "pause" and self._state(name):
+        elif updater.config.get("FailureAction") == "rollback" and self._state(name) == "updating":
+            updater.slots.clear()
+            self.roll_back(name)
+            self.services[name]["PreviousSpec"] = None
+        elif updater.config.get("FailureAction", "pause") != "continue" and self._state(name):
             updater.slots.clear()
             self._set_state(name, "paused")
         self._pause_worker(updater)
@@ -454,7 +460,7 @@ class SwarmKitModel:
         elif state == "ready":
             task["Status"], self.containers[key] = {"State": "starting"}, task
             self._due[key] = self.now + api.seconds(image.start)
-        elif state == "running" or node in self.failing:
+        elif state == "running" or node in self.failing or image.is_broken:
             del self._due[key]
             self.crash(task)
         else:

@@ -1,0 +1,78 @@
+"""Gives an update its safety net back if it has copied the temporary spec of a move. Pure functions on Docker's JSON.
+
+`docker service update` reads a spec, changes it, and writes it. During a move, it copies the temporary parts. Docker
+then replaces one task and waits. To remove these parts takes a write, which would make the new version the one for
+rollbacks. So the mover takes the update back, and repeats it without them:
+
+| write | spec | spec for rollbacks |
+|---|---|---|
+| by the owner | new, temporary | last good, temporary |
+| `to_reverted_spec` | last good, with the label `REPEAT` | new, temporary |
+| `find_repeat`, once all replicas run | new | last good, with the label `REPEAT` |
+
+Docker then makes the update with the owner's settings. The label has no effect on Docker. It shows any instance that
+the second write is missing.
+
+A task of the new version that has already replaced its predecessor is not taken back unless it fails: it may have
+migrated data. If it runs for the `monitor` of the service, the update goes on without a way back.
+"""
+
+from collections.abc import Sequence
+
+from swarmlab.attached_swarm.move_attempt import FAILURES
+from swarmlab.attached_swarm.spec_edits import (
+    REPEAT,
+    Json,
+    differs,
+    find_label,
+    find_live,
+    has_older_tasks,
+    has_repeat_label,
+    is_running,
+    to_owner_spec,
+    update_state,
+)
+
+
+def to_reverted_spec(service: Json) -> Json | None:
+    """Return the spec that takes back an update of the tasks which has copied a temporary spec; None without one."""
+    spec, before = service["Spec"], service.get("PreviousSpec")
+    if before is None or find_label(spec) is None or find_label(spec) != find_label(before):
+        return None
+    if update_state(service).startswith("rollback") or not differs(spec["TaskTemplate"], before["TaskTemplate"]):
+        return None
+    good = to_owner_spec(before)
+    return {**good, "Labels": {**good["Labels"], REPEAT: "true"}}
+
+
+def find_first_updated(service: Json, tasks: Sequence[Json]) -> Json | None:
+    """Return the task of the copied update that has replaced its predecessor; None if there is none, or one failed."""
+    template = service["Spec"]["TaskTemplate"]
+    updated = [
+        task
+        for task in tasks
+        if not differs(template, task["Spec"]) and task["Spec"].get("Placement") == template.get("Placement")
+    ]
+    if any(task["Status"]["State"] in FAILURES for task in updated):
+        return None
+    served = {task.get("Slot") for task in find_live(tasks) if is_running(task) and task not in updated}
+    return next((task for task in find_live(updated) if task.get("NodeID") and task.get("Slot") not in served), None)
+
+
+def find_repeat(service: Json) -> Json | None:
+    """Return the owner's spec of an update that was taken back, and has to be repeated; None if there is none."""
+    before = service.get("PreviousSpec")
+    is_reverted = has_repeat_label(service["Spec"]) and find_label(service["Spec"]) is None
+    return to_owner_spec(before) if is_reverted and before is not None and find_label(before) is not None else None
+
+
+def is_overwritten(service: Json) -> bool:
+    """Return whether a further update has copied the spec that took the first one back."""
+    return has_repeat_label(service["Spec"]) and has_repeat_label(service.get("PreviousSpec"))
+
+
+def has_converged(service: Json, tasks: Sequence[Json]) -> bool:
+    """Return whether each replica has one task, which runs and has the spec of the service."""
+    live = find_live(tasks)
+    is_complete = len(live) == service["Spec"]["Mode"]["Replicated"]["Replicas"] and all(map(is_running, live))
+    return is_complete and not has_older_tasks(service, tasks)

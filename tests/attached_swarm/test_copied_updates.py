@@ -1,0 +1,111 @@
+"""An owner updates a service during a move, as `docker service update` does: the update copies the temporary spec."""
+
+import copy
+
+import pytest
+from attached_swarm.mover_harness import AttachedHarness
+from attached_swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
+
+from swarmlab.attached_swarm.copied_updates import find_repeat
+from swarmlab.attached_swarm.spec_edits import find_label, has_remains, to_owner_spec
+
+
+def _create(seed: int, order: str, action: str, counts: tuple[int, ...] = (4, 1, 0)) -> SwarmKitModel:
+    swarm = SwarmKitModel("a", "b", "c", seed=seed)
+    swarm.images = {"good": ImageModel(start=6), "next": ImageModel(start=6), "bad": ImageModel(3, is_broken=True)}
+    spec = swarm.services[swarm.create("shop", *counts, ContainerSpec={"Image": "good"})]["Spec"]
+    spec["UpdateConfig"] = {"Parallelism": 1, "Order": order, "FailureAction": action}
+    spec["Labels"]["swarmlab.rebalance.order"] = order
+    return swarm
+
+
+def _spec(swarm: SwarmKitModel) -> Json:
+    spec: Json = swarm.services["shop"]["Spec"]
+    return spec
+
+
+def _deploy(swarm: SwarmKitModel, image: str) -> None:
+    swarm.edit("shop", lambda spec: spec["TaskTemplate"]["ContainerSpec"].update(Image=image))
+
+
+def _deploy_during_a_move(swarm: SwarmKitModel, image: str, delay: float = 2) -> AttachedHarness:
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    while find_label(_spec(swarm)) is None:
+        attached.run(0.05)
+    attached.run(delay)
+    assert find_label(_spec(swarm)) is not None
+    _deploy(swarm, image)
+    return attached
+
+
+def _run_until_reverted(swarm: SwarmKitModel, attached: AttachedHarness) -> None:
+    while find_repeat(swarm.services["shop"]) is None:
+        attached.run(0.01)
+
+
+def _images(swarm: SwarmKitModel) -> list[str]:
+    running = (task for task in swarm.live("shop") if task["Status"]["State"] == "running")
+    return [task["Spec"]["ContainerSpec"]["Image"] for task in running]
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("delay", [0.05, 2])
+@pytest.mark.parametrize("action", ["rollback", "pause"])
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_a_broken_update_ends_as_without_a_move(order: str, action: str, delay: float, seed: int) -> None:
+    control, swarm = _create(seed, order, action), _create(seed, order, action)
+    good = copy.deepcopy(_spec(swarm))
+    _deploy(control, "bad")
+    AttachedHarness(control, {"mode": "plan"}).run(60)
+    attached = _deploy_during_a_move(swarm, "bad", delay)
+    attached.run(60)
+    assert (_spec(swarm), has_remains(swarm.services["shop"])) == (_spec(control), False)
+    assert to_owner_spec(swarm.services["shop"]["PreviousSpec"]) == good
+    # A move that stops first lacks a replica itself.
+    assert swarm.fewest["shop"] >= control.fewest["shop"] - (order == "stop-first")
+    assert len(_images(swarm)) >= control.fewest["shop"]
+    assert attached.core.rebalance_status().halted == ""
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_a_good_update_reaches_all_tasks_and_no_task_goes_back(order: str, seed: int) -> None:
+    swarm = _create(seed, order, "rollback", (2, 0, 0))
+    _deploy_during_a_move(swarm, "next").run(90)
+    assert (_images(swarm), has_remains(swarm.services["shop"])) == (["next"] * 2, False)
+    assert [stop for stop in swarm.stops if stop.task["Spec"]["ContainerSpec"]["Image"] == "next"] == []
+
+
+def test_a_first_task_that_has_held_is_not_taken_back() -> None:
+    """The new task of the move has failed, so that of the update finds room on the target."""
+    swarm = _create(0, "start-first", "rollback")
+    attached = _deploy_during_a_move(swarm, "good")
+    for task in swarm.live("shop"):
+        if task["NodeID"] == "c":
+            del swarm.tasks[task["ID"]], swarm.containers[task["ID"]]
+    _deploy(swarm, "next")
+    while "next" not in _images(swarm):
+        assert swarm.step() or swarm.pass_time()
+    attached.run(90)
+    assert _images(swarm) == ["next"] * 5
+    assert [stop for stop in swarm.stops if stop.task["Spec"]["ContainerSpec"]["Image"] == "next"] == []
+
+
+def test_the_next_instance_repeats_an_update_that_a_killed_one_has_taken_back() -> None:
+    swarm = _create(0, "start-first", "rollback")
+    _run_until_reverted(swarm, _deploy_during_a_move(swarm, "next"))
+    AttachedHarness(swarm, {"mode": "plan"}).run(90)
+    assert _images(swarm) == ["next"] * 5
+    swarm.roll_back("shop")
+    AttachedHarness(swarm, {"mode": "plan"}).run(90)
+    assert (_images(swarm), has_remains(swarm.services["shop"])) == (["good"] * 5, False)
+
+
+def test_an_update_that_a_second_one_has_overwritten_is_reported() -> None:
+    swarm = _create(0, "start-first", "rollback")
+    attached = _deploy_during_a_move(swarm, "next")
+    _run_until_reverted(swarm, attached)
+    swarm.edit("shop", lambda spec: spec["Labels"].update(team="blue"))
+    attached.run(30)
+    assert "a second update has overwritten it" in attached.core.rebalance_status().halted
+    assert not has_remains(swarm.services["shop"])
