@@ -18,12 +18,13 @@ from urllib.request import urlopen
 from swarmlab.plugin import MINUTE, SECOND, Duration, Instant, Option, Sample, Samples, hookimpl
 
 _NODE, _SERVICE = "container_label_com_docker_swarm_node_id", "container_label_com_docker_swarm_service_name"
-_CPU, _MEMORY = (
-    "rate(container_cpu_usage_seconds_total{{{0}!=''}}[1m])",
-    "container_memory_working_set_bytes{{{0}!=''}}",
-)
+#: A rate needs two scrapes in its range. With one scrape a minute, Prometheus' default, only the longer range has them.
+_RATE = "(rate({0}[1m]) or rate({0}[5m]))"
+#: Usage of each container. With cgroup v1, cAdvisor has a series of processor time for each core.
+_CPU = "sum without (cpu) " + _RATE.format("container_cpu_usage_seconds_total{{{0}!=''}}")
+_MEMORY = "container_memory_working_set_bytes{{{0}!=''}}"
 #: Usage of whole machines by node-exporter, by `instance`.
-_MACHINE_CPU = "sum by (instance) (rate(node_cpu_seconds_total{mode!~'idle|iowait'}[1m]))"
+_MACHINE_CPU = "sum by (instance) " + _RATE.format("node_cpu_seconds_total{mode!~'idle|iowait'}")
 _MACHINE_MEMORY = "max by (instance) (node_memory_MemTotal_bytes - node_memory_MemAvailable_bytes)"
 #: Timeout of a query, in seconds.
 TIMEOUT = 10.0
@@ -96,9 +97,12 @@ class Source:
         if start > end:
             return
         found: list[Sample] = []
+        unanswered = []
         for of_nodes, (cores, size) in zip((True, False), self.settings.queries, strict=True):
-            memory = self._series(size, start, end)
-            for (name, at), used in self._series(cores, start, end).items():
+            memory, processors = self._series(size, start, end), self._series(cores, start, end)
+            if bool(memory) != bool(processors):
+                unanswered.append(size if processors else cores)
+            for (name, at), used in processors.items():
                 if (name, at) in memory:
                     sample = Sample(
                         at=Instant(round(at * SECOND)),
@@ -108,6 +112,11 @@ class Source:
                         memory_bytes=round(memory[name, at]),
                     )
                     found.append(sample)
+        if unanswered and not found:
+            raise ValueError(
+                f"{unanswered[0]!r} gives no series, although the other query of its pair does; the range of a rate "
+                "has to span two scrapes"
+            )
         found.sort(key=lambda sample: (sample.at, sample.node, sample.service))
         oldest = round((end - self.settings.window) * SECOND)
         self.samples = (*(sample for sample in self.samples if sample.at >= oldest), *found)

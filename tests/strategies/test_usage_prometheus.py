@@ -142,10 +142,11 @@ def test_a_server_that_fails_is_named_when_its_samples_are_old_and_it_may_come_b
     [
         ({"url": "localhost:9090"}, r"url is 'localhost:9090' and interval 0.1, wanted http\(s\)://HOST"),
         ({"url": "http://127.0.0.1:1"}, "ConnectionError: http://127.0.0.1:1: .*refused"),
+        ({"node_cpu": "too short", "service_cpu": "too short"}, "'too short' gives no series, although the other"),
     ],
 )
-def test_an_invalid_server_address(options: dict[str, Any], message: str) -> None:
-    host = a_host(**options)
+def test_a_wrong_option_is_reported(prometheus: Prometheus, options: dict[str, Any], message: str) -> None:
+    host = a_host(**{"url": prometheus.url, **options})
     said = []
 
     def failed() -> bool:
@@ -187,5 +188,31 @@ def test_the_default_queries_read_node_exporter_and_cadvisor(tmp_path: Path) -> 
     inputs = [{"series": name, "values": values} for name, values in series.items()]
     file = tmp_path / "queries.yml"
     file.write_text(json.dumps({"tests": [{"interval": "15s", "input_series": inputs, "promql_expr_test": checks}]}))
+    done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.skipif(shutil.which("promtool") is None, reason="no promtool: .ci/engine installs it")
+@pytest.mark.parametrize("seconds", [15, 60, 120])
+def test_the_default_queries_add_up_cores_at_any_usual_scrape_interval(tmp_path: Path, seconds: int) -> None:
+    """One task uses half of each of 6 cores, with cgroup v1; the other one uses 1 core, with cgroup v2."""
+    task = 'container_label_com_docker_swarm_node_id="n",container_label_com_docker_swarm_service_name="api"'
+    series = {f'id="a",cpu="cpu{core:02}"': seconds / 2 for core in range(6)} | {'id="b",cpu="total"': seconds}
+    inputs = [
+        {"series": f"container_cpu_usage_seconds_total{{{task},{labels}}}", "values": f"0+{step}x60"}
+        for labels, step in series.items()
+    ]
+    options = Host.load("spread", ["usage_prometheus"]).hooks.options
+    checks = [
+        {
+            "expr": f"round(sum({options[f'usage_prometheus.{name}']}), 0.5)",
+            "eval_time": "10m20s",
+            "exp_samples": [{"labels": "{}", "value": cores}],
+        }
+        for name, cores in (("service_cpu", 2), ("node_cpu", 4))
+    ]
+    file = tmp_path / "queries.yml"
+    test = {"interval": f"{seconds}s", "input_series": inputs, "promql_expr_test": checks}
+    file.write_text(json.dumps({"evaluation_interval": "5s", "tests": [test]}))
     done = subprocess.run(["promtool", "test", "rules", file], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
