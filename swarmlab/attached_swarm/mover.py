@@ -207,7 +207,9 @@ class SwarmMover:
                 for move in moves:
                     yield from self._accept(move)
             case ReturnRequested(move):
-                self._move_of(move.service).failed = move
+                moving = self._move_of(move.service)
+                moving.failed[move.slot] = move
+                moving.returns_left = len(moving.failed)
                 yield from self._read(move.service)
             case RemainsRead(services, marks):
                 self._marks.on_read(marks, now)
@@ -287,8 +289,9 @@ class SwarmMover:
     def _write_temporary(
         self, moving: ServiceMove, service: Json, tasks: Sequence[Json], spec: Json, attempt: MoveAttempt
     ) -> Effect:
+        is_own = moving.state == MoveState.MARKING or not moving.failed
         moving.state, moving.attempt, moving.has_written = MoveState.FOLLOWING, attempt, True
-        moving.is_own, moving.excluded = moving.failed is None, find_excluded(spec, tasks)
+        moving.is_own, moving.excluded = is_own, find_excluded(spec, tasks)
         return self._write(moving, service, spec)
 
     def _on_written(self, moving: ServiceMove, event: ServiceWritten, now: api.Instant) -> Iterator[Effect]:
@@ -324,7 +327,7 @@ class SwarmMover:
         if moving.error and moving.attempt is not None and not _was_written(moving.attempt, service, tasks):
             why = api.Reason("other", "the service cannot be written: {}", (moving.error,))
             self._return_to_waiting(moving, now)
-            moving.failed = None
+            moving.failed.clear()
             yield from self._refuse(moving, why, "service")
         moving.error = ""
         steps = {
@@ -370,7 +373,7 @@ class SwarmMover:
                 yield self._write(moving, service, repeat)
             else:
                 self._read_later(moving, now, now)
-        elif moving.failed is not None and (writes := self._bring_back(moving, moving.failed, service, tasks, now)):
+        elif moving.failed and (writes := self._bring_back(moving, service, tasks, now)):
             yield writes
         elif has_remains(service) and not (moving.is_probed and moving.request is not None and moving.has_written):
             if (spec := find_repair(service)) is not None:
@@ -515,31 +518,36 @@ class SwarmMover:
         if isinstance(attempt, LoginProbe) and attempt.why is None:
             moving.is_probed = True
         elif isinstance(attempt, LoginProbe) and not is_own:
-            moving.failed = None
+            moving.failed.clear()
         elif is_own and (attempt.why != NOTHING_REPLACED or moving.tries >= TRIES or moving.side_effect):
             yield from report_end(self._view, moving, attempt, tasks, now)
 
-    def _bring_back(
-        self, moving: ServiceMove, move: Move, service: Json, tasks: Sequence[Json], now: api.Instant
-    ) -> Effect | None:
-        """Return the next write that starts the replica of a failed move on its source; None if there is none."""
+    def _bring_back(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Effect | None:
+        """Return the next write that starts the replica of a failed move on its source; None if there is none.
+
+        Of several such replicas on one node, SwarmKit chooses one for each write.
+        """
+        spec = next(filter(None, (self._find_return(move, service, tasks) for move in moving.failed.values())), None)
+        if spec is None or moving.returns_left < 1:
+            moving.failed.clear()
+            return None
+        if not moving.is_probed and needs_probe(service, tasks):
+            return self._probe(moving, service, tasks, now)
+        moving.returns_left -= 1
+        return self._write_temporary(moving, service, tasks, spec, to_attempt(spec, tasks, now))
+
+    def _find_return(self, move: Move, service: Json, tasks: Sequence[Json]) -> Json | None:
+        """Return the spec that brings the replica of this move back; None if it needs none, or none does that."""
         slot = [task for task in tasks if task.get("Slot") == move.slot]
         # Without a live task, the restart policy has given up. SwarmKit then updates the slot's last task.
         strays = find_live(slot) or [task for task in slot if task.get("NodeID") == move.to][:1]
-        spec = None
         # On another node than the target, a task that is starting may go on; one that waits for its restart may not.
         is_late = any(task["DesiredState"] == "ready" or task.get("NodeID") in (move.to, "", None) for task in strays)
-        if len(strays) == 1 and is_late and not is_running(strays[0]):
-            is_open = api.node_takes_tasks(self._view.node(move.source))
-            if is_open and service["Spec"]["TaskTemplate"].get("Placement") is not None:
-                spec = to_return_spec(service, tasks, self._open_nodes(), strays[0], move.source)
-        if spec is not None and not moving.is_probed and needs_probe(service, tasks):
-            return self._probe(moving, service, tasks, now)
-        writes = (
-            None if spec is None else self._write_temporary(moving, service, tasks, spec, to_attempt(spec, tasks, now))
-        )
-        moving.failed = None
-        return writes
+        is_open = api.node_takes_tasks(self._view.node(move.source))
+        can_write = service["Spec"]["TaskTemplate"].get("Placement") is not None
+        if len(strays) == 1 and is_late and not is_running(strays[0]) and is_open and can_write:
+            return to_return_spec(service, tasks, self._open_nodes(), strays[0], move.source)
+        return None
 
     # --- facts
 

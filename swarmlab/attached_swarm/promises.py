@@ -61,6 +61,7 @@ def make_promise(
         prepares_first=False,
         picks_task=True,
         edits_placement=not removes,
+        removes_task=removes,
         notes=tuple(note for note, holds in notes.items() if holds),
     )
 

@@ -47,8 +47,9 @@ class ServiceMove(Struct):
     request: Move | None = None
     planned_tasks: set[str] = field(default_factory=set)
     tries: int = 0
-    #: A failed move whose replica is to return.
-    failed: Move | None = None
+    #: {slot: its failed move}, whose replicas are to return; and how many writes are left for that.
+    failed: dict[int, Move] = field(default_factory=dict)
+    returns_left: int = 0
     #: What follows the last write, from `FOLLOWING` to `SETTLING`; and whether it is that of `request`.
     attempt: MoveAttempt | None = None
     is_own: bool = False

@@ -7,7 +7,7 @@ Its label has what to restore, so any later run can do that. There are three kin
 | kind | tasks that no longer fit | where a new task can go |
 |---|---|---|
 | `EVICT` | those on the source; see `node_marks` | the target, and nodes with as few tasks of the service |
-| `RETURN` | the failed new task of a move, which is alone on its node | the former node, and those with as few |
+| `RETURN` | those of failed moves, on a node where none runs | the former node, and those with as few |
 | `PROBE` | none, unless the service's registry login has changed since their start | nowhere |
 
 All JSON is used as it was read. Read and write it with the Engine's own API version: an older one drops newer fields,
@@ -109,10 +109,12 @@ def to_evict_spec(
 def to_return_spec(service: Json, tasks: Sequence[Json], nodes: Iterable[str], stray: Json, home: str) -> Json | None:
     """Return the spec that makes SwarmKit replace a task that does not run by one on `home`.
 
-    For a moment, it excludes the node of that task. Return None if another task of the service is there.
+    For a moment, it excludes the node of that task. Return None if another task of the service is there,
+    unless that waits for its restart.
     """
     node = stray.get("NodeID") or ""
-    if node == home or has_older_tasks(service, tasks) or (node and count_live(tasks)[node] > 1):
+    others = [task for task in find_live(tasks) if node and task.get("NodeID") == node and task["ID"] != stray["ID"]]
+    if node == home or has_older_tasks(service, tasks) or any(task["DesiredState"] == "running" for task in others):
         return None
     order = START_FIRST if doubled_slots(tasks) else STOP_FIRST
     parts = TemporaryParts(f"{EXCLUDED}{node}" if node else "", 0, (0, 0), None, order, RETURN, node)

@@ -21,15 +21,10 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.constraint import unmet_constraints
+from swarmlab.manager.moves import is_being_updated
 from swarmlab.manager.orchestrator.slots import age_key, created_at, has_stopped, is_live
 from swarmlab.store import Snapshot
 
-_UNFINISHED = (
-    api.UpdateState.UPDATING,
-    api.UpdateState.PAUSED,
-    api.UpdateState.ROLLBACK_STARTED,
-    api.UpdateState.ROLLBACK_PAUSED,
-)
 #: {field of `api.Resources`: its name in a message}
 _AMOUNTS = {"memory_bytes": "memory", "nano_cpus": "CPU"}
 
@@ -115,7 +110,7 @@ def _find_outdated(view: Snapshot, node: api.Node, tasks: Sequence[api.Task]) ->
             continue
         own = [task for task in tasks if task.service_id == service.id]
         current = [task for task in own if is_live(task)] or own[-1:]
-        begun = (status.started_at or 0) if status is not None and status.state in _UNFINISHED else 0
+        begun = (status.started_at or 0) if status is not None and is_being_updated(service) else 0
         if len(current) > 1 or any(
             task.spec != replace(spec, placement=task.spec.placement) or created_at(task) < begun for task in current
         ):

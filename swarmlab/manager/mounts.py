@@ -42,6 +42,8 @@ _NETWORK_DRIVERS = (
     "juicefs",
     "cloudstor",
 )
+#: A template that Docker fills in differently for the new task of a move.
+_OWN_NAME = re.compile(r"\{\{[^}]*\.(Node|Task\.(ID|Name))\b[^}]*\}\}")
 #: The kind of a volume that only the image declares.
 IMAGE_VOLUME = "volume of the image"
 
@@ -55,6 +57,8 @@ class MountedData(NamedTuple):
     target: str
     is_local: bool
     is_writable: bool
+    #: A template in its source that another node or task fills in differently, so that no storage can share the data.
+    template: str = ""
 
 
 def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
@@ -71,7 +75,17 @@ def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
         without_data = (*_WITHOUT_DATA, *_ENGINE_SOCKETS, *(_SYSTEM_FILES if mount.readonly else ()))
         if kind != "bind" or not is_below(source, without_data):
             named = mount.volume_options.labels.get(VOLUME_KIND) if mount.volume_options is not None else None
-            yield MountedData(named or kind, source, mount.target, is_local, not mount.readonly)
+            # The volume of a plugin is known by its name; one of the driver `local` by its device.
+            names = (source,) * (is_local or driver.name not in ("", "local"))
+            template = find_own_name(*names, *driver.options.values())
+            yield MountedData(
+                named or kind, source, mount.target, is_local or bool(template), not mount.readonly, template
+            )
+
+
+def find_own_name(*texts: str) -> str:
+    """Return the first template in these texts that names the node or the task; empty if there is none."""
+    return next((found[0] for text in texts if (found := _OWN_NAME.search(text))), "")
 
 
 def is_bound_volume(driver: api.Driver) -> bool:
@@ -80,7 +94,10 @@ def is_bound_volume(driver: api.Driver) -> bool:
 
 
 def find_local_volumes(task: api.Task) -> tuple[tuple[str, str, str], ...]:
-    """Return (kind, source, target) of the mounts whose data is on the task's node, also of those of its image."""
+    """Return (kind, source, target) of the mounts whose data is on the task's node, also of those of its image.
+
+    The source is empty if no other task would find the data under it.
+    """
     container, status = task.spec.container, task.status.container
     mounts = container.mounts if container is not None else ()
     declared = status.image.volumes if status is not None and status.image is not None else ()
@@ -88,7 +105,13 @@ def find_local_volumes(task: api.Task) -> tuple[tuple[str, str, str], ...]:
         return ()
     targets = {normpath(mount.target) for mount in mounts}
     return (
-        *((each.kind, each.source, each.target) for each in find_mounted_data(task.spec) if each.is_local),
+        *(
+            (f"{each.kind} named after {each.template}", "", each.target)
+            if each.template
+            else (each.kind, each.source, each.target)
+            for each in find_mounted_data(task.spec)
+            if each.is_local
+        ),
         *((IMAGE_VOLUME, "", target) for target in declared if normpath(target) not in targets),
     )
 

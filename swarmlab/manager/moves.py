@@ -70,6 +70,8 @@ class MovePromise(api.Value, frozen=True, kw_only=True):
     picks_task: bool = False
     #: It writes the placement of the service, and may write the node of a task; see `swarmlab.manager.bystanders`.
     edits_placement: bool = False
+    #: It removes the task, and the cluster's own scheduler chooses any node for the new one.
+    removes_task: bool = False
     #: Why it cannot move single tasks: {task: reason}.
     staying_tasks: Mapping[str, str] = {}
     #: What the owner has to know before a move.
@@ -181,6 +183,12 @@ def move_record(name: str, move: Move, new: api.Task | None, old: api.Task | Non
 # --- availability
 
 _RUNNING = api.TaskState.RUNNING  # Read for each task of a view.
+_UNFINISHED = (
+    api.UpdateState.UPDATING,
+    api.UpdateState.PAUSED,
+    api.UpdateState.ROLLBACK_STARTED,
+    api.UpdateState.ROLLBACK_PAUSED,
+)
 
 
 def update_order(service: api.Service) -> str:
@@ -196,6 +204,19 @@ def max_unavailable(service: api.Service) -> int:
     """Return how many replicas may be unavailable because of moves. The default is 1, also for an invalid label."""
     label = service.spec.annotations.labels.get(MAX_UNAVAILABLE, "1")
     return int(label) if label.isascii() and label.isdigit() else 1
+
+
+def is_being_updated(service: api.Service) -> bool:
+    """Return whether an update or a rollback of the service is under way, or paused."""
+    status = service.update_status
+    return status is not None and status.state in _UNFINISHED
+
+
+def takes_service_down(move: Move, view: Snapshot) -> bool:
+    """Return whether the move stops the only replica of its service before the new task runs."""
+    service = view.service(move.service)
+    replicated = service.spec.replicated if service is not None else None
+    return move.order == STOP_FIRST and replicated is not None and replicated.replicas < 2
 
 
 def is_healthy(view: Snapshot, task: api.Task) -> bool:

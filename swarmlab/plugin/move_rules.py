@@ -10,6 +10,7 @@ from swarmlab.plugin.objects import ServiceView, TaskView
 
 #: What `MoveRules.ALLOW` can let move.
 ONE_REPLICA, VOLUMES, JOBS, UNKNOWN_IMAGE = "one-replica", "volumes", "jobs", "unknown-image"
+NODE_ADDRESS = "node-address"
 
 #: Why tasks of global services and jobs do not move.
 NOT_REPLICATED = api.Reason("policy", "only tasks of replicated services are moved")
@@ -43,7 +44,8 @@ class MoveRules:
 
     #: Service label, its policy: `auto`, `plan` (move tasks on request only) or `never`. A node may have `never`.
     POLICY: ClassVar[str] = "swarmlab.rebalance"
-    #: Service label that lifts exclusions, separated by commas: `one-replica`, `volumes`, `jobs`, `unknown-image`.
+    #: Service label that lifts exclusions, separated by commas: `one-replica`, `volumes`, `jobs`, `unknown-image`,
+    #: `node-address`.
     ALLOW: ClassVar[str] = "swarmlab.rebalance.allow"
     #: Service label: folders and volumes that have the same data on all nodes, separated by commas.
     SHARED: ClassVar[str] = "swarmlab.rebalance.shared"

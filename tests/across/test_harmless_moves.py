@@ -8,6 +8,7 @@ from swarmlab import api
 
 MOVED, STAYED = {"w1": 2, "w2": 2}, {"w1": 4}
 NFS = "type=volume,src=www,dst=/www,volume-opt=type=nfs,volume-opt=device=:/www"
+NODE = "{{.Node.ID}}"
 
 
 def crowded(swarm, service="", *settings, replicas=4):
@@ -57,6 +58,14 @@ def watch(cluster, seconds):
         ("--mount type=bind,src=/srv/media,dst=/media,ro", "local bind at /media"),
         ("--mount dst=/cache", "local volume at /cache"),
         ("--mount src=db,dst=/db,volume-opt=type=none,volume-opt=o=bind,volume-opt=device=/srv/db", "/db (/srv/db)"),
+        (f"--mount type=bind,src=/nas/{NODE},dst=/d --label swarmlab.rebalance.shared=/nas", f"named after {NODE}"),
+        ("--mount type=bind,src=/nas/{{.Task.ID}},dst=/d --label swarmlab.rebalance.shared=/nas", "{{.Task.ID}} at /d"),
+        ("--mount type=bind,src=/nas/{{.Task.Slot}},dst=/d --label swarmlab.rebalance.shared=/nas", ""),
+        (f"--mount {NFS}/{NODE}", f"volume named after {NODE} at /www"),
+        (f"--mount {NFS.replace('src=www', f'src=www-{NODE}')}", ""),
+        ("--network host", "its address belongs to its node: it is on the host network;"),
+        ("--network host --label swarmlab.rebalance.allow=node-address", ""),
+        ("--publish mode=host,target=80", ""),
         ("--restart-condition none", "its restart condition is none"),
         ("--restart-delay 24h", "its restart delay is 15m or more"),
         ("--label swarm.cronjob.enable=true", "it has the label swarm.cronjob.enable"),
@@ -85,7 +94,7 @@ def test_data_and_jobs_stay_and_the_plan_names_the_way_out(swarm, service, reaso
     ("service", "reason"),
     [
         ("--label swarmlab.rebalance.order=stopfirst", "order=stopfirst, wanted: start-first or stop-first"),
-        ("--label swarmlab.rebalance.allow=jobs,volume", "allow=jobs,volume, wanted: one-replica, volumes, jobs or"),
+        ("--label swarmlab.rebalance.allow=jobs,volume", "allow=jobs,volume, wanted: one-replica, volumes, jobs, unk"),
         ("--label swarmlab.rebalance.max-unavailable=10%", "max-unavailable=10%, wanted: a whole number"),
         ("--label swarmlab.rebalance.oder=stop-first", "there is no label swarmlab.rebalance.oder"),
         ("--label swarmlab.rebalence=never", "there is no label swarmlab.rebalence"),
@@ -182,6 +191,20 @@ def test_a_task_that_dies_within_the_monitor_fails_its_move(swarm):
     assert (cluster.running("web"), "a move of" in cluster.run("doctor").out) == (MOVED, False)
 
 
+@pytest.mark.parametrize(("run", "running"), [("4m", STAYED), ("11m", MOVED)])
+def test_a_task_that_dies_before_the_cool_down_ends_fails_its_move(swarm, run, running):
+    cluster = crowded(swarm, "--update-order start-first", "mode=plan")
+    cluster.model("web", "nginx", exit_code=1, run=run)
+    join(cluster, "10s").type("rebalance apply")
+    cluster.pass_time("1m")
+    cluster.model("web", "nginx")
+    assert cluster.running("web") == MOVED
+    cluster.pass_time("15m")
+    assert cluster.running("web") == running
+    status = " ".join(cluster.type("rebalance status").split())
+    assert ("0 of 2 moves made, 2 failed" in status, "not repeated: web to w2" in status) == (running == STAYED,) * 2
+
+
 def test_failed_plans_halt_the_rebalancer(swarm):
     cluster = crowded(swarm)
     cluster.model("web", "nginx", prepare="1h")
@@ -231,6 +254,29 @@ def test_single_replicas_move_with_a_flag_in_the_order_of_their_updates(swarm, t
     cluster.type(f"rebalance apply {tmp_path / 'plan.json'}")
     cluster.pass_time("1m")
     assert on_second_worker(cluster) == 2
+
+
+def test_a_single_replica_with_a_port_of_its_node_stays(swarm):
+    cluster = swarm("--strategy rebalance", workers=1)
+    cluster.type("rebalance set allow=one-replica")
+    cluster.type(*(f"service create --name p{n} --publish mode=host,published={n},target=53 nginx" for n in (53, 54)))
+    assert "it has the port 53 of the host" in join(cluster).type("rebalance plan")
+    assert cluster.running("p53") == cluster.running("p54") == {"w1": 1}
+
+
+def test_single_replicas_are_down_one_at_a_time(swarm):
+    names = [f"member{number}" for number in range(6)]
+    cluster = swarm("--strategy rebalance", workers=1)
+    cluster.type("rebalance set allow=one-replica", *(f"service create --name {name} nginx" for name in names))
+    cluster.pass_time("10s")
+    for name in names:
+        cluster.model(name, "nginx", start="7s")
+    cluster.in_server(lambda: cluster.add_worker("w2"))
+    down = set()
+    for _ in range(120):
+        cluster.pass_time("500ms")
+        down.add(sum(not cluster.running(name) for name in names))
+    assert (down, sum("w2" in cluster.running(name) for name in names)) == ({0, 1}, 3)
 
 
 def test_single_replicas_move_by_themselves_with_a_setting(swarm):

@@ -108,6 +108,8 @@ class SwarmKitModel:
         #: {service: the fewest replicas that ran at once}
         self.fewest: Counter[str] = Counter()
         self.stops: list[TaskStop] = []
+        #: {(service, slot, time of the last write): failures}
+        self._restarts: Counter[tuple[str, int, str]] = Counter()
         #: The node of each write of one.
         self.written_nodes: list[str] = []
 
@@ -341,6 +343,10 @@ class SwarmKitModel:
         slots: dict[int, list[Json]] = {}
         for task in self.live(name):
             slots.setdefault(task["Slot"], []).append(task)
+        for task in sorted(self.tasks_of(name), key=lambda task: task["CreatedAt"], reverse=True):
+            # The last task of a slot whose restarts are used up stays, until an update finds it dirty.
+            if task["Spec"].get("RestartPolicy", {}).get("MaxAttempts") and task["Status"]["State"] == "failed":
+                slots.setdefault(task["Slot"], [task])
         wanted = service["Spec"]["Mode"]["Replicated"]["Replicas"]
         seen: Counter[str] = Counter()
         index = {}
@@ -364,7 +370,10 @@ class SwarmKitModel:
 
     def _begin_slot(self, name: str) -> None:
         updater = self.updaters[name]
-        tasks = [task for task in updater.slots.pop() if task["DesiredState"] != "shutdown"]
+        slot = updater.slots.pop()
+        tasks = [task for task in slot if task["DesiredState"] != "shutdown"]
+        if not tasks and all(task["Slot"] != slot[0]["Slot"] for task in self.live(name)):
+            tasks = [task for task in slot if task["Status"]["State"] == "failed"]
         clean = [task for task in tasks if not self._is_dirty(updater, task)]
         kept = [task for task in clean if task["DesiredState"] == "running"][:1] or clean[-1:]
         stops_first = updater.config.get("Order") != "start-first"
@@ -434,7 +443,9 @@ class SwarmKitModel:
     def _restart(self, task: Json) -> None:
         self._shut_down(task, "")
         policy = task["Spec"].get("RestartPolicy") or {}
-        if policy.get("Condition") != "none":
+        slot = task["ServiceID"], task["Slot"], self.services[task["ServiceID"]]["UpdatedAt"]
+        self._restarts[slot] += 1
+        if policy.get("Condition") != "none" and self._restarts[slot] <= (policy.get("MaxAttempts") or 10**6):
             new = self._new_task(task["ServiceID"], task["Slot"], "ready")
             self._starts[new["ID"]] = self.now + policy.get("Delay", RESTART_DELAY), "", self.now
             if not task["Slot"]:

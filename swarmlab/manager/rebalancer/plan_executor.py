@@ -2,11 +2,12 @@
 
 A move passes three stages. It is *requested* until the mover reports its new task, and has *begun* until the mover
 reports that this task runs. Then it is *monitored* for the `monitor` of its service: if the new task ends in that time,
-the move has failed.
+the move has failed. After that, it no longer holds up its plan. It still fails if its slot loses a task on the target
+before the cool-down ends.
 """
 
 from collections import Counter, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 
 from msgspec import Struct
@@ -24,7 +25,10 @@ from swarmlab.manager.moves import (
     MovesRequested,
     ReturnRequested,
     disruptions_allowed,
+    is_being_updated,
+    is_healthy,
     load_promise,
+    takes_service_down,
 )
 from swarmlab.manager.orchestrator.slots import has_stopped, is_live
 from swarmlab.manager.rebalancer.plan_execution import (
@@ -46,6 +50,8 @@ from swarmlab.store import Snapshot
 
 #: The mover begins or queues a requested move within this time, or the move has failed.
 ANSWER_TIMEOUT = api.Duration(5 * api.SECOND)
+#: After a failed move, its service has this time to run again before another one is taken down.
+RECOVERY_TIME = api.Duration(2 * api.MINUTE)
 #: Ended plans of this term whose moves are kept.
 MAX_EXECUTIONS = 10
 #: The second timer fires at the next end of a `monitor` or a `delay`.
@@ -199,7 +205,7 @@ class PlanExecutor:
             self.state_writer.enqueue(
                 lambda state: state.with_moves(made, now), lambda: self._saved_moves.extend(begun)
             )
-        elif not (self._at_mover or self._monitored or self._find_rests(context)):
+        elif not (self._at_mover or self._monitored or self._find_rests(context) or _find_recoveries(context)):
             budget = MoveBudget(context.state.made, context.state.settings, now)
             for place in execution.waiting:
                 # No other move is under way, so it would wait for ever.
@@ -212,8 +218,9 @@ class PlanExecutor:
     def _choose(self, execution: PlanExecution, context: VettingContext) -> Iterator[tuple[int, api.Reason | None]]:
         """Yield the places of the waiting moves that may begin now, and with a reason of those that never can.
 
-        The moves of the earlier rounds must have succeeded, or released their room. Four limits hold: the most moves
-        under way to one node, the budgets, the pace of the service, and the replicas that it needs.
+        The moves of the earlier rounds must have succeeded, or released their room. Five limits hold: the most moves
+        under way to one node, the budgets, the pace of the service, the replicas that it needs, and one service that is
+        down. Single replicas may be the members of one database.
         """
         view, state = context.snapshot, context.state
         checks, budget = MoveChecks(context), MoveBudget(state.made, state.settings, context.now)
@@ -222,6 +229,8 @@ class PlanExecutor:
         stopping = Counter(
             each.move.service for each in (*under_way, *self._monitored) if _may_cost_replica(each, view)
         )
+        is_one_down = any(takes_service_down(each.move, view) for each in (*under_way, *self._monitored))
+        is_one_down = is_one_down or bool(_find_recoveries(context))
         # The mover's report of a failure follows the commit that shows it.
         failing = {each.move.service for each in under_way if (new := view.task(each.new)) and has_stopped(new)}
         moving = Counter(each.move.service for each in under_way)
@@ -253,8 +262,14 @@ class PlanExecutor:
                 or budget.exceeded_budget(move.service, move.source, move.to)
                 or 0 < most <= moving[move.service] + resting[move.service]
                 or (stops and disruptions_allowed(service, view) <= stopping[move.service])
+                or (is_one_down and takes_service_down(move, view))
             ):
                 continue
+            if why := checks.check_rivals(move):
+                broken = move.round if broken is None else min(broken, move.round)
+                yield place, why
+                continue
+            is_one_down = is_one_down or takes_service_down(move, view)
             moving[move.service] += 1
             stopping[move.service] += stops
             arriving[move.to] += 1
@@ -270,6 +285,7 @@ class PlanExecutor:
     def _set_pace_timer(self, context: VettingContext) -> Iterator[Effect]:
         ends = [each.monitored_until or context.now for each in self._monitored]
         ends += (record.rests_until for record in self._find_rests(context))
+        ends += _find_recoveries(context) if self.execution is not None else ()
         at = min((end for end in ends if end > context.now), default=None)
         if at is not None and at != self._pace_timer:
             self._pace_timer = at
@@ -357,6 +373,26 @@ class PlanExecutor:
                 self._monitored.remove(found)
                 yield from self._finish(found, MOVED, "")
 
+    def on_late_failure(self, task: api.Task, held: Sequence[MoveRecord], context: VettingContext) -> Iterator[Effect]:
+        """Fail the move whose slot has lost this task after the monitor. `held`: as `find_held_moves` returns them."""
+        text = "the new task ended within the cool-down of {}, so a replica was missing: {}"
+        cooldown = format_duration(context.state.settings.cooldown)
+        why = api.Reason("other", text, (cooldown, task.status.err or task.status.state.name))
+        if all((each.service, each.target) != (task.service_id, task.node_id) for each in context.state.failures):
+            failure = api.FailedMove(at=context.now, service=task.service_id, target=task.node_id, why=str(why))
+            self.state_writer.enqueue(partial(RebalancerState.with_failure, failure=failure))
+        # The replicas of the other moves may have had to wait for this task to end.
+        for each in held:
+            move = Move(each.task, each.target, each.reason, service=each.service, slot=each.slot, source=each.source)
+            yield PostEvent(self._mover, ReturnRequested(move))
+        for execution in filter(None, (*self.executions, self.execution)):
+            for place in [place for place, new in execution.new_tasks.items() if new == task.id]:
+                if execution.moves[place].outcome == MOVED:
+                    yield _to_result(execution, execution.set_outcome(place, FAILED, why))
+                    if execution is not self.execution:
+                        record = execution.to_record()
+                        self.state_writer.enqueue(partial(RebalancerState.with_corrected_plan, plan=record))
+
     def _fail(
         self, found: _OpenMove, why: api.Reason | str, scope: FailureScope, context: VettingContext
     ) -> Iterator[Effect]:
@@ -384,9 +420,34 @@ class PlanExecutor:
         """Return the event record of each move that ended or was left."""
         for move in moves:
             assert self.execution is not None, "moves end while their plan is under way"
-            fields = {"task": move.task, "service": move.service, "slot": move.slot, "from": move.source, "to": move.to}
-            fields |= {"outcome": move.outcome, "why": str(move.why)}
-            yield Record("rebalance-move", {"plan": self.execution.number, **fields})
+            yield _to_result(self.execution, move)
+
+
+def find_held_moves(task: api.Task, context: VettingContext) -> list[MoveRecord]:
+    """Return the moves of the task's service to its node that are in their cool-down, if its end fails one of them."""
+    restarts = api.restart_policy(task.spec).condition == api.RestartCondition.ANY
+    if not _has_failed(task) or (task.status.state == api.TaskState.COMPLETE and not restarts):
+        return []
+    service = context.snapshot.service(task.service_id)
+    if service is None or is_being_updated(service):
+        return []
+    since = context.now - context.state.settings.cooldown
+    last = {each.slot: each for each in context.state.made if each.service == task.service_id}
+    recent = (each for each in last.values() if each.at > since and not each.undone and not each.is_superseded)
+    held = [each for each in recent if each.target == task.node_id]
+    return held if any(each.slot == task.slot for each in held) else []
+
+
+def _find_recoveries(context: VettingContext) -> list[api.Instant]:
+    """Return until when each service is awaited that a failed move has left without a running task."""
+    view = context.snapshot
+    ends = ((api.after(each.at, RECOVERY_TIME), view.tasks_of(each.service)) for each in context.state.failures)
+    return [end for end, tasks in ends if end > context.now and tasks and not any(is_healthy(view, t) for t in tasks)]
+
+
+def _to_result(execution: PlanExecution, move: Move) -> Record:
+    fields = {"task": move.task, "service": move.service, "slot": move.slot, "from": move.source, "to": move.to}
+    return Record("rebalance-move", {"plan": execution.number, **fields, "outcome": move.outcome, "why": str(move.why)})
 
 
 def _to_record(move: Move, context: VettingContext) -> MoveRecord:

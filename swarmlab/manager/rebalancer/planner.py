@@ -1,6 +1,7 @@
 """Makes a plan: tells the strategy what may move, checks its moves, and arranges them in rounds."""
 
 import random
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from types import MappingProxyType
 from typing import NamedTuple
@@ -9,10 +10,12 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.moves import STOP_FIRST, TASK_GONE, max_unavailable
+from swarmlab.manager.bystanders import constraints_of
+from swarmlab.manager.constraint import unmet_constraints
+from swarmlab.manager.moves import STOP_FIRST, TASK_GONE, max_unavailable, takes_service_down
 from swarmlab.manager.node_losses import NodeLosses
 from swarmlab.manager.orchestrator.slot_reconciler import blocking_reason
-from swarmlab.manager.orchestrator.slots import ServiceContexts, SlotKey, created_at, tasks_at
+from swarmlab.manager.orchestrator.slots import ServiceContexts, SlotKey, created_at, is_live, tasks_at
 from swarmlab.manager.rebalancer.notes import write_notes, write_shared_note, write_usage_note
 from swarmlab.manager.rebalancer.preference_guard import PreferenceGuard
 from swarmlab.manager.rebalancer.rules import ExcludedTasks, SlotRules, VettingContext
@@ -117,13 +120,42 @@ class MoveChecks:
         if why or service is None:
             return why or TASK_GONE
         why = self.rules.check_service(to_service_view(service), self._trigger)
-        if not why and move.to in self._flapping:
-            why = api.Reason("target", "the target is flapping")
         if not why and (target := snapshot.node(move.to)) is not None:
-            why = self.rules.check_target(service.id, target)
+            why = self._check_target(service.id, target)
         if not why and move.order == STOP_FIRST and max_unavailable(service) < 1:
             why = api.Reason("policy", "it would have to stop first, but the service allows no unavailable replica")
         return why
+
+    def _check_target(self, service: api.ServiceId, node: api.Node) -> api.Reason | None:
+        if node.id in self._flapping:
+            return api.Reason("target", "the target is flapping")
+        return self.rules.check_target(service, node)
+
+    def check_rivals(self, move: Move, earlier: Iterable[Move] = ()) -> api.Reason | None:
+        """Return which node that takes no moves Docker might choose in place of the target; None if there is none.
+
+        Docker takes a node with the fewest tasks of the service. A temporary placement cannot exclude one that has
+        such a task, since that task would be replaced. `earlier`: moves that are made before this one.
+        """
+        view, promise = self._snapshot, self.rules.promise_of(move.service)
+        service = view.service(move.service)
+        if service is None or not (promise.edits_placement or promise.removes_task):
+            return None
+        count = Counter(task.node_id for task in view.tasks_of(move.service) if is_live(task))
+        for each in (each for each in earlier if each.service == move.service):
+            count.update({each.source: -1, each.to: 1})
+        for node in view.nodes() if promise.removes_task else filter(None, map(view.node, sorted(+count))):
+            if (
+                node.id not in (move.source, move.to)
+                and count[node.id] <= count[move.to]
+                and api.node_takes_tasks(node)
+                and self._check_target(move.service, node)
+                and not unmet_constraints(constraints_of(service.spec.task), node)
+            ):
+                text = "Docker might choose {} instead, which takes no moves; "
+                text += "'docker node update --availability pause {}' prevents that"
+                return api.Reason("target", text, (api.node_name(node),) * 2)
+        return None
 
     def temporary_objection(self, move: Move) -> api.Reason | None:
         """Return why this task must not make the move yet; None if it may."""
@@ -287,6 +319,7 @@ class _Vetting:
                     move, why = other, None
                 self.returning += bool(why and self._checks.rules.check_return(move))
             why = why or budget.exceeded_budget(move.service, move.source, move.to)
+            why = why or self._checks.check_rivals(move, waiting)
             why = why or _breaks_rule(self._view, waiting, move) or self._guard.check(done, move)
             if why:
                 self.refused.append(replace(move, outcome=outcome, why=why))
@@ -394,7 +427,8 @@ class _Vetting:
     ) -> _Arrangement:
         """Arrange moves that wait for each other by stopping one task first, if its service allows that.
 
-        The others use its room. Its new task starts once they have left the target.
+        The others use its room. Its new task starts once they have left the target. If its service is down until then,
+        no other one may be.
         """
         for move in waiting:
             if self._detours == DETOURS or move.order != STOP_FIRST:
@@ -405,7 +439,8 @@ class _Vetting:
             others = [replace(each, outcome="waits", why="") for each in waiting if each is not move]
             # The target counts the task from now on, so that no other move takes its place.
             found = self._arrange(others, done.after(Moves(moves=(first,))), number + 1, budget)
-            if not _lack(found.view.without_tasks((move.task,)), move):
+            down = [takes_service_down(each, self._context.snapshot) for each in (first, *found.moves)]
+            if not (down[0] and any(down[1:])) and not _lack(found.view.without_tasks((move.task,)), move):
                 return found._replace(moves=(first, *found.moves))
         sources = {move.source for move in waiting}
         return _Arrangement(

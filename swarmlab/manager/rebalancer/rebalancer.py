@@ -25,7 +25,7 @@ from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, LossT
 from swarmlab.manager.orchestrator.slots import has_stopped
 from swarmlab.manager.rebalancer.oscillation import OscillationDetector
 from swarmlab.manager.rebalancer.plan_execution import MOVED, UNDER_WAY
-from swarmlab.manager.rebalancer.plan_executor import PlanExecutor
+from swarmlab.manager.rebalancer.plan_executor import PlanExecutor, find_held_moves
 from swarmlab.manager.rebalancer.planner import VettedPlan, plan_moves
 from swarmlab.manager.rebalancer.room import MAKE_ROOM, plan_room
 from swarmlab.manager.rebalancer.rules import SlotRules, VettingContext
@@ -310,6 +310,8 @@ class Rebalancer:
                 case api.Task() as task:
                     if self._waiting.is_new(task):
                         yield from self._set_room_timer(api.after(now, self._settle))
+                    if self.state.made and _ended(change):
+                        yield from self._check_held_moves(task, now)
                     if not watching:
                         continue
                     if self._executor is not None and self._executor.is_part(task):
@@ -355,6 +357,13 @@ class Rebalancer:
             context = self.vetting_context(Trigger("drift"), now)
             yield from self._run_executor(self._executor.continue_plan(context), now)
 
+    def _check_held_moves(self, task: api.Task, now: api.Instant) -> Iterator[Effect]:
+        """Fail the earlier move whose slot has lost this task on the target, if its cool-down is not over."""
+        if self._executor is None or not self._executor.is_part(task):
+            context = self.vetting_context(Trigger("drift"), now)
+            if held := find_held_moves(task, context):
+                yield from self.plan_executor.on_late_failure(task, held, context)
+
     def _undo_moves(self, change: api.Change, node: api.Node) -> None:
         """Drop the effect of earlier moves to a node that has lost its tasks: their slots may move again."""
         before, present = (node, None) if change.kind == api.ChangeKind.REMOVED else (change.old, node)
@@ -367,10 +376,11 @@ class Rebalancer:
     def _forget_failures(self, change: api.Change) -> None:
         """Drop the failed moves of a service or node that is gone, and of a service whose tasks have a new spec."""
         new, old = change.object, change.old
-        if not any(new.id in (each.service, each.target) for each in self.state.failures):
-            return
+        has_failed = any(new.id in (each.service, each.target) for each in self.state.failures)
         is_updated = isinstance(new, api.Service) and isinstance(old, api.Service) and new.spec.task != old.spec.task
-        if is_updated or change.kind == api.ChangeKind.REMOVED:
+        if is_updated and (has_failed or any(each.service == new.id for each in self.state.made)):
+            self.plan_executor.state_writer.enqueue(lambda state: state.with_new_spec(new.id))
+        elif has_failed and change.kind == api.ChangeKind.REMOVED:
             self.plan_executor.state_writer.enqueue(lambda state: state.without_failures(new.id))
 
     def _on_cluster_change(self, now: api.Instant) -> Iterator[Effect]:

@@ -4,6 +4,7 @@
 |---|---|---|
 | data stays behind | a task with local data stays, also with a volume of its image | `MoveRules.check_task` |
 | the same, unnoticed | a task whose image cannot be read stays | `check_task` |
+| clients lose the address | a task whose address belongs to its node stays | `check_task` |
 | two writers | a task with a writable mount stops first | `order_of` |
 | work is lost | a job stays | `check_service`, `check_task` |
 | the mover cannot keep the order | the task stays | `check_service` |
@@ -15,6 +16,7 @@ limit the number of moves, are in `state.py` beside the moves that they count.
 """
 
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from difflib import get_close_matches
 from types import MappingProxyType
 from typing import NamedTuple
@@ -23,6 +25,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
+from swarmlab.kubernetes.rules import pod_rules
 from swarmlab.manager.bystanders import find_bystander, find_misplaced_sibling, needs_mark
 from swarmlab.manager.mounts import find_shared_writes, mounts_engine_socket
 from swarmlab.manager.moves import (
@@ -40,6 +43,7 @@ from swarmlab.manager.scheduler.view import to_task_view
 from swarmlab.plugin import Group, Move, MoveRules, NodeTable, Refusals, ServiceView, TaskView, Trigger
 from swarmlab.plugin.move_rules import (
     JOBS,
+    NODE_ADDRESS,
     NOT_REPLICATED,
     ONE_REPLICA,
     ONLY_REPLICA,
@@ -57,12 +61,14 @@ SERVER_AGE = api.Duration(24 * api.HOUR)
 _CRON_LABEL = "swarm.cronjob.enable"
 #: Beginnings of the labels with which a service gets requests from a proxy.
 _PROXY_LABELS = ("traefik.", "caddy")
+#: Drivers of networks on which a task has the address of its node, or one that each node allocates by itself.
+_NODE_NETWORKS = ("host", "macvlan", "ipvlan")
 #: {label of a service about its moves: the values that it may have; empty: any}
 _LABELS = {
     MoveRules.POLICY: (),
     MoveRules.STATEFUL: (),
     MoveRules.SHARED: (),
-    MoveRules.ALLOW: (ONE_REPLICA, VOLUMES, JOBS, UNKNOWN_IMAGE),
+    MoveRules.ALLOW: (ONE_REPLICA, VOLUMES, JOBS, UNKNOWN_IMAGE, NODE_ADDRESS),
     ORDER: (START_FIRST, STOP_FIRST),
     MAX_UNAVAILABLE: (),
     f"{MoveRules.POLICY}.return": (),
@@ -207,6 +213,9 @@ class SlotRules(MoveRules):
         if view.run_time < SERVER_AGE and _may_be_job(owner, task) and not self.allows(service, JOBS):
             text = "it may be a job: it is restarted only after a failure, and has no port or health check; {}"
             return api.Reason("policy", text, (_JOB_WAY_OUT,))
+        if not self.allows(service, NODE_ADDRESS) and (address := _find_node_address(owner, task)):
+            text = "its address belongs to its node: {}; {}={} moves it to another address"
+            return api.Reason("policy", text, (address, self.ALLOW, NODE_ADDRESS))
         if node.role == api.NodeRole.MANAGER and mounts_engine_socket(task.spec) and not _has_role_constraint(owner):
             text = "it has the Docker socket of a manager; with a constraint on node.role, it may move"
             return api.Reason("policy", text)
@@ -356,6 +365,22 @@ def _may_be_job(service: api.Service, task: api.Task) -> bool:
     has_ports = service.spec.endpoint is not None and bool(service.spec.endpoint.ports)
     has_route = any(key.startswith(_PROXY_LABELS) and text != "false" for key, text in labels.items())
     return not (has_ports or has_route or has_health_check(task))
+
+
+def _find_node_address(service: api.Service, task: api.Task) -> str:
+    """Return what clients reach only at the task's node; empty if nothing. Nobody relies on a port that it chooses."""
+    ports = service.spec.endpoint.ports if service.spec.endpoint is not None else ()
+    numbers = [port.published_port for port in ports if port.publish_mode == api.PublishMode.HOST]
+    with suppress(api.InvalidSpec):  # The scheduler reports an invalid label.
+        pod = pod_rules(service.spec.annotations.labels)
+        numbers += (port.port for port in pod.ports) if pod is not None else ()
+    if number := next(filter(None, numbers), 0):
+        return f"it has the port {number} of the host"
+    for network in (each.network for each in task.networks if each.network is not None):
+        driver = network.driver_state or network.spec.driver_config
+        if driver is not None and driver.name in _NODE_NETWORKS:
+            return f"it is on the {driver.name} network {api.name_of(network)}".removesuffix(" host")
+    return ""
 
 
 def _has_role_constraint(service: api.Service) -> bool:

@@ -48,6 +48,8 @@ class MoveRecord(api.Value, frozen=True):
     #: Only if the mover picks the task. The orchestrator keeps both in the labels of the new task.
     new_task: api.TaskId = api.TaskId("")
     reason: str = ""
+    #: The tasks of its service have got a new spec since. If they fail, the move is not the cause.
+    is_superseded: bool = False
 
 
 class PlanRecord(api.Value, frozen=True, kw_only=True):
@@ -121,6 +123,11 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
         """Return the state without the failures of this service or node."""
         return replace(self, failures=tuple(each for each in self.failures if key not in (each.service, each.target)))
 
+    def with_new_spec(self, service: str) -> "RebalancerState":
+        """Return the state after the tasks of the service have got a new spec, which earlier moves did not have."""
+        made = tuple(replace(move, is_superseded=True) if move.service == service else move for move in self.made)
+        return replace(self.without_failures(service), made=made)
+
     def with_result(self, plan: PlanRecord, *, has_failed: bool) -> "RebalancerState":
         """Return the state after the end of an automatic plan. It is halted after `halt-after` failed ones in a row."""
         count = self.failed_plans + 1 if has_failed else 0 if plan.moved else self.failed_plans
@@ -142,6 +149,10 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
         """Return the state with this plan, which replaces an earlier record of it."""
         others = tuple(each for each in self.plans if each.number != plan.number)
         return replace(self, plans=(*others, plan)[-PLANS:])
+
+    def with_corrected_plan(self, plan: PlanRecord) -> "RebalancerState":
+        """Return the state with this record in place of an earlier one of the plan, if it still has one."""
+        return replace(self, plans=tuple(plan if each.number == plan.number else each for each in self.plans))
 
 
 def load_state(view: Snapshot) -> RebalancerState:

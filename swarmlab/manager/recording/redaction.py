@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.allocator.carriers import NODES_OPTION
-from swarmlab.manager.mounts import is_bound_volume
+from swarmlab.manager.mounts import find_own_name, is_bound_volume
 from swarmlab.manager.moves import PROMISE_KIND
 from swarmlab.manager.rebalancer.state import RESOURCE_ID
 from swarmlab.manager.scheduler.run_times import RUN_TIMES_KIND
@@ -141,6 +141,7 @@ def _redact_mount(mount: api.Mount) -> api.Mount:
         return mount
     driver = options.driver_config
     kept = {key: value for key, value in driver.options.items() if key == "type"}
+    kept |= {key: name for key, value in driver.options.items() if (name := find_own_name(value))}
     if is_bound_volume(driver):
         kept |= {"o": "bind", "device": driver.options.get("device", "")}
     return replace(mount, volume_options=replace(options, driver_config=api.Driver(driver.name, kept)))

@@ -104,6 +104,13 @@ def test_without_a_third_node_a_task_of_a_stop_first_service_makes_room() -> Non
     assert (plan.refused, plan.bound, plan.after) == ((), 2, 0.0)
 
 
+def test_two_services_are_not_taken_down_together_to_change_places() -> None:
+    labels = {"swarmlab.rebalance.order": "stop-first", "swarmlab.rebalance.allow": "one-replica"}
+    services = [(a_service(name, 1, cpus=1, labels=labels), counts) for name, counts in (("x", [1, 0]), ("y", [0, 1]))]
+    plan = plan_of([1, 1], services, {"x.1": "n2", "y.1": "n1"})
+    assert (plan.moves, len(plan.refused)) == ((), 2)
+
+
 def test_a_circle_of_three_full_nodes_needs_one_task_that_stops_first() -> None:
     labels = {"swarmlab.rebalance.order": "stop-first"}
     services = [(a_service("x", 2, cpus=1, labels=labels), [2, 0, 0])]

@@ -1,0 +1,107 @@
+"""Where a moved task ends up in a stock swarm, and what happens if it fails there later."""
+
+import pytest
+from attached_swarm.mover_harness import AttachedHarness
+from attached_swarm.swarmkit_model import ImageModel, SwarmKitModel
+
+from swarmlab import api
+from swarmlab.manager.mounts import find_local_volumes
+
+
+def _reasons(attached: AttachedHarness) -> str:
+    return "\n".join(each.reason for each in attached.core.rebalance_plan(api.RebalanceOrder()).kept)
+
+
+def test_a_closed_node_gets_no_task_although_docker_would_prefer_it() -> None:
+    """It has a task of the service, so no constraint can exclude it. The way out of the plan works."""
+    swarm = SwarmKitModel("a", "b", "closed")
+    swarm.node_specs["closed"]["Labels"]["swarmlab.rebalance"] = "never"
+    swarm.create("site", 8, 0, 2)
+    swarm.create("other", 0, 3, 0, Placement={"Constraints": ["node.id==b"]})
+    attached = AttachedHarness(swarm, {"mode": "auto", "drift": "10s"})
+    attached.run(60)
+    assert swarm.spread("site") == (6, 2, 2)
+    assert "'docker node update --availability pause closed'" in _reasons(attached)
+    swarm.write_node("closed", {**swarm.node_specs["closed"], "Availability": "pause"})
+    attached.run(3)
+    attached.core.rebalance_apply(api.RebalanceOrder())
+    attached.run(60)
+    assert swarm.spread("site") == (4, 4, 2)
+
+
+def test_a_node_that_has_just_returned_gets_no_task_either() -> None:
+    swarm = SwarmKitModel("a", "b", "c")
+    swarm.create("other", 0, 3, 0, Placement={"Constraints": ["node.id==b"]})
+    swarm.down.add("c")
+    attached = AttachedHarness(swarm, {"mode": "auto", "return-wait": "5m", "drift": "10s"})
+    swarm.down.clear()
+    swarm.create("site", 7, 1, 1)
+    attached.run(120)
+    assert swarm.spread("site")[2] == 1
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("replicas", [2, 4])
+@pytest.mark.parametrize("policy", [{"Condition": "on-failure", "MaxAttempts": 2}, {"Condition": "any"}])
+def test_replicas_come_back_after_a_late_crash(policy: dict[str, object], replicas: int, seed: int) -> None:
+    swarm = SwarmKitModel("a", "b", seed=seed)
+    swarm.images["late"] = ImageModel(dies_on={"b": 40})
+    container = {"Image": "late", "Healthcheck": {"Test": ["CMD", "true"]}}
+    swarm.create("shop", replicas, 0, ContainerSpec=container, RestartPolicy={**policy, "Delay": 9 * api.SECOND})
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    attached.run(30)
+    assert swarm.spread("shop") == (replicas // 2,) * 2
+    attached.run(200)
+    status = attached.core.rebalance_status()
+    assert (swarm.spread("shop"), status.halted) == ((replicas, 0), "")
+    assert [(each.target, "within the cool-down" in each.why) for each in status.failures] == [("b", True)]
+    assert (status.plans[0].state, status.plans[0].failed) == ("stopped", replicas // 2)
+
+
+def test_no_service_is_taken_down_while_a_failed_move_keeps_another_down() -> None:
+    swarm = SwarmKitModel("a", "b", "c")
+    names = [f"member{number}" for number in range(6)]
+    for name in names:
+        swarm.images[name] = ImageModel(start=20, missing_on=("b",))
+        swarm.create(name, 1, 0, 0, ContainerSpec={"Image": name})
+    attached = AttachedHarness(swarm, {"mode": "auto", "allow": "one-replica"})
+    down = set()
+    for _ in range(120):
+        attached.run(1)
+        down.add(sum(not any(swarm.spread(name)) for name in names))
+    assert (down, bool(attached.core.rebalance_status().failures)) == ({0, 1}, True)
+    assert any(swarm.spread(name)[2] for name in names)
+
+
+@pytest.mark.parametrize("driver", ["macvlan", "ipvlan", "host"])
+def test_a_task_on_a_network_of_its_node_stays(driver: str) -> None:
+    swarm = SwarmKitModel("a", "b")
+    swarm.create("resolver", 2, 0)
+    for task in swarm.tasks.values():
+        network = {"ID": "n", "Spec": {"Name": "lan"}, "DriverState": {"Name": driver}}
+        task["NetworksAttachments"] = [{"Network": network}]
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    attached.run(20)
+    assert (swarm.spread("resolver"), f"on the {driver} network lan" in _reasons(attached)) == ((2, 0), True)
+
+
+def test_a_volume_of_a_plugin_that_is_named_after_the_task_is_local_data() -> None:
+    swarm = SwarmKitModel("a", "b")
+    options = {"DriverConfig": {"Name": "glusterfs"}}
+    mount = {"Type": "volume", "Source": "of-{{ .Task.Name }}", "Target": "/data", "VolumeOptions": options}
+    swarm.create("queue", 2, 0, ContainerSpec={"Image": "v2", "Mounts": [mount]})
+    task, _ = AttachedHarness(swarm, {"mode": "plan"}).core.view.tasks()
+    assert find_local_volumes(task) == (("volume named after {{ .Task.Name }}", "", "/data"),)
+
+
+def test_a_crash_of_a_later_version_fails_no_move() -> None:
+    """A write would also cost the owner the rollback."""
+    swarm = SwarmKitModel("a", "b")
+    swarm.images["late"] = ImageModel(dies_on={"b": 40})
+    swarm.create("shop", 2, 0)
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    attached.run(30)
+    swarm.edit("shop", lambda spec: spec["TaskTemplate"]["ContainerSpec"].update(Image="late"))
+    attached.run(100)
+    assert attached.core.rebalance_status().failures == ()
+    assert swarm.services["shop"]["PreviousSpec"]["TaskTemplate"]["ContainerSpec"]["Image"] == "v2"
