@@ -360,8 +360,8 @@ class SwarmMover:
     def _wait(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
         repeat = copied_updates.find_repeat(service)
         if moving.reverted_since is not None and copied_updates.is_overwritten(service):
-            why = "was taken back for a moment, and a second update has overwritten it; deploy the service again"
-            yield PostEvent(REBALANCER, TaskDisturbed(f"an update of {service['Spec']['Name']} during a move {why}"))
+            loss = "was taken back for a moment, and a second update has overwritten it; deploy the service again"
+            yield PostEvent(REBALANCER, TaskDisturbed(f"an update of {service['Spec']['Name']} during a move {loss}"))
         moving.reverted_since = None if repeat is None else moving.reverted_since or now
         if find_label(service["Spec"]) is not None:
             yield from self._refuse(moving, TASKS_CHANGED)

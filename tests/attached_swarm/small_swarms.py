@@ -236,6 +236,9 @@ class SmallSwarm:
             here = (task for task in swarm.containers.values() if task["NodeID"] == node)
             if not self._losses and any(self._is_settled_data(task) for task in here):
                 raise HarmError(f"others are displaced: {node} is paused, and has data")
+        down = [name for name in self.services if self._is_taken_down(name)]
+        if len(down) > 1:
+            raise HarmError(f"services are down together: {down}")
         for name, facts in self.services.items():
             running = {task["Slot"] for task in swarm.live(name) if task["Status"]["State"] == "running"}
             missing = set(range(1, facts.spec["Mode"]["Replicated"]["Replicas"] + 1)) - running
@@ -250,6 +253,11 @@ class SmallSwarm:
                     self._missing_since[name, slot] = now
                 if now - self._missing_since.setdefault((name, slot), now) > longest and self._is_calm(name):
                     raise HarmError(f"a replica is not brought back: {name}.{slot}")
+
+    def _is_taken_down(self, name: str) -> bool:
+        """Return whether no task of the service runs, although none has failed."""
+        tasks = self.swarm.tasks_of(name) if self._is_calm(name) else []
+        return bool(tasks) and not any(task["Status"]["State"] in ("running", "failed", "rejected") for task in tasks)
 
     def _awaits_restart_on_source(self, name: str, slot: int) -> bool:
         """Return whether Docker has put the restart on the node that the last move has left. That keeps its delay."""
