@@ -1,4 +1,24 @@
-"""Effects and events between the mover and the connection to a stock Docker Swarm."""
+"""Effects and events between the mover and the connection to a stock Docker Swarm, and the table of all writes.
+
+The parts that act are those of SwarmKit's `manager/`. Any later instance takes back what a killed one has left. The
+manual has the same table, in `docs/your-cluster/docker-swarm.md`.
+
+| effect | writes | who else acts on it | who may copy it | left after a kill |
+|---|---|---|---|---|
+| `MarkNode` | label, pause | `scheduler`; unpaused: as below | `docker node update` | a paused node |
+| `UnmarkNode` | the owner's node | `constraintenforcer`, `global` | nobody | nothing |
+| `WriteService` | `EVICT` | `update`, `restart`, `scheduler` | `docker service update` | few nodes, slow updates |
+| | `RETURN`, `PROBE` | the same | the same | the same |
+| | the owner's spec | `update` keeps one task of a slot | nobody | a temporary spec for rollbacks |
+| | the same again | nobody | nobody | nothing |
+| | the last good spec | `update` takes an update back | `docker service update` | an update that is not made |
+| | the copied update | `update`, with the owner's settings | nobody | a label without effect |
+| `RemoveTask` | | `replicated` fills the slot; the agent deletes its volumes | nobody | nothing |
+
+Each write of a service replaces its spec for rollbacks. While a spec excludes a node, any change of that node lets
+`constraintenforcer` stop the service's tasks there. `allocator` and `csi` act on new and ended tasks only. Before a
+write, `swarmlab.manager.bystanders` and `promises` look for other tasks that it would stop; afterwards, `side_effects`.
+"""
 
 from collections.abc import Mapping
 

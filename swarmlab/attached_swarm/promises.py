@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from swarmlab import api
+from swarmlab.api.quantities import format_duration
 from swarmlab.attached_swarm.spec_edits import BUSY, Json, find_live, has_older_tasks, has_remains, update_state
 from swarmlab.manager.moves import ORDER, START_FIRST, STOP_FIRST, MovePromise
 
@@ -12,6 +13,8 @@ from swarmlab.manager.moves import ORDER, START_FIRST, STOP_FIRST, MovePromise
 #: some seconds after that creation.
 LONGEST_GRACE = api.Duration(55 * api.SECOND)
 _DEFAULT_GRACE = 10 * api.SECOND
+#: Docker's default time before the first health check; and the shortest one that a plan mentions.
+_DEFAULT_CHECK, _LONG_CHECK = 30 * api.SECOND, 10 * api.SECOND
 
 _NO_PLACEMENT = (
     "its spec has no Placement, and Docker's managers crash for good if one is added and later omitted; any constraint "
@@ -48,9 +51,12 @@ def make_promise(
     if deployed is not None and now < api.after(deployed, rollback_time):
         recent = f"it was updated less than {rollback_time // api.MINUTE} minutes ago, and may be rolled back"
         recent += "; 'swarmlab attach --rollback-time' sets this time"
+    wait = _find_check_interval(spec)
     notes = {
         "updated a short time ago; after a move, 'docker service rollback' does nothing": bool(recent),
         "a new task may start before the old one has ended": removes,
+        "a new registry login after the move restarts the moved task once": not removes,
+        f"a new task may serve only after its first health check, in {format_duration(wait)}": wait >= _LONG_CHECK,
     }
     return MovePromise(
         objection=str(find_objection(service, tasks, removes=removes) or ""),
@@ -99,6 +105,14 @@ def find_objection(service: Json, tasks: Sequence[Json], *, removes: bool = Fals
     if not removes and (len(running) != replicas or len(live) != replicas):
         return api.Reason("other", "{} of its {} replicas run", (len(running), replicas))
     return None
+
+
+def _find_check_interval(spec: Json) -> api.Duration:
+    """Return the interval of the health check in the spec of a service with one replica; 0 for any other."""
+    check = (spec["TaskTemplate"].get("ContainerSpec") or {}).get("Healthcheck") or {}
+    is_single = spec["Mode"].get("Replicated", {}).get("Replicas") == 1
+    has_check = (check.get("Test") or ["NONE"])[0] != "NONE"
+    return api.Duration((check.get("Interval") or _DEFAULT_CHECK) if is_single and has_check else 0)
 
 
 def _uses_slot(spec: Json) -> bool:

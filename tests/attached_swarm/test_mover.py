@@ -11,11 +11,12 @@ from attached_swarm.swarmkit_model import Json, SwarmKitModel
 
 from swarmlab import api
 from swarmlab.attached_swarm import mover as mover_module
+from swarmlab.attached_swarm import mover_messages, node_marks
 from swarmlab.attached_swarm.mover import NOT_ALONE
 from swarmlab.attached_swarm.mover_messages import NodeRead, ReadNode, ServiceRead, ServiceWritten, WriteService
 from swarmlab.attached_swarm.service_move import ServiceMove
 from swarmlab.attached_swarm.spec_edits import DEFAULT_UPDATE, find_excluded, find_label, has_remains
-from swarmlab.component import TimerFired
+from swarmlab.component import Effect, TimerFired
 from swarmlab.manager.moves import ORDER, TASKS_CHANGED
 
 NODES = ("w1", "w2", "w3")
@@ -496,3 +497,10 @@ def test_the_table_of_the_mover_has_the_transitions_that_happen(monkeypatch: pyt
     test_nothing_is_written_if_the_source_cannot_be_read()
     test_after_an_error_the_state_is_read_again(is_written=False)
     assert transitions == _read_transitions(mover_module.__doc__)
+
+
+def test_the_table_of_writes_has_each_effect_that_is_no_reading() -> None:
+    kinds = [kind for module in (mover_messages, node_marks) for kind in vars(module).values()]
+    effects = {kind.__name__ for kind in kinds if isinstance(kind, type) and Effect in kind.__bases__}
+    listed = set(re.findall(r"^\| `(\w+)` \|", mover_messages.__doc__, re.MULTILINE))
+    assert listed == {name for name in effects if not name.startswith("Read")}

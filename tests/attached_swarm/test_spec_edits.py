@@ -121,6 +121,15 @@ def test_what_the_owner_changed_meanwhile_stays(change: Callable[[Json], None], 
     assert to_owner_spec(spec) == expected
 
 
+@pytest.mark.parametrize(("replicas", "seconds", "noted"), [(1, 50, ["50s"]), (1, 0, ["30s"]), (1, 2, []), (6, 50, [])])
+def test_the_promise_states_how_long_a_single_replica_waits_for_its_check(
+    replicas: int, seconds: int, noted: list[str]
+) -> None:
+    service, tasks = _web(ContainerSpec={"Healthcheck": {"Test": ["CMD", "true"], "Interval": seconds * api.SECOND}})
+    service["Spec"]["Mode"]["Replicated"]["Replicas"] = replicas
+    assert [note.split()[-1] for note in _promise(service, tasks).notes if "health check" in note] == noted
+
+
 def test_a_write_never_omits_the_placement() -> None:
     """Docker's managers would crash, and not start again."""
     service, _ = _moving()
