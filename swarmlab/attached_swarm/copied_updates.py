@@ -11,14 +11,16 @@ rollbacks. So the mover takes the update back, and repeats it without them:
 | `find_repeat`, once all replicas run | new | last good, with the label `REPEAT` |
 
 Docker then makes the update with the owner's settings. The label has no effect on Docker. It shows any instance that
-the second write is missing.
+the second write is missing. If a further update comes between the two writes, `merge_updates` combines both.
 
 A task of the new version that has already replaced its predecessor is not taken back unless it fails: it may have
 migrated data. If it runs for the `monitor` of the service, the update goes on without a way back.
 """
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
+from swarmlab import api
 from swarmlab.attached_swarm.move_attempt import FAILURES
 from swarmlab.attached_swarm.spec_edits import (
     REPEAT,
@@ -32,6 +34,14 @@ from swarmlab.attached_swarm.spec_edits import (
     to_owner_spec,
     update_state,
 )
+
+
+class RevertedUpdate(NamedTuple):
+    """An update that was taken back: the owner's specs before and after it."""
+
+    at: api.Instant
+    before: Json
+    after: Json
 
 
 def to_reverted_spec(service: Json) -> Json | None:
@@ -69,6 +79,28 @@ def find_repeat(service: Json) -> Json | None:
 def is_overwritten(service: Json) -> bool:
     """Return whether a further update has copied the spec that took the first one back."""
     return has_repeat_label(service["Spec"]) and has_repeat_label(service.get("PreviousSpec"))
+
+
+def merge_updates(first: RevertedUpdate, spec: Json) -> Json | None:
+    """Return the spec of a second update with the changes of the first; None if both change the same field.
+
+    A second update that changes nothing may have been meant to undo the first, so that gives None, too.
+    """
+    second = to_owner_spec(spec)
+    return None if second == first.before else _merge(first.before, first.after, second)
+
+
+def _merge(base: Json, first: Json, second: Json) -> Json | None:
+    merged = {}
+    for key in {**first, **second}:
+        old, one, two = base.get(key), first.get(key), second.get(key)
+        if one in (old, two) or two == old:
+            value = one if two == old else two
+        elif not (isinstance(one, dict) and isinstance(two, dict)) or (value := _merge(old or {}, one, two)) is None:
+            return None
+        if value is not None:
+            merged[key] = value
+    return merged
 
 
 def has_converged(service: Json, tasks: Sequence[Json]) -> bool:

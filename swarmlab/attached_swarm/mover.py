@@ -80,6 +80,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm import copied_updates, side_effects
+from swarmlab.attached_swarm.copied_updates import RevertedUpdate
 from swarmlab.attached_swarm.move_attempt import (
     BEGIN_TIMEOUT,
     NOTHING_REPLACED,
@@ -118,6 +119,7 @@ from swarmlab.attached_swarm.spec_edits import (
     is_safe_to_restore,
     needs_probe,
     to_evict_spec,
+    to_owner_spec,
     to_probe_spec,
     to_return_spec,
 )
@@ -158,6 +160,10 @@ _STOPPED = api.Reason("other", "the program that makes the moves was stopped")
 #: Its node is excluded for the whole move, so SwarmKit would stop the others, too.
 NOT_ALONE = api.Reason("room", "it would have to leave its room to another task, beside tasks of its own service")
 _UPDATING = api.Reason("update", "the service is being updated")
+_LOST_UPDATE = (
+    "an update of {} during a move was taken back for a moment, and a second update has overwritten it; deploy the "
+    "service again"
+)
 #: Key of the delay queue for the next removal of a mark. The others are ids of services.
 _MARKS_KEY = ""
 
@@ -184,7 +190,7 @@ class SwarmMover:
         """Whether nothing of a move is left to do, unless it has to wait for an update by the owner."""
         moves = self._services.values()
         is_busy = any(each.is_busy or each.attempt or each.request or each.failed or each.has_written for each in moves)
-        return not is_busy and all(each.reverted_since is None for each in moves) and self._marks.is_idle
+        return not is_busy and all(each.reverted is None for each in moves) and self._marks.is_idle
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects = list(self._on_event(event, now))
@@ -359,16 +365,19 @@ class SwarmMover:
 
     def _wait(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
         repeat = copied_updates.find_repeat(service)
-        if moving.reverted_since is not None and copied_updates.is_overwritten(service):
-            loss = "was taken back for a moment, and a second update has overwritten it; deploy the service again"
-            yield PostEvent(REBALANCER, TaskDisturbed(f"an update of {service['Spec']['Name']} during a move {loss}"))
-        moving.reverted_since = None if repeat is None else moving.reverted_since or now
+        if repeat is not None and moving.reverted is None:
+            moving.reverted = RevertedUpdate(now, to_owner_spec(service["Spec"]), repeat)
+        elif moving.reverted is not None and copied_updates.is_overwritten(service):
+            repeat = copied_updates.merge_updates(moving.reverted, service["Spec"])
+            if repeat is None:
+                yield PostEvent(REBALANCER, TaskDisturbed(_LOST_UPDATE.format(service["Spec"]["Name"])))
+        moving.reverted = None if repeat is None else moving.reverted
         if find_label(service["Spec"]) is not None:
             yield from self._refuse(moving, TASKS_CHANGED)
             moving.state, moving.attempt = MoveState.FOLLOWING, to_attempt(service["Spec"], tasks, now)
-        elif repeat is not None:
+        elif repeat is not None and moving.reverted is not None:
             yield from self._refuse(moving, _UPDATING)
-            is_late = now > api.after(moving.reverted_since or now, UPDATE_TIMEOUT)
+            is_late = now > api.after(moving.reverted.at, UPDATE_TIMEOUT)
             if is_late or copied_updates.has_converged(service, tasks):
                 yield self._write(moving, service, repeat)
             else:
@@ -489,7 +498,7 @@ class SwarmMover:
         elif (reverted := copied_updates.to_reverted_spec(service)) and not self._has_held(moving, service, tasks, now):
             is_safe = is_late or is_safe_to_restore({**service, "Spec": reverted}, tasks)
             if is_safe and copied_updates.find_first_updated(service, tasks) is None:
-                moving.reverted_since = now
+                moving.reverted = RevertedUpdate(now, to_owner_spec(reverted), to_owner_spec(service["Spec"]))
                 yield self._write(moving, service, reverted)
             else:
                 self._read_later(moving, now, now)

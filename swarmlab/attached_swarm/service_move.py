@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm import side_effects
+from swarmlab.attached_swarm.copied_updates import RevertedUpdate
 from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, TaskEviction
 from swarmlab.attached_swarm.spec_edits import Json, find_live, is_running
 from swarmlab.component import Effect, PostEvent, Record
@@ -66,10 +67,10 @@ class ServiceMove(Struct):
     has_written: bool = False
     #: Until then, the rebalancer monitors the new task. Docker has no events for it, so it is read often.
     monitored_until: api.Instant = api.Instant(0)
-    #: Since when the first task of an update that has copied the temporary spec runs; and since when such an update
-    #: waits to be repeated.
+    #: Since when the first task of an update that has copied the temporary spec runs; and such an update that waits
+    #: to be repeated.
     updated_since: api.Instant | None = None
-    reverted_since: api.Instant | None = None
+    reverted: RevertedUpdate | None = None
     #: Another task that Docker has stopped because of the move.
     side_effect: str = ""
     #: The node whose id the temporary spec excludes. No other move writes it, since that would stop the old task.

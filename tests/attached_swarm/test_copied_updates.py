@@ -101,11 +101,23 @@ def test_the_next_instance_repeats_an_update_that_a_killed_one_has_taken_back() 
     assert (_images(swarm), has_remains(swarm.services["shop"])) == (["good"] * 5, False)
 
 
-def test_an_update_that_a_second_one_has_overwritten_is_reported() -> None:
+def test_a_second_update_before_the_repetition_is_combined_with_the_first() -> None:
     swarm = _create(0, "start-first", "rollback")
     attached = _deploy_during_a_move(swarm, "next")
     _run_until_reverted(swarm, attached)
-    swarm.edit("shop", lambda spec: spec["Labels"].update(team="blue"))
+    swarm.edit("shop", lambda spec: spec["TaskTemplate"]["ContainerSpec"].update(User="www"))
+    attached.run(120)
+    assert _spec(swarm)["TaskTemplate"]["ContainerSpec"] == {"Image": "next", "User": "www"}
+    assert (_images(swarm), attached.core.rebalance_status().halted) == (["next"] * 5, "")
+
+
+@pytest.mark.parametrize("image", ["good", "third"])
+def test_an_update_that_a_second_one_has_overwritten_is_reported(image: str) -> None:
+    swarm = _create(0, "start-first", "rollback")
+    attached = _deploy_during_a_move(swarm, "next")
+    _run_until_reverted(swarm, attached)
+    _deploy(swarm, image)
     attached.run(30)
+    assert _images(swarm) == [image] * 5
     assert "a second update has overwritten it" in attached.core.rebalance_status().halted
     assert not has_remains(swarm.services["shop"])

@@ -12,6 +12,7 @@ from attached_swarm.swarmkit_model import Json, SwarmKitModel
 from swarmlab import api
 from swarmlab.attached_swarm import mover as mover_module
 from swarmlab.attached_swarm import mover_messages, node_marks
+from swarmlab.attached_swarm.copied_updates import find_repeat
 from swarmlab.attached_swarm.mover import NOT_ALONE
 from swarmlab.attached_swarm.mover_messages import NodeRead, ReadNode, ServiceRead, ServiceWritten, WriteService
 from swarmlab.attached_swarm.service_move import ServiceMove
@@ -412,6 +413,9 @@ class _ServiceOwner:
         self.fewest -= find_excluded(_spec(self._swarm, self._service), tasks) == node
 
     def _edit(self, change: Callable[[Json], object]) -> None:
+        # An update that was taken back is lost if its instance is killed, or if this one changes the same field.
+        if find_repeat(self._swarm.services[self._service]) is not None:
+            self.spec = None
         self._swarm.edit(self._service, change)
         if self.spec is not None:
             change(self.spec)
