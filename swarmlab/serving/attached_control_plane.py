@@ -23,7 +23,7 @@ class AttachedControlPlane:
 
     Args:
         refusal: The answer to all other changes.
-        is_lasting: The state is kept. If not, changes are refused, except that failed moves may be allowed again.
+        is_lasting: The state is kept. If not, changes are refused, except the end of a halt or of failed moves.
     """
 
     def __init__(self, core: AttachedCore, refusal: str, *, is_lasting: bool) -> None:
@@ -60,6 +60,7 @@ class AttachedControlPlane:
             kind = action.kind if isinstance(action, api.Delete) else type(action.object)
             if kind not in _OWN_KINDS:
                 raise api.Precondition(self._refusal)
-        if changes and not self._is_lasting and not (load_state(view).failures and changes == resume(view)[0]):
+        state = load_state(view)
+        if changes and not self._is_lasting and not ((state.failures or state.halted) and changes == resume(view)[0]):
             raise api.Precondition(_NOT_KEPT)
         return changes, answer

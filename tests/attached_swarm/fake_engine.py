@@ -21,7 +21,7 @@ MANAGER: Answers = {
     "/services": (200, []),
     "/tasks": (200, []),
     "/networks": (200, []),
-    "/swarm": (200, {"ID": "s1"}),
+    "/swarm": (200, {"ID": "s1", "Spec": {"Name": "default"}}),
 }
 
 

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import msgspec
 import pytest
-from attached_swarm.fake_engine import Answers, engine
+from attached_swarm.fake_engine import Answers, engine, model_engine
+from attached_swarm.swarmkit_model import SwarmKitModel
 from command_line import SWARMLAB
 
 RECORDED = Path(__file__).parents[1] / "docker_json"
@@ -66,6 +67,20 @@ async def test_commands_know_the_failed_moves_of_earlier_ones_and_keep_nothing_e
         assert "nothing would keep this setting" in (await run(tmp_path, address, "rebalance", "pause"))[2]
         assert (await run(tmp_path, address, "rebalance", "resume"))[0] == 0
         assert "a move of" not in (await run(tmp_path, address, "doctor"))[1]
+
+
+async def test_a_command_that_stops_a_task_fails_and_halts_later_ones(tmp_path: Path) -> None:
+    """It removes the mark of a killed process, which has held back the update of a global service."""
+    swarm = SwarmKitModel("a", "b")
+    swarm.create_global("agent", "paused")
+    swarm.node_specs["a"] |= {"Availability": "pause", "Labels": {"swarmlab.move.source": "site.1.paused"}}
+    async with model_engine(tmp_path, swarm) as address:
+        code, _, err = await run(tmp_path, address, "rebalance", "plan")
+        assert (code, "Docker has stopped a task of agent on a" in err) == (1, True)
+        code, out, _ = await run(tmp_path, address, "doctor")
+        assert (code != 0, "halted: Docker has stopped" in out) == (True, True), out
+        assert (await run(tmp_path, address, "rebalance", "resume"))[0] == 0
+        assert (await run(tmp_path, address, "rebalance", "apply"))[0] == 0
 
 
 async def test_there_is_neither_a_cluster_nor_a_swarm(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from swarmlab import api
 from swarmlab.cli.connection.paths import runtime_directory
-from swarmlab.cli.exit_codes import Unreachable, UsageError
+from swarmlab.cli.exit_codes import CommandError, Unreachable, UsageError
 
 
 @asynccontextmanager
@@ -23,6 +23,7 @@ async def attached_socket(options: argparse.Namespace, missing: Path) -> AsyncIt
 
     Raises:
         Unreachable: There is no such swarm, or the user has named a socket.
+        CommandError: The command has succeeded, but the end of a killed move has stopped another task.
     """
     nothing = f"no cluster runs at {missing}; start one with 'swarmlab', or name its socket with --socket"
     if options.socket:
@@ -30,6 +31,7 @@ async def attached_socket(options: argparse.Namespace, missing: Path) -> AsyncIt
     if os.environ.get("SWARMLAB_SOCKET"):
         raise Unreachable(f"{nothing}. SWARMLAB_SOCKET is set; without it, the command also looks for a Docker Swarm")
     from swarmlab.attached_swarm import AttachedConfig, AttachedSwarm, connect_swarm
+    from swarmlab.manager.rebalancer.state import load_state
 
     try:
         connection = await connect_swarm()
@@ -45,7 +47,10 @@ async def attached_socket(options: argparse.Namespace, missing: Path) -> AsyncIt
                 )
             if options.words == "rebalance apply":
                 wait_for_moves(options)
+            was_halted = load_state(swarm.core.view).halted
             yield config.socket
+        if not was_halted and (halted := load_state(swarm.core.view).halted):
+            raise CommandError(f"the rebalancer is halted: {halted}; 'swarmlab rebalance resume' ends that")
 
 
 @contextmanager
