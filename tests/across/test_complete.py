@@ -32,6 +32,7 @@ ELSEWHERE = dict.fromkeys(("--socket", "--wait", "--timeout", "--detach", "--qui
     "stable=": "tests/manager/rebalancer",
     "swarmlab.move.source": "a swarm of others: tests/attached_swarm",
     "swarmlab.move.restore": "a swarm of others: tests/attached_swarm",
+    "swarmlab.move.repeat": "a swarm of others: tests/attached_swarm",
     **dict.fromkeys(("def swarmlab_speed(", "def swarmlab_metrics("), "tests/experiment/test_job_models.py"),
     **dict.fromkeys(("power", "speed"), "only for simulated jobs: tests/experiment/test_job_models.py"),
     "swarmlab.cluster": "Engine: tests/executors/docker",
