@@ -75,6 +75,8 @@ class TraceJob(api.Value, frozen=True, kw_only=True):
     priority: int = 0
     #: Requested running time; 0: unknown.
     requested: api.Duration = api.Duration(0)
+    #: Time from its arrival to its start on the machine that wrote the log; None: unknown. No decision reads it.
+    recorded_wait: api.Duration | None = None
 
 
 def is_service(kind: TaskKind) -> bool:

@@ -72,6 +72,7 @@ class _JobJson(api.Value, frozen=True, kw_only=True):
     queue: str = ""
     priority: Annotated[int, Meta(ge=-(2**53), le=2**53)] = 0
     requested: _Time = 0
+    recorded_wait: _Time | None = None
 
 
 class _TasksJson(api.Value, frozen=True, kw_only=True):
