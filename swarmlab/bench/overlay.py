@@ -171,8 +171,13 @@ def _measure_traffic(
 
 
 def _compare(values: Mapping[str, list[float]]) -> dict[str, float]:
-    medians = {server: median(found) for server, found in values.items()}
-    ratios = {f"{server}_ratio": value / medians[_DOCKER] for server, value in medians.items() if server != _DOCKER}
+    """Ratios are taken within each round, since the speed of a machine drifts by more than the overlays differ."""
+    medians = {server: median(rounds) for server, rounds in values.items()}
+    ratios = {
+        f"{server}_ratio": median(own / docker for own, docker in zip(rounds, values[_DOCKER], strict=True))
+        for server, rounds in values.items()
+        if server != _DOCKER
+    }
     return {name: round(value, 2) for name, value in (medians | ratios).items()}
 
 

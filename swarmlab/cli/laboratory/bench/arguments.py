@@ -148,8 +148,8 @@ def overlay_arguments(parser: Parser) -> None:
     """Three hosts (network namespaces; needs root) have a Docker Engine each, the first dockerd in PATH. They form a
     cluster of swarmlab, and a Docker Swarm beside it. Also needs busybox-static, nftables, iperf3, wrk and haproxy.
     traffic: a container calls one on another host, in turns over Docker's overlay with dnsrr (docker), over swarmlab's
-    with dnsrr (dnsrr), and through swarmlab's virtual address (vip). The figures are medians, and their ratios to
-    docker. gigabits_per_second: one TCP stream. requests_per_second: HTTP over 32 kept connections.
+    with dnsrr (dnsrr), and through swarmlab's virtual address (vip). The figures, and their ratios to docker, are
+    medians of the rounds. gigabits_per_second: one TCP stream. requests_per_second: HTTP over 32 kept connections.
     connections_per_second: each request over a new connection.
     new-task: seconds from the state running of a new task until it has answered at its virtual address on all nodes.
     change: seconds from the managers' message about one task until a node's kernel has it, among made-up services.
