@@ -17,7 +17,7 @@ from swarmlab.experiment.runs import FailedRun, Run, RunResult
 from swarmlab.plugin.circuit_breaker import LimitExceeded
 
 if TYPE_CHECKING:
-    from swarmlab.experiment.simulate import Watcher
+    from swarmlab.experiment.players.player import Watcher
 
 A = TypeVar("A")
 R = TypeVar("R")

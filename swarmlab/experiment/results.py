@@ -4,6 +4,7 @@ manifest.json        versions, settings of the run, hashes of its input files, n
 metrics.csv          metric, value, better: "lower", "higher" or empty
 series.csv           a row for each sample: seconds, then each series
 heat.csv             a row for each sample: seconds, then the tasks on each node
+nodes.csv            a row for each node: its id in the decision log, and its name
 jobs.csv             a row for each job, if the workload has jobs
 periods.csv          a row for each start of a job
 users.csv            a row for each user, if jobs have users
@@ -25,14 +26,14 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.experiment.measures import better_direction
-from swarmlab.experiment.runs import Run, RunResult, UserResult
+from swarmlab.experiment.runs import Run, RunNode, RunResult, UserResult
 from swarmlab.plugin import JobPeriod, JobResult
 from swarmlab.plugin.loading import is_file
 from swarmlab.traces.sources import path_of
 
 MANIFEST, METRICS, SERIES, HEAT, DECISIONS = "manifest.json", "metrics.csv", "series.csv", "heat.csv", "decisions.jsonl"
 #: {field of `RunResult`, and its file without ".csv": type of a row}
-_TABLES: dict[str, Any] = {"jobs": JobResult, "periods": JobPeriod, "users": UserResult}
+_TABLES: dict[str, Any] = {"jobs": JobResult, "periods": JobPeriod, "users": UserResult, "nodes": RunNode}
 #: Version of the directory's format. Later versions are rejected.
 FORMAT = 1
 #: Size in bytes above which the log is compressed.
@@ -87,8 +88,8 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
         names = sorted(outcome.series)
         columns = [outcome.at, *(outcome.series[name] for name in names)]
         _write(directory / SERIES, ("seconds", *names), zip(*(map(repr, column) for column in columns), strict=True))
-        numbers = [f"node-{place}" for place in range(len(outcome.heat))]
-        _write(directory / HEAT, ("seconds", *numbers), zip(map(repr, outcome.at), *outcome.heat, strict=True))
+        nodes = outcome.heat_nodes or [f"node-{place}" for place in range(len(outcome.heat))]
+        _write(directory / HEAT, ("seconds", *nodes), zip(map(repr, outcome.at), *outcome.heat, strict=True))
         for name, row_type in _TABLES.items():
             (directory / f"{name}.csv").unlink(missing_ok=True)
             if table := getattr(outcome, name):
@@ -115,7 +116,7 @@ def load(directory: Path) -> RunResult:
         metrics = {row[0]: float(row[1]) for row in _read(directory / METRICS)[1:]}
         (_, *names), *moments = _read(directory / SERIES)
         at, *series = zip(*moments, strict=True) if moments else ((), *(() for _ in names))
-        _, *counts = _read(directory / HEAT)
+        (_, *heat_nodes), *counts = _read(directory / HEAT)
         return RunResult(
             run=manifest.run,
             metrics=metrics,
@@ -123,6 +124,8 @@ def load(directory: Path) -> RunResult:
             series={name: tuple(map(float, values)) for name, values in zip(names, series, strict=True)},
             at=tuple(map(float, at)),
             heat=tuple(tuple(map(int, row)) for row in list(zip(*counts, strict=True))[1:]),
+            # Earlier versions have numbered the columns.
+            heat_nodes=tuple(heat_nodes) if (directory / "nodes.csv").exists() else (),
             notes=manifest.notes,
             done=manifest.done,
             **{name: _read_table(directory / f"{name}.csv", row_type) for name, row_type in _TABLES.items()},

@@ -12,13 +12,13 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.component import derived_rng
-from swarmlab.component.virtual_time import EventQueue
 from swarmlab.experiment.repacking import PackingEstimate
-from swarmlab.experiment.runs import Run, RunResult
+from swarmlab.experiment.runs import Run, RunNode, RunResult
 from swarmlab.kubernetes.store_labels import is_node_bound
 from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.manager.scheduler.demand import to_group
 from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.manager.simulation import ObservedCluster
 from swarmlab.metrics import quality
 from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import NOT_SEARCHED, Group, Host, NodeTable, split_device_request
@@ -173,30 +173,32 @@ class RunMetrics:
 
     Args:
         run: Settings of the run.
-        host: Strategy and plugins, with an evaluation strategy for `regret`.
-        heap: Virtual time of the cluster.
-        seen: Returns the scheduler's current view.
+        cluster: It has not begun to run. Its host has an evaluation strategy for `regret`.
         specs: Kinds of tasks in the workload.
         counts: Number of tasks of each kind. The most frequent kinds define usable capacity.
         end: Duration of the run. If it lasts longer, call `continue_sampling` then.
-        moves: Returns the number of moves so far.
         on_sample: Called with each sample of the cluster.
+        every_plan: Evaluate all plans for `regret`, not only `EVALUATIONS`.
     """
 
     def __init__(
         self,
         run: Run,
-        host: Host,
-        heap: EventQueue,
-        seen: Callable[[], SchedulerView],
+        cluster: ObservedCluster,
         specs: Sequence[api.TaskSpec],
         counts: NDArray[np.int64],
         end: api.Duration,
-        moves: Callable[[], int],
         on_sample: Callable[[ClusterSample], None] | None = None,
+        *,
+        every_plan: bool = False,
     ) -> None:
-        self._run, self._host, self._heap, self._seen = run, host, heap, seen
-        self._moves, self._on_sample = moves, on_sample
+        self._run, self._cluster, self._host, self._heap = run, cluster, cluster.host, cluster.heap
+        self._on_sample, self._every_plan = on_sample, every_plan
+        self._arm_recorder = None
+        if run.samples:
+            from swarmlab.experiment.arm_recorder import ArmRecorder  # Most runs can save this import.
+
+            self._arm_recorder = ArmRecorder(cluster, end)
         self._begun = time.perf_counter()
         self._task_counter = TaskCounter()
         #: Number of moves during the warm-up.
@@ -214,6 +216,8 @@ class RunMetrics:
         self._known_nodes: Sequence[api.NodeId] = ()
         self._rows: list[api.NodeId] = []
         self._row_places: list[int] = []
+        #: {node: its name}, also of those that were removed.
+        self._names: dict[api.NodeId, str] = {}
         #: The cluster at the highest allocation of any resource.
         self._fullest: Snapshot | None = None
         self._highest_allocation = 0.0
@@ -225,7 +229,7 @@ class RunMetrics:
         self._requests: dict[str, tuple[NDArray[np.int64], NDArray[np.bool_]]] = {}
         #: Number of evaluated plans when the next evaluation was requested.
         self._evaluated = 0
-        host.evaluator.paused = True
+        self._host.evaluator.paused = not every_plan
         self._rng = derived_rng(run.decision_seed, "meter")
         self._interval = end / SAMPLE_COUNT
         for number in range(SAMPLE_COUNT):
@@ -243,7 +247,7 @@ class RunMetrics:
         self._task_counter.on_commit(event)
         self._has_changed = True
         if not self._host.evaluator.paused and len(self._host.evaluator.proofs) > self._evaluated:
-            self._host.evaluator.paused = True
+            self._host.evaluator.paused = not self._every_plan
 
     def count_placements(self, placements: Sequence[tuple[int, int]], waiting: int) -> None:
         """Update the metrics of a run without commits: (creation, placement) of new tasks, and the pending ones."""
@@ -267,7 +271,7 @@ class RunMetrics:
 
     def _end_warmup(self) -> None:
         self._task_counter.end_warmup()
-        self._moves_before = self._moves()
+        self._moves_before = self._cluster.moves
 
     def _evaluate_next_plan(self) -> None:
         self._evaluated = len(self._host.evaluator.proofs)
@@ -276,11 +280,11 @@ class RunMetrics:
     def _sample(self) -> None:
         # Plugins may decide where tasks fit, and change that without a commit.
         if self._has_changed or self._cache is None or self._host.hooks.filters or self._host.hooks.limits:
-            view = self._seen()
-            series, heat = self._cached_values(view), self._heat(view.nodes) if self._run.all_series else []
+            view = self._cluster.current_view()
+            series, heat = self._cached_values(view), self._heat(view) if self._run.all_series else []
         else:
             series, heat = self._cache[2], self._samples[-1].heat
-        values = series | {"waiting": float(self._task_counter.waiting), "moves": float(self._moves())}
+        values = series | {"waiting": float(self._task_counter.waiting), "moves": float(self._cluster.moves)}
         if self._run.regret:
             values["regret"] = fmean(_regrets(self._host) or [0.0])
         at = (self._heap.now - self._heap.start) / 1e9
@@ -289,9 +293,14 @@ class RunMetrics:
         if self._on_sample is not None:
             self._on_sample(self._samples[-1])
 
-    def _heat(self, nodes: NodeTable) -> list[int]:
+    def _add_names(self, view: Snapshot) -> None:
+        self._names |= {node.id: api.node_name(node) for node in view.nodes()}
+
+    def _heat(self, view: SchedulerView) -> list[int]:
         """Return the tasks of the nodes in the heat map. A node that joins gets a new row, as long as there is room."""
+        nodes = view.nodes
         if nodes.ids != self._known_nodes:
+            self._add_names(view.snapshot)
             known, room = set(self._known_nodes), ROWS - len(self._rows)
             new = [node for node in nodes.ids if node not in known and node not in self._rows]
             self._rows += new[:: max(1, -(-len(new) // room))] if room else []
@@ -355,7 +364,6 @@ class RunMetrics:
 
     def result(
         self,
-        view: Snapshot,
         log_sha256: str,
         more: Mapping[str, float],
         notes: Sequence[str] = (),
@@ -363,11 +371,13 @@ class RunMetrics:
     ) -> RunResult:
         """Return the result after the end of the run. `more` has metrics from elsewhere."""
         run, heap, series = self._run, self._heap, self._series()
+        view = self._cluster.view
+        self._add_names(view)
         # The whole run, if there is no sample after the warm-up.
         later = [place for place, sample in enumerate(self._samples) if sample.at >= run.warmup / 1e9] or slice(None)
         metrics = {name: float(np.array(values)[later].mean()) for name, values in series.items()}
         metrics |= self._task_counter.metrics(view, heap.start, run.warmup, heap.now)
-        moves = self._moves() - self._moves_before
+        moves = self._cluster.moves - self._moves_before
         metrics["moves"] = float(moves)
         metrics["disruption"] = (moves + metrics["restarts"]) / max(metrics["placed"], 1.0)
         estimates = [name for name in ESTIMATES if not run.metrics or name in run.metrics]
@@ -395,6 +405,9 @@ class RunMetrics:
             series=series,
             at=tuple(sample.at for sample in self._samples),
             heat=tuple(zip_longest(*(sample.heat for sample in self._samples), fillvalue=0)),
+            heat_nodes=tuple(self._names[node] for node in self._rows),
+            nodes=tuple(RunNode(*node) for node in sorted(self._names.items())),
+            samples=tuple(self._arm_recorder.finish().items()) if self._arm_recorder else (),
             notes=tuple(notes),
             done=done,
         )

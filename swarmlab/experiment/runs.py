@@ -8,6 +8,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.metrics.arm_sample import ArmSample
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult
 
 
@@ -84,6 +85,9 @@ class Run(api.Value, frozen=True, kw_only=True):
     metrics: tuple[str, ...] = ()
     #: Measure balance, stranded capacity, packing and the heat map. They take half of the time of each sample.
     all_series: bool = True
+    #: Record `RunResult.samples`, and `RunResult.scene`. Neither changes a decision or a metric.
+    samples: bool = False
+    scene: bool = False
 
     @property
     def decision_seed(self) -> int:
@@ -106,6 +110,27 @@ class UserResult(NamedTuple):
     share: float
 
 
+class RunNode(NamedTuple):
+    """A node of a run: a row of `nodes.csv`."""
+
+    #: As in the decision log. It depends on the seed, since ties go to the lowest id.
+    id: str
+    name: str
+
+
+class RunScene(api.Value, frozen=True, kw_only=True):
+    """What a page needs to play a run."""
+
+    #: The `Scene` as JSON, so that runs without one need not import the page.
+    json: str = ""
+    #: {metric of which a result has only the last value: (second, value) in the order of time}
+    series: Mapping[str, tuple[tuple[float, float], ...]] = field(default_factory=dict)
+    #: The scene shows the cluster of this second at its start.
+    opening: float = 0.0
+    #: Why there is no scene; empty if there is one.
+    refusal: str = ""
+
+
 class RunResult(api.Value, frozen=True, kw_only=True):
     """Result of a run."""
 
@@ -121,6 +146,14 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     at: tuple[float, ...] = ()
     #: Tasks on each node at those times, in the order of the cluster. Large clusters have at most 200 nodes here.
     heat: tuple[tuple[int, ...], ...] = ()
+    #: Name of the node of each row of `heat`; empty in results of earlier versions.
+    heat_nodes: tuple[str, ...] = ()
+    #: All nodes, sorted by id.
+    nodes: tuple[RunNode, ...] = ()
+    #: (seconds since 1970, placement) for the dashboards, if the run requests them.
+    samples: tuple[tuple[float, ArmSample], ...] = ()
+    #: If the run requests it, and has no jobs. Those have a Gantt chart of their `periods`.
+    scene: RunScene | None = None
     #: Notes on the validity of the metrics, such as tasks that fit on no machine.
     notes: tuple[str, ...] = ()
     #: Completed share of the run; below 1 after an interruption.

@@ -2,12 +2,10 @@
 
 import gzip
 import hashlib
-import time
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
-from random import Random
 from typing import IO, TYPE_CHECKING, Any
 
 import numpy as np
@@ -16,7 +14,7 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration, parse_duration
-from swarmlab.component import Component, Effect, Event, Propose, TimerFired, derived_rng
+from swarmlab.component import derived_rng
 from swarmlab.component.virtual_time import EPOCH, LogLine
 from swarmlab.experiment.candidate_process import open_catalog
 from swarmlab.experiment.job_metrics import (
@@ -29,28 +27,25 @@ from swarmlab.experiment.job_metrics import (
     with_plugin_metrics,
 )
 from swarmlab.experiment.players.admission import find_rejected
-from swarmlab.experiment.players.pool_player import PoolCluster, PoolPlayer, is_pool_run
+from swarmlab.experiment.players.player import PreparedTrace, Watcher, WorkloadPlayer, create_player
 from swarmlab.experiment.players.trace_objects import node_of, task_spec
-from swarmlab.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD, TracePlayer
+from swarmlab.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD, describe_waiting
 from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ClusterSample, RunMetrics
 from swarmlab.experiment.runs import Interrupted, Run, RunResult
 from swarmlab.manager.orchestrator.slots import is_live
-from swarmlab.manager.scheduler import SchedulerColumns
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.manager.virtual_cluster import VirtualCluster, found_virtual_cluster
+from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, load_simulation_host
 from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import Group, Host, Strategy, with_default_plugins
 from swarmlab.plugin.circuit_breaker import LimitExceeded
 from swarmlab.plugin.loading import Offers, queue_specs, raw_offers
-from swarmlab.plugin.validation import require_decisions
-from swarmlab.store import Snapshot
 from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
 from swarmlab.traces.sources import as_pool, is_scenario, open_machines, open_trace
 from swarmlab.traces.trace import NO_JOB, amounts, describe_late_start, report_notes
 
 if TYPE_CHECKING:
-    from swarmlab.sim import SimCluster
+    from swarmlab.experiment.scene_observer import SceneObserver
+    from swarmlab.sim import ScenarioResult
 
 
 class DecisionLog:
@@ -92,11 +87,7 @@ class DecisionLog:
 
 #: Default time between the last arrival and the end of a run, so that the last task can start.
 AFTER = api.seconds(5)
-#: Called with the cluster and the duration of the run before it begins.
-Watcher = Callable[["VirtualCluster | SimCluster", api.Duration], None]
-#: Number of services that an error names.
-_NAMED_GROUPS = 3
-#: Number of calls of `progress`.
+#: Number of steps of the planned duration, each with a call of `progress`.
 STEPS = 200
 _USE_JOBS = "; with the step `| jobs`, a run has each end at its time"
 
@@ -116,7 +107,7 @@ def simulate(
     Args:
         run: Settings of the run.
         log: File for the decision log, one JSON object per line; compressed if its name ends in ".gz".
-        progress: Called with the completed share of the virtual time.
+        progress: Called with the completed share of the virtual time, or with that of the started jobs.
         watch: Called with the cluster and the duration of the run before it begins. It must not change the cluster.
         strategy: A class that replaces the strategy which `run` names.
         queue: A plugin that replaces the queue which `run` names.
@@ -130,31 +121,27 @@ def simulate(
         PluginError: The strategy is unknown or has returned an invalid result.
         Interrupted: The user pressed Ctrl-C. The exception has the result so far.
     """
-    plugins = with_default_plugins(run.plugins)
-    with open_catalog([run.strategy, *plugins, *queue_specs(run.queue)], run.limits) as catalog:
-        own = {} if queue is None else dict.fromkeys(queue_specs(run.queue), (queue, ""))
-        host = Host.load(
-            strategy or run.strategy,
-            plugins,
-            parameters=dict(run.parameters),
-            strict=True,
-            queue=run.queue,
-            catalog=replace(catalog, plugins=Offers({**raw_offers(catalog.plugins), **own}, "plugin"))
-            if own
-            else catalog,
-            yardstick="optimal" if run.regret else "",
-            measure={"objective": run.regret} if run.regret else {},
-        )
-        require_decisions(host.strategy, has_scorers=bool(host.hooks.scorers))
+    with open_host(run, strategy, queue) as host:
         if is_scenario(run.workload):
-            if what := _what_needs_jobs(run, host):
-                raise api.InvalidSpec(f"{run.workload}: a scenario has no jobs for {what}")
-            return simulate_scenario(run, host, log, progress, watch)
+            return simulate_scenario(run, host, log, progress, watch)[0]
         if trace is None:
             trace = open_trace(as_pool(run.workload) if run.queue and not run.cluster else run.workload, run.seed)
         machines, notes = open_machines(run.cluster) if run.cluster else (trace.machines, [])
         notes = [*report_notes(trace.about), *notes]
         return simulate_trace(run, trace, machines, host, log=log, progress=progress, watch=watch, notes=notes)
+
+
+@contextmanager
+def open_host(run: Run, strategy: type[Strategy] | None = None, queue: object = None) -> Iterator[Host]:
+    """Load the strategy, the plugins and the queue of a run, within its limits. The arguments are as for `simulate`."""
+    specs = [run.strategy, *with_default_plugins(run.plugins), *queue_specs(run.queue)]
+    with open_catalog(specs, run.limits) as catalog:
+        if queue is not None:
+            own = dict.fromkeys(queue_specs(run.queue), (queue, ""))
+            catalog = replace(catalog, plugins=Offers({**raw_offers(catalog.plugins), **own}, "plugin"))
+        yield load_simulation_host(
+            strategy or run.strategy, run.plugins, run.parameters, queue=run.queue, regret=run.regret, catalog=catalog
+        )
 
 
 def simulate_trace(
@@ -173,6 +160,63 @@ def simulate_trace(
 
     `notes` become part of the result. `on_sample` is called with each sample of the cluster.
     """
+    prepared = _prepare(run, trace, machines, host, notes)
+    scene = _scene_observer(run, of_scenario=False) if run.scene and not trace.jobs else None
+    decision_log, spans = DecisionLog(log), list[int]()
+    # With a long queue, most of the work comes after the planned end.
+    counts_starts = bool(trace.jobs) and not run.horizon
+    done = 0.0
+
+    def measure(cluster: ObservedCluster) -> RunMetrics:
+        counts = np.bincount(trace.kind[prepared.arrives], minlength=len(prepared.specs)).astype(np.int64)
+        return RunMetrics(run, cluster, prepared.specs, counts, prepared.end, after_sample)
+
+    def after_sample(sample: ClusterSample) -> None:
+        if on_sample is not None:
+            on_sample(sample)
+        if progress is not None and counts_starts:
+            progress(player.progress.started_share())
+
+    def finish(done: float) -> RunResult:
+        decision_log.close()  # It does not depend on the metrics that are wanted, for which the run may go on.
+        times = {f"decision_ms_p{share}": percentile(np.array(spans), share / 100) / 1e6 for share in (50, 99)}
+        more = {"rejected": int(prepared.rejected.sum()) / int(prepared.arrives.sum()), **times}
+        result = metrics.result(decision_log.sha256, more, [*prepared.notes, *_idle_notes(run, player, cluster)], done)
+        return _with_work(replace(result, scene=scene.finish() if scene else None), trace, player, cluster)
+
+    with closing(decision_log):
+        watchers = _watchers(watch, scene)
+        cluster, player, metrics = create_player(run, prepared, host, decision_log, spans, measure, watchers)
+        try:
+            for step in range(1, STEPS + 1):
+                done = (step - 1) / STEPS
+                player.run_until(api.Duration(prepared.end * step // STEPS))
+                if step == STEPS and trace.jobs:
+                    metrics.continue_sampling()
+                    player.run_until_jobs_end(run.horizon)
+                if progress is not None and (step == STEPS or not counts_starts):
+                    progress(step / STEPS)
+            return finish(1.0)
+        except KeyboardInterrupt as error:
+            raise Interrupted(finish(done)) from error
+        except LimitExceeded as error:
+            raise _with_decision(error, player.describe_decision()) from error
+
+
+def _scene_observer(run: Run, *, of_scenario: bool) -> "SceneObserver":
+    from swarmlab.experiment.scene_observer import SceneObserver  # Most runs can save this import.
+
+    return SceneObserver(run, of_scenario=of_scenario)
+
+
+def _watchers(watch: Watcher | None, scene: "SceneObserver | None") -> list[Watcher]:
+    return [*([watch] if watch else []), *([scene.follow] if scene else [])]
+
+
+def _prepare(
+    run: Run, trace: Trace, machines: Sequence[TraceMachine], host: Host, notes: Sequence[str]
+) -> PreparedTrace:
+    """Check that workload, cluster and settings fit together. Raises InvalidSpec."""
     if not len(trace):
         hints = "; ".join(trace.about.get("notes", ()))
         raise api.InvalidSpec(
@@ -196,74 +240,7 @@ def simulate_trace(
     if late := describe_late_start(trace, run.warmup):
         notes = [*notes, f"{late}, which dilutes the means over time"]
     notes = [*notes, *rejected.notes, *_unused_input_notes(trace, arrives, host, own_machines=own_machines)]
-    decision_log, spans = DecisionLog(log), list[int]()
-    cluster: VirtualCluster | PoolCluster
-    if watch is None and is_pool_run(run, trace, machines, host):
-        cluster = PoolCluster(trace, specs, nodes[0], host)
-    else:
-        cluster = found_virtual_cluster(
-            run.decision_seed,
-            host,
-            nodes,
-            decision_log,
-            lambda scheduler: TimedComponent(scheduler, spans, debounces=not trace.jobs),
-            exact=bool(trace.jobs),
-        )
-    run_metrics = RunMetrics(
-        run,
-        host,
-        cluster.heap,
-        cluster.current_view,
-        specs,
-        np.bincount(trace.kind[arrives], minlength=len(specs)).astype(np.int64),
-        end,
-        lambda: decision_log.counts.get("moved", 0),
-        on_sample,
-    )
-    player: TracePlayer | PoolPlayer
-    if isinstance(cluster, PoolCluster):
-        player = PoolPlayer(run, cluster, rejected.mask, run_metrics, decision_log, spans)
-    else:
-        cluster.subscribe(run_metrics.on_commit)
-        if watch is not None:
-            watch(cluster, end)
-        own_nodes = [node.id for node in nodes] if own_machines else ()
-        player = TracePlayer(
-            trace,
-            specs,
-            cluster,
-            own_nodes,
-            rejected.mask,
-            run_metrics.count_restarts,
-            run.preemption_cost,
-            run.checkpoint,
-        )
-
-    def finish(done: float) -> RunResult:
-        decision_log.close()  # It does not depend on the metrics that are wanted, for which the run may go on.
-        times = {f"decision_ms_p{share}": percentile(np.array(spans), share / 100) / 1e6 for share in (50, 99)}
-        more = {"rejected": int(rejected.mask.sum()) / int(arrives.sum()), **times}
-        found = run_metrics.result(cluster.view, decision_log.sha256, more, [*notes, *_idle_notes(run, cluster)], done)
-        return _with_work(found, trace, player, cluster)
-
-    step = 0
-    with closing(decision_log):
-        try:
-            for step in range(1, STEPS + 1):
-                player.run_until(api.Duration(end * step // STEPS))
-                if step == STEPS and trace.jobs:
-                    run_metrics.continue_sampling()
-                    player.run_until_jobs_end(run.horizon)
-                if progress is not None:
-                    progress(step / STEPS)
-            return finish(1.0)
-        except KeyboardInterrupt as error:
-            raise Interrupted(finish((step - 1) / STEPS)) from error
-        except LimitExceeded as error:
-            if isinstance(cluster, PoolCluster):  # A call has many turns.
-                message = f"{error.message}; after {cluster.elapsed / api.SECOND:.2f} s of the run"
-                raise LimitExceeded(error.plugin, error.hook, message, error.status) from error
-            raise _with_decision(error, cluster.view, cluster.heap.now) from error
+    return PreparedTrace(trace, specs, machines, nodes, arrives, rejected.mask, end, notes)
 
 
 def _planned_end(run: Run, trace: Trace, rejected: NDArray[np.bool_]) -> api.Duration:
@@ -275,9 +252,7 @@ def _planned_end(run: Run, trace: Trace, rejected: NDArray[np.bool_]) -> api.Dur
     return run.horizon or api.Duration(max(last, trace.span + AFTER))
 
 
-def _with_work(
-    result: RunResult, trace: Trace, player: TracePlayer | PoolPlayer, cluster: VirtualCluster | PoolCluster
-) -> RunResult:
+def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster: ObservedCluster) -> RunResult:
     """Return the result with the metrics of batch work, the notes about them, and the jobs.
 
     Tasks without a job may still wait at the end of a run. For these metrics alone, it goes on until they have started.
@@ -337,27 +312,17 @@ def _unused_input_notes(trace: Trace, arrives: NDArray[np.bool_], host: Host, *,
     return notes
 
 
-def _idle_notes(run: Run, cluster: VirtualCluster | PoolCluster) -> list[str]:
+def _idle_notes(run: Run, player: WorkloadPlayer, cluster: ObservedCluster) -> list[str]:
     """Return a note if the cluster was empty for more than the last tenth of the time until the horizon."""
-    busy = cluster.last_change - cluster.heap.start
+    busy = player.last_task_change - cluster.heap.start
     if cluster.elapsed != run.horizon or busy >= 0.9 * run.horizon or any(map(is_live, cluster.view.tasks())):
         return []
     return [f"The last task ended after {busy / 1e9:,.0f} s. Means over time include the idle rest until the horizon"]
 
 
-def _with_decision(error: LimitExceeded, view: Snapshot, now: api.Instant) -> LimitExceeded:
-    """Return the error with the decision that reached the limit: its time in the run, and the tasks that waited."""
-    waiting = Counter(
-        task.service_annotations.name or task.service_id
-        for task in view.tasks()
-        if not task.node_id and task.status.state == api.TaskState.PENDING
-    )
-    groups = ", ".join(f"{count} of {name}" for name, count in waiting.most_common(_NAMED_GROUPS))
-    more = f" and {len(waiting) - _NAMED_GROUPS} other services" if len(waiting) > _NAMED_GROUPS else ""
-    word = "task waited" if waiting.total() == 1 else "tasks waited"
-    tasks = f"{waiting.total()} {word} for a node: {groups}{more}" if waiting else "no task waited for a node"
-    message = f"{error.message}; at {(now - EPOCH) / api.SECOND:.2f} s of the run, {tasks}"
-    return LimitExceeded(error.plugin, error.hook, message, error.status)
+def _with_decision(error: LimitExceeded, decision: str) -> LimitExceeded:
+    """Return the error with the description of the decision that reached the limit."""
+    return LimitExceeded(error.plugin, error.hook, f"{error.message}; {decision}", error.status)
 
 
 def _what_needs_jobs(run: Run, host: Host) -> str:
@@ -370,7 +335,7 @@ def _what_needs_jobs(run: Run, host: Host) -> str:
 def _check_times(run: Run, end: api.Duration) -> None:
     if run.checkpoint < 0:
         raise api.InvalidSpec(f"the time between checkpoints is {run.checkpoint / 1e9:g} s, wanted: 0 or more")
-    if run.horizon < 0 or not 0 <= run.warmup < end:
+    if run.horizon < 0 or not 0 <= run.warmup < max(end, 1):
         raise api.InvalidSpec(
             f"the warm-up is {run.warmup / 1e9:g} s, wanted: 0 or more, and less than the run of {end / 1e9:g} s"
         )
@@ -392,11 +357,22 @@ def _nodes(machines: Sequence[TraceMachine], events: Sequence[MachineEvent], see
 
 
 def simulate_scenario(
-    run: Run, host: Host, log: Path | None, progress: Callable[[float], None] | None, watch: Watcher | None
-) -> RunResult:
-    """Run a scenario file, which has its own cluster and simulates each message."""
-    from swarmlab.sim import load_scenario, play_scenario
+    run: Run,
+    host: Host,
+    log: Path | None = None,
+    progress: Callable[[float], None] | None = None,
+    watch: Watcher | None = None,
+    *,
+    every_plan: bool = False,
+) -> "tuple[RunResult, ScenarioResult]":
+    """Run a scenario file, which has its own cluster and simulates each message. Return its metrics and its summary.
 
+    `every_plan` is as for `RunMetrics`, the rest as for `simulate`.
+    """
+    from swarmlab.sim import Regret, load_scenario, play_scenario
+
+    if what := _what_needs_jobs(run, host):
+        raise api.InvalidSpec(f"{run.workload}: a scenario has no jobs for {what}")
     if run.cluster or run.horizon:
         raise api.InvalidSpec(f"{run.workload}: a scenario has its own cluster and end, wanted: no other ones")
     scenario = load_scenario(Path(run.workload))
@@ -404,53 +380,21 @@ def simulate_scenario(
     _check_times(run, end)
     specs = [entry.spec(name).task for name, entry in scenario.services.items()]
     counts = np.array([entry.replicas for entry in scenario.services.values()], np.int64)
-    found: list[tuple[SimCluster, RunMetrics]] = []
+    scene = _scene_observer(run, of_scenario=True) if run.scene else None
+    observed: list[tuple[ObservedCluster, RunMetrics]] = []
 
-    def follow(cluster: "SimCluster") -> None:
-        columns, counted = SchedulerColumns(), -1
-
-        def seen() -> SchedulerView:
-            nonlocal columns, counted
-            if cluster.view.version != counted:
-                columns, counted = SchedulerColumns(), cluster.view.version
-                columns.reset(cluster.view)
-            return columns.cluster_view(cluster.view, cluster.heap.now, Random(0), host)
-
-        def moves() -> int:
-            return sum(line.event == "moved" for line in cluster.log)
-
-        found.append((cluster, RunMetrics(run, host, cluster.heap, seen, specs, counts, end, moves)))
-        cluster.subscribe(found[0][1].on_commit)
-        if watch is not None:
-            watch(cluster, end)
+    def follow(cluster: CommittingCluster) -> None:
+        metrics = RunMetrics(run, cluster, specs, counts, end, every_plan=every_plan)
+        cluster.subscribe(metrics.on_commit)
+        observed.append((cluster, metrics))
+        for watcher in _watchers(watch, scene):
+            watcher(cluster, end)
 
     try:
-        result = play_scenario(scenario, host, run.workload, run.decision_seed, log, progress=progress, follow=follow)
+        summary = play_scenario(scenario, host, run.workload, run.decision_seed, log, progress=progress, follow=follow)
     except LimitExceeded as error:
-        raise _with_decision(error, found[0][0].view, found[0][0].heap.now) from error
-    [(cluster, run_metrics)] = found
-    more = {"unmet": float(len(result.failures))}
-    return run_metrics.result(cluster.view, result.log_sha256, more, result.failures)
-
-
-class TimedComponent:
-    """Wraps a component, and adds the nanoseconds of each step in which it decides to `spans`.
-
-    One that `debounces` decides only after timers.
-    """
-
-    def __init__(self, inner: Component, spans: list[int], *, debounces: bool = True) -> None:
-        self._debounces = debounces
-        self._inner = inner
-        self.name = inner.name
-        self._spans = spans
-
-    def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
-        """Call the component's `step`."""
-        if self._debounces and not isinstance(event, TimerFired):
-            return self._inner.step(event, now)
-        begin = time.perf_counter_ns()
-        effects = self._inner.step(event, now)
-        if any(isinstance(effect, Propose) for effect in effects):
-            self._spans.append(time.perf_counter_ns() - begin)
-        return effects
+        raise _with_decision(error, describe_waiting(observed[0][0])) from error
+    if run.regret:
+        summary = replace(summary, regret=Regret.of(run.regret, host.evaluator.proofs))
+    result = observed[0][1].result(summary.log_sha256, {"unmet": float(len(summary.failures))}, summary.failures)
+    return replace(result, scene=scene.finish() if scene else None), summary

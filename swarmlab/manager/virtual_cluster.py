@@ -5,22 +5,25 @@ The components that decide, and so the decisions, are the same.
 """
 
 import random
+from bisect import insort
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.component import Component, derived_rng
+from swarmlab.component import Component, Record, derived_rng
 from swarmlab.component.virtual_time import EPOCH, EventQueue, ScheduledEvent, Timers
 from swarmlab.kubernetes.store_labels import is_kubernetes
 from swarmlab.manager.bootstrap import bootstrap_cluster, control_plane_components
+from swarmlab.manager.moves import MOVED
 from swarmlab.manager.orchestrator.cleanup import ConstraintEnforcer
 from swarmlab.manager.orchestrator.jobs import JobsOrchestrator
 from swarmlab.manager.orchestrator.services import GlobalOrchestrator
 from swarmlab.manager.orchestrator.slots import node_is_lost
-from swarmlab.manager.scheduler import Scheduler
+from swarmlab.manager.scheduler import Scheduler, SchedulerColumns
 from swarmlab.manager.scheduler.node_columns import FailureHistory
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.simulated_pods import take_over_pods
@@ -98,13 +101,15 @@ class VirtualManager(ManagerWiring):
         store: Callable[[Callable[[], api.Instant], Callable[[Committed], None]], Store],
     ) -> None:
         self.on_record = on_record
+        #: Number of moves so far.
+        self.moves = 0
         self.heap = EventQueue(now)
         self._timers = Timers(self.heap, self._on_timer)
         super().__init__(
             components,
             self.heap.clock,
             self._timers,
-            lambda source, record: self.on_record(self.elapsed, source, record.name, record.fields),
+            self._log_event,
             lambda on_commit: store(self.heap.clock, on_commit),
         )
 
@@ -112,6 +117,10 @@ class VirtualManager(ManagerWiring):
     def elapsed(self) -> api.Duration:
         """Virtual time since the start."""
         return api.between(self.heap.start, self.heap.now)
+
+    def _log_event(self, source: str, record: Record) -> None:
+        self.moves += record.name == MOVED
+        self.on_record(self.elapsed, source, record.name, record.fields)
 
 
 class VirtualCluster(VirtualManager):
@@ -172,6 +181,8 @@ class VirtualCluster(VirtualManager):
         self._pace = pace
         self._predict_end = ends
         self._subscribers = [*subscribers]
+        #: Open calls of `call_at`, the earliest first.
+        self._observations: list[tuple[api.Instant, Callable[[], None]]] = []
         #: {machine without power: event that marks it as DOWN}
         self._powered_off: dict[api.NodeId, ScheduledEvent] = {}
         #: Tasks that a machine has to start or stop. A dictionary serves as an ordered set.
@@ -204,6 +215,21 @@ class VirtualCluster(VirtualManager):
     def current_view(self) -> SchedulerView:
         """Return the view that the scheduler would use now."""
         return self.scheduler.current_view(self.view, self.heap.now)
+
+    def placement(self) -> tuple[SchedulerColumns, Snapshot]:
+        """Return the scheduler's columns, and the objects."""
+        return self.scheduler.columns, self.view
+
+    def count_waiting(self) -> int:
+        """Return the number of tasks that wait for a node."""
+        return self.scheduler.count_pending().total()
+
+    def call_at(self, at: api.Instant, observe: Callable[[], None]) -> None:
+        """Call `observe` with the first commit after this instant, before subscribers and components receive that.
+
+        A trace reports the ends of tasks just before the next scheduled event, so a further event would change its run.
+        """
+        insort(self._observations, (at, observe), key=itemgetter(0))
 
     def subscribe(self, callback: Callable[[Committed], None]) -> None:
         """Call `callback` with each further commit, before the components. It may schedule events, not commit."""
@@ -310,6 +336,8 @@ class VirtualCluster(VirtualManager):
             self.commit(api.Changes.each(actions))
 
     def _on_commit(self, event: Committed) -> None:
+        while self._observations and self._observations[0][0] < self.heap.now:
+            self._observations.pop(0)[1]()
         for subscriber in self._subscribers:
             subscriber(event)
         for change in event.changes:

@@ -10,7 +10,7 @@ Each task has two halves. A search for strategies uses the first; the second sho
 
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
@@ -20,7 +20,7 @@ from swarmlab.experiment.candidate_process import open_catalog
 from swarmlab.experiment.runs import CandidateLimits, Run
 from swarmlab.experiment.simulate import simulate
 from swarmlab.manager.scheduler.demand import occupies_node
-from swarmlab.manager.virtual_cluster import VirtualCluster
+from swarmlab.manager.simulation import CommittingCluster
 from swarmlab.plugin import Strategy
 from swarmlab.plugin.loading import load_strategy_class
 from swarmlab.reproduce.machine_bound import can_hold, content_rows, find_prices
@@ -28,9 +28,6 @@ from swarmlab.store import Committed
 from swarmlab.traces import Trace
 from swarmlab.traces.sources import open_machines, open_trace
 from swarmlab.traces.transforms import TASK_SERVICE
-
-if TYPE_CHECKING:
-    from swarmlab.sim import SimCluster
 
 #: Longest time from the arrival of a task to its placement.
 LONGEST_WAIT = api.seconds(10)
@@ -210,9 +207,8 @@ class _StayRecorder:
         self.stays: dict[api.TaskId, TaskStay] = {}
         self._elapsed: Callable[[], int] = lambda: 0
 
-    def watch(self, cluster: "VirtualCluster | SimCluster", _: api.Duration) -> None:
+    def watch(self, cluster: CommittingCluster, _: api.Duration) -> None:
         """Record the stays in this cluster."""
-        assert isinstance(cluster, VirtualCluster), "the workload is a trace"
         self._elapsed = lambda: cluster.elapsed
         cluster.subscribe(self._on_commit)
 

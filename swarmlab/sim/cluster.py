@@ -14,6 +14,10 @@ from swarmlab import api
 from swarmlab.agent.exec import Described, Persist, TaskRecord
 from swarmlab.component import derived_rng
 from swarmlab.component.virtual_time import EventQueue, LogLine, RandomDuration, Timers, bernoulli
+from swarmlab.manager.moves import MOVED
+from swarmlab.manager.orchestrator.slots import is_live
+from swarmlab.manager.scheduler import SchedulerColumns
+from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.node import (
     Manager,
     ManagerConfig,
@@ -195,6 +199,9 @@ class SimCluster:
         self.host = host
         self.heap = EventQueue()
         self.log: list[LogLine] = []
+        #: Number of moves so far.
+        self.moves = 0
+        self._placement: tuple[SchedulerColumns, Snapshot] | None = None
         self.last_commit = self.heap.now
         self.models = FaultModels(config.network, config.tasks, config.commits)
         self._by_name: dict[str, SimWorker] = {}
@@ -231,6 +238,27 @@ class SimCluster:
     def elapsed(self) -> api.Duration:
         """Virtual time since the start of the simulation."""
         return api.between(self.heap.start, self.heap.now)
+
+    def placement(self) -> tuple[SchedulerColumns, Snapshot]:
+        """Return the load of the nodes, and the objects. There may be no leader, and so no scheduler that has them."""
+        if self._placement is None or self._placement[1] is not self.view:
+            columns = SchedulerColumns()
+            columns.reset(self.view)
+            self._placement = columns, self.view
+        return self._placement
+
+    def current_view(self) -> SchedulerView:
+        """Return the view that a scheduler would have now."""
+        columns, view = self.placement()
+        return columns.cluster_view(view, self.heap.now, random.Random(0), self.host)
+
+    def count_waiting(self) -> int:
+        """Return the number of tasks that wait for a node."""
+        return sum(task.status.state == api.TaskState.PENDING and is_live(task) for task in self.view.tasks())
+
+    def call_at(self, at: api.Instant, observe: Callable[[], None]) -> None:
+        """Call `observe` at this instant."""
+        self.heap.schedule_at(at, observe)
 
     @property
     def workers(self) -> tuple[SimWorker, ...]:
@@ -421,6 +449,7 @@ class SimCluster:
         return derived_rng(self.config.seed, name)
 
     def log_event(self, component: str, event: str, fields: Mapping[str, Any]) -> None:
+        self.moves += event == MOVED
         self.log.append(LogLine(at=self.elapsed, component=component, event=event, fields=fields))
 
     def _manager_receives(self, node: str, message: Any, call: int) -> None:

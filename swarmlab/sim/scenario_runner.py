@@ -15,8 +15,8 @@ from swarmlab.component import derived_rng
 from swarmlab.component.virtual_time import RandomDuration
 from swarmlab.manager.controlapi import create_service, remove_node, remove_service, update_node, update_service
 from swarmlab.manager.rebalancer import configure, pause, resume
-from swarmlab.plugin import NOT_SEARCHED, Catalog, Host, Proof, with_default_plugins
-from swarmlab.plugin.validation import require_decisions
+from swarmlab.manager.simulation import load_simulation_host
+from swarmlab.plugin import NOT_SEARCHED, Catalog, Host, Proof
 from swarmlab.sim.checkers import InvariantViolation, is_running, is_schedulable, running_by_node
 from swarmlab.sim.cluster import SimCluster, SimClusterConfig
 from swarmlab.sim.expectations import failed_expectations, find_service
@@ -139,16 +139,7 @@ def run_scenario(
         InvariantViolation: The cluster broke an invariant.
     """
     scenario = load_scenario(path)
-    host = Host.load(
-        strategy or scenario.strategies[0],
-        with_default_plugins(()),
-        parameters=dict(parameters or {}),
-        strict=True,
-        catalog=catalog,
-        yardstick="optimal" if regret else "",
-        measure={"objective": regret} if regret else {},
-    )
-    require_decisions(host.strategy, has_scorers=bool(host.hooks.scorers))
+    host = load_simulation_host(strategy or scenario.strategies[0], (), parameters, regret=regret, catalog=catalog)
     result = play_scenario(scenario, host, str(path), seed, log, progress=progress, follow=follow)
     return replace(result, regret=Regret.of(regret, host.evaluator.proofs)) if regret else result
 
@@ -187,7 +178,7 @@ def play_scenario(
         seconds=run.cluster.elapsed / 1e9,
         failures=tuple(run.failures),
         tasks=running_by_node(run.cluster.view),
-        moves=run.moves,
+        moves=run.cluster.moves,
         restarts=run.restarts,
         commits=run.cluster.view.version,
         decisions=len(run.cluster.log),
@@ -228,10 +219,6 @@ class _ScenarioRunner:
         self._requests: deque[tuple[str, Callable[[], None]]] = deque()
         self.cluster.subscribe(self._committed)
         self.clients = self._load()
-
-    @property
-    def moves(self) -> int:
-        return sum(line.event == "moved" for line in self.cluster.log)
 
     def play(self, progress: Callable[[float], None] | None) -> None:
         cluster, scenario = self.cluster, self.scenario
@@ -490,5 +477,7 @@ class _ScenarioRunner:
         if expected.strategies and self.strategy not in expected.strategies:
             return
         when = format_duration(parse_duration(at))
-        found = failed_expectations(expected, self.cluster, self.moves, self.restarts, self.shown_plan, self.applied)
+        found = failed_expectations(
+            expected, self.cluster, self.cluster.moves, self.restarts, self.shown_plan, self.applied
+        )
         self.failures += [f"at {when}: {text}" for text in found]

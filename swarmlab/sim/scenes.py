@@ -6,8 +6,9 @@ from pathlib import Path
 
 from swarmlab import api
 from swarmlab.api.quantities import parse_duration
+from swarmlab.manager.simulation import load_simulation_host
 from swarmlab.page import ANSWER_TIME, Scene, SceneRecorder, encode_scene, join_scenes, strategy_rule
-from swarmlab.plugin import Host, with_default_plugins
+from swarmlab.plugin import Host
 from swarmlab.process.message_socket import MessageSocket, connect_owner
 from swarmlab.sim.cluster import SimCluster
 from swarmlab.sim.scenario import Scenario
@@ -37,7 +38,7 @@ def record_scene(path: Path, strategies: Sequence[str] = (), seed: int = 0) -> S
     """
     scenario, scenes = load_scenario(path), []
     for strategy in strategies or scenario.strategies:
-        host = Host.load(strategy, with_default_plugins(()), strict=True)
+        host = load_simulation_host(strategy)
         recording = ScenarioRecording(scenario, host)
         play_scenario(scenario, host, str(path), seed, follow=recording.follow)
         scenes.append(recording.scene())

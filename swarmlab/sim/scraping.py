@@ -6,6 +6,7 @@ from typing import Any
 from swarmlab import api
 from swarmlab.manager.meter import ManagerMeter
 from swarmlab.manager.rebalancer import Rebalancer
+from swarmlab.manager.simulation import CommittingCluster, SampleTimer
 from swarmlab.manager.virtual_cluster import VirtualCluster
 from swarmlab.metrics.arm_sample import ARM_PREFIX
 from swarmlab.metrics.openmetrics_writer import OpenMetricsWriter
@@ -13,7 +14,6 @@ from swarmlab.metrics.registry import MetricsSnapshot, merge_snapshots
 from swarmlab.node import raft_metrics
 from swarmlab.sim.cluster import SimCluster
 from swarmlab.sim.replicated_managers import ReplicatedManager
-from swarmlab.sim.sample_timer import SampleTimer
 from swarmlab.store import BecameLeader, Committed
 
 #: Shortest interval: that of the included Prometheus configuration. Longest: below the five minutes after which
@@ -32,9 +32,7 @@ def scrape_interval(end: api.Duration) -> api.Duration:
     return api.Duration(min(max(MIN_INTERVAL, end // SCRAPES), MAX_INTERVAL))
 
 
-def scrape(
-    cluster: SimCluster | VirtualCluster, history: OpenMetricsWriter, every: api.Duration = MIN_INTERVAL
-) -> SampleTimer:
+def scrape(cluster: CommittingCluster, history: OpenMetricsWriter, every: api.Duration = MIN_INTERVAL) -> SampleTimer:
     """Scrape all machines into `history` at intervals of `every`. Return the timer, to finish it after the run."""
 
     def scrape_once(at: api.Instant) -> None:
@@ -43,10 +41,17 @@ def scrape(
             own = {name: values for name, values in snapshot.items() if not name.startswith(ARM_PREFIX)}
             history.add_snapshot(at / api.SECOND, own, instance=instance)
 
-    timer = SampleTimer(cluster, every, scrape_once)  # It subscribes before the meter.
-    snapshots = _manager_snapshots(cluster) if isinstance(cluster, VirtualCluster) else lambda: _snapshots(cluster)
+    snapshots = _scrape_targets(cluster)
     scrape_once(cluster.heap.now)
-    return timer
+    return SampleTimer(cluster, every, scrape_once)
+
+
+def _scrape_targets(cluster: CommittingCluster) -> Callable[[], Iterable[tuple[str, MetricsSnapshot]]]:
+    """Return a function that reads each process which the cluster simulates."""
+    if isinstance(cluster, SimCluster):
+        return lambda: _snapshots(cluster)
+    assert isinstance(cluster, VirtualCluster)
+    return _manager_snapshots(cluster)
 
 
 def _manager_snapshots(cluster: VirtualCluster) -> Callable[[], Iterable[tuple[str, MetricsSnapshot]]]:

@@ -8,8 +8,7 @@ from swarmlab.experiment.backends import RunJob, run_job
 from swarmlab.experiment.runs import FailedRun, RunResult
 
 if TYPE_CHECKING:
-    from swarmlab.manager.virtual_cluster import VirtualCluster
-    from swarmlab.sim import SimCluster
+    from swarmlab.manager.simulation import CommittingCluster
     from swarmlab.store import Committed, Snapshot
 
 
@@ -43,12 +42,12 @@ class WaitObserver:
     """Collects the tasks that the scheduler left pending, with its reasons."""
 
     def __init__(self) -> None:
-        self._cluster: VirtualCluster | SimCluster | None = None
+        self._cluster: CommittingCluster | None = None
         #: {kind: waiting times in seconds}, and {kind: reasons}
         self._times: dict[str, list[float]] = {}
         self._reasons: dict[str, Counter[str]] = {}
 
-    def watch(self, cluster: "VirtualCluster | SimCluster", _end: api.Duration) -> None:
+    def watch(self, cluster: "CommittingCluster", _end: api.Duration) -> None:
         """Follow a cluster from its first commit."""
         self._cluster = cluster
         cluster.subscribe(self._on_commit)

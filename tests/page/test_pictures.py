@@ -8,12 +8,13 @@ import pytest
 from browser import PAGE_OBJECT, node_of, open_page, start_browser
 from live_page import FAULTS
 
-from swarmlab.experiment.reports.run_scenes import record_scenario
+from swarmlab.experiment.reports.run_scenes import scenario_scene
 from swarmlab.experiment.runs import Run
+from swarmlab.experiment.simulate import simulate
 from swarmlab.page import Beat, Scene, StrategyPanel, page_html
 from swarmlab.page.scene import PageNode, PageService, Saying, SlotChange
 from swarmlab.page.service_troubles import ServiceTrouble
-from swarmlab.sim.scenes import STORY, STORY_SEED
+from swarmlab.sim.scenes import STORY, STORY_SEED, STORY_STRATEGIES
 
 WIDTHS = (1400, 820, 390)
 #: The sentence that a live page has below a trouble.
@@ -40,7 +41,8 @@ def browser() -> Iterator[Any]:
 
 @pytest.fixture(scope="module")
 def comparison() -> Scene:
-    return record_scenario(Run(workload=str(STORY), strategy="", seed=STORY_SEED))
+    runs = [Run(workload=str(STORY), strategy=name, seed=STORY_SEED, scene=True) for name in STORY_STRATEGIES]
+    return scenario_scene([simulate(run) for run in runs])
 
 
 def crowded_scene() -> Scene:

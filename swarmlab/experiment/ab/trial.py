@@ -103,8 +103,26 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
 class Trial:
     """Runs a plan and stores the results."""
 
-    def __init__(self, plan: TrialPlan, versions: Mapping[str, "CodeVersion"] | None = None) -> None:
-        """Create a trial. `versions` is {arm: version} for arms that run other code."""
+    def __init__(
+        self,
+        plan: TrialPlan,
+        versions: Mapping[str, "CodeVersion"] | None = None,
+        *,
+        samples: bool = False,
+        scene: bool = False,
+        on_result: Callable[[str, RunResult], None] = lambda _arm, _result: None,
+    ) -> None:
+        """Create a trial.
+
+        Args:
+            plan: What to run.
+            versions: {arm: version} for arms that run other code.
+            samples: The runs of the first seed record their samples.
+            scene: Those of the baseline and the first candidate record their scene.
+            on_result: Called with the arm and the whole result of each successful run.
+        """
+        self._samples, self._on_result = samples, on_result
+        self._scene_arms = [arm.name for arm in plan.arms[:2] if scene and not arm.ref]
         self.plan = plan
         self._versions = dict(versions or {})
         self._arms = {arm.name: arm for arm in plan.arms}
@@ -130,8 +148,10 @@ class Trial:
         try:
             for count in interim_looks(plan.seeds, early=plan.early):
                 before = self._analyses[-1] if self._analyses else 0
-                for _, result in self._runs.run(range(plan.first_seed + before, plan.first_seed + count), backend):
+                for job, result in self._runs.run(range(plan.first_seed + before, plan.first_seed + count), backend):
                     self._check(result)
+                    if isinstance(result, RunResult):
+                        self._on_result(job.arm, result)
                     done += 1
                     if progress is not None:
                         progress(done / total)
@@ -162,6 +182,8 @@ class Trial:
 
     def _create_job(self, arm: str, seed: int) -> RunJob:
         run, version = self._arms[arm].run(self.plan.setting_at(seed), seed), self._versions.get(arm)
+        if seed == self.plan.first_seed:
+            run = replace(run, samples=self._samples, scene=arm in self._scene_arms)
         return RunJob(arm=arm, run=version.run(run) if version else run, python=version.python if version else "")
 
     def _check(self, result: RunResult | FailedRun) -> None:

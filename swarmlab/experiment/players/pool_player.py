@@ -69,8 +69,10 @@ def _to_units(resources: api.Resources) -> Units | None:
 class PoolCluster:
     """One node and the jobs that wait or run. They become objects of a store only when a metric reads them.
 
-    Each job has one task, so both have the same index in the trace.
+    Each job has one task, so both have the same index in the trace. It is an `ObservedCluster`.
     """
+
+    moves = 0
 
     def __init__(self, trace: Trace, specs: Sequence[api.TaskSpec], node: api.Node, host: Host) -> None:
         self.heap = EventQueue(EPOCH)
@@ -97,7 +99,7 @@ class PoolCluster:
     @property
     def view(self) -> Snapshot:
         """The node and all tasks."""
-        snapshot = self.current_view().snapshot
+        _, snapshot = self.placement()
         for job, since in self.waiting.items():
             changes = api.Changes.atomic(api.Create(self._to_task(job)))
             snapshot = apply(snapshot, changes.groups, since, snapshot.version + 1).snapshot
@@ -105,6 +107,19 @@ class PoolCluster:
 
     def current_view(self) -> SchedulerView:
         """Return the view that a scheduler would have now, without the pending tasks."""
+        columns, snapshot = self.placement()
+        return columns.cluster_view(snapshot, self.heap.now, random.Random(0), self.host)
+
+    def count_waiting(self) -> int:
+        """Return the number of jobs that wait."""
+        return len(self.waiting)
+
+    def call_at(self, at: api.Instant, observe: Callable[[], None]) -> None:
+        """Call `observe` after the decisions of this instant."""
+        self.heap.schedule_at(at, observe)
+
+    def placement(self) -> tuple[SchedulerColumns, Snapshot]:
+        """Return the load of the node, and a snapshot with the node and the running tasks."""
         ended = [job for job in self._stored if job not in self.running]
         actions: list[api.Action] = [api.Delete(api.Task, self._stored.pop(job)) for job in ended]
         for job in self.running:
@@ -119,7 +134,7 @@ class PoolCluster:
             applied = apply(self._snapshot, (tuple(actions),), self.heap.now, self._snapshot.version + 1)
             self._snapshot = applied.snapshot
             self._columns.apply_commit(applied.snapshot, applied.changes)
-        return self._columns.cluster_view(self._snapshot, self.heap.now, random.Random(0), self.host)
+        return self._columns, self._snapshot
 
     def task_id(self, job: int) -> api.TaskId:
         """Return the id that `TracePlayer` gives the present task of a job."""
@@ -132,7 +147,7 @@ class PoolCluster:
 
 
 class PoolPlayer:
-    """Sends the arrivals to a `PoolLoop`, and checks and carries out its decisions. The methods are `TracePlayer`'s.
+    """Sends the arrivals to a `PoolLoop`, and checks and carries out its decisions. It is a `WorkloadPlayer`.
 
     The loop runs in the process of the queue, unless that is confined: it has the lifetimes, and arrivals in advance.
     Whatever it returns, no job starts before its arrival or without room, and only this class records times.
@@ -180,6 +195,7 @@ class PoolPlayer:
         self._preemptions = 0
         #: (when the job began to wait, its start) since the last update of the metrics.
         self._placements: list[tuple[int, int]] = []
+        self._node_name = api.node_name(cluster.node)
         self._strategy = cluster.host.strategy.name
         self._queue = queue = cluster.host.hooks.queues[0]
         remote = getattr(queue.function, "advance_pool", None)
@@ -187,6 +203,15 @@ class PoolPlayer:
         self._advance: Callable[[PoolRequest, Mapping[str, Any]], PoolDecisions] = (
             PoolLoop(queue.function, time.perf_counter_ns).advance if is_local or remote is None else remote
         )
+
+    @property
+    def last_task_change(self) -> api.Instant:
+        """Time of the last arrival, start, preemption or end."""
+        return self._cluster.last_change
+
+    def describe_decision(self) -> str:
+        """Return when the present call of the queue has begun. It has many turns."""
+        return f"after {self._cluster.elapsed / api.SECOND:.2f} s of the run"
 
     def run_until(self, elapsed: api.Duration) -> None:
         """Run the simulation until `elapsed`."""
@@ -312,6 +337,7 @@ class PoolPlayer:
             raise InvalidResult(f"starts the job {name!r}, wanted: one that has room")
         elapsed = api.Duration(now - cluster.heap.start)
         end = cluster.running[job] = now + self.progress.start(job, elapsed)
+        self.progress.job_nodes[job] = self._node_name
         heappush(self._ends, (end, job))
         self._placements.append((since, now))
         fields = {

@@ -10,12 +10,14 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.api.quantities import natural_sort_key
 from swarmlab.component.virtual_time import ScheduledEvent
 from swarmlab.experiment.players.replica_player import ReplicaPlayer
 from swarmlab.experiment.players.trace_objects import pending_task, placed_job
 from swarmlab.experiment.players.work_progress import WorkProgress
 from swarmlab.experiment.run_metrics import FAILED
 from swarmlab.manager.job_labels import PREEMPTED
+from swarmlab.manager.simulation import ObservedCluster
 from swarmlab.manager.virtual_cluster import LOST_AFTER, VirtualCluster
 from swarmlab.plugin import Host
 from swarmlab.store import Committed
@@ -34,6 +36,8 @@ LONG_QUEUE, REPORTS = 1000, 10_000
 SETTLED = api.Duration(2 * LOST_AFTER)
 #: Limits for a queue whose timers go on for ever: turns while no end is in sight, and preemptions without any end.
 MOST_IDLE_EVENTS = MOST_PREEMPTIONS = 100_000
+#: Number of services that an error names.
+_NAMED_GROUPS = 3
 _NEVER = api.Instant(2**63 - 1)
 
 
@@ -106,6 +110,15 @@ class TracePlayer:
         self._schedule_arrival()
         for event in trace.events if nodes else ():
             self._schedule(event.at, partial(self._run_event, event))
+
+    @property
+    def last_task_change(self) -> api.Instant:
+        """Time of the last commit that changed a task."""
+        return self._control_plane.last_change
+
+    def describe_decision(self) -> str:
+        """Return the time of the run, and the tasks that wait."""
+        return describe_waiting(self._control_plane)
 
     def run_until(self, elapsed: api.Duration) -> None:
         """Run the simulation until `elapsed`."""
@@ -264,9 +277,16 @@ class TracePlayer:
             self._starting[job] += 1
             if self._starting[job] == len(self._job_tasks[job]):
                 del self._starting[job]
+                self.progress.job_nodes[job] = self._node_names(job)
                 speed = self._speed(job) if self._control_plane.host.hooks.speeds else 1.0
                 for name in self._job_tasks[job]:
                     self._begin_lifetime(name, speed)
+
+    def _node_names(self, job: int) -> str:
+        view = self._control_plane.view
+        nodes = dict.fromkeys(task.node_id for task in map(view.task, self._job_tasks[job]) if task is not None)
+        names = [api.node_name(node) for node in map(view.node, nodes) if node is not None]
+        return " ".join(sorted(names, key=natural_sort_key))
 
     def _speed(self, job: int) -> float:
         view = self._control_plane.view
@@ -363,6 +383,20 @@ class TracePlayer:
                 self._cut_at[job] = self._elapsed
                 for name in self._job_tasks[job]:
                     self._end_of.pop(name, None)
+
+
+def describe_waiting(cluster: ObservedCluster) -> str:
+    """Return the time of the run and the tasks that wait, for an error."""
+    waiting = Counter(
+        task.service_annotations.name or task.service_id
+        for task in cluster.view.tasks()
+        if not task.node_id and task.status.state == api.TaskState.PENDING
+    )
+    groups = ", ".join(f"{count} of {name}" for name, count in waiting.most_common(_NAMED_GROUPS))
+    more = f" and {len(waiting) - _NAMED_GROUPS} other services" if len(waiting) > _NAMED_GROUPS else ""
+    word = "task waited" if waiting.total() == 1 else "tasks waited"
+    tasks = f"{waiting.total()} {word} for a node: {groups}{more}" if waiting else "no task waited for a node"
+    return f"at {cluster.elapsed / api.SECOND:.2f} s of the run, {tasks}"
 
 
 def check_preemptions(turns: int, host: Host) -> None:

@@ -33,6 +33,8 @@ class WorkProgress:
         self.times = TaskTimes(is_work, unknown, unknown.copy(), restarts, preemptions, unknown.copy(), held, lost, [])
         #: Number of tasks with `is_work` that do not run yet or again.
         self.unstarted = int(is_work.sum())
+        #: Names of the nodes of each job at its latest start, with spaces between them.
+        self.job_nodes = [""] * len(trace.jobs)
         #: Lifetime that each task has left at its next start, or had at the latest one if it runs.
         self._remaining = trace.lifetime.copy()
         #: {running task: its speed}, unless that is 1.
@@ -41,6 +43,11 @@ class WorkProgress:
         self._pauses: dict[int, int] = {}
         #: {job: the time that its stops have added so far}
         self._costs: dict[int, int] = {}
+
+    def started_share(self) -> float:
+        """Return the share of the tasks with `is_work` that have had their first start."""
+        starts = self.times.starts[self.times.is_work]
+        return int(np.count_nonzero(starts != NOT_STARTED)) / max(len(starts), 1)
 
     def remaining(self, task: int) -> int:
         """Return the lifetime that a waiting task has left, or `ENDLESS`."""

@@ -3,25 +3,16 @@
 import itertools
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
-from msgspec.structs import replace
-
-from swarmlab import api
 from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
 from swarmlab.experiment.ab.trial import TrialReport, describe_metric
 from swarmlab.experiment.measures import ADVISORY, metric_info
 from swarmlab.experiment.reports.report_text import describe_conditions
 from swarmlab.experiment.reports.run_series import START, RunSeries, unique_run_name, with_series
-from swarmlab.experiment.runs import Arm, Interrupted, RunResult
-from swarmlab.experiment.simulate import simulate
+from swarmlab.experiment.runs import RunResult
 from swarmlab.metrics.arm_sample import ArmLabels, ArmSample, arm_labels
 from swarmlab.metrics.registry import Labels, MetricsSnapshot
-from swarmlab.sim.arm_recorder import ArmRecorder, sample_interval
-
-if TYPE_CHECKING:
-    from swarmlab.manager.virtual_cluster import VirtualCluster
-    from swarmlab.sim import SimCluster
 
 #: {metric without its resource: series of a live cluster}
 _PLACEMENT = {
@@ -30,7 +21,7 @@ _PLACEMENT = {
     "stranded": "swarmlab_placement_fragmentation_ratio",
 }
 _RESOURCES = ("cpu", "memory", "tasks")
-#: Series of a result that are measures of its arm, besides the judged ones, if the run is not repeated.
+#: Series of a result that are measures of its arm, besides the judged ones, if it has no samples.
 _MEASURES = ("imbalance_tasks", "packing", "nodes_used", "waiting", "moves")
 #: Verdicts on candidates and gates, the worst first.
 _SEVERITY = ("failed", WORSE, INCONCLUSIVE, SAME, "kept", BETTER)
@@ -68,11 +59,12 @@ def comparison_series(
     for position, arm in enumerate(arms):
         if seed is not None and seed in outcomes[arm.name]:
             result = outcomes[arm.name][seed]
-            try:
-                samples = with_series(_repeat(report, arm, result), result, {"packing", *judged})
-            except (api.SwarmlabError, Interrupted) as error:
-                on_note(f"the nodes of {arm.name} have numbers in place of names: {error}")
-                samples = with_series(_numbered_samples(result), result, {*_MEASURES, *judged})
+            if result.samples:
+                samples = with_series(dict(result.samples), result, {"packing", *judged})
+            else:
+                if not result.heat_nodes:
+                    on_note(f"the nodes of {arm.name} have numbers in place of names: it runs an earlier version")
+                samples = with_series(_heat_samples(result), result, {*_MEASURES, *judged})
             run.add_arm(of[arm.name], position, samples)
             _add_cluster(run, arm.name, samples, result)
     results, end = run.add_writer(), run.last_time
@@ -90,30 +82,12 @@ def comparison_series(
     return run
 
 
-def _repeat(report: TrialReport, arm: Arm, result: RunResult) -> dict[float, ArmSample]:
-    """Repeat a run, and return its samples: a result has neither the names of nodes nor services.
-
-    Raises:
-        StateError: The run cannot be repeated. Also the errors of `simulate`.
-    """
-    if arm.ref or report.interrupted:
-        raise api.StateError("it runs another version of swarmlab" if arm.ref else "the comparison was interrupted")
-    recorders: list[ArmRecorder] = []
-
-    def watch(cluster: "VirtualCluster | SimCluster", end: api.Duration) -> None:
-        recorders.append(ArmRecorder(cluster, sample_interval(end)))
-
-    # Naming a metric leaves out the costly ones.
-    if simulate(replace(result.run, metrics=("moves",)), watch=watch).log_sha256 != result.log_sha256:
-        raise api.StateError("its repeated run makes other decisions")
-    return recorders[0].finish()
-
-
-def _numbered_samples(result: RunResult) -> dict[float, ArmSample]:
-    """Return the samples that a result has itself."""
+def _heat_samples(result: RunResult) -> dict[float, ArmSample]:
+    """Return samples without services, from the heat map."""
+    names = result.heat_nodes or [f"node-{number:03}" for number in range(len(result.heat))]
     found = {}
     for place, at in enumerate(result.at):
-        nodes = {f"node-{number:03}": tasks[place] for number, tasks in enumerate(result.heat)}
+        nodes = {name: tasks[place] for name, tasks in zip(names, result.heat, strict=True)}
         empty = sum(not tasks for tasks in nodes.values())
         found[round(START + at, 3)] = ArmSample(measures={"nodes_empty": empty}, nodes=nodes, services={})
     return found

@@ -1,58 +1,19 @@
 """The metrics that a page draws below its clusters: which ones, and their values over time."""
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
-from swarmlab import api
 from swarmlab.experiment.ab.comparison import Comparison
 from swarmlab.experiment.ab.trial import describe_metric
 from swarmlab.experiment.measures import metric_info
-from swarmlab.experiment.run_metrics import TaskCounter
-from swarmlab.experiment.runs import RunResult
-from swarmlab.manager.virtual_cluster import VirtualCluster
 from swarmlab.page.scene import SceneChart
-
-if TYPE_CHECKING:
-    from swarmlab.sim import SimCluster
 
 #: Charts of a scene.
 CHARTS = 2
-#: Samples of the metrics that count tasks.
-SAMPLES = 100
 #: What is drawn for runs that nobody has judged, if it is not the same all the time.
 _USUAL = ("imbalance_tasks", "waiting", "restarts", "moves", "fragmentation_cpu", "allocation_cpu")
 
 #: {metric: (second, value) in the order of time}
 Series = Mapping[str, Sequence[tuple[float, float]]]
-
-
-class TaskSeries:
-    """Samples the metrics of which a result has only the last value: waiting times, placements and restarts."""
-
-    def __init__(self, warmup: api.Duration) -> None:
-        self._warmup = warmup
-        self._series: dict[str, list[tuple[float, float]]] = {}
-
-    def follow(self, cluster: "VirtualCluster | SimCluster", span: api.Duration) -> None:
-        """Sample this cluster, which has not begun to run."""
-        counter, heap = TaskCounter(), cluster.heap
-
-        def sample() -> None:
-            second = api.between(heap.start, heap.now) / api.SECOND
-            for metric, value in counter.metrics(cluster.view, heap.start, self._warmup, heap.now).items():
-                self._series.setdefault(metric, []).append((second, value))
-
-        cluster.subscribe(counter.on_commit)
-        if self._warmup:
-            heap.schedule_at(api.after(heap.start, self._warmup), counter.end_warmup)
-        for number in range(1, SAMPLES + 1):
-            elapsed = self._warmup + (span - self._warmup) * number // SAMPLES
-            heap.schedule_at(api.after(heap.start, api.Duration(elapsed)), sample)
-
-    def with_result(self, result: RunResult) -> Series:
-        """Return these series and those of the run's result."""
-        own = {metric: tuple(zip(result.at, values, strict=True)) for metric, values in result.series.items()}
-        return {**self._series, **own}
 
 
 def deciding_metrics(comparison: Comparison) -> list[str]:

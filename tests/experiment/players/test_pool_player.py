@@ -11,8 +11,8 @@ from swarmlab_strategies.queues import QUEUES
 
 from swarmlab import api
 from swarmlab.api import HOUR, MINUTE, SECOND, PluginError
-from swarmlab.experiment import simulate as simulation
 from swarmlab.experiment.measures import ADVISORY
+from swarmlab.experiment.players import player
 from swarmlab.experiment.players.pool_player import POOL_STRATEGIES
 from swarmlab.experiment.runs import CandidateLimits, Run
 from swarmlab.experiment.simulate import simulate
@@ -89,17 +89,19 @@ def write_hook(folder, statement):
 @pytest.fixture
 def whole_runs(monkeypatch):
     """Return a list that gets an entry for each run on a whole simulated cluster."""
-    found, create = [], simulation.found_virtual_cluster
-    monkeypatch.setattr(simulation, "found_virtual_cluster", lambda *a, **more: found.append(a) or create(*a, **more))
+    found, create = [], player.found_virtual_cluster
+    monkeypatch.setattr(player, "found_virtual_cluster", lambda *a, **more: found.append(a) or create(*a, **more))
     return found
 
 
 def assert_equal_to_whole(run, whole_runs):
+    run = replace(run, samples=True)
     fast = simulate(run)
     assert not whole_runs
     whole = simulate(run, watch=lambda *_: None)
     assert whole_runs.pop()
     assert fast.jobs == whole.jobs
+    assert fast.samples == whole.samples != ()
     assert fast.metrics.keys() == whole.metrics.keys()
     same = {name: fast.metrics[name] for name in fast.metrics if name in ADVISORY}
     assert fast == replace(whole, metrics={**whole.metrics, **same})

@@ -17,8 +17,9 @@ from swarmlab.experiment.reports import run_scenes
 from swarmlab.experiment.reports.html_report import html_report
 from swarmlab.experiment.reports.junit import junit_report
 from swarmlab.experiment.reports.markdown import LIMIT, MARKER, markdown_of
-from swarmlab.experiment.reports.run_scenes import MOST_NODES, trial_scene
+from swarmlab.experiment.reports.run_scenes import trial_scene
 from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
+from swarmlab.experiment.scene_observer import MOST_NODES
 from swarmlab.experiment.simulate import simulate
 from swarmlab.page import Scene
 
@@ -171,7 +172,7 @@ def test_a_scenario_is_played(monkeypatch: pytest.MonkeyPatch) -> None:
     scene = trial_scene(report, outcomes)
     assert isinstance(scene, Scene)
     assert [panel.says[-1].say for panel in scene.panels] == ["It stays empty.", "2 tasks travel back."]
-    monkeypatch.setattr(run_scenes, "MOST_CHANGES", 5)
+    monkeypatch.setattr("swarmlab.experiment.scene_observer.MOST_CHANGES", 5)
     assert trial_scene(report, outcomes) == "the page plays runs in which tasks change their place at most 5 times"
 
 

@@ -148,10 +148,11 @@ def _run_trials(plans: Sequence[TrialPlan], options: argparse.Namespace) -> tupl
     from swarmlab.cli.main import version
 
     versions, trials, reports = _versions(plans[0]), list[Trial](), list[TrialReport]()
+    samples, scene = bool(options.grafana or options.openmetrics), bool(options.html) and len(plans) == 1
     backend = create_backend(options.backend or "local", options.jobs)
     try:
         for plan in plans:
-            trials.append(Trial(plan, versions))
+            trials.append(Trial(plan, versions, samples=samples, scene=scene))
             with progress_bar(" / ".join(arm.name for arm in plan.arms)[:40], quiet=bool(options.quiet)) as progress:
                 reports.append(replace(trials[-1].run(backend, progress), command=options.line, version=version()))
             if reports[-1].interrupted:

@@ -31,13 +31,13 @@ def run_arguments(parser: Parser) -> None:
     parser.value("--cluster", "NODES", "machines, such as 100x16cpu/64GiB (default: the machines of the trace)")
     parser.value("--strategy", "NAME|FILE:CLASS", "placement strategy (default: that of the scenario, else spread)")
     parser.many("--set", "KEY=VALUE", "parameter of the strategy; may be repeated")
-    parser.many("--plugin", "NAME|FILE", "with --workload: plugin to load; may be repeated")
+    parser.many("--plugin", "NAME|FILE", "plugin to load; may be repeated")
     parser.value(
         "--queue", "NAME|FILE", "with --workload: queue that starts the jobs (default: each as soon as it fits)"
     )
     add_preemption_cost(parser)
     parser.value("--seed", "N", "seed of all random choices (default 0)", count)
-    parser.value("--warmup", "DURATION", "with --workload: measure only after this virtual time (default 0)", span)
+    parser.value("--warmup", "DURATION", "measure only after this virtual time (default 0)", span)
     parser.value(
         "--horizon", "DURATION", "with --workload: end at this virtual time (default: the end of the trace)", span
     )
@@ -54,7 +54,7 @@ def run_arguments(parser: Parser) -> None:
         "--output",
         dest="results",
         metavar="DIR",
-        help="with --workload: write the results to this folder, for 'sim show'",
+        help="write the results to this folder, for 'sim show'",
     )
     parser.switch("-q, --quiet", "show no progress")
     # --output is the directory here, as for other experiments.

@@ -3,7 +3,7 @@
 import argparse
 import sys
 import time
-from functools import partial
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,74 +15,157 @@ from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags, labels, limits_of
 
 if TYPE_CHECKING:
-    from swarmlab.experiment.runs import RunResult
-    from swarmlab.sim import Regret
+    from swarmlab.experiment.runs import Run, RunResult
+    from swarmlab.sim import Regret, ScenarioResult
 
 
 def run(options: argparse.Namespace) -> int:
-    """Run a workload or a scenario; exit code 1 if an expectation of the scenario fails."""
+    """Run a workload or a scenario; with --scenario, exit code 1 if an expectation fails."""
     log = output_file("--log", options.log)
+    _check_flags(options)
+    from swarmlab.edges.scratch import scratch_directory
+    from swarmlab.experiment.results import DECISIONS, save
+
+    runs = _runs(options)
+    export, directory = _export(options, runs), results_directory(options.results)
+    start = time.monotonic()
+    with scratch_directory() as scratch:
+        log = scratch / DECISIONS if directory is not None else log
+        results, summaries = _simulate(runs, log, export, options)
+        if export is not None:
+            export.write([result.log_sha256 for result in results], None if summaries else results[0])
+        if directory is not None:
+            save(results[0], directory, log)
+    if wants_page(options):
+        from swarmlab.experiment.reports.run_scenes import scenario_scene
+
+        return show_page(scenario_scene(results), options)
+    if summaries:
+        _show_summary(summaries[0], time.monotonic() - start, options.output)
+    else:
+        _show(results[0], options.output)
+    if export is not None:
+        export.print_link()
+    if summaries:
+        others = [f"{one.strategy}: {failure}" for one in summaries[1:] for failure in one.failures]
+        return report_failures([*summaries[0].failures, *others])
+    for note in results[0].notes:
+        print_line(f"Note: {note}", error=True)
+    if results[0].done < 1:
+        print(f"Interrupted: the metrics cover the first {results[0].done:.0%} of the time", file=sys.stderr)
+        return Exit.INTERRUPTED
+    return Exit.OK
+
+
+def _check_flags(options: argparse.Namespace) -> None:
     if options.preemption_cost is not None and not options.queue:
         raise UsageError("--preemption-cost needs --queue", "swarmlab sim run")
-    if options.workload is not None:
-        if wants_page(options):
-            raise UsageError("--page and --html need --scenario", "swarmlab sim run")
-        return run_workload(options, _objective(options), log)
-    if options.scenario is None:
+    if options.scenario is None and options.workload is None:
         raise UsageError("--scenario FILE or --workload TRACE is missing", "swarmlab sim run")
-    for flag in ("cluster", "plugin", "queue", "checkpoint", "warmup", "horizon", "results"):
-        if getattr(options, flag):
-            name = "output" if flag == "results" else flag
-            raise UsageError(f"--{name} needs --workload; it accepts scenario files too", "swarmlab sim run")
-    scenario = Path(options.scenario)
-    if not scenario.is_file():
-        raise InvalidInput(f"{scenario}: no such file")
-    from swarmlab.api.quantities import parse_duration
-    from swarmlab.experiment.candidate_process import open_catalog
-    from swarmlab.sim import load_scenario, run_scenario
+    if options.scenario is not None and options.workload is not None:
+        raise UsageError("--scenario and --workload cannot be combined", "swarmlab sim run")
+    if options.log and options.results:
+        raise UsageError("--log and --output cannot be combined: --output includes the log", "swarmlab sim run")
+    if options.scenario is not None:
+        for flag in ("cluster", "queue", "checkpoint", "horizon"):
+            if getattr(options, flag):
+                why = "a scenario has its own cluster and end, and no jobs"
+                raise UsageError(f"--{flag} needs --workload: {why}", "swarmlab sim run")
+        if options.warmup and not (options.results or wants_page(options)):
+            raise UsageError("--warmup needs --workload or --output, which have metrics", "swarmlab sim run")
+        if not Path(options.scenario).is_file():
+            raise InvalidInput(f"{options.scenario}: no such file")
+    elif wants_page(options):
+        from swarmlab.traces.sources import is_scenario
 
-    strategies = [options.strategy] if options.strategy else []
-    parameters = labels("--set", options.set)
-    if wants_page(options):
-        from swarmlab.experiment.reports.run_scenes import record_scenario
-        from swarmlab.experiment.runs import Run
+        if not is_scenario(options.workload):
+            remedy = "for a trace, use --output DIR and then 'sim show DIR --page'"
+            raise UsageError(f"--page and --html need a scenario; {remedy}", "swarmlab sim run")
 
-        seed, limits = options.seed or 0, limits_of(options)
-        setting = Run(workload=str(scenario), strategy="", parameters=parameters, seed=seed, limits=limits)
-        return show_page(record_scenario(setting, strategies), options)
-    loaded, seed = load_scenario(scenario), options.seed or 0
-    # As the page does, Grafana shows all strategies of the scenario side by side. The first one is reported.
-    played = strategies or [*loaded.strategies[: None if options.grafana and not parameters else 1]]
-    export = None
-    if options.export is not None or options.grafana:
-        names = played if options.strategy or options.grafana else ["as-the-scenario-says"]
-        export = MetricsExport(options, f"{scenario.stem}@{seed}", [" ".join([name, *options.set]) for name in names])
-    used = open_catalog(strategies or [*loaded.strategies], limits_of(options))
-    start = time.monotonic()
-    with used as catalog, progress_bar(scenario.stem, quiet=bool(options.quiet or options.debug)) as progress:
-        results = [
-            run_scenario(
-                scenario,
-                strategy,
-                seed,
-                None if place else log,
-                parameters=parameters,
-                regret="" if place else _objective(options),
-                progress=progress,
-                follow=partial(export.arms[place].follow, end=parse_duration(loaded.until)) if export else None,
-                catalog=catalog,
-            )
-            for place, strategy in enumerate(played)
-        ]
-    result = results[0]
-    if export is not None:
-        export.write([one.log_sha256 for one in results])
-    if not show_data([result.scenario], result, options.output):
+
+def _runs(options: argparse.Namespace) -> list["Run"]:
+    """Return the run that is reported, and then those that a page or Grafana shows beside it."""
+    from msgspec.structs import replace
+
+    from swarmlab.experiment.runs import Run
+
+    setting = call_with_flags(
+        Run,
+        options,
+        workload=options.scenario or options.workload,
+        strategy=options.strategy or "spread",
+        parameters=labels("--set", options.set),
+        plugins=tuple(options.plugin),
+        regret=_objective(options),
+        limits=limits_of(options),
+        scene=wants_page(options),
+        # Naming a metric leaves out the costly ones.
+        metrics=("moves",) if options.scenario and not options.results else (),
+    )
+    if options.strategy or not options.scenario:
+        return [setting]
+    from swarmlab.sim import load_scenario
+
+    first, *others = load_scenario(Path(options.scenario)).strategies
+    beside = others if setting.scene or (options.grafana and not setting.parameters) else []
+    return [replace(setting, strategy=first), *(replace(setting, strategy=name, regret="") for name in beside)]
+
+
+def _export(options: argparse.Namespace, runs: Sequence["Run"]) -> MetricsExport | None:
+    if options.export is None and not options.grafana:
+        return None
+    is_named = options.workload or options.strategy or options.grafana or len(runs) > 1
+    arms = [[run.strategy if is_named else "as-the-scenario-says", run.queue, *options.set] for run in runs]
+    name = f"{options.workload or Path(options.scenario).stem}@{runs[0].seed}"
+    return MetricsExport(options, name, [" ".join(filter(None, words)) for words in arms])
+
+
+def results_directory(text: str | None) -> Path | None:
+    """Create the folder of --output before a long run, and return it; None without the flag."""
+    from swarmlab.experiment.results import make_results_directory
+
+    if not text:
+        return None
+    directory = Path(text)
+    if directory.exists() and not directory.is_dir():
+        raise InvalidInput(f"{directory}: a file, wanted: a folder, which may not exist yet")
+    make_results_directory(directory)
+    return directory
+
+
+def _simulate(
+    runs: Sequence["Run"], log: Path | None, export: MetricsExport | None, options: argparse.Namespace
+) -> tuple[list["RunResult"], list["ScenarioResult"]]:
+    """Return the result of each run, and with --scenario its summary. The first one writes the `log`."""
+    from swarmlab.experiment.runs import Interrupted
+    from swarmlab.experiment.simulate import open_host, simulate, simulate_scenario
+
+    results, summaries = [], []
+    for place, run in enumerate(runs):
+        watch = export.arms[place].follow if export else None
+        title = f"{run.queue or run.strategy} on {run.workload}"[:40]
+        with progress_bar(title, quiet=bool(options.quiet or options.debug)) as progress:
+            if options.scenario:
+                with open_host(run) as host:
+                    result, summary = simulate_scenario(run, host, log, progress, watch, every_plan=True)
+                summaries.append(summary)
+            else:
+                try:
+                    result = simulate(run, log=log, progress=progress, watch=watch)
+                except Interrupted as error:
+                    result = error.outcome
+        results.append(result)
+        log = None
+    return results, summaries
+
+
+def _show_summary(result: "ScenarioResult", real_seconds: float, output: str) -> None:
+    if not show_data([result.scenario], result, output):
         for name, value in (
             ("scenario", result.scenario),
             ("strategy", result.strategy),
             ("seed", result.seed),
-            ("virtual time", f"{result.seconds:.1f} s in {time.monotonic() - start:.2f} s"),
+            ("virtual time", f"{result.seconds:.1f} s in {real_seconds:.2f} s"),
             ("commits", result.commits),
             ("decisions", result.decisions),
             ("moves", result.moves),
@@ -95,10 +178,6 @@ def run(options: argparse.Namespace) -> int:
             print(f"{service + ':':<14} " + " ".join(f"{node}={number}" for node, number in sorted(nodes.items())))
         if result.regret is not None:
             _show_regret(result.regret)
-    if export is not None:
-        export.print_link()
-    others = [f"{one.strategy}: {failure}" for one in results[1:] for failure in one.failures]
-    return report_failures([*result.failures, *others])
 
 
 def _objective(options: argparse.Namespace) -> str:
@@ -120,60 +199,6 @@ def _show_regret(regret: "Regret") -> None:
 def format_figure(value: float) -> str:
     """Return a number as text: whole numbers with commas, others with four significant digits."""
     return f"{value:,.0f}" if value == round(value) or abs(value) >= 10_000 else f"{value:.4g}"
-
-
-def run_workload(options: argparse.Namespace, regret: str, log: Path | None) -> int:
-    """Run the workload, print the metrics, and write the results or the `log` if requested."""
-    from swarmlab.edges.scratch import scratch_directory
-    from swarmlab.experiment.results import DECISIONS, make_results_directory, save
-    from swarmlab.experiment.runs import Interrupted, Run
-    from swarmlab.experiment.simulate import simulate
-
-    if options.scenario is not None:
-        raise UsageError("--scenario and --workload cannot be combined", "swarmlab sim run")
-    if log is not None and options.results:
-        raise UsageError("--log and --output cannot be combined: --output includes the log", "swarmlab sim run")
-    run = call_with_flags(
-        Run,
-        options,
-        strategy=options.strategy or "spread",
-        parameters=labels("--set", options.set),
-        plugins=tuple(options.plugin),
-        regret=regret,
-        limits=limits_of(options),
-    )
-    export = None
-    if options.export is not None or options.grafana:
-        export = MetricsExport(
-            options, f"{run.workload}@{run.seed}", [" ".join(filter(None, [run.strategy, run.queue, *options.set]))]
-        )
-    directory = Path(options.results) if options.results else None
-    if directory is not None and directory.exists() and not directory.is_dir():
-        raise InvalidInput(f"{directory}: a file, wanted: a folder, which may not exist yet")
-    if directory is not None:
-        make_results_directory(directory)
-    with scratch_directory() as scratch:
-        log = scratch / DECISIONS if directory is not None else log
-        code = Exit.OK
-        with progress_bar(
-            f"{run.strategy} on {run.workload}"[:40], quiet=bool(options.quiet or options.debug)
-        ) as progress:
-            try:
-                outcome = simulate(run, log=log, progress=progress, watch=export.arms[0].follow if export else None)
-            except Interrupted as error:
-                outcome, code = error.outcome, Exit.INTERRUPTED
-        if export is not None:
-            export.write([outcome.log_sha256], outcome)
-        if directory is not None:
-            save(outcome, directory, log)
-    _show(outcome, options.output)
-    if export is not None:
-        export.print_link()
-    for note in outcome.notes:
-        print_line(f"Note: {note}", error=True)
-    if outcome.done < 1:
-        print(f"Interrupted: the metrics cover the first {outcome.done:.0%} of the time", file=sys.stderr)
-    return code
 
 
 def _show(outcome: "RunResult", output: str) -> None:

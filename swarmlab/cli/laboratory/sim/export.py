@@ -12,13 +12,11 @@ from swarmlab.cli.parser import Parser, span
 
 if TYPE_CHECKING:
     from swarmlab import api
+    from swarmlab.experiment.arm_recorder import ArmRecorder
     from swarmlab.experiment.reports.run_series import RunSeries
     from swarmlab.experiment.runs import RunResult
-    from swarmlab.manager.virtual_cluster import VirtualCluster
+    from swarmlab.manager.simulation import CommittingCluster, SampleTimer
     from swarmlab.metrics.arm_sample import ArmSample
-    from swarmlab.sim import SimCluster
-    from swarmlab.sim.arm_recorder import ArmRecorder
-    from swarmlab.sim.sample_timer import SampleTimer
 
 OPENMETRICS = "openmetrics"
 
@@ -81,10 +79,10 @@ class ArmExport:
         self._options = options
         self.scraped = OpenMetricsWriter({})
 
-    def follow(self, cluster: "SimCluster | VirtualCluster", end: "api.Duration") -> None:
+    def follow(self, cluster: "CommittingCluster", end: "api.Duration") -> None:
         """Sample the metrics of `cluster` from now on, less often in a long run."""
         from swarmlab import api
-        from swarmlab.sim.arm_recorder import ArmRecorder, sample_interval
+        from swarmlab.experiment.arm_recorder import ArmRecorder
         from swarmlab.sim.scraping import SCRAPES, scrape, scrape_interval
 
         every = self._options.export_every
@@ -93,7 +91,7 @@ class ArmExport:
             scrape_interval(end) if self._options.export else max(scrape_interval(end), api.Duration(end // SCRAPES))
         )
         self._timer = scrape(cluster, self.scraped, every or usual)
-        self._recorder = ArmRecorder(cluster, every or sample_interval(end))
+        self._recorder = ArmRecorder(cluster, end, every)
 
     def finish(self) -> "dict[float, ArmSample]":
         """Take the last samples after the run, and return those of the arm."""

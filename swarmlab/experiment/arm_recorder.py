@@ -1,0 +1,48 @@
+"""Samples the placement of a simulated cluster, as one arm of a comparison."""
+
+from swarmlab import api
+from swarmlab.manager.meter import NodeLoads
+from swarmlab.manager.simulation import ObservedCluster, SampleTimer
+from swarmlab.metrics.arm_sample import ArmSample
+
+#: Samples of a run: more than a dashboard has columns.
+SAMPLES = 240
+#: Limits of the interval: the smallest step of the dashboards, and their step for ranges of 100 to 700 days.
+_SHORTEST, _LONGEST = api.seconds(5), 24 * api.HOUR
+
+
+def sample_interval(end: api.Duration) -> api.Duration:
+    """Return the interval between the samples of a run of this length, in whole seconds."""
+    return api.Duration(min(max(_SHORTEST, -(-end // (SAMPLES * api.SECOND)) * api.SECOND), _LONGEST))
+
+
+class ArmRecorder:
+    """Samples a cluster, which has not begun to run. This does not affect the run.
+
+    Without `every`, the interval follows from the planned duration `end`. If the run lasts much longer, every second
+    sample is dropped and the interval doubles.
+    """
+
+    def __init__(self, cluster: ObservedCluster, end: api.Duration, every: api.Duration | None = None) -> None:
+        self._cluster = cluster
+        self._samples: dict[float, ArmSample] = {}
+        self._timer = SampleTimer(cluster, every or sample_interval(end), self._sample if every else self._thin_sample)
+        self._sample(cluster.heap.now)
+
+    def finish(self) -> dict[float, ArmSample]:
+        """Return {seconds since 1970: sample} once the run has ended. The last one is of its end."""
+        self._timer.finish()
+        self._sample(self._cluster.heap.now)
+        return self._samples
+
+    def _thin_sample(self, at: api.Instant) -> None:
+        self._sample(at)
+        if len(self._samples) > 2 * SAMPLES and 2 * self._timer.every <= _LONGEST:
+            self._samples = dict(list(self._samples.items())[::2])
+            self._timer.every = api.Duration(2 * self._timer.every)
+
+    def _sample(self, at: api.Instant) -> None:
+        cluster = self._cluster
+        columns, view = cluster.placement()
+        sample = NodeLoads(columns).arm_sample(view, waiting=cluster.count_waiting(), moves=cluster.moves)
+        self._samples[round(at / api.SECOND, 3)] = sample  # Prometheus stores milliseconds.

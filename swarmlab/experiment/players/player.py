@@ -1,0 +1,129 @@
+"""The port of the players of a trace, and the choice of the cheapest cluster and player for a run."""
+
+import time
+from collections.abc import Callable, Sequence
+from typing import NamedTuple, Protocol
+
+import numpy as np
+from numpy.typing import NDArray
+
+from swarmlab import api
+from swarmlab.component import Component, Effect, Event, Propose, TimerFired
+from swarmlab.experiment.players.pool_player import PoolCluster, PoolPlayer, is_pool_run
+from swarmlab.experiment.players.trace_player import TracePlayer
+from swarmlab.experiment.players.work_progress import WorkProgress
+from swarmlab.experiment.run_metrics import RunMetrics
+from swarmlab.experiment.runs import Run
+from swarmlab.manager.simulation import CommittingCluster, ObservedCluster
+from swarmlab.manager.virtual_cluster import Recorder, found_virtual_cluster
+from swarmlab.plugin import Host
+from swarmlab.traces import Trace, TraceMachine
+
+#: Called with the cluster and the duration of the run before it begins.
+Watcher = Callable[[CommittingCluster, api.Duration], None]
+
+
+class WorkloadPlayer(Protocol):
+    """Plays the arrivals and ends of a trace on a simulated cluster."""
+
+    progress: WorkProgress
+    #: Longest time by which the report of an end was late while tasks were pending.
+    longest_delay: int
+
+    @property
+    def last_task_change(self) -> api.Instant:
+        """Time of the last arrival, start, stop or end."""
+
+    def run_until(self, elapsed: api.Duration) -> None:
+        """Run the simulation until `elapsed`."""
+
+    def run_until_jobs_end(self, horizon: api.Duration) -> None:
+        """Run until the last job has ended or nothing can start any more, at most until `horizon` unless that is 0."""
+
+    def run_until_all_start(self) -> None:
+        """Run until the end of each task with `is_work` is known, or nothing can start any more."""
+
+    def describe_decision(self) -> str:
+        """Return which decision is being made, for an error."""
+
+
+class PreparedTrace(NamedTuple):
+    """A trace with all that follows from the settings of its run."""
+
+    trace: Trace
+    #: The task spec of each kind, and the node of each machine.
+    specs: Sequence[api.TaskSpec]
+    machines: Sequence[TraceMachine]
+    nodes: Sequence[api.Node]
+    #: Whether each task arrives within the run, and whether it can never start.
+    arrives: NDArray[np.bool_]
+    rejected: NDArray[np.bool_]
+    #: Planned duration of the run.
+    end: api.Duration
+    notes: Sequence[str]
+
+
+def create_player(
+    run: Run,
+    prepared: PreparedTrace,
+    host: Host,
+    on_record: Recorder,
+    spans: list[int],
+    measure: Callable[[ObservedCluster], RunMetrics],
+    watchers: Sequence[Watcher],
+) -> tuple[ObservedCluster, WorkloadPlayer, RunMetrics]:
+    """Return a new cluster, its player, and the metrics that `measure` creates for it.
+
+    `spans` gets the real nanoseconds of each decision. `watchers` need commits, which a pool does not have.
+    """
+    trace, nodes = prepared.trace, prepared.nodes
+    if not watchers and is_pool_run(run, trace, prepared.machines, host):
+        pool = PoolCluster(trace, prepared.specs, nodes[0], host)
+        metrics = measure(pool)
+        return pool, PoolPlayer(run, pool, prepared.rejected, metrics, on_record, spans), metrics
+    cluster = found_virtual_cluster(
+        run.decision_seed,
+        host,
+        nodes,
+        on_record,
+        lambda scheduler: TimedComponent(scheduler, spans, debounces=not trace.jobs),
+        exact=bool(trace.jobs),
+    )
+    metrics = measure(cluster)
+    cluster.subscribe(metrics.on_commit)
+    for watch in watchers:
+        watch(cluster, prepared.end)
+    player = TracePlayer(
+        trace,
+        prepared.specs,
+        cluster,
+        [node.id for node in nodes] if tuple(prepared.machines) == trace.machines else (),
+        prepared.rejected,
+        metrics.count_restarts,
+        run.preemption_cost,
+        run.checkpoint,
+    )
+    return cluster, player, metrics
+
+
+class TimedComponent:
+    """Wraps a component, and adds the nanoseconds of each step in which it decides to `spans`.
+
+    One that `debounces` decides only after timers.
+    """
+
+    def __init__(self, inner: Component, spans: list[int], *, debounces: bool = True) -> None:
+        self._debounces = debounces
+        self._inner = inner
+        self.name = inner.name
+        self._spans = spans
+
+    def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
+        """Call the component's `step`."""
+        if self._debounces and not isinstance(event, TimerFired):
+            return self._inner.step(event, now)
+        begin = time.perf_counter_ns()
+        effects = self._inner.step(event, now)
+        if any(isinstance(effect, Propose) for effect in effects):
+            self._spans.append(time.perf_counter_ns() - begin)
+        return effects

@@ -1,0 +1,108 @@
+"""What the simulated clusters share: the port through which observers read them, and the way to load their host.
+
+`SimCluster` simulates each message, `VirtualCluster` only a manager's components, and `PoolCluster` only counts the
+resources of one machine. Metrics and samples read all three as an `ObservedCluster`, so they need no run of their own.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Protocol
+
+from swarmlab import api
+from swarmlab.component.virtual_time import EventQueue
+from swarmlab.manager.scheduler import SchedulerColumns
+from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.plugin import Catalog, Host, Strategy, with_default_plugins
+from swarmlab.plugin.validation import require_decisions
+from swarmlab.store import Committed, Snapshot
+
+
+class ObservedCluster(Protocol):
+    """A simulated cluster, as its observers read it. No member affects the decisions of the run."""
+
+    heap: EventQueue
+    host: Host
+    #: Number of moves so far.
+    moves: int
+
+    @property
+    def elapsed(self) -> api.Duration:
+        """Virtual time since the start."""
+
+    @property
+    def view(self) -> Snapshot:
+        """All objects, also the tasks that wait."""
+
+    def current_view(self) -> SchedulerView:
+        """Return the view that a scheduler would have now."""
+
+    def placement(self) -> tuple[SchedulerColumns, Snapshot]:
+        """Return the load of the nodes, and a snapshot with the nodes and services. This calls no plugin."""
+
+    def count_waiting(self) -> int:
+        """Return the number of tasks that wait for a node."""
+
+    def call_at(self, at: api.Instant, observe: Callable[[], None]) -> None:
+        """Call `observe` while `placement` and `count_waiting` have the values of this instant.
+
+        The call may come as late as the next change, and so not at all.
+        """
+
+
+class CommittingCluster(ObservedCluster, Protocol):
+    """A simulated cluster with a store."""
+
+    def subscribe(self, callback: Callable[[Committed], None]) -> None:
+        """Call `callback` with each further commit."""
+
+
+class SampleTimer:
+    """Calls `on_sample` with instants at intervals of `every`, which the callback may change."""
+
+    def __init__(self, cluster: ObservedCluster, every: api.Duration, on_sample: Callable[[api.Instant], None]) -> None:
+        self.every = every
+        self._cluster, self._on_sample = cluster, on_sample
+        self._due = api.after(cluster.heap.now, every)
+        self._is_finished = False
+        cluster.call_at(self._due, self._on_due)
+
+    def finish(self) -> None:
+        """Make the calls that are left until now, and no later ones."""
+        self._is_finished = True
+        while self._due <= self._cluster.heap.now:
+            self._sample()
+
+    def _on_due(self) -> None:
+        if not self._is_finished:
+            self._sample()
+            self._cluster.call_at(self._due, self._on_due)
+
+    def _sample(self) -> None:
+        self._on_sample(self._due)
+        self._due = api.after(self._due, self.every)
+
+
+def load_simulation_host(
+    strategy: str | type[Strategy],
+    plugins: Sequence[str] = (),
+    parameters: Mapping[str, str] | None = None,
+    *,
+    queue: str = "",
+    regret: str = "",
+    catalog: Catalog | None = None,
+) -> Host:
+    """Return a host with the default plugins, in which each failure ends the run. Raises PluginError.
+
+    `regret` is an objective of the strategy "optimal", which then evaluates plans. The rest is as for `Host.load`.
+    """
+    host = Host.load(
+        strategy,
+        with_default_plugins(plugins),
+        parameters=dict(parameters or {}),
+        strict=True,
+        queue=queue,
+        catalog=catalog,
+        yardstick="optimal" if regret else "",
+        measure={"objective": regret} if regret else {},
+    )
+    require_decisions(host.strategy, has_scorers=bool(host.hooks.scorers))
+    return host
