@@ -48,7 +48,7 @@ class SceneObserver:
         self._tasks = TaskSeries(cluster, span, self._run.warmup)
         if self._of_scenario:
             from swarmlab.sim import load_scenario
-            from swarmlab.sim.scenes import ScenarioRecording
+            from swarmlab.sim.scenarios.scenes import ScenarioRecording
 
             recording = ScenarioRecording(load_scenario(Path(self._run.workload)), cluster.host)
             recording.follow(cast("SimCluster", cluster))

@@ -1,6 +1,6 @@
 """Simulated cluster: real manager and worker code on virtual time, a simulated network and simulated tasks.
 
-`replicated_managers.py` has the managers of a cluster with several; here is a single one.
+`managers/replicated_managers.py` has the managers of a cluster with several; here is a single one.
 """
 
 import random
@@ -38,7 +38,7 @@ from swarmlab.sim.worker_network import NetworkModel, SimManager, WorkerConnecti
 from swarmlab.store import EMPTY, Committed, Entry, ImmediateProposer, Proposer, Snapshot
 
 if TYPE_CHECKING:
-    from swarmlab.sim.replicated_managers import GroupModel, ReplicatedManagers
+    from swarmlab.sim.managers.replicated_managers import GroupModel, ReplicatedManagers
 
 T = TypeVar("T")
 
@@ -376,7 +376,7 @@ class SimCluster:
         if self.config.managers == 1:
             return SingleManager(self)
         # A simulation with a single manager needs no Raft.
-        from swarmlab.sim.replicated_managers import GroupModel, ReplicatedManagers
+        from swarmlab.sim.managers.replicated_managers import GroupModel, ReplicatedManagers
 
         return ReplicatedManagers(
             self.config.managers,

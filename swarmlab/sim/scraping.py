@@ -13,7 +13,7 @@ from swarmlab.metrics.openmetrics_writer import OpenMetricsWriter
 from swarmlab.metrics.registry import MetricsSnapshot, merge_snapshots
 from swarmlab.node import raft_metrics
 from swarmlab.sim.cluster import SimCluster
-from swarmlab.sim.replicated_managers import ReplicatedManager
+from swarmlab.sim.managers.replicated_managers import ReplicatedManager
 from swarmlab.store import BecameLeader, Committed
 
 #: Shortest interval: that of the included Prometheus configuration. Longest: below the five minutes after which

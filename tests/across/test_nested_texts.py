@@ -11,7 +11,7 @@ from swarmlab.api.go_template import GoTemplate
 from swarmlab.cli.compose.stack_file import read_stack
 from swarmlab.cli.exit_codes import CommandError
 from swarmlab.cli.rebalance.commands import _read_plan
-from swarmlab.sim.scenario_loader import load_scenario
+from swarmlab.sim.scenarios.scenario_loader import load_scenario
 from swarmlab.traces.sources import open_trace
 
 DEEP = 30_000

@@ -11,10 +11,11 @@ import pytest
 from board_files import GRAFANA
 from board_reader import COMPOSE_FILE, OpenBoard, Prometheus, compose_prometheus, needs_prometheus
 from command_line import run_command
+from msgspec.structs import replace
 
 from swarmlab.cli.laboratory import grafana_folder
+from swarmlab.experiment import simulate as simulation
 from swarmlab.experiment.measures import metric_info
-from swarmlab.experiment.reports import openmetrics
 
 SCENARIOS = GRAFANA.parent / "examples" / "scenarios"
 REJOIN = str(SCENARIOS / "rejoin.yml")
@@ -259,11 +260,11 @@ def test_each_run_is_imported_once_also_while_prometheus_runs(tmp_path: Path) ->
 
 
 @needs_prometheus
-def test_an_arm_that_cannot_be_repeated_has_numbered_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    simulate = openmetrics.simulate
-    monkeypatch.setattr(openmetrics, "simulate", lambda run, watch: simulate(openmetrics.replace(run, seed=99)))
+def test_an_arm_of_an_earlier_version_has_numbered_nodes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    run = simulation.simulate
+    monkeypatch.setattr(simulation, "simulate", lambda *a, **more: replace(run(*a, **more), samples=(), heat_nodes=()))
     result = run_command([*PACKING, "--cluster", "5x4cpu/16GiB", "--grafana"])
-    assert "binpack have numbers in place of names: its repeated run makes other decisions" in result.err
+    assert "binpack have numbers in place of names: it runs an earlier version" in result.err
     with compose_prometheus(tmp_path) as server:
         board = open_link(server, re.findall(r"http://\S+", result.out)[0])
         assert "node-004" in board.last("Tasks on each node: binpack")

@@ -7,8 +7,8 @@ from swarmlab.api import Changes, Create, Instant, NodeId, Task, TaskId, after, 
 from swarmlab.component.virtual_time import EventQueue
 from swarmlab.node import RaftMember, RecoveredState, Replica, ReplicaConfig, first_manager_state, joining_manager_state
 from swarmlab.raft import NO_MEMBER, RaftId
-from swarmlab.sim.disk import DiskModel, SimDisk
-from swarmlab.sim.manager_network import ManagerNetwork, ManagerNetworkModel
+from swarmlab.sim.managers.disk import DiskModel, SimDisk
+from swarmlab.sim.managers.manager_network import ManagerNetwork, ManagerNetworkModel
 from swarmlab.store import ProposalResult, Snapshot, Store
 
 TICK = seconds(0.1)

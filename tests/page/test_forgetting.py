@@ -12,7 +12,7 @@ from swarmlab.bench.solver_load import light_service
 from swarmlab.page import LiveScene, PageSource, StrategyPanel, live_scene
 from swarmlab.page.scene import forget_before
 from swarmlab.page.service_troubles import TASKS
-from swarmlab.sim.scenes import record_scene
+from swarmlab.sim.scenarios.scenes import record_scene
 from swarmlab.store import Store
 
 

@@ -14,7 +14,7 @@ from swarmlab.experiment.simulate import simulate
 from swarmlab.page import Beat, Scene, StrategyPanel, page_html
 from swarmlab.page.scene import PageNode, PageService, Saying, SlotChange
 from swarmlab.page.service_troubles import ServiceTrouble
-from swarmlab.sim.scenes import STORY, STORY_SEED, STORY_STRATEGIES
+from swarmlab.sim.scenarios.scenes import STORY, STORY_SEED, STORY_STRATEGIES
 
 WIDTHS = (1400, 820, 390)
 #: The sentence that a live page has below a trouble.

@@ -7,7 +7,7 @@ from browser import node_of, open_page, start_browser
 from measure_frames import map_scene
 
 from swarmlab.page import Scene, page_html
-from swarmlab.sim.scenes import STORY, STORY_SEED, STORY_STRATEGIES, record_scene
+from swarmlab.sim.scenarios.scenes import STORY, STORY_SEED, STORY_STRATEGIES, record_scene
 
 MOVED = ("web.4", "api.2", "api.6")
 

@@ -1,6 +1,6 @@
 """Partitions between one manager and all others."""
 
-from swarmlab.sim.replicated_managers import ReplicatedManager, ReplicatedManagers
+from swarmlab.sim.managers.replicated_managers import ReplicatedManager, ReplicatedManagers
 
 
 def isolate(managers: ReplicatedManagers, machine: ReplicatedManager) -> None:

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from swarmlab.sim.linearizability import Operation, OperationKind, check_history, find_nonlinearizable
+from swarmlab.sim.scenarios.linearizability import Operation, OperationKind, check_history, find_nonlinearizable
 
 
 def op(

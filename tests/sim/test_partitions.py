@@ -5,9 +5,9 @@ from test_sim_cluster import deploy, make
 
 from swarmlab.api import InvalidSpec, NodeState, NotFound, seconds
 from swarmlab.sim import SimCluster, unsettled_reasons
-from swarmlab.sim.manager_faults import block, unblock
-from swarmlab.sim.replicated_managers import ReplicatedManagers
-from swarmlab.sim.scenario_loader import Partition
+from swarmlab.sim.managers.replicated_managers import ReplicatedManagers
+from swarmlab.sim.scenarios.manager_faults import block, unblock
+from swarmlab.sim.scenarios.scenario_loader import Partition
 
 
 def test_two_sides_are_separated_in_both_directions() -> None:

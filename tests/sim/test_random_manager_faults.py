@@ -14,7 +14,7 @@ from swarmlab.node import Replica
 from swarmlab.node.leader_term import Answer
 from swarmlab.node.ports import Done
 from swarmlab.sim import Scenario, SeedResult, draw_manager_scenario, load_scenario, run_seed, write_scenario
-from swarmlab.sim.disk import SimDisk
+from swarmlab.sim.managers.disk import SimDisk
 
 #: These seeds contain each kind of fault in each variant.
 SEEDS = (1, 2, 4, 7, 8, 14, 20, 28)

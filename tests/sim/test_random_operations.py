@@ -9,7 +9,7 @@ from swarmlab.node.address_book import AddressBook
 from swarmlab.node.raft_cluster import MembershipChangeQueue, RaftCluster
 from swarmlab.raft import Raft
 from swarmlab.sim import run_operations
-from swarmlab.sim.state_directory import SimStateDirectory
+from swarmlab.sim.soak.state_directory import SimStateDirectory
 
 pytestmark = pytest.mark.timeout(600)
 

@@ -22,7 +22,7 @@ from swarmlab.sim import (
     run_scenario,
     write_scenario,
 )
-from swarmlab.sim.scenario import EventEntry
+from swarmlab.sim.scenarios.scenario import EventEntry
 from swarmlab.store import Committed
 
 

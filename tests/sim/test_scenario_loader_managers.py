@@ -10,11 +10,11 @@ from swarmlab.component.virtual_time import RandomDuration
 from swarmlab.plugin import Host
 from swarmlab.sim import load_scenario, play_scenario
 from swarmlab.sim.cluster import SimCluster, SimClusterConfig
-from swarmlab.sim.disk import DiskModel
-from swarmlab.sim.manager_faults import group_of
-from swarmlab.sim.manager_network import ManagerNetworkModel
-from swarmlab.sim.replicated_managers import GroupModel
-from swarmlab.sim.scenario_loader import parse_disk_delay
+from swarmlab.sim.managers.disk import DiskModel
+from swarmlab.sim.managers.manager_network import ManagerNetworkModel
+from swarmlab.sim.managers.replicated_managers import GroupModel
+from swarmlab.sim.scenarios.manager_faults import group_of
+from swarmlab.sim.scenarios.scenario_loader import parse_disk_delay
 
 GOOD = """
 description: Three managers, two nodes.

@@ -6,7 +6,7 @@ from test_sim_cluster import deploy, make, nodes
 
 from swarmlab.api import NotLeader, Precondition, TaskState, seconds
 from swarmlab.sim import InvariantViolation, SimCluster, running_by_node, unsettled_reasons
-from swarmlab.sim.replicated_managers import ReplicatedManagers
+from swarmlab.sim.managers.replicated_managers import ReplicatedManagers
 
 
 def group(cluster: SimCluster) -> ReplicatedManagers:

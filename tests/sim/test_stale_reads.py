@@ -11,9 +11,9 @@ from swarmlab.api import NameConflict, after, seconds
 from swarmlab.component.virtual_time import RandomDuration
 from swarmlab.node import Replica
 from swarmlab.node.leader_term import Answer
-from swarmlab.sim import client_workload
-from swarmlab.sim.client_workload import ClientWorkload
-from swarmlab.sim.replicated_managers import ReplicatedManagers
+from swarmlab.sim.managers.replicated_managers import ReplicatedManagers
+from swarmlab.sim.scenarios import client_workload
+from swarmlab.sim.scenarios.client_workload import ClientWorkload
 
 
 def read_during_partition(seed: int, freeze: float = 0) -> list[str]:

@@ -176,6 +176,6 @@ def _document(text: str) -> web.Response:
 
 async def _play_story() -> bytes:
     """Return the scene of the story, simulated by a process of its own: the cluster has its processor to itself."""
-    program = Program(("-m", "swarmlab.sim.scenes"), group="group")
+    program = Program(("-m", "swarmlab.sim.scenarios.scenes"), group="group")
     [scene] = [message async for message in exchange_messages(program)]
     return scene

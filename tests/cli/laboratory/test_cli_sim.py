@@ -101,7 +101,7 @@ def test_a_failed_seed_has_a_command_to_repeat_it(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The output has the commands to repeat the seed, also from its scenario file."""
-    monkeypatch.setattr("swarmlab.sim.scenario_runner.failed_expectations", lambda *_: ["the sky is green"])
+    monkeypatch.setattr("swarmlab.sim.scenarios.scenario_runner.failed_expectations", lambda *_: ["the sky is green"])
     words = ["--seeds", "1", "--start", "26", "--managers", "3", "--stories", str(tmp_path), "-o", "json"]
     assert main(["sim", "soak", *words]) == Exit.ERROR
     out, err = capsys.readouterr()

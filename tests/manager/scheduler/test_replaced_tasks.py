@@ -7,7 +7,7 @@ import pytest
 
 from swarmlab.api import SECOND, ServiceId, Task, TaskId, TaskState
 from swarmlab.manager.scheduler import SchedulerColumns
-from swarmlab.sim.scenario_runner import run_scenario
+from swarmlab.sim.scenarios.scenario_runner import run_scenario
 from swarmlab.testing import CPU, SchedulerHarness, a_node, a_service, a_task
 
 ZONES = {"a1": "east", "a2": "east", "b1": "west", "b2": "west"}

@@ -13,7 +13,7 @@ import msgspec
 import yaml
 
 from swarmlab.component import derived_rng
-from swarmlab.sim.scenario import (
+from swarmlab.sim.scenarios.scenario import (
     EventEntry,
     Expectation,
     NodeEntry,

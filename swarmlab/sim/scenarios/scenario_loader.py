@@ -18,7 +18,7 @@ from swarmlab.api.yaml_limits import YamlLimits
 from swarmlab.component.virtual_time import RandomDuration
 from swarmlab.manager.constraint import Constraints
 from swarmlab.manager.rebalancer.settings import RebalancerSettings, with_settings
-from swarmlab.sim.scenario import (
+from swarmlab.sim.scenarios.scenario import (
     EventEntry,
     Expectation,
     GroupEntry,

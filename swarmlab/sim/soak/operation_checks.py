@@ -4,8 +4,8 @@ from swarmlab import api
 from swarmlab.node import RecoveredState
 from swarmlab.node.node_lifecycle import DEMOTION_WAITS
 from swarmlab.raft import RaftId
-from swarmlab.sim.node_process import NO_SESSION
-from swarmlab.sim.operated_swarm import NodeMachine, OperatedSwarm, log_end, members_of, unlock_key_of
+from swarmlab.sim.soak.node_process import NO_SESSION
+from swarmlab.sim.soak.operated_swarm import NodeMachine, OperatedSwarm, log_end, members_of, unlock_key_of
 
 
 def intact_logs(swarm: OperatedSwarm) -> list[tuple[NodeMachine, RecoveredState]]:

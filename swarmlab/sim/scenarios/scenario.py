@@ -215,7 +215,7 @@ def parse_word(words: type[W], text: str, what: str) -> W:
 
 
 if TYPE_CHECKING:
-    from swarmlab.sim.replicated_managers import GroupModel
+    from swarmlab.sim.managers.replicated_managers import GroupModel
 
 
 class Expectation(ScenarioObject, frozen=True, kw_only=True):
@@ -350,9 +350,9 @@ class GroupEntry(ScenarioObject, frozen=True, kw_only=True):
         Raises `InvalidSpec` if a duration is invalid, a probability is not from 0 to 1, or a number is negative.
         """
         from swarmlab.node import ReplicaConfig
-        from swarmlab.sim.disk import DiskModel
-        from swarmlab.sim.manager_network import ManagerNetworkModel
-        from swarmlab.sim.replicated_managers import GroupModel
+        from swarmlab.sim.managers.disk import DiskModel
+        from swarmlab.sim.managers.manager_network import ManagerNetworkModel
+        from swarmlab.sim.managers.replicated_managers import GroupModel
 
         for name in ("loses", "duplicates"):
             if not 0 <= getattr(self, name) <= 1:

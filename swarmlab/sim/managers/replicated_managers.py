@@ -23,8 +23,8 @@ from swarmlab.node import (
 )
 from swarmlab.raft import RaftId
 from swarmlab.sim.checkers import InvariantViolation
-from swarmlab.sim.disk import DiskModel, SimDisk
-from swarmlab.sim.manager_network import ManagerNetwork, ManagerNetworkModel
+from swarmlab.sim.managers.disk import DiskModel, SimDisk
+from swarmlab.sim.managers.manager_network import ManagerNetwork, ManagerNetworkModel
 from swarmlab.sim.worker_network import SimManager
 from swarmlab.store import Committed, Proposer, Snapshot, diff_snapshots
 

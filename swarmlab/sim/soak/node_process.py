@@ -29,9 +29,9 @@ from swarmlab.node import (
     ReplicaStatus,
 )
 from swarmlab.raft import RaftId
-from swarmlab.sim.coroutines import CoroutineTask, SimFlag, SimFuture, sleep
-from swarmlab.sim.manager_network import ManagerNetwork
-from swarmlab.sim.state_directory import DirectoryContent, SimCredentials, SimLogFile, SimStateDirectory
+from swarmlab.sim.managers.manager_network import ManagerNetwork
+from swarmlab.sim.soak.coroutines import CoroutineTask, SimFlag, SimFuture, sleep
+from swarmlab.sim.soak.state_directory import DirectoryContent, SimCredentials, SimLogFile, SimStateDirectory
 from swarmlab.store import BecameLeader, Committed, Store
 
 T = TypeVar("T")

@@ -11,9 +11,9 @@ from swarmlab.page import ANSWER_TIME, Scene, SceneRecorder, encode_scene, join_
 from swarmlab.plugin import Host
 from swarmlab.process.message_socket import MessageSocket, connect_owner
 from swarmlab.sim.cluster import SimCluster
-from swarmlab.sim.scenario import Scenario
-from swarmlab.sim.scenario_loader import load_scenario
-from swarmlab.sim.scenario_runner import DEPLOY_AFTER, play_scenario
+from swarmlab.sim.scenarios.scenario import Scenario
+from swarmlab.sim.scenarios.scenario_loader import load_scenario
+from swarmlab.sim.scenarios.scenario_runner import DEPLOY_AFTER, play_scenario
 from swarmlab.store import Committed
 
 #: The story that the page tells while a cluster has no services.

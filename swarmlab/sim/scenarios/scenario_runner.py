@@ -19,13 +19,13 @@ from swarmlab.manager.simulation import load_simulation_host
 from swarmlab.plugin import NOT_SEARCHED, Catalog, Host, Proof
 from swarmlab.sim.checkers import InvariantViolation, is_running, is_schedulable, running_by_node
 from swarmlab.sim.cluster import SimCluster, SimClusterConfig
-from swarmlab.sim.expectations import failed_expectations, find_service
-from swarmlab.sim.scenario import EventEntry, Expectation, NodeEntry, Scenario, ServiceEntry
-from swarmlab.sim.scenario_loader import MANAGER_FAULTS, PLANNED, has_sides, load_scenario
+from swarmlab.sim.scenarios.expectations import failed_expectations, find_service
+from swarmlab.sim.scenarios.scenario import EventEntry, Expectation, NodeEntry, Scenario, ServiceEntry
+from swarmlab.sim.scenarios.scenario_loader import MANAGER_FAULTS, PLANNED, has_sides, load_scenario
 from swarmlab.store import Committed, Snapshot
 
 if TYPE_CHECKING:
-    from swarmlab.sim.client_workload import ClientWorkload
+    from swarmlab.sim.scenarios.client_workload import ClientWorkload
 
 #: Virtual time at which the scenario's services are deployed. Its nodes join at 0.
 DEPLOY_AFTER = api.seconds(1)
@@ -246,7 +246,7 @@ class _ScenarioRunner:
         load = self.scenario.load
         if load is None:
             return None
-        from swarmlab.sim.client_workload import ClientWorkload
+        from swarmlab.sim.scenarios.client_workload import ClientWorkload
 
         until = api.after(self.cluster.heap.start, parse_duration(load.until))
         rng = derived_rng(self.cluster.config.seed, "clients")
@@ -300,7 +300,7 @@ class _ScenarioRunner:
         value = getattr(event, action)
         if action in MANAGER_FAULTS or (action in ("partition", "heal") and self._is_of_managers(value)):
             # Raft is loaded only for several managers.
-            from swarmlab.sim.manager_faults import inject_fault
+            from swarmlab.sim.scenarios.manager_faults import inject_fault
 
             inject_fault(cluster, action, value)
             return

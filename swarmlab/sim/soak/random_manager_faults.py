@@ -14,10 +14,18 @@ from swarmlab import api
 from swarmlab.api.quantities import parse_duration
 from swarmlab.component import derived_rng
 from swarmlab.plugin import Host
-from swarmlab.sim.random_scenarios import EventGenerator, draw_scenario, format_seconds
-from swarmlab.sim.scenario import EventEntry, Expectation, GroupEntry, LoadEntry, NodeEntry, Scenario, ServiceEntry
-from swarmlab.sim.scenario_loader import FAILS, STALLS, WELL
-from swarmlab.sim.scenario_runner import play_scenario
+from swarmlab.sim.scenarios.scenario import (
+    EventEntry,
+    Expectation,
+    GroupEntry,
+    LoadEntry,
+    NodeEntry,
+    Scenario,
+    ServiceEntry,
+)
+from swarmlab.sim.scenarios.scenario_loader import FAILS, STALLS, WELL
+from swarmlab.sim.scenarios.scenario_runner import play_scenario
+from swarmlab.sim.soak.random_scenarios import EventGenerator, draw_scenario, format_seconds
 
 #: Seconds from the repair until the cluster must have converged, if nodes and tasks never failed.
 SETTLE_SECONDS = 180

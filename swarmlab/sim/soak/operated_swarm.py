@@ -21,9 +21,9 @@ from swarmlab.raft import ConfState, EntryKind, RaftId
 from swarmlab.raft.codec import decode_change
 from swarmlab.raft.membership import apply_change
 from swarmlab.sim.checkers import InvariantViolation
-from swarmlab.sim.manager_network import ManagerNetwork, ManagerNetworkModel
-from swarmlab.sim.node_process import SimNodeProcess, SimRaftManager
-from swarmlab.sim.state_directory import DirectoryContent, SimCredentials
+from swarmlab.sim.managers.manager_network import ManagerNetwork, ManagerNetworkModel
+from swarmlab.sim.soak.node_process import SimNodeProcess, SimRaftManager
+from swarmlab.sim.soak.state_directory import DirectoryContent, SimCredentials
 from swarmlab.store import Committed, ImmediateProposer, Snapshot, Store, diff_snapshots
 
 #: Events in a second. Two managers that answer each other without a pause have a thousand.

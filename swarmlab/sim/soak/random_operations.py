@@ -39,9 +39,9 @@ from swarmlab.manager.controlapi import remove_node, update_cluster, update_node
 from swarmlab.node import ReplicaConfig
 from swarmlab.node.node_lifecycle import DEMOTION_WAITS
 from swarmlab.sim.checkers import InvariantViolation
-from swarmlab.sim.node_process import SimRaftManager
-from swarmlab.sim.operated_swarm import NodeMachine, OperatedSwarm, log_end, members_of
-from swarmlab.sim.operation_checks import (
+from swarmlab.sim.soak.node_process import SimRaftManager
+from swarmlab.sim.soak.operated_swarm import NodeMachine, OperatedSwarm, log_end, members_of
+from swarmlab.sim.soak.operation_checks import (
     has_quorum,
     intact_logs,
     is_of_other_history,
@@ -51,7 +51,7 @@ from swarmlab.sim.operation_checks import (
     needs_operator,
     unhealed_reason,
 )
-from swarmlab.sim.random_manager_faults import SeedResult
+from swarmlab.sim.soak.random_manager_faults import SeedResult
 
 MANAGER, WORKER = api.NodeRole.MANAGER, api.NodeRole.WORKER
 ELECTION_TICKS = 4

@@ -20,8 +20,8 @@ from swarmlab.manager.controlapi import (
 )
 from swarmlab.node.decision_core import Request
 from swarmlab.sim.cluster import SimCluster
-from swarmlab.sim.linearizability import Operation, OperationKind, check_history
-from swarmlab.sim.replicated_managers import ReplicatedManager, ReplicatedManagers
+from swarmlab.sim.managers.replicated_managers import ReplicatedManager, ReplicatedManagers
+from swarmlab.sim.scenarios.linearizability import Operation, OperationKind, check_history
 from swarmlab.store import Committed, Snapshot
 
 #: Time after which a client gives up a request.

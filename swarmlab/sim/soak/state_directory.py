@@ -8,7 +8,7 @@ from swarmlab.ca import Identity
 from swarmlab.component.virtual_time import EventQueue
 from swarmlab.node import NodeRecord, RaftSnapshot, RaftWrite, RecoveredState
 from swarmlab.node.ports import Done
-from swarmlab.sim.disk import apply_snapshot, apply_write
+from swarmlab.sim.managers.disk import apply_snapshot, apply_write
 
 #: Duration of a write to the log.
 WRITE_TIME = api.seconds(0.002)

@@ -9,9 +9,9 @@ from swarmlab import api
 from swarmlab.api.quantities import parse_duration
 from swarmlab.manager.controlapi import update_node
 from swarmlab.sim.cluster import SimCluster
-from swarmlab.sim.disk import DiskModel
-from swarmlab.sim.replicated_managers import ReplicatedManagers, manager_node
-from swarmlab.sim.scenario_loader import FAILS, STALLS, Partition, has_sides, parse_disk_delay
+from swarmlab.sim.managers.disk import DiskModel
+from swarmlab.sim.managers.replicated_managers import ReplicatedManagers, manager_node
+from swarmlab.sim.scenarios.scenario_loader import FAILS, STALLS, Partition, has_sides, parse_disk_delay
 from swarmlab.store import Snapshot
 
 #: Error of a failing disk.
