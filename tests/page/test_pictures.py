@@ -73,6 +73,19 @@ def faults_at_each_width(page: Any) -> list[str]:
     return found
 
 
+def test_long_names_are_cut_where_they_are_equal(browser: Any, tmp_path: Path) -> None:
+    nodes = [PageNode(id=f"n{i}", name=f"ip-10-0-{i}-17.eu-west-1.compute.internal") for i in range(6)]
+    names = [f"argocd_argocd-{part}" for part in ("server", "repo-server", "redis", "dex-server")]
+    changes = [SlotChange(at=0.0, slot=f"{name}.{i}", to=f"n{i}") for name in names for i in range(6)]
+    services, panels = [PageService(name=name) for name in names], [StrategyPanel(strategy="spread", changes=changes)]
+    scene = Scene(nodes=nodes, services=services, beats=[Beat(at=0.0, say="")], panels=panels)
+    (tmp_path / "page.html").write_text(page_html(scene))
+    with open_page(browser) as page:
+        page.goto(f"file://{tmp_path}/page.html")
+        assert page.locator(".node bdi").all_text_contents() == [f"ip-10-0-{i}…" for i in range(6)]
+        assert len(set(page.locator(".task b").all_text_contents())) == len(names)
+
+
 def test_many_nodes(browser: Any, tmp_path: Path) -> None:
     """A filter leaves the tasks and nodes that match, and is in the address."""
     (tmp_path / "page.html").write_text(page_html(crowded_scene()))

@@ -16,6 +16,7 @@ from swarmlab import api
 from swarmlab.cli.connection.client import ObjectNames, is_heard_from, is_serving
 from swarmlab.cli.diagnosis.events import format_fields, replace_ids
 from swarmlab.cli.output.formats import count_text, state_style
+from swarmlab.cli.output.short_names import shorten_names
 from swarmlab.edges.terminal import printable
 from swarmlab.manager.job_labels import place_of_reason
 from swarmlab.manager.node_availability import shown_availability
@@ -135,16 +136,17 @@ def nodes_table(
     shown = max(1, room - HEAD)
     first = first_line(selected or 0, len(rows), shown)
     table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
-    table.add_column("NODE", no_wrap=True, max_width=32 if wide else 16)
+    names = shorten_names((row.name for row in rows), 32 if wide else 16)
+    table.add_column("NODE", no_wrap=True)
     table.add_column("STATUS", no_wrap=True)
     for title in ("CPU", "MEMORY") if wide else ("RESERVED",):
         table.add_column(title, no_wrap=True)
     table.add_column("TASKS", no_wrap=True)
-    table.add_column("", no_wrap=True, overflow="ellipsis", ratio=1)
+    table.add_column("", ratio=1)  # Without `no_wrap`, only this column gets narrower.
     for number, row in enumerate(rows[first : first + shown], first):
         shares = (row.cpu, row.memory) if wide else (row.reserved,)
         cells = (
-            Text(row.name),
+            Text(names[row.name]),
             status_text(row.node, flapping=row.node.id in flapping),
             *(_bar(share, f"{share:4.0%}") for share in shares),
             _bar(row.running / most, f"{row.running:3}", "cyan"),
@@ -156,7 +158,10 @@ def nodes_table(
 
 def add_row(table: Table, cells: Sequence[Text], *, selected: bool) -> None:
     """Add a row. The selected one has the terminal's own two colours, swapped: they are readable on each theme."""
-    table.add_row(*([Text(cell.plain) for cell in cells] if selected else cells), style="reverse" if selected else "")
+    cells = [Text(cell.plain) for cell in cells] if selected else cells
+    for cell in cells:
+        cell.no_wrap = True
+    table.add_row(*cells, style="reverse" if selected else "")
 
 
 def first_line(place: int, count: int, room: int) -> int:

@@ -11,6 +11,7 @@ from rich.text import Text
 from swarmlab import api
 from swarmlab.cli.connection.client import ObjectNames, image_of, is_heard_from
 from swarmlab.cli.output.formats import format_flapping, state_style
+from swarmlab.cli.output.short_names import shorten_names
 from swarmlab.cli.run.live_view import (
     HEAD,
     NodeRow,
@@ -92,7 +93,7 @@ def render_screen(now: TopData, state: TopState, console: Console) -> RenderedSc
     if state.plan is not None:
         return RenderedScreen(Group(*head, Text(), _plan(state.plan, now.view, room - 1), *tail))
     if (node := now.view.node(api.NodeId(state.node))) is not None:
-        return _node_screen(now, state, node, room, head[0])
+        return _node_screen(now, state, node, room, width, head[0])
     notes = [*pending_lines(now.view), *_moves(now), *_shadows(now.shadows)][: max(2, room // 4)]
     rows = state.rows(now.view)
     # Nodes get at least half of the screen if they need it, services the rest.
@@ -109,7 +110,9 @@ def render_screen(now: TopData, state: TopState, console: Console) -> RenderedSc
     return RenderedScreen(Group(*parts, *tail), shown, as_map)
 
 
-def _node_screen(now: TopData, state: TopState, node: api.Node, room: int, title: RenderableType) -> RenderedScreen:
+def _node_screen(
+    now: TopData, state: TopState, node: api.Node, room: int, width: int, title: RenderableType
+) -> RenderedScreen:
     """Return the screen with the tasks of a node, or with the output of one of them."""
     name = printable(api.name_of(node)) or node.id
     busy = state.question is not None or bool(state.message or now.error)
@@ -121,26 +124,28 @@ def _node_screen(now: TopData, state: TopState, node: api.Node, room: int, title
         shown, keys = 1, _LOG_KEYS
     else:
         about = f"tasks of {name}, {status_text(node, flapping=node.id in _flapping(now)).plain}"
-        content, shown = _tasks_table(state, state.tasks(now.view), name, room)
+        content, shown = _tasks_table(state, state.tasks(now.view), name, room, width)
         keys = _POD_KEYS if state.is_kubernetes else _TASK_KEYS
     second = _second_line(state, now.error) if busy else Text(about, style="bold", no_wrap=True, overflow="ellipsis")
     return RenderedScreen(Group(title, second, content, Text(keys, style="dim", no_wrap=True)), shown)
 
 
-def _tasks_table(state: TopState, tasks: Sequence[api.Task], node: str, room: int) -> tuple[RenderableType, int]:
+def _tasks_table(
+    state: TopState, tasks: Sequence[api.Task], node: str, room: int, width: int
+) -> tuple[RenderableType, int]:
     """Return a table of the tasks of a node for `room` lines, and its number of tasks."""
     if not tasks:
         return Text("no tasks", style="dim"), 1
     place, shown = state.task_place(tasks), max(1, room - HEAD)
     first = first_line(place, len(tasks), shown)
     table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
-    for title in ("TASK", "STATE", "SINCE", "IMAGE"):
-        table.add_column(title, no_wrap=True)
-    table.add_column("ERROR", no_wrap=True, overflow="ellipsis", ratio=1)
+    for title in ("TASK", "STATE", "SINCE", "IMAGE", "ERROR"):
+        table.add_column(title, no_wrap=title not in ("IMAGE", "ERROR"))  # Only these two get narrower.
+    names = shorten_names((_task_name(task, node) for task in tasks), width * 2 // 5)
     for number, task in enumerate(tasks[first : first + shown], first):
         state_word = task.status.state.name.lower()
         cells = (
-            Text(_task_name(task, node)),
+            Text(names[_task_name(task, node)]),
             Text(state_word, style=state_style(state_word)),
             Text(local_time(task.status.timestamp) if task.status.timestamp else ""),
             Text(printable(image_of(task.spec))),
@@ -225,6 +230,7 @@ def _map(
     most = max(row.running for row in rows) or 1
     digits = len(str(most))
     name = min(max(len(row.name) for row in rows), 16)
+    names = shorten_names((row.name for row in rows), name)
     columns = max(1, (width + 2) // (name + digits + 5))
     lines = max(1, room - 1)
     place = state.place(rows)
@@ -238,7 +244,7 @@ def _map(
         if shown_availability(row.node) is not api.Availability.ACTIVE or row.node.id in flapping:
             style = "yellow"
         block = "✕" if not is_heard_from(row.node) else _EIGHTHS[min(8, round(load * 8))]
-        cell = f"{row.name[:name]:<{name}} {block} {row.running:>{digits}}"
+        cell = f"{names[row.name]:<{name}} {block} {row.running:>{digits}}"
         text.append(cell, style="reverse" if number == place else style)
     drawn = min(lines, -(-(len(rows) - first) // columns))
     return text, drawn, lines * columns

@@ -81,6 +81,29 @@ def drawn(now: TopData, state: TopState, width: int, height: int) -> list[str]:
     return [line.rstrip() for line in capture.get().splitlines()]
 
 
+@pytest.mark.parametrize(
+    ("pattern", "short"),
+    [
+        ("ip-10-0-{0}-1{0}.eu-west-1.compute.internal", "ip-10-0-{0}-1{0}…"),
+        ("aks-nodepool1-12345678-vmss00000{0}", "…5678-vmss00000{0}"),
+        ("gke-production-pool{0}-1a2b3c4d-long-name-x{0}", "…{0}-1a2b3…name-x{0}"),
+    ],
+)
+def test_long_names_are_cut_where_they_are_equal(pattern: str, short: str) -> None:
+    nodes = [a_node(pattern.format(n)) for n in range(3)]
+    services = [a_service(f"{n}-argocd-applicationset-controller", 3) for n in range(4)]
+    tasks = [a_task(service, n, node) for service in services for n, node in enumerate(nodes, 1)]
+    view = apply(EMPTY, [[Create(one)] for one in (*nodes, *services, *tasks)], NOW, 7).snapshot
+    now = TopData(view, "spread", None, ())
+    rows = [line.split()[:2] for line in drawn(now, TopState(), 80, 24)[4:7]]
+    assert rows == [[short.format(n), "ready"] for n in range(3)]
+    state = TopState()
+    state.as_map = True
+    assert all(short.format(n) in drawn(now, state, 80, 24)[2] for n in range(3))
+    state.node = nodes[0].id
+    assert [line.split()[1] for line in drawn(now, state, 80, 24)[4:8]] == ["running"] * 4
+
+
 def test_a_screen_of_eighty_columns() -> None:
     shadow = ShadowSummary(strategy="binpack", tasks=8, same=3)
     assert drawn(a_moment(a_cluster(), shadow), TopState(), 80, 24) == [

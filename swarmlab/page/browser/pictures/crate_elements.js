@@ -2,7 +2,7 @@
 
 import { createElement, setText } from "page/basics/elements.js";
 import { clamp, percent } from "page/basics/numbers.js";
-import { shorten } from "page/basics/text.js";
+import { shorten, shortenAmong } from "page/basics/text.js";
 import { serviceOf } from "page/scene/arm.js";
 import { isAway } from "page/scene/scene_view.js";
 
@@ -19,6 +19,9 @@ export class Crate {
   #cpuGauge = createElement("i");
   #memoryGauge = createElement("i");
   #name = createElement("bdi");
+  /** @type {string[]} */
+  #names = [];
+  #letters = Infinity;
   #tag = createElement("em");
   #cpuText = createElement("span");
   #memoryText = createElement("span");
@@ -42,6 +45,15 @@ export class Crate {
   }
 
   /**
+   * @param {string[]} names Those of all nodes.
+   * @param {number} room The width for the name, in font sizes.
+   */
+  fitLabel(names, room) {
+    this.#names = names;
+    this.#letters = Math.floor(room / LETTER_WIDTH);
+  }
+
+  /**
    * @param {SceneView} view
    * @param {Census} census
    * @param {Preview | undefined} preview
@@ -60,7 +72,7 @@ export class Crate {
     const memory = percent(used.memory + (gain?.memory ?? 0), node.memory);
     this.#cpuGauge.style.height = `${clamp(cpu, 0, 100)}%`;
     this.#memoryGauge.style.height = `${clamp(memory, 0, 100)}%`;
-    setText(this.#name, node.name);
+    setText(this.#name, shortenAmong(node.name, this.#names, this.#letters));
     setText(this.#tag, supposedTag || view.tagOf(census, node, smallest));
     setText(this.#cpuText, hasNumbers ? `CPU ${cpu} %` : "");
     setText(this.#memoryText, hasNumbers ? `mem ${memory} %` : "");
@@ -99,8 +111,9 @@ export class Square {
   /**
    * Write as much of the name as there is room for: smaller, in two lines, shortened, or only its first letters.
    * @param {number} side
+   * @param {string[]} names The short names of all services.
    */
-  fitLabel(side) {
+  fitLabel(side, names) {
     const service = serviceOf(this.#slot);
     const name = shortServiceName(this.#scene, service);
     const room = side - (side > 40 ? 8 : 3);
@@ -109,7 +122,7 @@ export class Square {
     const fontSize = clamp(Math.floor(room / name.length / LETTER_WIDTH), smallest, largest);
     const letters = Math.floor(room / fontSize / LETTER_WIDTH);
     const lines = name.length > letters && side > 4.6 * fontSize ? 2 : 1;
-    setText(this.#serviceText, letters < 5 ? name.slice(0, letters) : shorten(name, lines * letters));
+    setText(this.#serviceText, letters < 5 ? name.slice(0, letters) : shortenAmong(name, names, lines * letters));
     setText(this.#slotText, side < 27 ? "" : shorten(this.#slot.slice(service.length + 1), letters));
     this.button.style.fontSize = `${fontSize}px`;
   }
@@ -130,7 +143,7 @@ const withoutStack = ({ name, stack }) => (stack && name.startsWith(`${stack}_`)
  * @param {Scene} scene
  * @param {string} name
  */
-function shortServiceName(scene, name) {
+export function shortServiceName(scene, name) {
   const short = withoutStack(scene.service(name));
   if (short === name) return name;
   const isShared = [...scene.services.values()].some((other) => other.name !== name && withoutStack(other) === short);

@@ -5,7 +5,7 @@ import { getOrCreate, required } from "page/basics/lookup.js";
 import { clamp } from "page/basics/numbers.js";
 import { plannedMoves, waitingMoves } from "page/forecast/waiting_moves.js";
 import { followArrowKey } from "page/pictures/arrow_keys.js";
-import { Crate, Square } from "page/pictures/crate_elements.js";
+import { Crate, Square, shortServiceName } from "page/pictures/crate_elements.js";
 import { CrateLayout, LABELLED_SIDE, NARROW_WIDTH } from "page/pictures/crate_layout.js";
 import { createRouteElements, PathRouter } from "page/pictures/crate_paths.js";
 import { progressAt, thinPaths } from "page/pictures/motion.js";
@@ -96,8 +96,12 @@ export class CratePicture {
       const transform = `translate(${x - crateWidth / 2}px,${floor - crateHeight}px)`;
       button.style.cssText = `width:${crateWidth}px;height:${crateHeight}px;transform:${transform}`;
     }
+    const { scene } = this.#view;
+    const nodeNames = scene.nodes.map((node) => node.name);
+    for (const crate of this.#crates) crate.fitLabel(nodeNames, sizes.pitch / sizes.label);
+    const serviceNames = [...scene.services.keys()].map((name) => shortServiceName(scene, name));
     for (const slot of this.#census.arm.tracks.keys()) {
-      getOrCreate(this.#squares, slot, () => this.#createSquare(slot)).fitLabel(side);
+      getOrCreate(this.#squares, slot, () => this.#createSquare(slot)).fitLabel(side, serviceNames);
     }
   }
 

@@ -1,0 +1,31 @@
+"""Shortens names where they are equal, so that they can still be told apart."""
+
+from collections import defaultdict
+from collections.abc import Iterable
+from os.path import commonprefix
+
+#: Names are compared with those that begin with the same letters.
+_FAMILY_LETTERS = 3
+
+
+def shorten_names(names: Iterable[str], length: int) -> dict[str, str]:
+    """Return {name: at most `length` characters}. A name loses a shared end, a shared beginning, then its middle."""
+    families: dict[str, set[str]] = defaultdict(set)
+    for name in names:
+        families[name[:_FAMILY_LETTERS]].add(name)
+    short = {}
+    for family in families.values():
+        head = len(commonprefix(list(family))) if len(family) > 1 else 0  # noqa: RUF071 - no paths
+        tail = len(commonprefix([name[head:][::-1] for name in family])) if len(family) > 1 else 0  # noqa: RUF071
+        short |= {name: _shorten(name, head, tail, length) for name in family}
+    return short
+
+
+def _shorten(name: str, head: int, tail: int, length: int) -> str:
+    if len(name) > length and tail > 1:
+        name = f"{name[:-tail]}…"
+    if len(name) > length and head > 1:
+        name = f"…{name[min(head, len(name) - length + 1) :]}"
+    if len(name) > length:
+        name = f"{name[: length // 2]}…{name[len(name) - (length - 1) // 2 :]}"
+    return name
