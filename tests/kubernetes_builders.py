@@ -1,6 +1,7 @@
 """Nodes, pods and Deployments as the API server takes them."""
 
 GATE = "swarmlab.io/placement"
+ZONE = "topology.kubernetes.io/zone"
 
 
 def node(

@@ -194,6 +194,16 @@ spec:
                 done
               }
 
+              # Gives a pod that has outlasted the undoing of its move its earlier deletion cost.
+              remove_marks() {
+                list_pods '{{range $key, $cost := .metadata.annotations}}{{if eq $key "swarmlab.io/surplus"}}
+                  {{- $more = "null"}}{{if $cost}}{{$more = printf "%q" $cost}}{{end}}{{end}}{{end}}' --selector pod-template-hash |
+                while read -r uid version namespace name cost; do
+                  kubectl patch pod "$name" --namespace "$namespace" --patch '{"metadata": {"uid": "'"$uid"'",
+                    "annotations": {"swarmlab.io/surplus": null, "controller.kubernetes.io/pod-deletion-cost": '"$cost"'}}}'
+                done
+              }
+
               # A nomination stays if another program has written it, or if pods on its node are being preempted.
               remove_hints() {
                 list_pods '{{range .metadata.managedFields}}{{if eq .manager "swarmlab"}}
@@ -234,5 +244,7 @@ spec:
                   undo_moves
                   remove_hints
                   open_gates
+                  # After the ReplicaSets have had a pause for their choice; and rarely, since it lists most pods.
+                  [ $((pauses % 20)) != 5 ] || remove_marks
                 fi
               done

@@ -387,8 +387,8 @@ class KubernetesStatus(Value, frozen=True, kw_only=True):
     released: tuple[str, ...] = ()
     #: {KIND NAME of an object that is skipped: why it cannot be read}
     unreadable: Mapping[str, str] = field(default_factory=dict)
-    #: Pods that still have a hint which kube-scheduler has refused.
-    refused_hints: tuple[str, ...] = ()
+    #: Pods that have a hint, and no node yet.
+    open_hints: tuple[str, ...] = ()
     #: {NAMESPACE/KIND/NAME of a workload whose ReplicaSet cannot create pods: how many it lacks, and why}
     lacking: Mapping[str, str] = field(default_factory=dict)
 

@@ -33,7 +33,7 @@ from swarmlab.edges.kubernetes import (
 )
 from swarmlab.edges.loop_driver import cancel_and_wait, new_seed
 from swarmlab.edges.plugins.plugin_process import PluginProcess
-from swarmlab.manager.rebalancer.state import load_state, pause
+from swarmlab.manager.rebalancer.state import RebalancerState, load_state, state_changes
 from swarmlab.manager.scheduler.pods.default_spread import gives_up_spreading
 from swarmlab.metrics.registry import MetricsSnapshot
 from swarmlab.plugin import Host
@@ -43,8 +43,10 @@ from swarmlab.serving.attached_cluster import AttachedCluster, AttachmentConfig
 #: Seconds between two readings of the rights; and of the Lease, by a process that does not write.
 _FACTS_SECONDS = 30.0
 _LEASE_NAME = "swarmlab"
-#: Most characters of the reason of a pause in the Lease, which is written every few seconds.
-_LONGEST_NOTE = 200
+#: Most characters of the reason of a pause or halt in the Lease, which is written every few seconds.
+_LONGEST_NOTE = 400
+#: The beginning of the note of a halt. Any other note is a pause.
+_HALTED = "halted: "
 _KUBECTLS = (
     "Kubernetes keeps this cluster: create, change and remove its objects with kubectl; 'swarmlab rebalance apply' "
     "moves pods"
@@ -101,6 +103,8 @@ class AttachedKubernetes(AttachedCluster):
         self._has_lease = False
         #: It has acted since it took the Lease.
         self._has_taken_over = False
+        #: Since when the watch of pods is broken, by the clock of the loop.
+        self._blind_since: float | None = None
         #: The errors that the log has.
         self._watch_error = self._lease_error = ""
         self._unreadable: dict[str, str] = {}
@@ -156,7 +160,8 @@ class AttachedKubernetes(AttachedCluster):
         self._pod_watch = self._group.create_task(self._watches.pods.follow(client), name="pods")
         stack.callback(lambda: self._pod_watch.cancel())
         if config.acts:
-            stack.push_async_callback(cancel_and_wait, self._group.create_task(self._lease.hold(self._on_lease)))
+            holding = self._group.create_task(self._lease.hold(self._on_lease, self._can_open_gates))
+            stack.push_async_callback(cancel_and_wait, holding)
         await self._read_cluster(stack)
         await self._serve(stack, host, _refuse_logs, _KUBECTLS, "kubernetes")
         self._run_until_exit(stack, self._commit_changes(), "commits")
@@ -173,6 +178,7 @@ class AttachedKubernetes(AttachedCluster):
 
     async def _read_cluster(self, stack: AsyncExitStack) -> None:
         """Wait for the first lists, and start the components with them."""
+        note = await read_lease_note(self._client, self.config)
         while not self._watches.is_current:
             if self._watches.error is not None:
                 raise self._watches.error
@@ -181,6 +187,9 @@ class AttachedKubernetes(AttachedCluster):
         changes = self._watches.pop_changes()
         self.core.load(changes)
         self._restore_state(stack)
+        if self.config.failures_dir is not None and note is not None:
+            # A single command shows what the Lease says, since another machine may have begun or ended a halt.
+            self.core.store.commit(state_changes(self.core.view, lambda old: _with_note(replace(old, halted=""), note)))
         self.core.begin(changes)
         answered = {path: asyncio.Event() for path in PodMover.FOLLOWED}
         for path, event in answered.items():
@@ -270,6 +279,12 @@ class AttachedKubernetes(AttachedCluster):
 
     # The right to act
 
+    def _can_open_gates(self) -> bool:
+        """Return False once pods could not be watched for a deadline. The watchdog or a successor then takes over."""
+        now = asyncio.get_running_loop().time()
+        self._blind_since = None if self._watches.pods.error is None else self._blind_since or now
+        return now - (self._blind_since or now) <= self.config.deadline / api.SECOND
+
     def _on_lease(self) -> None:
         lease = self._lease
         if lease.is_held and not self._has_lease:
@@ -286,14 +301,17 @@ class AttachedKubernetes(AttachedCluster):
         self._changed.set()
 
     def _pause_note(self) -> str | None:
-        """Return why the rebalancer is paused, for the next holder of the Lease. None until this one has taken over."""
-        return load_state(self.core.view).paused[:_LONGEST_NOTE] if self._has_taken_over else None
+        """Return the halt or pause of the rebalancer, for the next holder. None until this one has taken over."""
+        if not self._has_taken_over:
+            return None
+        state = load_state(self.core.view)
+        return (_HALTED + state.halted if state.halted else state.paused)[:_LONGEST_NOTE]
 
     def _take_over(self) -> None:
-        """Keep the pause of the last holder of the Lease."""
-        reason, self._lease.inherited_note = self._lease.inherited_note, ""
-        if reason and not load_state(self.core.view).paused:
-            self.core.store.commit(pause(self.core.view, reason)[0])
+        """Keep the halt or pause of the last holder of the Lease."""
+        note, self._lease.inherited_note = self._lease.inherited_note, ""
+        if note:
+            self.core.store.commit(state_changes(self.core.view, lambda state: _with_note(state, note)))
         self._has_taken_over = True
 
     def _may_act(self) -> bool:
@@ -347,6 +365,20 @@ class AttachedKubernetes(AttachedCluster):
 
     def _own_metrics(self) -> MetricsSnapshot:
         return self.core.placing_metrics()
+
+
+async def read_lease_note(client: KubernetesClient, config: KubernetesConfig) -> str | None:
+    """Return the halt or pause that the Lease carries; None if it cannot be read, which the status reports."""
+    try:
+        return await LeaderLease(client, config.lease_namespace, _LEASE_NAME, "reader").read_note()
+    except KubernetesError:
+        return None
+
+
+def _with_note(state: RebalancerState, note: str) -> RebalancerState:
+    if note.startswith(_HALTED):
+        return replace(state, halted=state.halted or note.removeprefix(_HALTED))
+    return replace(state, paused=state.paused or note)
 
 
 class _ServerVersion(msgspec.Struct, rename="camel"):

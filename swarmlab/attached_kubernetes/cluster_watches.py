@@ -15,6 +15,7 @@ from swarmlab import api
 from swarmlab.attached_kubernetes.asking_pod import way_of
 from swarmlab.attached_kubernetes.hint_reclaimer import has_hint
 from swarmlab.attached_kubernetes.kubernetes_core import ClusterChanges
+from swarmlab.attached_kubernetes.preemptions import is_victim
 from swarmlab.edges.kubernetes import KubernetesClient, KubernetesError, ListPage, WatchBroken
 from swarmlab.kubernetes.decoding import ObjectDecoder, ObjectIdentity, read_identity, validate_node, validate_pod
 from swarmlab.kubernetes.objects import KubernetesNode, KubernetesValue, ObjectMeta, Pod, PodSpec
@@ -62,6 +63,8 @@ class KindWatch(Generic[T]):
         #: {key: (the object in words, why it cannot be read)}
         self.unreadable: dict[str, tuple[str, str]] = {}
         self._changes: dict[str, T | None] = {}
+        #: The keys among the changes of objects that have left the watch without a deletion.
+        self.ended: set[str] = set()
         #: {key: resourceVersion}. Only what differs from it is taken from a new list.
         self._versions: dict[str, str] = {}
         #: A whole list was read, and the watch has not broken since.
@@ -69,7 +72,7 @@ class KindWatch(Generic[T]):
         self.error: KubernetesError | None = None
 
     def pop_changes(self) -> dict[str, T | None]:
-        changes, self._changes = self._changes, {}
+        changes, self._changes, self.ended = self._changes, {}, set()
         return changes
 
     async def follow(self, client: KubernetesClient) -> None:
@@ -91,11 +94,17 @@ class KindWatch(Generic[T]):
                     listed = {}
                 else:
                     for is_gone, raw in item.events:
-                        key, found = self._read(raw)
-                        self._set(key, None if is_gone else found)
-                        if is_gone:
-                            self.unreadable.pop(key, None)
+                        self.apply(raw, is_gone=is_gone)
                 self._on_change()
+
+    def apply(self, raw: msgspec.Raw, *, is_gone: bool) -> None:
+        """Take one event of the watch."""
+        key, found = self._read(raw)
+        self._set(key, None if is_gone else found)
+        if is_gone:
+            self.unreadable.pop(key, None)
+            if found is not None and not found.metadata.deletion_timestamp:
+                self.ended.add(key)
 
     def _read(self, raw: msgspec.Raw) -> tuple[str, T | None]:
         """Return the key and the object; None if it is skipped."""
@@ -140,6 +149,8 @@ class ClusterWatches:
         self.version = ""
         self._unknown_fields: dict[str, tuple[str, ...]] = {}
         self._hinted: set[str] = set()
+        #: {uid of a preempted pod: the pod; None once it is reported}
+        self._victims: dict[str, Pod | None] = {}
 
     @property
     def is_current(self) -> bool:
@@ -157,15 +168,20 @@ class ClusterWatches:
 
     def pop_changes(self) -> ClusterChanges:
         """Return the changes since the last call."""
-        pods = self.pods.pop_changes()
+        ended, pods = frozenset(self.pods.ended), self.pods.pop_changes()
         unknown = {uid: self._unknown_fields.pop(uid) for uid in list(self._unknown_fields) if uid in pods}
         hinted = frozenset(self._hinted.intersection(pods))
         self._hinted -= hinted
-        return ClusterChanges(self.nodes.pop_changes(), pods, unknown, hinted)
+        victims = tuple(pod for uid, pod in self._victims.items() if pod is not None and uid in pods)
+        self._victims |= dict.fromkeys(pod.metadata.uid for pod in victims)
+        self._victims = {uid: pod for uid, pod in self._victims.items() if uid not in pods or pods[uid] is not None}
+        return ClusterChanges(self.nodes.pop_changes(), pods, unknown, hinted, victims, ended)
 
     def _read_pod(self, raw: msgspec.Raw) -> Pod:
         pod = _POD.decode(raw)
         validate_pod(pod)
+        if is_victim(pod):
+            self._victims.setdefault(pod.metadata.uid, pod)
         if has_hint(pod, raw):
             self._hinted.add(pod.metadata.uid)
         else:

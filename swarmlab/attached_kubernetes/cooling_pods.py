@@ -1,7 +1,8 @@
 """Follows the new pods of moves until their cool-down ends.
 
 A container that crashes is restarted in its pod, so the task never ends, and its ReplicaSet never replaces it. A pod
-that restarts a container or turns unready in this time has *failed*: the mover reports that, and moves it back.
+that restarts a container or turns unready in this time has *failed*: the mover reports that, and moves it back. So has
+one that ends, as when its kubelet evicts it; its ReplicaSet replaces that one.
 """
 
 from collections.abc import Collection, Iterator
@@ -20,6 +21,8 @@ from swarmlab.store import Snapshot
 
 #: Pause between two attempts to move a failed pod back, and for how long they are made.
 RETURN_BACKOFF, RETURN_TIME = api.Duration(10 * api.SECOND), api.Duration(10 * api.MINUTE)
+#: Most of these attempts that create a pod.
+MOST_RETURNS = 3
 
 
 class CoolingPod(Struct):
@@ -31,6 +34,9 @@ class CoolingPod(Struct):
     #: Why it has failed, and when to try the next move back.
     failure: api.Reason | None = None
     return_at: api.Instant = api.Instant(0)
+    returns: int = 0
+    #: The pod, if it has ended.
+    ended: PodFacts | None = None
 
 
 class CoolingPods:
@@ -57,10 +63,15 @@ class CoolingPods:
         """Stop following a pod."""
         self._cooling.pop(uid, None)
 
+    def on_ended(self, pod: PodFacts) -> None:
+        """Keep a pod that has ended until `pop_failures`."""
+        if (cooling := self._cooling.get(pod.uid)) is not None:
+            cooling.ended = pod
+
     def pop_failures(self, moving: Collection[str], now: api.Instant) -> Iterator[tuple[PodFacts, Move, api.Reason]]:
         """Yield (pod, its move, why) once for each pod that has failed. `moving`: pods that are part of a move."""
         for uid, cooling in list(self._cooling.items()):
-            pod = self._pods.get(uid)
+            pod = self._pods.get(uid) or (None if cooling.failure else cooling.ended)
             if pod is None or pod.is_stopping or now >= cooling.until:
                 del self._cooling[uid]
             elif cooling.failure is None and uid not in moving and (fault := pod.fault):
@@ -72,7 +83,7 @@ class CoolingPods:
     def failed(self) -> list[tuple[PodFacts, CoolingPod]]:
         """The pods that have to move back."""
         found = ((self._pods.get(uid), each) for uid, each in self._cooling.items() if each.failure is not None)
-        return [(pod, each) for pod, each in found if pod is not None]
+        return [(pod, each) for pod, each in found if pod is not None and each.returns < MOST_RETURNS]
 
 
 def find_way_back(view: SchedulerView, uid: str, move: Move) -> api.NodeId | None:
@@ -83,10 +94,7 @@ def find_way_back(view: SchedulerView, uid: str, move: Move) -> api.NodeId | Non
     allowed = np.ones(len(nodes), np.bool_)
     for refusal in filters.refusals(view.group_of(task.service_id), view.table):
         allowed &= ~refusal.mask
-    source = nodes.index(move.source)
-    if source is not None and allowed[source]:
-        return move.source
     closed = {move.to, *(each.target for each in load_state(view.snapshot).failures if each.service == task.service_id)}
-    order = np.argsort(nodes.tasks_of(task.service_id), kind="stable")
+    order = np.lexsort((nodes.tasks_of(task.service_id), np.arange(len(nodes)) != nodes.index(move.source)))
     found = (view.snapshot.node(nodes.ids[at]) for at in order[allowed[order]].tolist())
     return next((node.id for node in found if node is not None and node.id not in closed and not is_closed(node)), None)

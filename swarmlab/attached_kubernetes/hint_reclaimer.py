@@ -25,14 +25,13 @@ from swarmlab.attached_kubernetes.asking_pod import was_rejected
 from swarmlab.attached_kubernetes.messages import ActingChanged, KubernetesAnswer, PodsSeen, patch_request
 from swarmlab.attached_kubernetes.mirror import pod_name
 from swarmlab.attached_kubernetes.placing_writes import MOST_SENT
+from swarmlab.attached_kubernetes.preemptions import PREEMPTION_TIME, is_victim
 from swarmlab.component import Effect, Event, Record, SetTimer, TimerFired
 from swarmlab.kubernetes.decoding import ObjectDecoder
 from swarmlab.kubernetes.objects import KubernetesValue, Pod
 from swarmlab.manager.job_labels import priority_of
 from swarmlab.store import EMPTY, BecameLeader, Committed
 
-#: kube-scheduler marks its victims after it has written the refusal.
-PREEMPTION_TIME = api.Duration(3 * api.SECOND)
 #: Longer than kube-scheduler's longest back-off, which is 10 s.
 RETRY_TIME = api.Duration(15 * api.SECOND)
 #: Thousands of pods wait in the queue of kube-scheduler for minutes: it binds 50 in a second.
@@ -95,10 +94,9 @@ class HintReclaimer:
         self.error = ""
 
     @property
-    def refused(self) -> list[str]:
-        """NAMESPACE/NAME of the pods that still have a hint which kube-scheduler has refused, sorted."""
-        hints = (each for each in self._hints.values() if each.rejected_at is not None)
-        return sorted(pod_name(each.pod) for each in hints if not self._has_victims(each.pod))
+    def hinted_pods(self) -> list[str]:
+        """NAMESPACE/NAME of the pods that have a hint and no node, sorted; without those that preempt."""
+        return sorted(pod_name(each.pod) for each in self._hints.values() if not self._has_victims(each.pod))
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         """Handle pods, a commit, an answer, the timer, or a change of the right to act."""
@@ -129,7 +127,7 @@ class HintReclaimer:
             self._remove_victim(uid, now)
         for pod in seen.changed:
             uid, old = pod.metadata.uid, self._hints.get(pod.metadata.uid)
-            if _is_victim(pod):
+            if is_victim(pod):
                 self._victims[uid] = pod.spec.node_name, pod.spec.priority
             else:
                 self._remove_victim(uid, now)
@@ -188,13 +186,6 @@ class HintReclaimer:
             if answer.error and not self.error:
                 yield Record("write-failed", {"write": "remove a hint", "error": answer.error})
             self.error = answer.error
-
-
-def _is_victim(pod: Pod) -> bool:
-    reasons = (
-        each.reason for each in pod.status.conditions if (each.type, each.status) == ("DisruptionTarget", "True")
-    )
-    return "PreemptionByScheduler" in reasons
 
 
 def _may_preempt(pod: Pod, node: str, priority: int) -> bool:

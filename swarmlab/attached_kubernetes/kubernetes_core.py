@@ -38,6 +38,8 @@ class ClusterChanges(NamedTuple):
     #: As in `PodsSeen`.
     unknown_fields: Mapping[str, tuple[str, ...]] = {}
     hinted: frozenset[str] = frozenset()
+    victims: tuple[Pod, ...] = ()
+    ended: frozenset[str] = frozenset()
 
 
 class KubernetesPorts(NamedTuple):
@@ -187,7 +189,7 @@ class KubernetesCore(AttachedCore):
             unbound=tuple(map(pod_name, unbound[:LISTED])),
             unbound_count=len(unbound),
             unmodelled=dict(unmodelled[:LISTED]),
-            refused_hints=tuple(self._hints.refused[:LISTED]),
+            open_hints=tuple(self._hints.hinted_pods[:LISTED]),
             lacking={each.workload: str(each) for each in self._pod_mover.refused_pods[:LISTED]},
             released=tuple(sorted(self._mirror.released.values())[:LISTED]),
         )
@@ -212,4 +214,11 @@ class KubernetesCore(AttachedCore):
 
 def _to_event(changes: ClusterChanges) -> PodsSeen:
     gone = tuple(uid for uid, pod in changes.pods.items() if pod is None)
-    return PodsSeen(tuple(filter(None, changes.pods.values())), gone, changes.unknown_fields, changes.hinted)
+    return PodsSeen(
+        tuple(filter(None, changes.pods.values())),
+        gone,
+        changes.unknown_fields,
+        changes.hinted,
+        changes.victims,
+        changes.ended,
+    )

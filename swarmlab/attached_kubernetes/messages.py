@@ -51,6 +51,10 @@ class PodsSeen(Event, frozen=True):
     unknown_fields: Mapping[str, tuple[str, ...]] = {}
     #: The uids of the changed pods that have no node, and a hint of any instance.
     hinted: frozenset[str] = frozenset()
+    #: The pods that kube-scheduler has begun to preempt since the last event. They may be gone already.
+    victims: tuple[Pod, ...] = ()
+    #: Those of `gone` that nobody has deleted: they have failed or succeeded.
+    ended: frozenset[str] = frozenset()
 
 
 class ObjectsSeen(Event, frozen=True):

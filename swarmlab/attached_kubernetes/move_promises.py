@@ -104,7 +104,7 @@ def make_promise(
 ) -> MovePromise:
     """Return the promise for the service of this pod.
 
-    `is_moving`: a pod of its ReplicaSet is being moved. `is_return`: a failed pod moves back, so none need be ready.
+    `is_moving`: a pod of its ReplicaSet is being moved. `is_return`: a failed pod moves back, and may be unready.
     """
     if pod.objection and not pod.is_protected:
         return replace(_COMMON, objection=pod.objection)
@@ -163,7 +163,7 @@ def _find_objection(
         return BEING_MOVED
     if replica_set.failure:
         return f"its ReplicaSet cannot create a pod: {replica_set.failure}"
-    if is_return:
+    if is_return and not pod.is_ready:
         return "" if len(pods.replicas_of(pod.owner)) == deployment.spec.replicas else NOT_ALL_READY
     if not has_ready_replicas(pods, replica_set, deployment):
         return NOT_ALL_READY

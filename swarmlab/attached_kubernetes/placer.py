@@ -243,6 +243,8 @@ class PodPlacer:
             self._set_aside(asking, CLAIMED)
         elif is_hinted and (pod.spec.scheduler_name == SCHEDULER_NAME or pod.owner.kind == "DaemonSet"):
             self._open_without_hint(asking, "")  # It asks for a binding next, or its node is no choice.
+        elif is_hinted and not pod.spec.containers:
+            self._open_without_hint(asking, "error")  # Only its gate could be read.
         elif why := find_label_fault(service.spec.annotations.labels) or ("" if is_hinted else _why_unbindable(asking)):
             self._set_aside(asking, REFUSED)
             note = PendingNote("Unsupported", why)

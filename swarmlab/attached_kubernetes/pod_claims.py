@@ -4,6 +4,9 @@ kube-scheduler may preempt for any pod whose gate is open, and a Deployment with
 So each of its new pods is *claimed*. Only the replacement passes the gate, and only if its target has room. Any other
 ends the move. Once the old pod is back or gone, and the ReplicaSet has deleted what it has too many, the placer gets
 the pods that are left as if they were new.
+
+Another pod may take the room after that check. So the hint comes first: it reserves the room against all pods without a
+higher priority. The gate opens `RESERVING_TIME` later, when the watch has shown the bindings that were under way.
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator
@@ -27,6 +30,7 @@ from swarmlab.store import Snapshot
 
 #: Returns the cluster at a commit, as the scheduler sees it.
 ViewFunction: TypeAlias = Callable[[Snapshot, api.Instant], SchedulerView]
+RESERVING_TIME = api.SECOND
 #: (namespace, name)
 _DeploymentKey: TypeAlias = tuple[str, str]
 
@@ -113,12 +117,14 @@ def _deployment_of_move(moving: PodMove) -> _DeploymentKey:
     return _to_deployment(moving.namespace, moving.note.replica_set)
 
 
-def find_lack(view: SchedulerView, task: api.Task, target: str, hinted: Iterable[PodFacts]) -> str:
+def find_lack(view: SchedulerView, task: api.Task, target: str, hinted: Iterable[PodFacts], *, is_gated: bool) -> str:
     """Return why kube-scheduler would refuse the target for the task; empty if it would not.
 
     The task counts with its own requests, which admission may have made larger than those of the old pod. `hinted`:
-    other pods that are on their way to their nodes. For a bound task, only taints, cordons and labels count.
+    other pods that are on their way to their nodes. Past the gate, only taints, cordons and labels count.
     """
+    if is_gated and view.nodes.index(task.node_id) is not None:  # Its own hint holds room.
+        view = view.without_tasks([task.id])
     for pod in hinted:
         other, node = view.snapshot.task(api.TaskId(pod.uid)), view.nodes.index(api.NodeId(pod.nominated))
         if other is not None and node is not None and not other.node_id:
@@ -127,6 +133,6 @@ def find_lack(view: SchedulerView, task: api.Task, target: str, hinted: Iterable
     if at is None:
         return "it is gone"
     refusals = filters.refusals(view.group_of(task.service_id), view.table)
-    if task.node_id:
+    if not is_gated:
         refusals = [each for each in refusals if each.plugin in (TAINTS, NODE_SELECTOR)]
     return ", ".join(dict.fromkeys(each.reason for each in refusals if each.mask[at]))

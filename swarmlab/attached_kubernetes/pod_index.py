@@ -65,6 +65,7 @@ class PodFacts(api.Value, frozen=True, kw_only=True):
     labels: Labels = _NOTHING
     node: str = ""
     nominated: str = ""
+    priority: int = 0
     is_gated: bool = False
     is_ready: bool = False
     is_stopping: bool = False
@@ -87,6 +88,8 @@ class PodFacts(api.Value, frozen=True, kw_only=True):
     @property
     def fault(self) -> str:
         """What has gone wrong, if the pod was ready before; empty if nothing has."""
+        if self.has_ended:
+            return "has ended"
         if self.has_restarted:
             return "has restarted a container"
         return "" if self.is_ready else "has turned unready"
@@ -131,19 +134,25 @@ def to_facts(seen: Pod) -> PodFacts:
         labels=metadata.labels,
         node=sys.intern(pod.spec.node_name),
         nominated=pod.status.nominated_node_name,
+        priority=pod.spec.priority,
         is_gated=any(gate.get("name") == GATE for gate in pod.spec.scheduling_gates),
         is_ready=pod.is_ready,
         is_stopping=metadata.deletion_timestamp is not None,
         has_ended=pod.status.phase in ("Succeeded", "Failed"),
-        has_restarted=any(
-            each.restart_count for each in (*pod.status.init_container_statuses, *pod.status.container_statuses)
-        ),
+        has_restarted=_has_restarted(pod),
         unschedulable=(scheduled.message or "no node") if scheduled and scheduled.reason == "Unschedulable" else "",
         unready=ready.message if ready is not None else "",
         note=None if pod is seen else read_note(seen),
         is_relabelled=pod is not seen and HASH in seen.metadata.labels,
         costs=costs or _NOTHING,
     )
+
+
+def _has_restarted(pod: Pod) -> bool:
+    """Return whether a container or a sidecar has. Other init containers often fail until a dependency answers."""
+    sidecars = {each.name for each in pod.spec.init_containers if each.restart_policy == "Always"}
+    lasting = (each for each in pod.status.init_container_statuses if each.name in sidecars)
+    return any(each.restart_count for each in (*lasting, *pod.status.container_statuses))
 
 
 def _find_objection(pod: Pod) -> str:

@@ -106,10 +106,13 @@ class PodMove(Struct, kw_only=True):
     new: str = ""
     ready_since: api.Instant | None = None
     was_ready: bool = False
+    #: The replacement as it was last seen.
+    last_new: PodFacts | None = None
     #: Why the target refuses it; and what showed this: the version of the store at the gate, and later the node.
     lack: str = ""
     checked: tuple[int, api.Node | None] | None = None
-    is_hinted: bool = False
+    #: Since when the watch shows its hint, while this instance acts.
+    hinted_at: api.Instant | None = None
     #: Another pod of the Deployment is claimed.
     has_further_pod: bool = False
     #: The errors of its hint, and of the last eviction.
@@ -197,8 +200,8 @@ class PodMove(Struct, kw_only=True):
             return _failed("service", "its ReplicaSet has created no pod; does kube-controller-manager run?")._replace(
                 patience=ANSWER_TIME
             )
-        if new is not None and new.has_ended:
-            return _failed("target", "the new pod {} has ended", new.name)
+        if self.last_new is not None and self.last_new.has_ended:
+            return _failed("target", "the new pod {} has ended", self.last_new.name)
         if new is None or new.uid not in replicas:
             return _outdated("the new pod is gone: its Deployment was scaled down, or it was deleted")
         if self.has_further_pod:

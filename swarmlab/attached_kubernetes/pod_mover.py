@@ -23,7 +23,7 @@ a pod that another instance has restored is not evicted.
 
 **Invariants.** A pod has at most one request under way. A claimed pod passes the gate or returns to the placer.
 Each requested move gets one `MoveEnded`, after the promise of its service is up to date. A failure in the cool-down is
-reported as a further move that has begun and failed.
+reported as a further move that has begun and failed. A preemption that a move may have caused halts all moves.
 
 **Limits.** The status of the Deployment does not count the released pod, so it shows one ready pod less during a move.
 A pod that fails between the last event of the watch and the eviction is caught only by a disruption budget.
@@ -49,13 +49,15 @@ from swarmlab.attached_kubernetes.messages import (
     open_gate_request,
 )
 from swarmlab.attached_kubernetes.move_promises import NOT_ACTING, PromiseWriter, make_promise
-from swarmlab.attached_kubernetes.pod_claims import PodClaims, ViewFunction, find_lack
+from swarmlab.attached_kubernetes.pod_claims import RESERVING_TIME, PodClaims, ViewFunction, find_lack
 from swarmlab.attached_kubernetes.pod_index import OwnerKey, PodFacts, PodIndex
 from swarmlab.attached_kubernetes.pod_move import ANSWER_TIME, MoveSurroundings, Obstacle, PodMove
 from swarmlab.attached_kubernetes.pod_writer import PodWrite, PodWriter, is_refusal
+from swarmlab.attached_kubernetes.preemptions import PreemptionMonitor
 from swarmlab.attached_kubernetes.released_pods import HASH, ReleaseNote
 from swarmlab.attached_kubernetes.workload_index import BUDGETS, DEPLOYMENTS, REPLICA_SETS, SERVICES, WorkloadIndex
 from swarmlab.component import CancelTimer, Effect, Event, PostEvent, Propose, Proposed, Record, SetTimer, TimerFired
+from swarmlab.kubernetes.objects import Pod
 from swarmlab.manager.moves import (
     MOVE_BEGUN,
     MOVE_FAILED,
@@ -68,8 +70,10 @@ from swarmlab.manager.moves import (
     MovesRequested,
     PlanOutdated,
     StopMoves,
+    TaskDisturbed,
     move_record,
 )
+from swarmlab.manager.rebalancer.state import load_state
 from swarmlab.plugin import Move
 from swarmlab.store import EMPTY, BecameLeader, Committed
 
@@ -105,7 +109,7 @@ class PodMover:
         #: {uid of the old pod: its move}
         self._moves: dict[str, PodMove] = {}
         self._claims = PodClaims(self._pods, self._workloads)
-        self._cooling = CoolingPods(self._pods)
+        self._cooling, self._preemptions = CoolingPods(self._pods), PreemptionMonitor()
         #: {surplus pod: when its mark goes at the latest; None while its move is under way}
         self._surplus: dict[str, api.Instant | None] = {}
         #: Events for the rebalancer that wait until the promises are stored.
@@ -181,7 +185,10 @@ class PodMover:
                 for facts in filter(None, map(self._pods.remove, gone)):
                     self._promises.mark_owner(facts.owner)
                     self._writer.forget(facts.uid)
+                    if facts.uid in event.ended:
+                        self._on_ended(replace(facts, has_ended=True))
                 self._claims.on_pods(event, new, self._moves.values(), now)
+                yield from self._report_preemptions(event.victims, now) if event.victims and self._acts else ()
             case ObjectsSeen() | KindUnreadable():
                 gaps = self._workloads.error, self._workloads.unreadable
                 self._promises.mark_objects(self._workloads.apply(event))
@@ -192,7 +199,7 @@ class PodMover:
                 self._promises.mark_all()
                 # The time in which it could do nothing does not count.
                 for moving in self._moves.values():
-                    moving.begun_at, moving.waits_for = now, None
+                    moving.begun_at, moving.waits_for, moving.hinted_at = now, None, None
             case MovesRequested(moves):
                 yield PostEvent(REBALANCER, MovesQueued(tuple(move.task for move in moves)))
                 for move in moves:
@@ -201,6 +208,7 @@ class PodMover:
                 self._is_stopped = True
             case KubernetesAnswer(tag) if tag == _EVENT:
                 self._unanswered_events -= 1
+                yield from [Record("write-failed", {"write": "event", "error": event.error})] if event.error else ()
             case KubernetesAnswer():
                 yield from self._on_answer(event, now)
             case TimerFired():
@@ -218,6 +226,12 @@ class PodMover:
             moving = self._moves[pod.uid] = PodMove(move=move, namespace=pod.namespace, note=pod.note, begun_at=now)
         if moving is not None:
             moving.note, moving.is_released = pod.note, True
+
+    def _on_ended(self, pod: PodFacts) -> None:
+        self._cooling.on_ended(pod)
+        for moving in self._moves.values():
+            if moving.new == pod.uid:
+                moving.last_new = pod
 
     def _accept(self, move: Move, now: api.Instant) -> None:
         pod = self._pods.get(move.task)
@@ -280,8 +294,6 @@ class PodMover:
                 moving.is_written = True
             case PodWrite.HINT if is_refused:
                 moving.hint_error = answer.error
-            case PodWrite.HINT if not answer.error:
-                moving.is_hinted = True
             case PodWrite.EVICT:
                 moving.eviction_error, moving.is_evicted = answer.error, not answer.error
             case PodWrite.MARK if is_refused:
@@ -354,8 +366,9 @@ class PodMover:
         if not moving.new and moving.failure is None:
             found = moving.find_replacement(self._pods, [each.new for each in self._moves.values()])
             if found is not None:
-                moving.new, moving.is_hinted = found.uid, found.nominated == moving.note.target
+                moving.new = found.uid
         new = self._pods.get(moving.new)
+        moving.last_new = new or moving.last_new
         if not self._around.serves(new):
             moving.ready_since = None
         elif moving.ready_since is None:
@@ -403,14 +416,20 @@ class PodMover:
         if moving.checked != basis:
             hinted = (self._pods.get(each.new) for each in self._moves.values() if each is not moving)
             moving.checked = basis
-            moving.lack = find_lack(self._to_view(self._view, now), task, moving.note.target, filter(None, hinted))
+            moving.lack = find_lack(
+                self._to_view(self._view, now), task, moving.note.target, filter(None, hinted), is_gated=new.is_gated
+            )
         return not moving.lack
 
     def _send_to_target(self, moving: PodMove, new: PodFacts, now: api.Instant) -> Iterator[Effect]:
-        if moving.is_hinted:
-            yield from self._writer.write(PodWrite.OPEN, new, open_gate_request, now)
-        else:
+        if new.nominated != moving.note.target:
+            moving.hinted_at = None
             yield from self._writer.write(PodWrite.HINT, new, partial(hint_request, node=moving.note.target), now)
+            return
+        moving.hinted_at = moving.hinted_at or now
+        self._due.append(opens_at := api.after(moving.hinted_at, RESERVING_TIME))
+        if now >= opens_at:
+            yield from self._writer.write(PodWrite.OPEN, new, open_gate_request, now)
 
     def _return_failed_pods(self, now: api.Instant) -> Iterator[Effect]:
         """Report the pods that have failed in their cool-down, and begin to move them back."""
@@ -424,7 +443,10 @@ class PodMover:
                 cooling.return_at = api.after(now, RETURN_BACKOFF)
                 node = find_way_back(self._to_view(self._view, now), pod.uid, cooling.move)
                 move = Move(api.TaskId(pod.uid), node or api.NodeId(""), f"a move to {pod.node} has failed")
-                if self._find_refusal(pod, move, is_return=True) is None:
+                state = load_state(self._view)
+                is_blocked = state.blocking_reason if pod.is_ready else state.paused
+                if not is_blocked and self._find_refusal(pod, move, is_return=True) is None:
+                    cooling.returns += 1
                     moving = self._add_move(pod, move, now)
                     moving.is_return = True
                     yield from self._advance(moving, now)
@@ -446,6 +468,13 @@ class PodMover:
 
     # --- reports
 
+    def _report_preemptions(self, victims: Sequence[Pod], now: api.Instant) -> Iterator[Effect]:
+        new = (
+            self._follow_replacement(each, now) or each.last_new for each in self._moves.values() if each.is_released
+        )
+        for why in self._preemptions.find_disturbances(victims, filter(None, new), now):
+            yield PostEvent(REBALANCER, TaskDisturbed(why))
+
     def _report_begin(self, moving: PodMove, new: PodFacts | None) -> Iterator[Effect]:
         """Report the new pod once it is on the target, or has taken over elsewhere. It has a slot of its own."""
         if new is None or moving.is_reported or moving.failure or not (self._is_acting or moving.is_requested):
@@ -462,6 +491,7 @@ class PodMover:
         del self._moves[moving.move.task]
         if failure is not None:
             self._claims.on_failure(moving, now)
+            self._preemptions.on_failure(moving.last_new, now)
             self._cooling.remove(moving.new)
             if failure.scope:
                 self._cooling.remove(moving.move.task)  # Another return would fail, too.

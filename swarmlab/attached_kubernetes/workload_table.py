@@ -1,8 +1,8 @@
 """Workload table: sorts pods into services, and gives each pod a slot.
 
 Equal pods of a controller are one service. So are replicas that differ only in their requests, as after a resize in
-place, or in labels that no term of any pod is about, as after the election of a leader. Each task has the requests of
-its own pod. The service has those of the newest pod, which are most likely those of the template.
+place, in images or tolerations, or in labels that no term is about, as after the election of a leader. Each task has
+the requests of its own pod. The service has the spec of the newest pod, which is most likely that of the template.
 """
 
 import hashlib
@@ -20,6 +20,7 @@ from swarmlab.kubernetes.pod_terms import NO_KNOWLEDGE, SPREAD_BY_DEFAULT, share
 from swarmlab.kubernetes.store_labels import DEFAULT_SPREAD, INVALID_LABELS, NODE_BOUND, WORKLOAD
 from swarmlab.kubernetes.workloads import family_key, to_service_spec, workload_key, workload_name
 from swarmlab.manager.controlapi.services import find_invalid_labels
+from swarmlab.plugin import parse_switch
 
 #: The version of all services and of all bound tasks. With different ones, a service would count as being updated.
 SPEC_VERSION = api.Version(1)
@@ -58,7 +59,10 @@ class LiveWorkload:
         """Take the spec of a pod for the service."""
         pod = replace(pod, metadata=replace(pod.metadata, labels=self._own_labels))
         self.key, self.spec = workload_key(pod), to_service_spec(pod)
-        invalid = find_invalid_labels(self.spec.annotations.labels)
+        self.tolerations = pod.spec.tolerations
+        invalid = dict(find_invalid_labels(self.spec.annotations.labels))
+        if isinstance(spread := parse_switch(self.spec.annotations.labels.get(DEFAULT_SPREAD, "")), str):
+            invalid[DEFAULT_SPREAD] = f"its label {DEFAULT_SPREAD} is {spread!r}, wanted: true or false"
         labels = {key: value for key, value in self.spec.annotations.labels.items() if key not in invalid}
         labels |= {WORKLOAD: _controller(pod)} | ({INVALID_LABELS: "; ".join(invalid.values())} if invalid else {})
         if self.kind == "Node":
@@ -125,8 +129,8 @@ class WorkloadTable:
         self.members: dict[str, WorkloadMember] = {}
         self._by_key: dict[bytes, LiveWorkload] = {}
         self._by_family: dict[bytes, list[LiveWorkload]] = {}
-        #: The keys of the labels that any term has been about, and whether they are more than at `pop_regrouped`.
-        self._selected_labels: set[str] = set()
+        #: (namespace, or "" for any; key) of the labels that any term has been about, and whether some are new.
+        self._selected_labels: set[tuple[str, str]] = set()
         self._has_new_terms = False
         #: {uid: (pod, when it was created)} of the pods whose labels differ from those of their workload.
         self._relabelled: dict[str, tuple[Pod, api.Instant | None]] = {}
@@ -152,7 +156,7 @@ class WorkloadTable:
             workload.pods += 1
         if old is None and (created or 0) >= (workload.newest or 0):
             workload.newest = created
-            if task != workload.spec.task:
+            if task != workload.spec.task or pod.spec.tolerations != workload.tolerations:
                 del self._by_key[workload.key]
                 workload.set_template(pod)
                 self._by_key[workload.key] = workload
@@ -171,19 +175,26 @@ class WorkloadTable:
         found = []
         for uid, (pod, created) in list(self._relabelled.items()) if self._has_new_terms else ():
             member = self.members[uid]
-            if not self._looks_equal(shared_labels(pod, NO_KNOWLEDGE), member.workload.pod_labels):
+            if not self._looks_equal(pod, member.workload.pod_labels):
                 self.add(pod, created, is_replica=member.is_replica)
                 found.append(pod)
         self._has_new_terms = False
         return found
 
-    def _looks_equal(self, labels: Labels, others: Labels) -> bool:
-        """Return whether no term tells pods with these labels apart."""
-        return all(labels.get(key) == others.get(key) for key in self._selected_labels.intersection((*labels, *others)))
+    def _looks_equal(self, pod: Pod, others: Labels) -> bool:
+        """Return whether no term tells the pod from one with these labels."""
+        differing = shared_labels(pod, NO_KNOWLEDGE).items() ^ others.items()
+        scopes = ("", pod.metadata.namespace)
+        return self._selected_labels.isdisjoint((scope, key) for key, _ in differing for scope in scopes)
 
     def _find_workload(self, key: bytes, pod: Pod, created: api.Instant | None) -> LiveWorkload:
         """Return the workload of a pod that equals no template, or a new one."""
-        selected = {each.key for term in to_pod_rules(pod).terms for each in term.pods.labels}
+        selected = {
+            (scope, each.key)
+            for term in to_pod_rules(pod).terms
+            for scope in (term.pods.namespaces if term.pods.namespace_labels is None else ("",))
+            for each in term.pods.labels
+        }
         self._has_new_terms |= not selected <= self._selected_labels
         self._selected_labels |= selected
         family, labels = (
@@ -191,7 +202,7 @@ class WorkloadTable:
             shared_labels(pod, NO_KNOWLEDGE),
         )
         relatives = self._by_family.setdefault(family, [])
-        if found := next((each for each in relatives if self._looks_equal(labels, each.pod_labels)), None):
+        if found := next((each for each in relatives if self._looks_equal(pod, each.pod_labels)), None):
             return found
         is_taken = any(each.identity == family for each in relatives)
         identity = family + msgspec.json.encode(labels, order="deterministic") if is_taken else family

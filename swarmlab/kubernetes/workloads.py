@@ -110,12 +110,16 @@ def workload_key(pod: Pod, known: ClusterKnowledge = NO_KNOWLEDGE) -> bytes:
 
 
 def family_key(pod: Pod) -> bytes:
-    """Return the `workload_key` without the requests and the ordinary labels, which may change in a running pod."""
+    """Return the `workload_key` without what may change in a running pod: requests, images, ordinary labels.
+
+    Tolerations may, too. They count only if kube-scheduler does not check the node.
+    """
     containers, init_containers = (
-        tuple(replace(each, resources=Requirements()) for each in some)
+        tuple(replace(each, resources=Requirements(), image="") for each in some)
         for some in (pod.spec.containers, pod.spec.init_containers)
     )
     spec = replace(pod.spec, containers=containers, init_containers=init_containers, resources=Requirements())
+    spec = spec if spec.scheduler_name == "swarmlab" else replace(spec, tolerations=())
     labels = {key: value for key, value in pod.metadata.labels.items() if _is_setting(key)}
     return workload_key(Pod(metadata=replace(pod.metadata, labels=labels), spec=spec))
 

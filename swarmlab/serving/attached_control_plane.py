@@ -23,7 +23,7 @@ class AttachedControlPlane:
 
     Args:
         refusal: The answer to all other changes.
-        is_lasting: The state is kept. If not, changes are refused, except the end of a halt or of failed moves.
+        is_lasting: The state is kept. If not, changes are refused, except the changes of a `resume`.
     """
 
     def __init__(self, core: AttachedCore, refusal: str, *, is_lasting: bool) -> None:
@@ -61,6 +61,10 @@ class AttachedControlPlane:
             if kind not in _OWN_KINDS:
                 raise api.Precondition(self._refusal)
         state = load_state(view)
-        if changes and not self._is_lasting and not ((state.failures or state.halted) and changes == resume(view)[0]):
+        if (
+            changes
+            and not self._is_lasting
+            and not ((state.failures or state.blocking_reason) and changes == resume(view)[0])
+        ):
             raise api.Precondition(_NOT_KEPT)
         return changes, answer

@@ -1,8 +1,9 @@
 """A deterministic model of the parts of Kubernetes that a move meets, in virtual time.
 
 It has the API server's patches and evictions, the controllers of Deployments, ReplicaSets and disruption budgets, the
-garbage collector, a quota, a scheduler that follows hints, and kubelets. Controllers read the present objects; only
-the watches of swarmlab lag. tests/interop/kubernetes_moves.py runs the same cases on the real programs.
+garbage collector, a quota, kubelets, and a scheduler that counts CPUs, follows and reserves hints, and preempts.
+Controllers read the present objects; only the watches of swarmlab lag. kubernetes_moves.py and kubernetes_search.py in
+tests/interop run the same cases on the real programs.
 """
 
 import json
@@ -24,6 +25,8 @@ COST = "controller.kubernetes.io/pod-deletion-cost"
 START = api.seconds(1_800_000_000)
 #: How long a pod takes to become ready, and to stop.
 POD_TIME = api.seconds(2)
+#: Its pods never get ready.
+BROKEN_IMAGE = "app:broken"
 #: {list of a strategic merge patch: the key of its items}
 _MERGE_KEYS = {"ownerReferences": "uid", "schedulingGates": "name"}
 
@@ -169,6 +172,9 @@ class KubernetesModel:
         assert sum(each.get("controller", False) for each in owners) <= 1, "a pod has one controller"
         if self.denies_blocking and any(each.get("blockOwnerDeletion") for each in expected.get("ownerReferences", ())):
             return 403
+        if body.get("status", {}).get("nominatedNodeName"):
+            entry = {"manager": "swarmlab", "fieldsV1": {"f:status": {"f:nominatedNodeName": {}}}}
+            body = merge(body, {"metadata": {"managedFields": [entry]}})
         self.patch("Pod", name, body)
         return 200
 
@@ -193,7 +199,8 @@ class KubernetesModel:
         self.events.append(WatchEvent(found["kind"], False, json.dumps(found).encode()))
 
     def _remove(self, kind: str, name: str) -> None:
-        self.events.append(WatchEvent(kind, True, json.dumps(self.objects[kind].pop(name)).encode()))
+        last = merge(self.objects[kind].pop(name), {"metadata": {"deletionTimestamp": self._time()}})
+        self.events.append(WatchEvent(kind, True, json.dumps(last).encode()))
 
     def _time(self) -> str:
         return datetime.fromtimestamp(self.now // api.SECOND, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
@@ -264,8 +271,9 @@ class KubernetesModel:
             older = [each for each in sets if each is not new and each["spec"]["replicas"]]
             left = sum(each["spec"]["replicas"] for each in older)
             wanted = max(0, min(spec["replicas"], spec["replicas"] + 1 - left))
+            last = max((int(each["metadata"]["annotations"][REVISION]) for each in sets if each is not new), default=0)
+            revision = {"annotations": {REVISION: str(last + 1)}}
             if new is None:
-                revision = {"annotations": {REVISION: str(len(sets) + 1)}}
                 metadata = {"name": f"{name}-{label}", "ownerReferences": [_owned_by(deployment)], **revision}
                 own = {"selector": {"matchLabels": {HASH: label}}, "template": {"metadata": {"labels": {HASH: label}}}}
                 self.create(
@@ -274,6 +282,9 @@ class KubernetesModel:
                 self.patch("Deployment", name, {"metadata": revision})
                 yield True
                 return
+            if int(new["metadata"]["annotations"][REVISION]) < last:  # a rollback
+                self.patch("ReplicaSet", name_of(new), {"metadata": revision})
+                yield self.patch("Deployment", name, {"metadata": revision})
             yield self.patch("ReplicaSet", name_of(new), {"spec": {"replicas": wanted}})
             for old in older:
                 if left + sum(map(is_ready, self._pods_of(new))) > spec["replicas"]:
@@ -312,14 +323,54 @@ class KubernetesModel:
         for pod in self.all("Pod"):
             if node_of(pod) or pod["spec"].get("schedulingGates"):
                 continue
-            nodes = [name_of(each) for each in self.all("Node") if is_ready(each) and not any(each["spec"].values())]
-            crowds, hint = Counter(map(node_of, self.all("Pod"))), pod["status"].get("nominatedNodeName")
-            node = min(set(nodes) - self.refusing, key=lambda name: (name != hint, crowds[name], name), default=None)
+            name, hint = name_of(pod), pod["status"].get("nominatedNodeName")
             refusal = {"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": "0/3 nodes"}
-            status = {"nominatedNodeName": None, "conditions": [] if node else [refusal]}
-            if node:
-                self._due[name_of(pod)] = api.after(self.now, POD_TIME)
-            yield self.patch("Pod", name_of(pod), {"spec": {"nodeName": node}, "status": status})
+            if {"claimName": "missing"} in (
+                each.get("persistentVolumeClaim") for each in pod["spec"].get("volumes", ())
+            ):
+                yield self.patch("Pod", name, {"status": {"conditions": [refusal]}})  # It keeps its hint.
+                continue
+            crowds, selector = (
+                Counter(map(node_of, self.all("Pod"))),
+                {"matchLabels": pod["spec"].get("nodeSelector", {})},
+            )
+            usable = (each for each in self.all("Node") if is_ready(each) and not any(each["spec"].values()))
+            nodes = sorted({name_of(each) for each in usable if selects(selector, each)} - self.refusing)
+            nodes.sort(key=lambda each: (each != hint, crowds[each]))
+            if node := next((each for each in nodes if self._has_room(pod, each, [])), None):
+                self._due[name] = api.after(self.now, POD_TIME)
+            status = {
+                "nominatedNodeName": None if node else self._preempt(pod, nodes),
+                "conditions": [] if node else [refusal],
+            }
+            metadata = {} if status["nominatedNodeName"] == hint else {"managedFields": None}
+            yield self.patch("Pod", name, {"metadata": metadata, "spec": {"nodeName": node}, "status": status})
+
+    def _has_room(self, pod: Json, node: str, victims: list[Json]) -> bool:
+        """A nominated pod holds its room against those without a higher priority."""
+        used = sum(
+            _cpu_of(each)
+            for each in self.all("Pod")
+            if each is not pod and each not in victims and each["status"]["phase"] != "Failed"
+            if node
+            == (node_of(each) or (_priority_of(each) >= _priority_of(pod) and each["status"].get("nominatedNodeName")))
+        )
+        return used + _cpu_of(pod) <= _to_millis(self.objects["Node"][node]["status"]["allocatable"]["cpu"])
+
+    def _preempt(self, pod: Json, nodes: list[str]) -> str | None:
+        """Stop the lower pods of the first node where that makes room, and return it."""
+        for node in nodes:
+            victims = [
+                each for each in self.all("Pod") if node_of(each) == node and _priority_of(each) < _priority_of(pod)
+            ]
+            if self._has_room(pod, node, victims):
+                mark = {"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"}
+                for victim in filter(is_active, victims):
+                    conditions = [*victim["status"].get("conditions", ()), mark]
+                    self.patch("Pod", name_of(victim), {"status": {"conditions": conditions}})
+                    self.delete("Pod", name_of(victim))
+                return node
+        return None
 
     def _run_pods(self) -> Iterator[bool]:
         for name, pod in self.objects["Pod"].items():
@@ -332,6 +383,8 @@ class KubernetesModel:
             elif pod["status"]["phase"] == "Running":
                 del self._due[name]
                 yield self.patch("Pod", name, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
+            elif pod["spec"]["containers"][0].get("image") == BROKEN_IMAGE:
+                continue
             elif node_of(pod) not in self.broken and is_ready(self.objects["Node"][node_of(pod)]):
                 del self._due[name]
                 if node_of(pod) in self.crashing:
@@ -340,6 +393,19 @@ class KubernetesModel:
                 yield is_active(pod) and self.patch(
                     "Pod", name, {"status": {"phase": "Running", "conditions": [ready]}}
                 )
+
+
+def _to_millis(cpu: str) -> int:
+    return int(cpu[:-1]) if cpu.endswith("m") else round(1000 * float(cpu))
+
+
+def _cpu_of(pod: Json) -> int:
+    requests = (each.get("resources", {}).get("requests", {}) for each in pod["spec"]["containers"])
+    return sum(_to_millis(str(each.get("cpu", 0))) for each in requests)
+
+
+def _priority_of(pod: Json) -> int:
+    return pod["spec"].get("priority", 0)
 
 
 def _rank(pod: Json, crowds: Counter[str]) -> tuple[object, ...]:

@@ -138,7 +138,7 @@ DISTURBANCES: dict[str, tuple[Callable[[KubernetesModel], object], str | None, l
     "new pod's node cordoned": (on_target({"unschedulable": True}), "n3 is no longer a node for the new pod", []),
     "new pod's node tainted": (on_target({"taints": [{"key": "a", "effect": "NoExecute"}]}), "taint a:NoExecute", []),
     "new pod deleted": (on_pod(replacement, None), "the new pod is gone", []),
-    "new pod failed": (on_pod(replacement, {"status": {"phase": "Failed"}}), "the new pod is gone", []),
+    "new pod failed": (on_pod(replacement, {"status": {"phase": "Failed"}}), "has ended", ["n3"]),
     "other pod unready": (on_pod(on_n2, UNREADY), "other pods of its Deployment are not ready", []),
     "other pod deleted": (on_pod(on_n2, None), "needs a further pod", []),
     "deleted": (lambda model: model.delete("Deployment", "web"), "its Deployment was deleted", []),

@@ -11,6 +11,7 @@ import msgspec
 from attached_kubernetes.kubernetes_model import Json, KubernetesModel, WatchEvent
 
 from swarmlab import api
+from swarmlab.attached_kubernetes.cluster_watches import ClusterWatches
 from swarmlab.attached_kubernetes.kubernetes_core import ClusterChanges, KubernetesCore, KubernetesPorts
 from swarmlab.attached_kubernetes.messages import (
     ActingChanged,
@@ -20,7 +21,6 @@ from swarmlab.attached_kubernetes.messages import (
     ObjectsSeen,
 )
 from swarmlab.attached_kubernetes.workload_index import BUDGETS, DEPLOYMENTS, REPLICA_SETS, SERVICES
-from swarmlab.kubernetes.objects import KubernetesNode, Pod
 from swarmlab.manager.rebalancer.state import configure_start, encode_state, restore_state
 from swarmlab.node import Ports
 from swarmlab.plugin import Host
@@ -46,6 +46,7 @@ class SwarmlabProcess:
         #: {kind: the number of the next event to look at}
         self._read = dict.fromkeys(model.objects, len(model.events))
         self._wants_commit = False
+        self._watches = ClusterWatches(lambda: None)
         ports = Ports(lambda: model.now, self._create_timers, print, lambda _, *record: self.records.append(record))
         own = KubernetesPorts(self._send, lambda: setattr(self, "_wants_commit", True))
         self.core = KubernetesCore(0, _load_host(), ports, own, "cluster", api.seconds(30))
@@ -108,17 +109,10 @@ class SwarmlabProcess:
         self.core.follow(self._to_changes(events))
 
     def _to_changes(self, events: list[WatchEvent]) -> ClusterChanges:
-        changes, hinted = ClusterChanges({}, {}), {}
         for kind, is_gone, raw in events:
-            if kind == "Node":
-                node = msgspec.json.decode(raw, type=KubernetesNode)
-                changes.nodes[node.metadata.name] = None if is_gone else node
-            else:
-                pod = msgspec.json.decode(raw, type=Pod)
-                changes.pods[pod.metadata.uid] = None if is_gone or pod.status.phase == "Failed" else pod
-                # The scheduler of the model nominates no node.
-                hinted[pod.metadata.uid] = pod.status.nominated_node_name and not pod.spec.node_name
-        return changes._replace(hinted=frozenset(filter(hinted.get, hinted)))
+            watch = self._watches.nodes if kind == "Node" else self._watches.pods
+            watch.apply(msgspec.Raw(raw), is_gone=is_gone or b'"phase": "Failed"' in raw)
+        return self._watches.pop_changes()
 
     def _list(self, kind: str) -> list[WatchEvent]:
         return [WatchEvent(kind, False, json.dumps(each).encode()) for each in self._model.all(kind)]

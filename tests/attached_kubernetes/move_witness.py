@@ -5,7 +5,7 @@ import http.client
 import json
 import socket
 import threading
-from collections import Counter
+from collections import Counter, deque
 from typing import Self
 
 from kubernetes_plane import KubernetesPlane, is_ready
@@ -69,6 +69,8 @@ class MoveWitness:
         #: {Deployment: the fewest pods that have served at a time}, and the names of the pods that were created.
         self.fewest: Counter[str] = Counter()
         self.created: list[str] = []
+        #: The events of the watch.
+        self.changes: deque[dict] = deque()
 
     def __enter__(self) -> Self:
         listed = self._plane.request("GET", "/api/v1/pods")
@@ -102,6 +104,7 @@ class MoveWitness:
         with contextlib.suppress(OSError, ValueError, http.client.HTTPException), response:  # `__exit__` cuts it off
             for line in response:
                 event = json.loads(line)
+                self.changes.append(event)
                 metadata = event["object"]["metadata"]
                 pods = self._pods | {metadata["uid"]: event["object"]}
                 if event["type"] == "DELETED":

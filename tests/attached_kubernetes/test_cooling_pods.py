@@ -6,6 +6,7 @@ from attached_kubernetes.move_cases import (
     BEFORE,
     LONG,
     RESTARTED,
+    UNREADY,
     budget,
     check_tidy,
     failures,
@@ -16,6 +17,7 @@ from attached_kubernetes.move_cases import (
 )
 
 from swarmlab import api
+from swarmlab.manager.rebalancer.state import pause, resume
 
 
 def moved(*more, **options):
@@ -80,6 +82,44 @@ def test_a_pod_that_also_crashes_on_its_old_node_does_not_move_again():
     harness.run(3 * LONG)
     check_tidy(harness)
     assert len(harness.model.evicted) == 2
+
+
+def test_a_pod_that_its_kubelet_evicts_fails_the_move():
+    harness = moved()
+    on_pod(replacement, {"status": {"phase": "Failed"}})(harness.model)
+    harness.run(60)
+    assert (harness.model.serving().total(), failures(harness)) == (3, ["n3"])
+
+
+@pytest.mark.parametrize(("policy", "closed"), [("", []), ("Always", ["n3"])])
+def test_of_the_init_containers_only_a_sidecar_counts(policy, closed):
+    harness = moved(initContainers=[{"name": "first", "restartPolicy": policy}])
+    on_pod(replacement, {"status": {"initContainerStatuses": [{"name": "first", "restartCount": 1}]}})(harness.model)
+    harness.run(60)
+    assert failures(harness) == closed
+
+
+def test_a_return_keeps_to_a_pause_and_to_a_closed_source():
+    harness = moved()
+    core, model = harness.process.core, harness.model
+    core.store.commit(pause(core.view, "a release")[0])
+    model.patch("Node", "n1", {"metadata": {"labels": {"swarmlab.rebalance": "never"}}})
+    on_pod(replacement, RESTARTED)(model)
+    harness.run(60)
+    assert model.serving() == AFTER
+    core.store.commit(resume(core.view)[0])
+    harness.run(60)
+    assert model.serving() == {"n1": 1, "n2": 2}
+
+
+@pytest.mark.parametrize(("fault", "returns"), [(RESTARTED, 0), (UNREADY, 3)])
+def test_returns_that_a_budget_refuses_do_not_go_on(fault, returns):
+    harness = moved(budget(minAvailable=3))
+    harness.model.patch("PodDisruptionBudget", "web", {"spec": {"minAvailable": 4}})
+    harness.run(1)
+    on_pod(replacement, fault)(harness.model)
+    harness.run(LONG)
+    assert len(harness.process.fields_of("move-failed")) <= 1 + returns
 
 
 def test_the_cool_down_outlasts_the_process():

@@ -49,7 +49,7 @@ def test_a_preemption_on_the_hinted_node_keeps_the_nomination():
     cluster.pods["low"]["status"]["conditions"] = [PREEMPTED]
     cluster.touch(cluster.pods["low"])
     cluster.settle(400)
-    assert (hint_of(cluster), cluster.status.refused_hints) == ("n1", ())
+    assert (hint_of(cluster), cluster.status.open_hints) == ("n1", ())
     cluster.delete("low")
     cluster.settle(12)
     assert hint_of(cluster) == "n1"
@@ -89,14 +89,14 @@ def test_the_hint_of_an_earlier_instance_is_named_and_taken_back_by_one_that_act
     cluster.hints[cluster.pods["db"]["metadata"]["uid"]] = "n1"
     cluster.refused.add("db")
     cluster.settle(60)
-    assert (cluster.answered, cluster.status.refused_hints) == ([], ("default/db",))
+    assert (cluster.answered, cluster.status.open_hints) == ([], ("default/db",))
     cluster.core.set_acting(ACTING)
     cluster.failing["unhint"] = 403
     cluster.settle(20)
     assert (len(cluster.answered), cluster.status.write_error) == (4, "unhint failed with 403")
     cluster.failing.clear()
     cluster.settle(5)
-    assert (hint_of(cluster), cluster.status.refused_hints, cluster.status.write_error) == (None, (), "")
+    assert (hint_of(cluster), cluster.status.open_hints, cluster.status.write_error) == (None, (), "")
 
 
 @pytest.mark.parametrize(("manager", "wanted"), [("swarmlab", True), ("kube-scheduler", False)])

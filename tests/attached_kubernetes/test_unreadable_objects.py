@@ -73,6 +73,14 @@ async def test_of_unreadable_pods_only_a_gate_is_kept():
     assert not watches.unreadable
 
 
+def test_the_gate_of_an_unreadable_pod_opens_without_a_hint():
+    harness = uneven()
+    harness.start()
+    harness.model.create(pod("odd", memory="-5", gated=True))
+    harness.run(1)
+    assert [request.path.rpartition("/")[2] for request in harness.handled] == ["odd"]
+
+
 def test_the_year_0_is_no_time():
     assert to_instant("0000-01-01T00:00:00Z") is None
 

@@ -8,6 +8,12 @@ from kubernetes_builders import node, pod
 
 LEADER = {"metadata": {"labels": {"role": "leader"}}}
 RESIZED = {"spec": {"containers": pod("web", "300m")["spec"]["containers"]}}
+DEBUGGED = {
+    "spec": {
+        "containers": [pod("web")["spec"]["containers"][0] | {"image": "debug"}],
+        "tolerations": [{"operator": "Exists"}],
+    }
+}
 NO_LEADER = {
     "podAntiAffinity": {
         "requiredDuringSchedulingIgnoredDuringExecution": [
@@ -21,7 +27,7 @@ def replica(number, *size, **fields):
     return owned(pod(f"db-{number}", *size, **fields), "ReplicaSet", "db")
 
 
-@pytest.mark.parametrize("patch", [LEADER, RESIZED])
+@pytest.mark.parametrize("patch", [LEADER, RESIZED, DEBUGGED])
 @pytest.mark.parametrize("number", range(3))
 @pytest.mark.parametrize("is_running", [True, False])
 def test_a_deployment_with_a_differing_pod_gets_even(patch, number, is_running):
@@ -36,6 +42,18 @@ def test_a_deployment_with_a_differing_pod_gets_even(patch, number, is_running):
     harness.run(LONG)
     check_tidy(harness)
     assert harness.model.serving() == AFTER
+
+
+def test_a_term_of_another_namespace_splits_nothing():
+    harness = uneven(pod("other", namespace="other", nodeName="n2", affinity=NO_LEADER))
+    harness.model.patch("Pod", name_of(harness.model.all("Pod")[-1]), LEADER)
+    assert sorted(each.spec.replicated.replicas for each in harness.start().core.view.services()) == [1, 3]
+
+
+def test_a_misspelt_switch_of_the_default_spreading_is_named():
+    cluster = PlacerHarness(node("n1"), replica(1, gated=True, labels={"swarmlab.default-spread": "flase"}))
+    cluster.settle()
+    assert "swarmlab.default-spread is 'flase', wanted: true or false" in cluster.task("db-1").status.err
 
 
 def test_each_pod_holds_and_gets_its_own_requests():

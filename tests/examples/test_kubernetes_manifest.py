@@ -16,7 +16,7 @@ from waiting import wait_until
 from swarmlab.attached_kubernetes import rights
 from swarmlab.attached_kubernetes.messages import hint_request, open_gate_request, patch_request
 from swarmlab.attached_kubernetes.pod_mover import PodMover
-from swarmlab.attached_kubernetes.released_pods import HASH, ReleaseNote, release_request
+from swarmlab.attached_kubernetes.released_pods import DELETION_COST, HASH, SURPLUS, ReleaseNote, release_request
 from swarmlab.kubernetes.objects import Pod
 
 OBJECTS = list(yaml.safe_load_all(MANIFEST.read_text()))
@@ -199,8 +199,12 @@ def test_the_watchdog_ends_what_a_killed_swarmlab_has_left(kubernetes, tmp_path)
     for name, (manager, target) in nominations.items():
         send(kubernetes, hint_request("", pods[name], target), manager)
     send(kubernetes, patch_request("", pods["victim"], {"status": {"conditions": [preempted]}}, "status"))
+    for name, earlier in (("marked", ""), ("costly", "7")):
+        kubernetes.create(pod(name, labels={HASH: "a"}, annotations={SURPLUS: earlier, DELETION_COST: "-9"}))
     with Watchdog(kubernetes, tmp_path) as watchdog:
-        watchdog.advance(60)
+        watchdog.advance(75)
+    costs = [kubernetes.get("pods", name)["metadata"].get("annotations") for name in ("marked", "costly")]
+    assert costs == [None, {DELETION_COST: "7"}], watchdog.output
     left = {each["metadata"]["name"] for each in kubernetes.list("pods") if each["status"].get("nominatedNodeName")}
     assert left == {"nominated", "preempts"}, watchdog.output
     kubernetes.wait_for_pods(0, bool, labelSelector="app=worker")

@@ -14,7 +14,10 @@ from waiting import PATIENCE_SECONDS, wait_until
 class AttachProcess:
     """A context. After entry, the process has read the cluster. On exit it must end cleanly, unless it was killed."""
 
-    def __init__(self, plane: KubernetesPlane, *flags: str, kubeconfig: Path | None = None) -> None:
+    def __init__(
+        self, plane: KubernetesPlane, *flags: str, kubeconfig: Path | None = None, python: str = sys.executable
+    ) -> None:
+        self._python = python
         self._folder = Path(tempfile.mkdtemp(dir=plane.directory))
         #: With it, other commands use this process.
         self.environment = plane.environment(kubeconfig) | {"SWARMLAB_SOCKET": str(self._folder / "control.sock")}
@@ -23,7 +26,7 @@ class AttachProcess:
 
     def __enter__(self) -> Self:
         with (self._folder / "log").open("wb") as log:
-            command = [sys.executable, "-m", "swarmlab", *self._words]
+            command = [self._python, "-P", "-m", "swarmlab", *self._words]
             self.process = subprocess.Popen(command, env=self.environment, stdout=log, stderr=log)
         try:
             wait_until(lambda: "attached to" in self.log or self.process.poll() is not None, lambda: self.log)

@@ -158,6 +158,18 @@ def rights_are_taken_away(plane: KubernetesPlane) -> None:
             check_gate_opens(plane, f"web-{number}", 3)
 
 
+def the_pods_cannot_be_watched(plane: KubernetesPlane) -> None:
+    """The instance lets its Lease run out, so that another one, or the watchdog, opens the gates."""
+    plane.create(node("n1"))
+    rights = ("list,watch nodes", "get,create,update leases")
+    kubeconfig = plane.user(*rights, "list,watch pods")
+    with AttachProcess(plane, "--deadline=3s", kubeconfig=kubeconfig) as blind, AttachProcess(plane):
+        plane.grant(kubeconfig.stem, *rights)
+        show(blind, "kubernetes-unreachable", "lacks the right", "pods")
+        plane.create(pod("web", gated=True))
+        plane.wait_for_pods(1)
+
+
 def the_strategy_hangs(plane: KubernetesPlane) -> None:
     file = plane.directory / "hangs.py"
     file.write_text(HANGS)
@@ -184,5 +196,6 @@ CHAPTERS = (
     the_acting_instance_stands_still_and_its_watch_expires,
     the_token_expires,
     rights_are_taken_away,
+    the_pods_cannot_be_watched,
     the_strategy_hangs,
 )

@@ -5,9 +5,13 @@ A watch of all pods checks in each chapter that no Deployment ever has fewer rea
 
 import contextlib
 import json
+import re
+import shlex
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 from attached_kubernetes.move_witness import (
     RIGHTS,
@@ -19,19 +23,20 @@ from attached_kubernetes.move_witness import (
 )
 from interop.attach_process import AttachProcess
 from interop.write_trap import WriteTrap
-from kubernetes_plane import KubernetesPlane, deployment, node
+from kubernetes_builders import ZONE
+from kubernetes_plane import SCHEDULER, KubernetesPlane, deployment, node, pod
 from waiting import wait_until
 
 _TAINT = {"key": "maintenance", "effect": "NoSchedule"}
 _RELEASED = {"labelSelector": "swarmlab.io/released"}
 
 
-def swarmlab(environment: dict[str, str], *words: str) -> str:
+def swarmlab(environment: dict[str, str], *words: str, fails: bool = False) -> str:
     done = subprocess.run(
         [sys.executable, "-m", "swarmlab", *words], env=environment, capture_output=True, text=True, check=False
     )
-    assert done.returncode == 0, f"swarmlab {' '.join(words)}: {done.stdout}{done.stderr}"
-    return done.stdout
+    assert bool(done.returncode) == fails, f"swarmlab {' '.join(words)}: {done.stdout}{done.stderr}"
+    return done.stdout + done.stderr * fails
 
 
 def find_events(attach: AttachProcess, name: str) -> list[dict]:
@@ -183,6 +188,15 @@ def the_new_pod_never_gets_ready(plane: KubernetesPlane) -> None:
         wait_for_counts(plane, "web", 4)
 
 
+def the_kubelet_evicts_the_new_pod(plane: KubernetesPlane) -> None:
+    with in_the_middle(plane) as attach:
+        [new] = plane.list("pods", fieldSelector="spec.nodeName=n2")
+        plane.patch("pods/status", new["metadata"]["name"], {"status": {"phase": "Failed"}})
+        wait_for_failure(attach, "has ended")
+        plane.delete("pods", new["metadata"]["name"])
+        wait_for_counts(plane, "web", 4)
+
+
 def the_released_pod_is_deleted(plane: KubernetesPlane) -> None:
     with in_the_middle(plane, fewest=3):
         plane.kubectl("delete", "pods", "--selector=swarmlab.io/released")
@@ -289,7 +303,72 @@ def a_command_makes_the_moves(plane: KubernetesPlane) -> None:
     print(*(f"  {line}" for line in (plan + result).splitlines()), sep="\n")
 
 
+def count_zones(plane: KubernetesPlane) -> list[int]:
+    """Return in how many zones each of twelve Deployments of three replicas is."""
+    places = {
+        (each["metadata"]["labels"]["app"], each["spec"]["nodeName"][0])
+        for each in plane.wait_for_pods(36, is_untouched)
+    }
+    return list(Counter(app for app, _ in places).values())
+
+
+def twelve_deployments_keep_three_zones(plane: KubernetesPlane) -> None:
+    """On nine nodes that are named by zone: with the gate, and by `rebalance apply` after a zone has returned."""
+    plane.create(*(node(f"{zone}{number}", labels={ZONE: zone}) for zone in "abc" for number in range(3)))
+    with AttachProcess(plane, kubeconfig=plane.user(*RIGHTS)) as attach:
+        swarmlab(attach.environment, "rebalance", "set", "min-age=0s")
+        plane.create(*(deployment(f"app{number}", 3, gated=True) for number in range(12)))
+        assert count_zones(plane) == [3] * 12, count_zones(plane)
+        assert not find_events(attach, "gates-late"), attach.log
+        check_plan_is_empty(attach)
+        print("  with the gate, each Deployment is in three zones, and the plan is empty")
+        plane.kubectl("drain", f"--selector={ZONE}=c")
+        assert count_zones(plane) == [2] * 12, count_zones(plane)
+        plane.kubectl("uncordon", f"--selector={ZONE}=c")
+        with MoveWitness(plane) as witness:
+            swarmlab(attach.environment, "rebalance", "apply", "--kube", "--wait")
+            assert count_zones(plane) == [3] * 12, count_zones(plane)
+        assert (list(witness.fewest.values()), len(witness.created)) == ([3] * 12, 12), witness.created
+        print("  after the return of a zone and 12 moves, each is in three zones again")
+
+
+def type_remedy(environment: dict[str, str], text: str, start: str) -> str:
+    """Run the quoted command of this text that begins with these words."""
+    command = re.search(f"'swarmlab ({start}[^']*)'", text)
+    assert command is not None, text
+    return swarmlab(environment, *shlex.split(command[1]))
+
+
+def a_preemption_halts_all_moves(plane: KubernetesPlane) -> None:
+    """A pod that names its node takes the room after the gate has opened. The halt outlasts the process."""
+    plane.create(node("n1"), node("n2", unschedulable=True))
+    plane.kubectl("create", "priorityclass", "urgent", "--value=1000")
+    with AttachProcess(plane, kubeconfig=plane.user(*RIGHTS)) as attach, ThreadPoolExecutor() as threads:
+        alone = attach.environment | {"XDG_RUNTIME_DIR": str(plane.directory)}
+        swarmlab(alone, "rebalance", "set", "min-age=0s")
+        plane.create(safe_deployment("web", 2, cpu=2, priorityClassName="urgent"))
+        wait_for_counts(plane, "web", 2)
+        plane.stop_program(SCHEDULER)
+        set_cordon(plane, "n2", False)
+        result = threads.submit(swarmlab, alone, "rebalance", "apply", "--kube", "--wait", fails=True)
+        plane.wait_for_pods(3, lambda each: "schedulingGates" not in each["spec"])
+        plane.create(pod("rival", 3, nodeName="n2"))
+        plane.start()
+        assert "has preempted default/rival on n2" in result.result(), result.result()
+    with AttachProcess(plane, "--auto") as successor:
+        assert "has preempted default/rival" in swarmlab(successor.environment, "doctor", "--kube", fails=True)
+        assert "holds the Lease" in swarmlab(alone, "rebalance", "resume", "--kube", fails=True)
+    report = swarmlab(alone, "doctor", "--kube", fails=True)
+    assert "has preempted default/rival" in report, report
+    type_remedy(alone, report, "rebalance resume")
+    assert "halted" not in swarmlab(alone, "doctor", "--kube")
+    print(*(f"  {line}" for line in result.result().splitlines()), sep="\n")
+    print("  doctor reports the halt, also beside a successor and alone; its remedy ends it")
+
+
 CHAPTERS = (
+    twelve_deployments_keep_three_zones,
+    a_preemption_halts_all_moves,
     a_node_returns,
     a_command_makes_the_moves,
     a_rollout_begins,
@@ -299,6 +378,7 @@ CHAPTERS = (
     a_budget_forbids_the_eviction,
     the_new_pod_never_gets_ready,
     the_released_pod_is_deleted,
+    the_kubelet_evicts_the_new_pod,
     the_target_dies,
     a_quota_allows_no_further_pod,
     it_is_killed_at_each_step_of_a_move,

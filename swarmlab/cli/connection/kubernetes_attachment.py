@@ -5,10 +5,12 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.cli.connection.attachment import temporary_socket, wait_for_moves
 from swarmlab.cli.connection.paths import runtime_directory
-from swarmlab.cli.exit_codes import Unreachable
+from swarmlab.cli.exit_codes import CommandError, Unreachable
 from swarmlab.cli.output.formats import print_line
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.grpc.sockets import is_alive
@@ -20,11 +22,13 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
     """Yield the control socket of the cluster that --kube names, as long as the command runs.
 
     That is `usual` if the process there is attached to the same API server. Otherwise the command attaches itself, and
-    only `rebalance apply` writes to the cluster. `options.namespace` becomes that of the context.
+    only `rebalance apply` writes to the cluster, and `rebalance resume` if the Lease carries a halt or a pause.
+    `options.namespace` becomes that of the context.
 
     Raises:
         Unreachable: The API server does not answer, or refuses this user.
     """
+    moving = None
     async with AsyncExitStack() as stack:
         with as_unreachable():
             client = await connect_kubernetes(options.kube)
@@ -37,6 +41,7 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
                     print_line(f"Warning: the state is out of date: {running.kubernetes.watch_error}", error=True)
             else:
                 from swarmlab.attached_kubernetes import AttachedKubernetes, KubernetesConfig
+                from swarmlab.attached_kubernetes.attached_kubernetes import read_lease_note
 
                 acts = options.words == "rebalance apply"
                 if acts:
@@ -45,11 +50,19 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
                 config = KubernetesConfig(
                     socket=path, failures_dir=runtime_directory(), context=options.kube, acts=acts, keeps_holds=True
                 )
+                resumes = options.words == "rebalance resume" and bool(await read_lease_note(client, config))
+                config = replace(config, acts=acts or resumes)
                 cluster = await stack.enter_async_context(AttachedKubernetes(config, client))
+                moving = cluster.core if acts else None
+                if resumes and not cluster.core.is_acting:
+                    raise api.Precondition(f"this process cannot resume the rebalancer: {cluster.core.why_not_acting}")
                 print_line(f"This is {cluster.description}; 'swarmlab attach' does not run here for it.", error=True)
                 for name, why in cluster.status.unreadable.items():
                     print_line(f"Warning: the {name} cannot be read, and is skipped: {why}", error=True)
+        was_halted = moving is not None and moving.rebalance_status().halted
         yield path
+        if moving is not None and not was_halted and (halted := moving.rebalance_status().halted):
+            raise CommandError(f"the rebalancer is halted: {halted}; 'swarmlab rebalance resume --kube' ends that")
 
 
 @contextmanager

@@ -12,8 +12,8 @@ from swarmlab.cli.diagnosis.doctor_checks import CHECKS, Check, CheckResult, Clu
 from swarmlab.cli.output.formats import count_text, some_names
 from swarmlab.kubernetes.store_labels import AT_GATES
 
-#: The version of Kubernetes whose scheduler the rules and the hints were compared with.
-TESTED_VERSION = "1.34"
+#: The versions of Kubernetes on which pods were placed and moved.
+TESTED_VERSIONS = ("1.31", "1.33", "1.34")
 #: A smaller share of followed hints is reported, once there are this many hints.
 FOLLOWED_SHARE, LEAST_HINTS = 0.9, 10
 _GATE = "swarmlab.io/placement"
@@ -67,9 +67,9 @@ def _server(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
 
 
 def _version(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
-    if re.match(rf"v?{re.escape(TESTED_VERSION)}\b", status.version):
+    if any(re.match(rf"v?{re.escape(each)}\b", status.version) for each in TESTED_VERSIONS):
         return f"Kubernetes {status.version}"
-    text = f"Kubernetes {status.version or 'of an unknown version'} was not tested, only {TESTED_VERSION}"
+    text = f"Kubernetes {status.version or 'of an unknown version'} was not tested, only {', '.join(TESTED_VERSIONS)}"
     return [problem(text, "prefer the gate to 'schedulerName: swarmlab', and watch the share of followed hints")]
 
 
@@ -108,7 +108,15 @@ def _waiting_pods(status: api.KubernetesStatus, names: Sequence[str], count: int
     return [problem(f"{text}, and {state}: {_pods(names, count)}", remedy, severe=not state.startswith("perhaps"))]
 
 
-def _gate(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
+def _gates_of(task: api.Task) -> set[str]:
+    return set(task.status.err.partition(AT_GATES)[2].replace(",", " ").split())
+
+
+def _gate(facts: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
+    later = sorted(task.annotations.name for task in facts.tasks if _gates_of(task) > {_GATE})
+    if later and not (status.gated_count or status.is_acting or status.lease_holder):
+        text = f"pods have the gate {_GATE} beside another one, and no instance acts: {_pods(later, len(later))}"
+        return [problem(text, "start 'swarmlab attach --kube', or keep the watchdog until the other gates have opened")]
     watchdog = f"apply the watchdog of {_MANIFEST}, which opens the gates"
     return _waiting_pods(status, status.gated, status.gated_count, "at the gate swarmlab.io/placement", watchdog)
 
@@ -123,11 +131,11 @@ def _hints(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     if status.hints >= LEAST_HINTS and status.followed_hints < FOLLOWED_SHARE * status.hints:
         remedy = (
             "'swarmlab explain POD' names the hinted node; pods with what is not modelled may not fit there, and "
-            f"versions after {TESTED_VERSION} may ignore hints"
+            f"versions after {TESTED_VERSIONS[-1]} may ignore hints"
         )
         found.append(problem(followed_text(status), remedy))
-    if status.refused_hints and not (status.is_acting or status.lease_holder):
-        text = f"refused hints keep room from other pods, and no instance acts: {some_names(status.refused_hints)}"
+    if status.open_hints and not (status.is_acting or status.lease_holder):
+        text = f"hints keep room from other pods, and no instance acts: {some_names(status.open_hints)}"
         found.append(problem(text, f"'swarmlab attach --kube' removes them, and so does the watchdog of {_MANIFEST}"))
     if status.late_gates:
         deadline = api.format_duration(status.deadline)
@@ -174,8 +182,7 @@ def _services(facts: ClusterFacts) -> CheckResult:
     held: dict[api.ServiceId, list[str]] = defaultdict(list)
     faulty = set[api.ServiceId]()
     for task in facts.tasks:
-        gates = task.status.err.partition(AT_GATES)[2]
-        if gates and gates != _GATE:
+        if _gates_of(task) - {_GATE}:
             held[task.service_id].append(task.annotations.name)
         elif task.status.state is not api.TaskState.RUNNING:
             faulty.add(task.service_id)

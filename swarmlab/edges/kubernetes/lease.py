@@ -130,15 +130,20 @@ class LeaderLease:
                 return ""
         return self.holder if self.is_held or _read_clock() < self._free_at else ""
 
+    async def read_note(self) -> str:
+        """Return the note of the present or last holder, without a write. Raise `KubernetesError`."""
+        lease = await self._read()
+        return str(lease.metadata.get("annotations", {}).get(NOTE, "")) if lease else ""
+
     def _seems_old(self, spec: _LeaseSpec) -> bool:
         age = datetime.now(UTC) - datetime.fromisoformat(spec.renew_time) if spec.renew_time else None
         return age is None or age.total_seconds() > self._times.duration
 
-    async def hold(self, on_change: Callable[[], None]) -> None:
+    async def hold(self, on_change: Callable[[], None], is_wanted: Callable[[], bool] = lambda: True) -> None:
         """Take and renew the Lease for ever, and give it up when cancelled.
 
         `on_change` is called when `is_held`, `holder` or `error` has changed. That includes a Lease that ran out while
-        the loop was blocked, and was then renewed.
+        the loop was blocked, and was then renewed. Unless it `is_wanted`, the Lease runs out.
         """
         reported = (False, self._terms, "", str(None))
 
@@ -150,7 +155,8 @@ class LeaderLease:
 
         try:
             while True:
-                await self.try_acquire()
+                if is_wanted():
+                    await self.try_acquire()
                 report()
                 pause = self._times.renewal if self.is_held and self.error is None else self._times.retry
                 await asyncio.sleep(min(pause, self._held_until - _read_clock()) if self.is_held else pause)

@@ -50,7 +50,7 @@ def test_all_is_well(status: api.KubernetesStatus) -> None:
             "out of date, so nothing is placed or moved: refused",
         ),
         (replace(ACTING, write_error="patch failed"), "server", WARNING, "patch failed"),
-        (replace(ACTING, version="v1.35.0"), "versions", WARNING, "v1.35.0 was not tested, only 1.34"),
+        (replace(ACTING, version="v1.35.0"), "versions", WARNING, "v1.35.0 was not tested, only 1.31, 1.33, 1.34"),
         (replace(ACTING, version="v1.340.0"), "versions", WARNING, "was not tested"),
         (
             replace(ACTING, missing_rights=("patch pods",)),
@@ -70,7 +70,7 @@ def test_all_is_well(status: api.KubernetesStatus) -> None:
             "2 pods left the gate without a hint, at the deadline of 30s",
         ),
         (replace(ACTING, unmodelled={"a/db": "volumes"}), "unmodelled", WARNING, "can judge volumes: a/db"),
-        (replace(READING, refused_hints=("a/w0",)), "hints", WARNING, "a/w0: 'swarmlab attach --kube' removes"),
+        (replace(READING, open_hints=("a/w0",)), "hints", WARNING, "a/w0: 'swarmlab attach --kube' removes"),
         (replace(ACTING, unreadable={"pod a/w0": "why"}), "server", WARNING, "'kubectl get pod w0 --namespace a -o"),
         (replace(READING, lacking={"a/deployment/w": "quota"}), "created", ERROR, "a/deployment/w: quota"),
         (replace(READING, released=("a/w0",)), "released", WARNING, "a/w0: 'swarmlab rebalance apply --kube'"),
@@ -94,6 +94,12 @@ def test_a_pod_at_the_gate_of_another_controller_is_no_problem(gate: str, levels
     service = replace(service, meta=meta, spec=replace(service.spec, replicated=api.ReplicatedService(1)))
     task = replace(a_task(service, 1), meta=meta, status=api.TaskStatus(state=api.TaskState.NEW, err=AT_GATES + gate))
     assert [level for _, level, _ in problems(ACTING, services=(service,), tasks=(task,))] == levels
+
+
+def test_a_pod_with_two_gates_needs_an_instance_or_the_watchdog() -> None:
+    status = api.TaskStatus(state=api.TaskState.NEW, err=f"{AT_GATES}kueue, swarmlab.io/placement")
+    tasks = (replace(a_task(a_service("web"), 1), status=status),)
+    assert [[check for check, _, _ in problems(each, tasks=tasks)] for each in (ACTING, READING)] == [[], ["gate"]]
 
 
 def test_remedies_have_the_flag_and_the_context_of_the_command() -> None:
