@@ -1,0 +1,67 @@
+"""The search for harm on the model. tests/interop/kubernetes_search.py runs the same cases on a real control plane."""
+
+import json
+from collections.abc import Callable
+
+import pytest
+from attached_kubernetes.harm_invariants import HarmInvariants
+from attached_kubernetes.harm_search import HarmCase
+from attached_kubernetes.kubernetes_model import Json, name_of
+from attached_kubernetes.move_harness import MoveHarness
+
+
+class ModelHarmStage:
+    """The `HarmStage` of the model."""
+
+    has_watchdog = False
+
+    def __init__(self, seed: int) -> None:
+        self.harness = MoveHarness(seed=seed)
+        self._model, self._read = self.harness.model, 0
+        self.invariants = HarmInvariants()
+        self.create, self.set_ready = self._model.create, self._model.set_node_ready
+
+    def apply(self, workload: Json) -> None:
+        self.patch(workload["kind"], name_of(workload), workload)
+
+    def patch(self, kind: str, name: str, change: Json) -> None:
+        if name in self._model.objects[kind]:
+            self._model.patch(kind, name, change)
+
+    def delete_pod(self, name: str) -> None:
+        if name in self._model.objects["Pod"]:
+            self._model.delete("Pod", name)
+
+    def start(self) -> None:
+        self.harness.start({"mode": "auto"})
+
+    def kill(self) -> None:
+        if self.harness.processes:
+            self.harness.kill(keeps_state=True)
+
+    def stop(self) -> None:
+        core = self.harness.process.core
+        core.stop_moves()
+        self.run(60, lambda: not core.is_moving)
+        self.kill()
+
+    def add_bystanders(self, case: HarmCase) -> None:
+        """The model has only Deployments and bare pods."""
+
+    def run(self, seconds: float, until: Callable[[], object] = bool) -> bool:
+        def check() -> object:
+            events, self._read = self._model.events[self._read :], len(self._model.events)
+            for event in events:
+                if event.kind == "Pod":
+                    self.invariants.on_pod(json.loads(event.raw), is_gone=event.is_gone)
+            return until()
+
+        return self.harness.run(seconds, check)
+
+
+@pytest.mark.search(1)
+def test_nothing_but_the_moved_pod_changes(seed: int) -> None:
+    stage = ModelHarmStage(seed)
+    case = HarmCase(stage, seed)
+    assert not case.find_harm(), case.history
+    assert stage.invariants.releases
