@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from swarmlab import api
-from swarmlab.experiment.runs import FailedRun, Run, RunResult
+from swarmlab.experiment.runs import EndlessPreemption, FailedRun, Run, RunResult
 from swarmlab.plugin.circuit_breaker import LimitExceeded
 
 if TYPE_CHECKING:
@@ -89,8 +89,8 @@ JobResult = RunResult | FailedRun
 
 
 def reached_limit(result: object) -> bool:
-    """Return whether the strategy was too slow or too large. Then it is at other seeds, too."""
-    return isinstance(result, FailedRun) and result.status in ("too-slow", "too-large")
+    """Return whether the strategy was too slow, too large or endless. Then it is at other seeds, too."""
+    return isinstance(result, FailedRun) and (result.never_ends or result.status in ("too-slow", "too-large"))
 
 
 def run_job(job: RunJob, watch: "Watcher | None" = None) -> JobResult:
@@ -107,6 +107,8 @@ def run_job(job: RunJob, watch: "Watcher | None" = None) -> JobResult:
         return FailedRun(error=str(error), hopeless=True)
     except LimitExceeded as error:
         return FailedRun(error=str(error), status=error.status)
+    except EndlessPreemption as error:
+        return FailedRun(error=str(error), status="refused", never_ends=True)
     except api.PluginError as error:
         return FailedRun(error=str(error), status="refused")
     except api.SwarmlabError as error:

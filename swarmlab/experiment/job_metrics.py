@@ -19,7 +19,18 @@ from swarmlab.traces import Trace
 from swarmlab.traces.trace import NO_JOB, amounts, factorize
 
 #: First words of the metrics of batch work.
-JOB_METRICS = ("completion", "slowdown", "makespan", "use", "wait", "preemptions", "lost", "share")
+JOB_METRICS = (
+    "completion",
+    "slowdown",
+    "makespan",
+    "use",
+    "wait",
+    "queued",
+    "preemptions",
+    "lost",
+    "share",
+    "unfinished",
+)
 #: Shorter jobs count as this long in the slowdown, which they would dominate otherwise.
 SHORTEST = 10 * api.SECOND
 #: Value for tasks that have not started.
@@ -96,21 +107,31 @@ def job_metrics(
     }
     if trace.jobs:
         found |= {"wait_seconds_mean": float(work.wait.mean()) / 1e9, "wait_seconds_max": int(work.wait.max()) / 1e9}
+        since = times.since[tasks]
+        idle = np.where(since == NOT_STARTED, now, since) - trace.at[tasks] - times.held[tasks]
+        queued = np.maximum.reduceat(idle, work.first) / 1e9
+        found |= {"queued_seconds_mean": float(queued.mean()), "queued_seconds_max": float(queued.max())}
         found["preemptions"] = float(np.maximum.reduceat(times.preemptions[tasks], work.first).sum())
-    durations, lost = (
+    durations, lost, undone = (
         np.bincount(trace.kind[tasks], weights=column[tasks], minlength=len(trace.kinds))
-        for column in (trace.lifetime, times.lost)
+        for column in (trace.lifetime, times.lost, waiting_work(trace, times))
     )
-    for name, sizes in _sizes(trace, capacity).items():
+    for name, sizes in kind_sizes(trace, capacity).items():
         if (used := float(np.dot(durations, sizes))) and makespan:
             word = "cpu" if name == "cpus" else name
-            found[f"use_{word}"] = used / capacity[name] / makespan
+            found[f"use_{word}"] = (used - float(np.dot(undone, sizes))) / capacity[name] / makespan
             if trace.jobs:
                 found[f"lost_work_{word}"] = float(np.dot(lost, sizes)) / used
     return found
 
 
-def _sizes(trace: Trace, capacity: Mapping[str, float]) -> dict[str, NDArray[np.float64]]:
+def waiting_work(trace: Trace, times: TaskTimes) -> NDArray[np.int64]:
+    """Return the part of its lifetime that each task with an end still has to run if it waits; otherwise 0."""
+    done = np.clip(times.held - times.lost, 0, trace.lifetime)
+    return np.where(times.ends == NOT_STARTED, trace.lifetime - done, 0)
+
+
+def kind_sizes(trace: Trace, capacity: Mapping[str, float]) -> dict[str, NDArray[np.float64]]:
     """Return {resource of the machines: amount of each kind of task}."""
     requests = [amounts(kind.resources) for kind in trace.kinds]
     return {name: np.array([one.get(name, 0.0) for one in requests]) for name, total in capacity.items() if total}
@@ -130,7 +151,7 @@ def user_results(
     running = np.where(since == NOT_STARTED, 0, np.minimum(times.ends[work.tasks], now) - since)
     held = times.held[work.tasks] + running
     share_time = np.zeros(len(names))
-    for name, sizes in _sizes(trace, capacity).items():
+    for name, sizes in kind_sizes(trace, capacity).items():
         own = np.bincount(of_task, held * sizes[trace.kind[work.tasks]], len(names))
         share_time = np.maximum(share_time, own / capacity[name])
     found = []

@@ -16,6 +16,10 @@ UNITS = frozenset({"seconds", "ms", "bytes"})
 MOVE_METRICS = frozenset({"moves"})
 #: Metrics that decide the verdict by default if the workload has jobs. Allocation would punish jobs that run faster.
 JUDGED_WITH_JOBS = frozenset({"completion_seconds_mean", "slowdown_mean", "unplaced", "rejected", "restarts", "moves"})
+#: Shares of work that was not done. They count against a candidate whatever the metrics and gates are.
+UNDONE_WORK = frozenset({"unfinished", "unfinished_work", "unplaced", "rejected"})
+#: Their smallest relevant difference.
+UNDONE_FLOOR = 0.001
 
 Direction = Literal["lower", "higher", ""]
 
@@ -52,8 +56,10 @@ class MetricInfo(NamedTuple):
 _METRICS: Mapping[str, MetricInfo] = {
     "pending_seconds_p99": MetricInfo("lower", 0.1, True, "the wait of a task for a node ({})", " s"),
     "pending": MetricInfo("lower", 0.1, False, "the wait of a task for a node ({})", " s"),
-    "unplaced": MetricInfo("lower", 0.001, True, "the share of tasks without a node at the end", " %", 100),
-    "rejected": MetricInfo("lower", 0.001, True, "the share of tasks that fit on no machine", " %", 100),
+    "unfinished": MetricInfo("lower", UNDONE_FLOOR, False, "the share of unfinished jobs", " %", 100),
+    "unfinished_work": MetricInfo("lower", UNDONE_FLOOR, False, "the unfinished share of the work", " %", 100),
+    "unplaced": MetricInfo("lower", UNDONE_FLOOR, True, "the share of tasks without a node at the end", " %", 100),
+    "rejected": MetricInfo("lower", UNDONE_FLOOR, True, "the share of tasks that fit on no machine", " %", 100),
     "unmet": MetricInfo("lower", 0.0, True, "the number of failed expectations"),
     "allocation": MetricInfo("higher", 0.002, True, "the reserved share of the cluster's {}", " %", 100),
     "fragmentation": MetricInfo(
@@ -63,18 +69,23 @@ _METRICS: Mapping[str, MetricInfo] = {
     "moves": MetricInfo("lower", 0.5, True, "the number of moved tasks"),
     "disruption": MetricInfo("lower", 0.001, False, "the number of moves and restarts for each placement"),
     "completion_seconds_mean": MetricInfo("lower", 0.1, False, "the mean completion time of a job", " s"),
+    "completion_seconds_p99": MetricInfo("lower", 0.1, False, "the completion time of a job (99th percentile)", " s"),
     "completion": MetricInfo("lower", 0.1),
     "preemptions": MetricInfo("lower", 0.5, False, "the number of preemptions"),
     "wait_seconds_mean": MetricInfo("lower", 0.1, False, "the mean wait of a job", " s"),
     "wait_seconds_max": MetricInfo("lower", 0.1, False, "the longest wait of a job", " s"),
     "wait": MetricInfo("lower", 0.1),
+    "queued_seconds_mean": MetricInfo("lower", 0.1, False, "the mean time of a job in the queue", " s"),
+    "queued_seconds_max": MetricInfo("lower", 0.1, False, "the longest time of a job in the queue", " s"),
+    "queued": MetricInfo("lower", 0.1),
     "slowdown_mean": MetricInfo("lower", 0.01, False, "the mean slowdown"),
+    "slowdown_user_max": MetricInfo("lower", 0.01, False, "the highest mean slowdown of a user"),
     "slowdown": MetricInfo("lower", 0.01),
     "share_user_min": MetricInfo("higher", 0.002, False, "the smallest share of a user", " %", 100),
     "lost": MetricInfo("lower", 0.001),
     "power_cost": MetricInfo("lower", 0.0, False, "the cost of power"),
-    "makespan": MetricInfo("lower", 0.1),
-    "use": MetricInfo("higher", 0.002),
+    "makespan": MetricInfo("lower", 0.1, False, "the makespan", " s"),
+    "use": MetricInfo("higher", 0.002, False, "the use of the cluster's {}", " %", 100),
     "stranded": MetricInfo(
         "lower", 0.005, False, "the share of the free {} on nodes where no typical task fits", " %", 100
     ),
@@ -97,6 +108,23 @@ _METRICS: Mapping[str, MetricInfo] = {
 def metric_info(metric: str) -> MetricInfo:
     """Return what is known about a metric."""
     return _METRICS.get(metric) or _METRICS.get(metric.partition("_")[0]) or MetricInfo("")
+
+
+#: {rest of a metric's name: text}
+_PARTS = {"cpu": "CPU load", "memory": "memory load", "tasks": "number of tasks"}
+_RESOURCES = {"cpu": "CPU", "memory": "memory"}
+
+
+def describe_metric(metric: str) -> str:
+    """Return a metric in words, such as `the number of moved tasks`; its name if there are none."""
+    first, _, rest = metric.partition("_")
+    if first == "pending":
+        part = f"{rest.rpartition('p')[2]}th percentile"
+    elif first in ("allocation", "fragmentation", "stranded", "use"):
+        part = _RESOURCES.get(rest, rest)
+    else:
+        part = _PARTS.get(rest, f"{rest} load")
+    return (metric_info(metric).text or metric).format(part)
 
 
 def has_jobs(metrics: Mapping[str, float]) -> bool:

@@ -8,6 +8,7 @@ nodes.csv            a row for each node: its id in the decision log, and its na
 jobs.csv             a row for each job, if the workload has jobs
 periods.csv          a row for each start of a job
 users.csv            a row for each user, if jobs have users
+classes.csv          a row for each class of jobs, such as those of one size
 decisions.jsonl[.gz] decision log, one JSON object per line
 """
 
@@ -26,14 +27,20 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.experiment.measures import better_direction
-from swarmlab.experiment.runs import Run, RunNode, RunResult, UserResult
+from swarmlab.experiment.runs import JobClassResult, Run, RunNode, RunResult, UserResult
 from swarmlab.plugin import JobPeriod, JobResult
 from swarmlab.plugin.loading import is_file
 from swarmlab.traces.sources import path_of
 
 MANIFEST, METRICS, SERIES, HEAT, DECISIONS = "manifest.json", "metrics.csv", "series.csv", "heat.csv", "decisions.jsonl"
 #: {field of `RunResult`, and its file without ".csv": type of a row}
-_TABLES: dict[str, Any] = {"jobs": JobResult, "periods": JobPeriod, "users": UserResult, "nodes": RunNode}
+_TABLES: dict[str, Any] = {
+    "jobs": JobResult,
+    "periods": JobPeriod,
+    "users": UserResult,
+    "nodes": RunNode,
+    "classes": JobClassResult,
+}
 #: Version of the directory's format. Later versions are rejected.
 FORMAT = 1
 #: Size in bytes above which the log is compressed.

@@ -131,6 +131,20 @@ class RunScene(api.Value, frozen=True, kw_only=True):
     refusal: str = ""
 
 
+class JobClassResult(NamedTuple):
+    """Result of the jobs that have a size, a user or another property in common: a row of `classes.csv`."""
+
+    #: Such as "jobs of queue short".
+    name: str
+    #: The property: "size", "length", "arrival", "service", "queue", "priority" or "user".
+    by: str
+    jobs: int
+    #: Sum of their delays: the time from arrival to end, without the running time in the workload.
+    delay_seconds: float
+    #: Sum of those running times.
+    running_seconds: float
+
+
 class RunResult(api.Value, frozen=True, kw_only=True):
     """Result of a run."""
 
@@ -164,6 +178,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     periods: tuple[JobPeriod, ...] = ()
     #: Sorted by name; empty if no job has a user.
     users: tuple[UserResult, ...] = ()
+    #: By each property in which the jobs differ.
+    classes: tuple[JobClassResult, ...] = ()
 
 
 class FailedRun(api.Value, frozen=True, kw_only=True):
@@ -173,6 +189,12 @@ class FailedRun(api.Value, frozen=True, kw_only=True):
     #: The run fails at every seed.
     hopeless: bool = False
     status: FailureStatus = "failed"
+    #: The error is `EndlessPreemption`, which a comparison counts as undone work.
+    never_ends: bool = False
+
+
+class EndlessPreemption(api.PluginError):
+    """A queue keeps preempting jobs, and none of them ends."""
 
 
 class Interrupted(KeyboardInterrupt):

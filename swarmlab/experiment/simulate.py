@@ -26,6 +26,7 @@ from swarmlab.experiment.job_metrics import (
     user_results,
     with_plugin_metrics,
 )
+from swarmlab.experiment.job_outcomes import class_results, unfinished_metrics
 from swarmlab.experiment.players.admission import find_rejected
 from swarmlab.experiment.players.player import PreparedTrace, Watcher, WorkloadPlayer, create_player
 from swarmlab.experiment.players.trace_objects import node_of, task_spec
@@ -282,6 +283,8 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
         if node.description is not None and node.description.resources is not None:
             capacity.update(amounts(node.description.resources))
     metrics = job_metrics(trace, player.progress.times, capacity, run.warmup, cluster.elapsed)
+    metrics |= unfinished_metrics(trace, player.progress.times, capacity, cluster.elapsed, is_cut=is_cut)
+    result = replace(result, classes=class_results(trace, player.progress.times, capacity, run.warmup, cluster.elapsed))
     users = user_results(trace, player.progress.times, capacity, run.warmup, cluster.elapsed)
     metrics = with_plugin_metrics({**result.metrics, **metrics, **user_metrics(users)}, cluster.host, jobs, periods)
     return replace(result, metrics=metrics, notes=tuple(notes), jobs=jobs, periods=periods, users=users)

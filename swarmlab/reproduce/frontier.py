@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.experiment.ab.comparison import mean_interval
+from swarmlab.experiment.ab.intervals import mean_interval
 from swarmlab.reproduce import bin_packing, bound_tasks, openb_experiment
 from swarmlab.reproduce.openb_ceiling import find_ceiling
 from swarmlab.reproduce.unused_room import UnusedRoom

@@ -6,7 +6,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.experiment.ab.comparison import MetricChange
-from swarmlab.experiment.ab.trial import describe_change
+from swarmlab.experiment.ab.summary import describe_change
 from swarmlab.strategy_search.judged_run import JudgedRun, WaitingKind
 from swarmlab.strategy_search.scoring import EQUAL, ScorePart
 

@@ -6,7 +6,7 @@ import numpy as np
 
 from swarmlab.experiment.ab.comparison import ComparisonRules
 from swarmlab.experiment.ab.trial import TrialPlan
-from swarmlab.experiment.backends import JobResult, RunJob
+from swarmlab.experiment.backends import JobResult, RunJob, run_job
 from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult, name_arms
 
 METRICS = ("pending_seconds_p99", "allocation_cpu", "fragmentation_cpu", "fragmentation_memory", "moves", "restarts")
@@ -61,6 +61,22 @@ class SyntheticBackend:
             at=(0.0, 60.0),
             heat=((1, 2), (0, 3)),
         )
+
+    def close(self) -> None:
+        pass
+
+
+class CachingBackend:
+    """Backend with real runs, each of which it simulates once."""
+
+    def __init__(self) -> None:
+        self._results: dict[str, JobResult] = {}
+
+    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, JobResult]]:
+        for job in jobs:
+            if repr(job.run) not in self._results:
+                self._results[repr(job.run)] = run_job(job)
+            yield job, self._results[repr(job.run)]
 
     def close(self) -> None:
         pass

@@ -15,7 +15,7 @@ from swarmlab.api import InvalidSpec
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.reproduce.commands import DATA
 from swarmlab.cli.main import main
-from swarmlab.experiment.ab.comparison import mean_interval
+from swarmlab.experiment.ab.intervals import mean_interval
 from swarmlab.reproduce import bin_packing
 from swarmlab.reproduce.openb_ceiling import find_ceiling
 from swarmlab.reproduce.openb_experiment import run, typical_tasks

@@ -3,7 +3,6 @@
 import math
 import re
 from collections.abc import Mapping, Sequence
-from functools import cache
 from typing import TypeAlias
 
 import numpy as np
@@ -11,10 +10,13 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.experiment.ab.intervals import Interval, change_interval, intervals
 from swarmlab.experiment.measures import (
     ADVISORY,
     JUDGED_WITH_JOBS,
     MOVE_METRICS,
+    UNDONE_FLOOR,
+    UNDONE_WORK,
     Measure,
     find_metric,
     has_jobs,
@@ -24,134 +26,8 @@ from swarmlab.experiment.measures import (
     require_comparable,
 )
 
-#: Number of random flips. The test is exact with any number; with this one, the intervals hardly depend on the flips.
-FLIPS = 5_000
-#: Smallest number of seeds for an interim analysis. With 8, one flip in 128 is as one-sided as the data can be.
-FIRST_LOOK = 8
-#: Fixed seed of the flips, so that results are reproducible.
-_SEED = 20_260_101
-
-
 #: Metrics of (baseline, candidate) for each seed, in order.
 MetricPairs: TypeAlias = Sequence[tuple[Mapping[str, float], Mapping[str, float]]]
-
-
-class Interval(api.Value, frozen=True):
-    """Mean difference with its confidence interval, which is infinite if there are too few seeds."""
-
-    mean: float
-    low: float
-    high: float
-
-
-def interim_looks(seeds: int, *, early: bool = True) -> tuple[int, ...]:
-    """Return the numbers of seeds at the interim analyses, after about each third, and at the end."""
-    thirds = (-(-seeds // 3), -(-2 * seeds // 3)) if early else ()
-    return (*(count for count in thirds if FIRST_LOOK <= count < seeds), seeds)
-
-
-def needs_normality(planned: int, error: float) -> bool:
-    """Return whether there are too few seeds for the sign test at this error."""
-    return 2.0 ** (planned - 1) * error < 1.0
-
-
-def intervals(differences: NDArray[np.float64], seen: Sequence[int], planned: int, error: float) -> list[Interval]:
-    """Return the confidence interval of each column's mean.
-
-    Args:
-        differences: A row for each seed, in the order of the runs, and a column for each metric.
-        seen: Numbers of rows at the analyses so far, ascending; the last one is the current number.
-        planned: Planned number of rows.
-        error: Probability that any interval at any analysis misses the true value.
-    """
-    count = seen[-1]
-    if needs_normality(planned, error):
-        quantile = _student(error / max(differences.shape[1], 1), count - 1) if count > 1 else math.inf
-        # Convert the quantile to the statistic that `half` uses below.
-        critical = math.sqrt(count / (1 + (count - 1) / quantile**2)) if quantile < math.inf else math.inf
-    else:
-        critical = _critical(differences, seen, planned, error)
-    found = []
-    for column in differences[:count].T:
-        mean = float(column.mean())
-        spread = float(np.square(column - mean).sum())
-        if spread <= 1e-24 * float(np.square(column).sum()):
-            spread = 0.0  # Equal differences, apart from rounding.
-        room = count - critical**2
-        if count < 2:
-            half = math.inf
-        elif not column.any():
-            half = 0.0
-        elif room <= 1e-6 * count:  # No statistic can exceed the critical value.
-            half = math.inf
-        else:
-            half = critical * math.sqrt(spread / (count * room))
-            if abs(abs(mean) - half) <= 1e-9 * half:
-                half = abs(mean)  # The statistic equals the critical value, so the interval ends exactly at 0.
-        found.append(Interval(mean, mean - half, mean + half))
-    return found
-
-
-def mean_interval(values: Sequence[float]) -> tuple[float, float] | None:
-    """Return Student's 95 % interval of the mean, with three decimals; None for fewer than two values."""
-    if len(values) < 2:
-        return None
-    mean, half = np.mean(values), _student(0.05, len(values) - 1) * np.std(values, ddof=1) / math.sqrt(len(values))
-    return round(float(mean - half), 3), round(float(mean + half), 3)
-
-
-def _critical(differences: NDArray[np.float64], seen: Sequence[int], planned: int, error: float) -> float:
-    """Return the critical value of |sum| / sqrt(sum of squares) at the current analysis."""
-    signs = _signs(planned)
-    crossed = np.zeros(len(signs), dtype=bool)
-    critical = 0.0
-    for count in seen:
-        rows = differences[:count]
-        scale = np.sqrt(np.square(rows).sum(axis=0))
-        varies = scale > 0.0
-        if not varies.any():
-            continue
-        sums = np.abs(signs[:, :count] @ (rows[:, varies] / scale[varies]))
-        # Sort by rounded values, so that a flip and its mirror image are equal.
-        largest = sums.max(axis=1)
-        rounded = np.round(largest, 9)
-        allowed = int(error * count / planned * len(signs)) - int(crossed.sum())
-        last = np.sort(rounded[~crossed])[::-1][max(allowed, 0)]
-        critical = float(largest[rounded == last].max())
-        crossed |= rounded > last
-    return critical
-
-
-def _student(error: float, freedom: int) -> float:
-    """Return the two-sided quantile of Student's t distribution for the probability `error`.
-
-    Source: Abramowitz and Stegun, 26.7.3 and 26.7.4.
-    """
-
-    def beyond(value: float) -> float:
-        angle = math.atan(value / math.sqrt(freedom))
-        even = freedom % 2 == 0
-        term = 1.0 if even else math.cos(angle)
-        total = term if even or freedom > 1 else 0.0
-        for step in range(2 if even else 3, freedom - 1, 2):
-            term *= math.cos(angle) ** 2 * (step - 1) / step
-            total += term
-        inside = math.sin(angle) * total
-        return 1.0 - (inside if even else 2 / math.pi * (angle + inside))
-
-    low, high = 0.0, 1e9
-    for _ in range(200):
-        middle = (low + high) / 2
-        low, high = (middle, high) if beyond(middle) > error else (low, middle)
-    return high
-
-
-@cache
-def _signs(count: int) -> NDArray[np.float64]:
-    """Return rows of random signs. The first row has the original signs."""
-    signs = np.random.default_rng(_SEED).integers(0, 2, (FLIPS, count)).astype(np.float64) * 2.0 - 1.0
-    signs[0] = 1.0
-    return signs
 
 
 _FORM = re.compile(r"\s*([a-z][a-z0-9_]*)\s*(<=|>=)\s*([+-]?)([0-9]*\.?[0-9]+)\s*(%?)\s*")
@@ -189,6 +65,10 @@ class Gate(api.Value, frozen=True, kw_only=True):
 
 
 BETTER, WORSE, SAME, INCONCLUSIVE = "better", "worse", "same", "inconclusive"
+#: Further share of undone work that rules out "better" and "same", even if it may be chance.
+_DOUBTFUL_UNDONE = 0.01
+#: Further share of undone work that is "worse" with any number of seeds, if no seed has less.
+_PLAIN_UNDONE = 0.1
 
 
 class ComparisonRules(api.Value, frozen=True, kw_only=True):
@@ -196,7 +76,7 @@ class ComparisonRules(api.Value, frozen=True, kw_only=True):
 
     #: Metrics for the overall verdict; empty: the default ones of `measures.py`.
     measures: tuple[Measure, ...] = ()
-    #: If given, they alone determine the overall verdict.
+    #: If given, they determine the overall verdict in place of the metrics. Undone work counts all the same.
     gates: tuple[Gate, ...] = ()
     #: Differences below this share of the baseline's mean are irrelevant.
     floor: float = 0.01
@@ -221,7 +101,7 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
     difference: float
     low: float | None = None
     high: float | None = None
-    #: The same as shares of the baseline's mean; None if that is 0.
+    #: Ratio of the means minus 1, and its interval; None if the baseline is 0, or for an end without a bound.
     change: float | None = None
     change_low: float | None = None
     change_high: float | None = None
@@ -241,13 +121,13 @@ class GateResult(api.Value, frozen=True, kw_only=True):
     excess: float
     low: float | None = None
     high: float | None = None
+    #: Interval of the figure that the gate limits: a share, a difference or a value.
+    figure_low: float | None = None
+    figure_high: float | None = None
 
 
 class GateFigure(api.Value, frozen=True, kw_only=True):
-    """Figure that a gate limits, with the interval that decides the gate.
-
-    For a share, this interval includes the variation of the baseline, and so differs from that of `effect`.
-    """
+    """Figure that a gate limits, with the interval that decides the gate."""
 
     gate: Gate
     #: That of the `GateResult`.
@@ -276,6 +156,10 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     summary: str = ""
     effects: tuple[MetricChange, ...]
     gates: tuple[GateResult, ...] = ()
+    #: Metrics of undone work that decide the verdict, whatever the other metrics and the gates are.
+    undone: tuple[str, ...] = ()
+    #: Large losses that the verdict does not reflect, in words. They are in the first sentence of `summary`.
+    caveats: tuple[str, ...] = ()
 
     @property
     def judged(self) -> list[MetricChange]:
@@ -299,7 +183,20 @@ class Comparison(api.Value, frozen=True, kw_only=True):
         return replace(
             self,
             effects=tuple(replace(effect, **ends, change_low=None, change_high=None) for effect in self.effects),
-            gates=tuple(replace(gate, **ends) for gate in self.gates),
+            gates=tuple(replace(gate, **ends, figure_low=None, figure_high=None) for gate in self.gates),
+        )
+
+    def without_verdicts(self, reason: str) -> "Comparison":
+        """Return a copy that is inconclusive, as are its gates and the metrics that differ."""
+        return replace(
+            self,
+            verdict=INCONCLUSIVE,
+            reason=reason,
+            effects=tuple(
+                replace(effect, verdict=INCONCLUSIVE) if effect.verdict and effect.difference else effect
+                for effect in self.effects
+            ),
+            gates=tuple(replace(gate, verdict=INCONCLUSIVE) for gate in self.gates),
         )
 
 
@@ -312,6 +209,7 @@ def compare_arms(
     rules: ComparisonRules,
     candidates: int = 1,
     identical: bool = False,
+    has_horizon: bool = False,
 ) -> Comparison:
     """Compare the metrics of two arms at an interim analysis or at the end.
 
@@ -323,6 +221,7 @@ def compare_arms(
         rules: Judged metrics, gates and confidence.
         candidates: Number of candidates with this baseline. They share the allowed error.
         identical: Whether the decision logs are equal.
+        has_horizon: Whether the runs end at a set time, when any arm may have work left.
     """
     error = (1.0 - rules.confidence) / candidates
     counted, others, others_without_direction = _classify_metrics(pairs, rules)
@@ -338,6 +237,11 @@ def compare_arms(
     verdict, reason = (
         _gate_verdict(gates) if gates else _overall_verdict([effect for effect in effects if effect.counts])
     )
+    undone = _undone_verdicts(pairs, effects, has_horizon=has_horizon)
+    wanted = WORSE if WORSE in (verdict, *undone.values()) else INCONCLUSIVE
+    if deciding := tuple(metric for metric in undone if undone[metric] == wanted):
+        verdict, reason = wanted, f"{'more' if wanted == WORSE else 'perhaps more'} undone work: {', '.join(deciding)}"
+        effects = [replace(one, counts=True, verdict=wanted) if one.metric in deciding else one for one in effects]
     return Comparison(
         candidate=name,
         seeds=len(pairs),
@@ -346,17 +250,43 @@ def compare_arms(
         reason=reason,
         effects=tuple(effects),
         gates=tuple(gates),
+        undone=deciding,
     )
 
 
+def _undone_verdicts(pairs: MetricPairs, effects: Sequence[MetricChange], *, has_horizon: bool) -> dict[str, str]:
+    """Return {metric of undone work: "worse" or "inconclusive"} for those that count against the candidate.
+
+    It reads neither the floors nor the directions that the user has set.
+    """
+    verdicts = {}
+    for effect in effects:
+        if effect.metric not in UNDONE_WORK or effect.difference <= 0.0:
+            continue
+        base, other = _columns(pairs, [effect.metric])
+        # Where a run is cut off, chance decides what is left. Elsewhere, one job that never ends is proof enough.
+        is_proof = effect.metric == "rejected" or (
+            effect.metric == "unfinished_work" and (not base.any() or (has_jobs(pairs[0][0]) and not has_horizon))
+        )
+        is_plain = (is_proof or effect.difference >= _PLAIN_UNDONE) and bool((other >= base).all())
+        is_significant = effect.low is not None and effect.low > 0.0
+        if is_plain or (is_significant and (not base.any() or effect.difference >= UNDONE_FLOOR)):
+            verdicts[effect.metric] = WORSE
+        elif effect.difference >= _DOUBTFUL_UNDONE:
+            verdicts[effect.metric] = INCONCLUSIVE
+    if verdicts.get("unfinished_work") == WORSE and verdicts.get("unfinished") == INCONCLUSIVE and not has_horizon:
+        verdicts["unfinished"] = WORSE  # It counts the same jobs.
+    return verdicts
+
+
 def _classify_metrics(pairs: MetricPairs, rules: ComparisonRules) -> tuple[list[Measure], list[Measure], list[str]]:
-    """Return the judged metrics, the other metrics with a better direction, and the names of the rest."""
+    """Return the metrics that can decide the verdict, the others with a better direction, and the names of the rest."""
     if not pairs:
         return [], [], []
     # Runs of another version may lack a metric, which then cannot be compared.
     shared = [name for name in pairs[0][0] if all(name in metrics for pair in pairs for metrics in pair)]
     shared.sort(key=metric_order)
-    requested = {find_metric(measure.name, shared): measure for measure in rules.measures}
+    requested = {find_metric(measure.name, pairs[0][0]): measure for measure in rules.measures}
     moves_differ = any(one.get("moves") != other.get("moves") for one, other in pairs)
     counted, others, others_without_direction = [], [], []
     for name in shared:
@@ -370,7 +300,7 @@ def _classify_metrics(pairs: MetricPairs, rules: ComparisonRules) -> tuple[list[
         ):
             counted.append(Measure(name, measure.better, measure.floor, counts=True))
         else:
-            others.append(Measure(name, measure.better, measure.floor))
+            (counted if name in UNDONE_WORK else others).append(Measure(name, measure.better, measure.floor))
     return counted, others, others_without_direction
 
 
@@ -401,14 +331,17 @@ def _effects(
     if not measures:
         return []
     base, other = _columns(pairs, [measure.name for measure in measures])
-    found = intervals(other - base, seen, planned, error)
     return [
-        _effect(measure, float(base[:, place].mean()), float(other[:, place].mean()), interval, floor)
-        for place, (measure, interval) in enumerate(zip(measures, found, strict=True))
+        _effect(measures[place], base[:, place], other[:, place], interval, floor)
+        for place, interval in enumerate(intervals(other - base, seen, planned, error))
     ]
 
 
-def _effect(measure: Measure, baseline: float, candidate: float, interval: Interval, floor: float) -> MetricChange:
+def _effect(
+    measure: Measure, base: NDArray[np.float64], other: NDArray[np.float64], interval: Interval, floor: float
+) -> MetricChange:
+    baseline, candidate = float(base.mean()), float(other.mean())
+    change_low, change_high = change_interval(base, other, interval)
     scale = abs(baseline)
     least = max(floor * scale, measure.floor)
     return MetricChange(
@@ -421,8 +354,8 @@ def _effect(measure: Measure, baseline: float, candidate: float, interval: Inter
         low=_finite(interval.low),
         high=_finite(interval.high),
         change=interval.mean / scale if scale else None,
-        change_low=_finite(interval.low / scale) if scale else None,
-        change_high=_finite(interval.high / scale) if scale else None,
+        change_low=_finite(change_low),
+        change_high=_finite(change_high),
         floor=least,
         verdict=_verdict(interval, measure.better, least),
     )
@@ -455,25 +388,36 @@ def _gate_results(
     planned: int,
     error: float,
 ) -> list[GateResult]:
+    # A candidate that rejects all jobs has no metrics of jobs.
+    gates = [gate for gate in gates if all(find_metric(gate.metric, one) in other for one, other in pairs)]
     if not gates or not pairs:
         return []
     base, other = _columns(pairs, [find_metric(gate.metric, pairs[0][0]) for gate in gates])
     excess = np.column_stack([gate.excess(base[:, n], other[:, n]) for n, gate in enumerate(gates)])
     ranges = intervals(excess, seen, planned, error)
-    for n, gate in enumerate(gates):
-        if gate.of != "value" and np.array_equal(base[:, n], other[:, n]):
-            # If both arms are equal at each seed, the variation between seeds is irrelevant for a bound on the change.
-            ranges[n] = Interval(*[ranges[n].mean] * 3)
-    return [
-        GateResult(
-            gate=gate.text,
-            verdict="kept" if found.high <= 0.0 else "failed" if found.low > 0.0 else INCONCLUSIVE,
-            excess=found.mean,
-            low=_finite(found.low),
-            high=_finite(found.high),
-        )
-        for gate, found in zip(gates, ranges, strict=True)
-    ]
+    return [_gate_result(gate, base[:, n], other[:, n], ranges[n]) for n, gate in enumerate(gates)]
+
+
+def _gate_result(gate: Gate, base: NDArray[np.float64], other: NDArray[np.float64], excess: Interval) -> GateResult:
+    if gate.of != "value" and np.array_equal(base, other):
+        # If both arms are equal at each seed, the variation between seeds is irrelevant for a bound on the change.
+        excess = Interval(excess.mean, excess.mean, excess.mean, 0.0)
+    if gate.of == "share" and base.mean():
+        low, high = change_interval(base, other, excess, gate.limit)
+    else:
+        mean, half = float((other if gate.of == "value" else other - base).mean()), excess.high - excess.mean
+        low, high = mean - half, mean + half
+        if gate.of == "value" and other.min() >= 0.0 and gate.limit >= 0.0 and half < math.inf:
+            low = max(low, 0.0)
+    return GateResult(
+        gate=gate.text,
+        verdict="kept" if excess.high <= 0.0 else "failed" if excess.low > 0.0 else INCONCLUSIVE,
+        excess=excess.mean,
+        low=_finite(excess.low),
+        high=_finite(excess.high),
+        figure_low=_finite(low),
+        figure_high=_finite(high),
+    )
 
 
 def _gate_figure(result: GateResult, effects: Mapping[str, MetricChange]) -> GateFigure:
@@ -482,9 +426,7 @@ def _gate_figure(result: GateResult, effects: Mapping[str, MetricChange]) -> Gat
     of = "difference" if gate.of == "share" and not effect.baseline else gate.of
     scale = abs(effect.baseline) if of == "share" else 1.0
     mean = (effect.candidate if of == "value" else effect.difference) / scale
-    # The interval of the excess is symmetric.
-    half = None if result.high is None else (result.high - result.excess) / scale
-    low, high = (None, None) if half is None else (mean - half, mean + half)
+    low, high = result.figure_low, result.figure_high
     return GateFigure(gate=gate, verdict=result.verdict, effect=effect, of=of, mean=mean, low=low, high=high)
 
 

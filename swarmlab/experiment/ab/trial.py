@@ -1,11 +1,13 @@
-"""Runs a comparison of arms, from the first seed to the verdict and the sentence that explains it."""
+"""Runs a comparison of arms, from the first seed to the verdict."""
 
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.experiment.ab.caveats import find_caveats
+from swarmlab.experiment.ab.chance import find_chance
 from swarmlab.experiment.ab.comparison import (
     BETTER,
     INCONCLUSIVE,
@@ -13,12 +15,12 @@ from swarmlab.experiment.ab.comparison import (
     WORSE,
     Comparison,
     ComparisonRules,
-    MetricChange,
     compare_arms,
-    interim_looks,
 )
+from swarmlab.experiment.ab.intervals import interim_looks
+from swarmlab.experiment.ab.summary import describe_objection, verdict_sentence
 from swarmlab.experiment.backends import Backend, RunJob
-from swarmlab.experiment.measures import ADVISORY, find_metric, metric_info
+from swarmlab.experiment.measures import ADVISORY, find_metric
 from swarmlab.experiment.paired_runs import PairedRuns
 from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult
 
@@ -43,6 +45,8 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     #: All seeds run the same recorded tasks. They show the chance within a run, which decides the verdict, but not how
     #: the result varies with the workload. So readers get no intervals.
     same_tasks: bool = False
+    #: Arms whose strategy can move running tasks.
+    rebalancing_arms: tuple[str, ...] = ()
 
     def setting_at(self, seed: int) -> Run:
         """Return the setting of the runs of a seed."""
@@ -58,6 +62,8 @@ class FailedSeed(api.Value, frozen=True, kw_only=True):
     arm: str
     seed: int
     error: str
+    #: As in `FailedRun`.
+    never_ends: bool = False
 
 
 class SeedMetrics(api.Value, frozen=True, kw_only=True):
@@ -149,7 +155,7 @@ class Trial:
             for count in interim_looks(plan.seeds, early=plan.early):
                 before = self._analyses[-1] if self._analyses else 0
                 for job, result in self._runs.run(range(plan.first_seed + before, plan.first_seed + count), backend):
-                    self._check(result)
+                    self._check(job.arm, result)
                     if isinstance(result, RunResult):
                         self._on_result(job.arm, result)
                     done += 1
@@ -159,10 +165,7 @@ class Trial:
                         break
                 self._analyses.append(count)
                 report = self.report()
-                # An arm without any result until now will not get one from more seeds.
-                if not self._can_compare() or all(
-                    each.verdict != INCONCLUSIVE or not each.seeds for each in report.comparisons
-                ):
+                if not self._can_compare() or all(map(self._is_final, report.comparisons)):
                     break
         except KeyboardInterrupt:
             self._interrupted = True
@@ -175,6 +178,17 @@ class Trial:
             return result
         return replace(result, periods=(), jobs=() if self.plan.same_tasks else result.jobs)
 
+    def _is_final(self, comparison: Comparison) -> bool:
+        """Return whether more seeds are of no use. An arm without any result until now will not get one."""
+        return comparison.verdict != INCONCLUSIVE or not comparison.seeds or bool(self._chance(comparison.candidate))
+
+    def _chance(self, candidate: str) -> str:
+        """Return how the candidate or the baseline uses chance, if all seeds run the same tasks; otherwise nothing."""
+        for arm in (candidate, self.plan.arms[0].name) if self.plan.same_tasks else ():
+            if source := find_chance(self._create_job(arm, self.plan.first_seed).run):
+                return f"{arm} uses chance ({source})"
+        return ""
+
     def _can_compare(self) -> bool:
         """Return whether the baseline and a candidate still run."""
         baseline, *candidates = (arm not in self._runs.ended for arm in self._arms)
@@ -186,9 +200,11 @@ class Trial:
             run = replace(run, samples=self._samples, scene=arm in self._scene_arms)
         return RunJob(arm=arm, run=version.run(run) if version else run, python=version.python if version else "")
 
-    def _check(self, result: RunResult | FailedRun) -> None:
+    def _check(self, arm: str, result: RunResult | FailedRun) -> None:
         """Raise `InvalidSpec` at the first run if a metric does not exist, or if the run fails at every seed."""
         if isinstance(result, RunResult):
+            if result.metrics.get("rejected") == 1.0 and arm != self.plan.arms[0].name:
+                return  # It has no metrics of jobs, and loses by its undone work.
             for name in (
                 *(each.name for each in self.plan.rules.measures),
                 *(gate.metric for gate in self.plan.rules.gates),
@@ -207,7 +223,7 @@ class Trial:
             verdict=worst_verdict(comparison.verdict for comparison in comparisons),
             comparisons=comparisons,
             failures=tuple(
-                FailedSeed(arm=arm.name, seed=seed, error=result.error)
+                FailedSeed(arm=arm.name, seed=seed, error=result.error, never_ends=result.never_ends)
                 for arm in plan.arms
                 for seed, result in sorted(self.results[arm.name].items())
                 if isinstance(result, FailedRun)
@@ -245,12 +261,40 @@ class Trial:
             rules=self.plan.rules,
             candidates=candidates,
             identical=bool(pairs) and all(one.log_sha256 == other.log_sha256 for one, other in pairs.values()),
+            has_horizon=bool(self.plan.setting.horizon),
         )
-        summary = verdict_sentence(comparison, baseline.name, has_windows=bool(self.plan.window))
+        comparison = replace(comparison, caveats=find_caveats(comparison, list(pairs.values())))
+        if overruled := self._overrule(comparison):
+            return overruled
+        summary = verdict_sentence(
+            comparison, baseline.name, has_windows=bool(self.plan.window), same_tasks=self.plan.same_tasks
+        )
         rejected = [min(run.metrics.get("rejected", 0.0) for run in pair) for pair in pairs.values()]
         if rejected and (share := sum(rejected) / len(rejected)) > 0.5:
-            summary += f" This says little, since {_number(100 * share)} % of the tasks fit on no machine."
+            summary += f" This says little, since {100 * share:.3g} % of the tasks fit on no machine."
         return replace(comparison, summary=summary)
+
+    def _overrule(self, comparison: Comparison) -> Comparison | None:
+        """Return the comparison with another verdict, if failed runs or chance make that of the metrics void."""
+        baseline, advice = self.plan.arms[0].name, ""
+        failures = [
+            result
+            for seed, result in self.results[comparison.candidate].items()
+            if isinstance(result, FailedRun) and not isinstance(self.results[baseline].get(seed), FailedRun)
+        ]
+        if any(failure.never_ends for failure in failures):
+            comparison = replace(comparison, verdict=WORSE, reason="it leaves work undone, and preempts jobs for ever")
+        elif not comparison.seeds or (comparison.undone and comparison.verdict == WORSE):
+            return None
+        elif not comparison.identical and (chance := self._chance(comparison.candidate)):
+            comparison = comparison.without_verdicts(f"{chance}, and may be lucky or unlucky on one trace")
+            advice = " --windows N compares on N parts of the trace."
+        elif failures and comparison.verdict != WORSE:
+            reason = f"it failed at {len(failures)} of {len(failures) + comparison.seeds} seeds"
+            comparison = replace(comparison, verdict=INCONCLUSIVE, reason=reason)
+        else:
+            return None
+        return replace(comparison, summary=describe_objection(comparison, baseline) + advice)
 
     def _analysed_pairs(self, seeds: Collection[int]) -> list[int]:
         """Return the number of pairs at each analysis, without failed seeds. The last one is the current number."""
@@ -260,99 +304,3 @@ class Trial:
 
 def _comparable_metrics(run: RunResult) -> dict[str, float]:
     return {name: float(value) for name, value in sorted(run.metrics.items()) if name not in ADVISORY}
-
-
-#: Maximum number of metrics in the sentence. The tables have the others.
-_METRICS = 2
-
-
-#: {rest of a metric's name: text}
-_PARTS = {"cpu": "CPU load", "memory": "memory load", "tasks": "number of tasks"}
-
-
-_RESOURCES = {"cpu": "CPU", "memory": "memory"}
-
-
-def verdict_sentence(comparison: Comparison, baseline: str, *, has_windows: bool = False) -> str:
-    """Return a sentence such as `new is worse than old: the number of moved tasks is 12 instead of 3`."""
-    name = comparison.candidate
-    if not comparison.effects:
-        return f"{name} cannot be compared with {baseline}: no seed has results of both."
-    more = "windows or a longer trace" if has_windows else "seeds"
-    if comparison.gates:
-        return _gate_sentence(comparison, baseline, more)
-    judged = comparison.judged
-    if comparison.verdict == SAME:
-        if maybe := [_describe_possible_gain(effect) for effect in judged if effect.verdict == INCONCLUSIVE]:
-            return f"{name} is not worse than {baseline}, and may be better: {_join(maybe)}. More {more} can decide."
-        return f"{name} is as good as {baseline}: no judged metric differs by an amount that matters."
-    reasons = [effect for effect in judged if effect.verdict == comparison.verdict]
-    if comparison.verdict == INCONCLUSIVE:
-        names = ", ".join(effect.metric for effect in reasons) or "the judged metrics"
-        return f"It is unclear whether {name} is better or worse than {baseline}: more {more} are needed for {names}."
-    text = f"{name} is {comparison.verdict} than {baseline}: {_describe_changes(reasons)}"
-    gains = [effect for effect in judged if effect.verdict == BETTER]
-    if comparison.verdict == WORSE and gains:
-        text += f". But {_describe_changes(gains)}"
-    price = next((effect for effect in comparison.effects if effect.metric == "moves" and not effect.counts), None)
-    if comparison.verdict == BETTER and price is not None and price.verdict == WORSE:
-        text += f". For that, it moves {_number(price.candidate)} tasks instead of {_number(price.baseline)}"
-    return f"{text}."
-
-
-def _describe_possible_gain(effect: MetricChange) -> str:
-    """Return the best end of a metric's interval, such as `nodes_used by up to 7.8 %`."""
-    share, amount = (effect.change_low, effect.low) if effect.better == "lower" else (effect.change_high, effect.high)
-    if share is not None:
-        return f"{effect.metric} by up to {100 * abs(share):.1f} %"
-    return effect.metric if amount is None else f"{effect.metric} by up to {_number(abs(amount))}"
-
-
-def _gate_sentence(comparison: Comparison, baseline: str, more: str) -> str:
-    name = comparison.candidate
-    wanted = {SAME: "kept", WORSE: "failed"}.get(comparison.verdict, INCONCLUSIVE)
-    figures = [figure for figure in comparison.gate_figures if figure.verdict == wanted]
-    found = [figure.gate.text for figure in figures]
-    changes = _describe_changes([figure.effect for figure in figures])
-    if comparison.verdict == SAME:
-        if len(found) > _METRICS:
-            return f"{name} keeps all {len(found)} limits against {baseline}."
-        return f"{name} keeps {_join(found)} against {baseline}: {changes}."
-    if comparison.verdict == WORSE:
-        return f"{name} breaks {_join(found)} against {baseline}: {changes}."
-    return f"It is unclear whether {name} keeps {_join(found)} against {baseline}: {changes}. More {more} are needed."
-
-
-def _describe_changes(effects: Sequence[MetricChange]) -> str:
-    """Describe one metric of each kind, at most `_METRICS`, those with the largest relative change first."""
-    kinds: dict[str, MetricChange] = {}
-    for effect in sorted(effects, key=lambda one: -abs(one.change) if one.change is not None else float("-inf")):
-        kinds.setdefault(effect.metric.partition("_")[0], effect)
-    return _join([describe_change(effect) for effect in list(kinds.values())[:_METRICS]])
-
-
-def describe_metric(metric: str) -> str:
-    """Return a metric in words, such as `the number of moved tasks`; its name if there are none."""
-    first, _, rest = metric.partition("_")
-    if first == "pending":
-        part = f"{rest.rpartition('p')[2]}th percentile"
-    elif first in ("allocation", "fragmentation", "stranded"):
-        part = _RESOURCES.get(rest, rest)
-    else:
-        part = _PARTS.get(rest, f"{rest} load")
-    return (metric_info(metric).text or metric).format(part)
-
-
-def describe_change(effect: MetricChange) -> str:
-    """Return the change of a metric in words, such as `the number of moved tasks is 12 instead of 3`."""
-    info = metric_info(effect.metric)
-    new, old = (_number(info.factor * value) for value in (effect.candidate, effect.baseline))
-    return f"{describe_metric(effect.metric)} is {new}{info.unit} instead of {old}{info.unit}"
-
-
-def _number(value: float) -> str:
-    return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
-
-
-def _join(texts: Sequence[str]) -> str:
-    return " and ".join([", ".join(texts[:-1]), texts[-1]] if len(texts) > 1 else texts)

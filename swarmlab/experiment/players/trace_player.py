@@ -16,6 +16,7 @@ from swarmlab.experiment.players.replica_player import ReplicaPlayer
 from swarmlab.experiment.players.trace_objects import pending_task, placed_job
 from swarmlab.experiment.players.work_progress import WorkProgress
 from swarmlab.experiment.run_metrics import FAILED
+from swarmlab.experiment.runs import EndlessPreemption
 from swarmlab.manager.job_labels import PREEMPTED
 from swarmlab.manager.simulation import ObservedCluster
 from swarmlab.manager.virtual_cluster import LOST_AFTER, VirtualCluster
@@ -403,7 +404,7 @@ def check_preemptions(turns: int, host: Host) -> None:
     """Raise PluginError if the queue has preempted jobs in too many turns since the last end."""
     if turns > MOST_PREEMPTIONS:
         queue = host.hooks.queues[0].plugin
-        raise api.PluginError(queue, "", f"preempted jobs in {MOST_PREEMPTIONS:,} turns, and none has ended since")
+        raise EndlessPreemption(queue, "", f"preempted jobs in {MOST_PREEMPTIONS:,} turns, and none has ended since")
 
 
 def _number(name: api.TaskId) -> int:

@@ -43,7 +43,7 @@ def junit_report(*reports: TrialReport) -> str:
 
 
 def _cases(suite: Element, comparison: Comparison) -> None:
-    """Add the test cases. If there are gates, only they can fail, because they determine the verdict."""
+    """Add the test cases. If there are gates, only they and undone work can fail, as in the verdict."""
     for gate in comparison.gates:
         case = _case(suite, gate.gate)
         if gate.verdict == "failed":
@@ -51,7 +51,7 @@ def _cases(suite: Element, comparison: Comparison) -> None:
         elif gate.verdict == INCONCLUSIVE:
             SubElement(case, "skipped", message=INCONCLUSIVE)
     for effect in comparison.effects:
-        if not effect.counts or comparison.gates:
+        if not effect.counts or (comparison.gates and effect.metric not in comparison.undone):
             continue
         case = _case(suite, effect.metric)
         change = f"{format_number(effect.baseline)} to {format_number(effect.candidate)}: {format_change(effect)}"

@@ -39,13 +39,14 @@ def markdown_of_all(reports: Sequence[TrialReport]) -> str:
 
 
 def _text(report: TrialReport, *, details: bool, rows: int | None) -> str:
-    lines = [MARKER, f"### {SIGNS[report.verdict]} {_headline(report)}", ""]
+    lines = [MARKER, f"### {_sign(report.verdict, *report.comparisons)} {_headline(report)}", ""]
     for comparison in report.comparisons:
         lines += [_escaped(comparison.summary[:1000]), ""]
     lines += [_code(describe_conditions(report)), ""]
     for comparison in report.comparisons:
         if len(report.comparisons) > 1:
-            lines += [f"#### {SIGNS[comparison.verdict]} {_escaped(comparison.candidate)}: {comparison.verdict}", ""]
+            sign = _sign(comparison.verdict, comparison)
+            lines += [f"#### {sign} {_escaped(comparison.candidate)}: {comparison.verdict}", ""]
         lines += _gates(comparison)
         lines += _table(comparison.judged[:rows])
         if rows is not None and len(comparison.judged) > rows:
@@ -57,6 +58,11 @@ def _text(report: TrialReport, *, details: bool, rows: int | None) -> str:
     if details:
         lines += ["<details><summary>What was run</summary>", "", *_arms(report), "</details>", ""]
     return "\n".join(lines)
+
+
+def _sign(verdict: str, *comparisons: Comparison) -> str:
+    """Return the sign of a verdict. A good one with caveats gets a warning."""
+    return "⚠️" if verdict in (BETTER, SAME) and any(one.caveats for one in comparisons) else SIGNS[verdict]
 
 
 def _headline(report: TrialReport) -> str:

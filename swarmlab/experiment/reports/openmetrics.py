@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
 from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
-from swarmlab.experiment.ab.trial import TrialReport, describe_metric
-from swarmlab.experiment.measures import ADVISORY, metric_info
+from swarmlab.experiment.ab.trial import TrialReport
+from swarmlab.experiment.measures import ADVISORY, describe_metric, metric_info
 from swarmlab.experiment.reports.report_text import describe_conditions
 from swarmlab.experiment.reports.run_series import START, RunSeries, unique_run_name, with_series
 from swarmlab.experiment.runs import RunResult

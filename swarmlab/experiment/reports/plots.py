@@ -172,6 +172,8 @@ def plot_changes(comparison: Comparison) -> "Figure":
         colour = VERDICTS.get(effect.verdict, FAINT)
         middle = 100 * (effect.change or 0.0)
         low, high = (middle if end is None else 100 * end for end in (effect.change_low, effect.change_high))
+        if effect.change_high is None and effect.change_low is not None:
+            high = float("inf")
         if low < reach and high > -reach:
             axis.plot([max(low, -reach), min(high, reach)], [place, place], color=colour, linewidth=2.2)
         if abs(middle) <= reach:

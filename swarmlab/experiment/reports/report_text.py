@@ -1,8 +1,11 @@
 """Texts that all reports of a comparison share."""
 
+from collections.abc import Callable
+
 from swarmlab.api.quantities import format_duration
 from swarmlab.edges.terminal import printable
-from swarmlab.experiment.ab.comparison import Comparison, GateFigure, MetricChange, needs_normality
+from swarmlab.experiment.ab.comparison import INCONCLUSIVE, WORSE, Comparison, GateFigure, MetricChange
+from swarmlab.experiment.ab.intervals import interim_looks, needs_normality
 from swarmlab.experiment.ab.trial import TrialPlan, TrialReport
 from swarmlab.experiment.runs import Arm
 from swarmlab.traces.sources import is_scenario
@@ -33,26 +36,33 @@ def format_mean(mean: float | None, interval: tuple[float, float] | None, sign: 
 def format_change(effect: MetricChange) -> str:
     """Format a change as `+12.8% (+0.1..+25.4)`, or as an absolute difference if the baseline is 0."""
     if effect.change is None:
-        middle, low, high, unit = format_difference(effect.difference), effect.low, effect.high, ""
-        ends = None if low is None or high is None else (format_difference(low), format_difference(high))
+        middle = format_difference(effect.difference)
+        ends = _format_ends(effect.low, effect.high, format_difference)
     else:
-        middle, low, high, unit = format_percent(effect.change), effect.change_low, effect.change_high, "%"
-        ends = None if low is None or high is None else (format_percent(low), format_percent(high))
-    if not effect.verdict:
-        return middle + unit
-    if ends is None:
-        return f"{middle}{unit} (?)"
-    return middle + unit if ends == (middle, middle) else f"{middle}{unit} ({ends[0]}..{ends[1]})"
+        middle = f"{format_percent(effect.change)}%"
+        ends = _format_ends(effect.change_low, effect.change_high, format_percent)
+    return middle + ends if effect.verdict else middle
 
 
 def format_gate_figure(figure: GateFigure) -> str:
     """Format the figure that a gate limits, as `format_change` does."""
     formatted = {"share": format_percent, "difference": format_difference, "value": format_number}[figure.of]
-    middle = formatted(figure.mean) + ("%" if figure.of == "share" else "")
-    if figure.low is None or figure.high is None:
-        return f"{middle} (?)"
-    low, high = formatted(figure.low), formatted(figure.high)
-    return middle if low == high else f"{middle} ({low}..{high})"
+    return formatted(figure.mean) + "%" * (figure.of == "share") + _format_ends(figure.low, figure.high, formatted)
+
+
+def _format_ends(low: float | None, high: float | None, formatted: Callable[[float], str]) -> str:
+    """Return ` (low..high)`; nothing if both look the same, and ` (?)` if neither is known."""
+    if low is None and high is None:
+        return " (?)"
+    first, last = "-inf" if low is None else formatted(low), "+inf" if high is None else formatted(high)
+    if first == last:
+        return ""
+    # Only an interval that includes 0 may seem to end there.
+    if first == "0" and low is not None and low > 0:
+        first = f"{100 * low:+.1g}"
+    if last == "0" and high is not None and high < 0:
+        last = f"{100 * high:+.1g}"
+    return f" ({first}..{last})"
 
 
 def format_percent(share: float) -> str:
@@ -75,27 +85,44 @@ def describe_conditions(report: TrialReport) -> str:
     if report.interrupted:
         seeds += f" of {plan.seeds}, interrupted"
     elif report.seeds < plan.seeds:
-        clear = all(comparison.seeds for comparison in report.comparisons)
-        seeds += f" of {plan.seeds}, stopped because {'the verdict was clear' if clear else 'an arm failed at each'}"
+        seeds += f" of {plan.seeds}, stopped because {_why_stopped(report)}"
     return printable(f"{plan.setting.workload}{where}; {seeds}")
+
+
+def _why_stopped(report: TrialReport) -> str:
+    if not all(comparison.seeds for comparison in report.comparisons):
+        return "an arm failed at each"
+    if report.failures and any(comparison.verdict == INCONCLUSIVE for comparison in report.comparisons):
+        return "an arm failed"
+    return "more seeds would repeat the same tasks" if report.plan.same_tasks else "the verdict was clear"
 
 
 def reader_notes(report: TrialReport) -> list[str]:
     """Return the notes that explain the results."""
     plan = report.plan
-    found = _interval_notes(plan)
+    found = [
+        f"{comparison.candidate} did less of the work, which can flatter its other metrics and its gates."
+        for comparison in report.comparisons
+        if comparison.undone and comparison.verdict == WORSE
+    ]
+    found += _interval_notes(plan)
     if plan.seeds == 1:
         found.append("One seed does not show how much the metrics vary by chance.")
-    elif needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / (len(plan.arms) - 1)):
+    elif not plan.same_tasks and needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / (len(plan.arms) - 1)):
         word = "windows" if plan.window else "seeds"
         found.append(
-            f"With {plan.seeds} {word} they assume normally distributed differences. "
+            f"With {plan.seeds} {word}, the intervals assume normally distributed differences. "
             f"More {word} need no such assumption."
         )
     found += [
         f"{comparison.candidate} and {plan.arms[0].name} made the same decisions at every seed."
         for comparison in report.comparisons
         if comparison.identical
+    ]
+    found += [
+        f"{arm} moved no task. Only replicas of services can move, for example to a node that returns."
+        for arm in plan.rebalancing_arms
+        if {run.metrics.get("moves") for run in report.runs if run.arm == arm} == {0.0}
     ]
     if report.interrupted:
         found.append("The comparison was interrupted: these are partial results.")
@@ -115,9 +142,9 @@ def _interval_notes(plan: TrialPlan) -> list[str]:
             "--windows N compares on N parts of a trace, with intervals.",
             f"The verdicts hold for these tasks alone. Their {sure} confidence covers only the chance within a run.",
         ]
-    found = [f"The intervals of all judged metrics hold together with {sure} confidence, also at interim analyses."]
-    if any(gate.of == "share" for gate in plan.rules.gates):
-        found.append("A gate in % is decided by its own interval, which includes the variation of the baseline.")
+    found = [f"The intervals of all judged metrics hold together with {sure} confidence."]
+    if len(interim_looks(plan.seeds, early=plan.early)) > 1:
+        found[0] += " They allow for stopping early."
     if plan.window:
         length = format_duration(plan.window)
         found.append(f"Each seed ran another {length} of the workload: the intervals are about periods like these.")

@@ -3,8 +3,7 @@
 from collections.abc import Iterable, Mapping, Sequence
 
 from swarmlab.experiment.ab.comparison import Comparison
-from swarmlab.experiment.ab.trial import describe_metric
-from swarmlab.experiment.measures import metric_info
+from swarmlab.experiment.measures import describe_metric, metric_info
 from swarmlab.page.scene import SceneChart
 
 #: Charts of a scene.

@@ -14,11 +14,11 @@ from swarmlab.experiment.ab.comparison import (
     Comparison,
     ComparisonRules,
     compare_arms,
-    interim_looks,
-    intervals,
     parse_gate,
 )
-from swarmlab.experiment.ab.trial import FailedSeed, Trial, verdict_sentence
+from swarmlab.experiment.ab.intervals import interim_looks, intervals
+from swarmlab.experiment.ab.summary import verdict_sentence
+from swarmlab.experiment.ab.trial import FailedSeed, Trial
 from swarmlab.experiment.measures import parse_measures
 from swarmlab.experiment.reports.report_text import describe_conditions, format_change, format_gate_figure
 from swarmlab.experiment.runs import FailedRun

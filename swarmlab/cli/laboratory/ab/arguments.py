@@ -17,8 +17,8 @@ def ab_arguments(parser: Parser) -> None:
     """
     parser.own_exits = {
         Exit.OK: "no candidate is worse; with --gate: all gates passed",
-        Exit.ERROR: "failure, or a candidate is worse; with --gate: a gate failed",
-        Exit.INCONCLUSIVE: "inconclusive: more seeds are needed",
+        Exit.ERROR: "failure, or a candidate is worse; with --gate: a gate failed, or more work is undone",
+        Exit.INCONCLUSIVE: "inconclusive: more seeds or windows are needed",
         Exit.INVALID: "a strategy, plugin or workload is invalid, or a run failed",
     }
     parser.value("--baseline", "NAME|FILE:CLASS", "strategy to compare with (default spread)")
@@ -72,7 +72,7 @@ def ab_arguments(parser: Parser) -> None:
     parser.many(
         "--gate",
         "BOUND",
-        "limit such as 'pending_p99 <= +5%%'; may be repeated. Only the gates decide the verdict then",
+        "limit such as 'pending_p99 <= +5%%'; may be repeated. Only the gates and undone work decide then",
     )
     parser.value("--floor", "PERCENT", "smallest change that counts (default 1)", percentage)
     parser.value("--confidence", "PERCENT", "confidence level of all intervals together (default 95)", percentage)

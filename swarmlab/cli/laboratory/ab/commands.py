@@ -57,6 +57,12 @@ FILES = ("markdown", "html", "junit", "json", "csv")
 #: {verdict: its colour}
 _STYLES = {BETTER: "green", "kept": "green", WORSE: "red", "failed": "red", INCONCLUSIVE: "yellow", SAME: "dim"}
 
+
+def _describe_reason(comparison: Comparison) -> str:
+    has_caveats = bool(comparison.caveats) and comparison.verdict != WORSE
+    return comparison.reason + "; but see the losses in the first sentence" * has_caveats
+
+
 EFFECTS: tuple[Column[MetricChange], ...] = (
     Column("METRIC", lambda effect: effect.metric),
     Column("BASE", lambda effect: format_number(effect.baseline)),
@@ -69,7 +75,7 @@ EFFECTS: tuple[Column[MetricChange], ...] = (
 CANDIDATES: tuple[Column[Comparison], ...] = (
     Column("CANDIDATE", lambda comparison: comparison.candidate),
     Column("VERDICT", lambda comparison: comparison.verdict, style=lambda text: _STYLES.get(text, "")),
-    Column("WHY", lambda comparison: comparison.reason, fold=True),
+    Column("WHY", _describe_reason, fold=True),
 )
 SWEEP: tuple[Column[SweepRow], ...] = (
     Column("METRIC", lambda row: row.effect.metric),
@@ -90,8 +96,8 @@ GATES: tuple[Column[GateFigure], ...] = (
 def ab(options: argparse.Namespace) -> int:
     """Run all arms on each workload; the exit code is the verdict."""
     workloads = swept_workloads(options)
-    arms, aim = _arms(options)
-    plans = [_plan(options, workload, arms, aim) for workload in workloads]
+    arms, aim, rebalancing = _arms(options)
+    plans = [replace(_plan(options, workload, arms, aim), rebalancing_arms=rebalancing) for workload in workloads]
     for plan in plans[1:]:
         _check_input(plan.setting)
     files = {name: output_file(f"--{name}", getattr(options, name)) for name in FILES}
@@ -166,8 +172,10 @@ def _exit(sweep: SweepReport, *, report_only: bool) -> Exit:
     """Return the exit code: an interruption or a failed run comes before the verdict."""
     if sweep.reports[-1].interrupted:
         return Exit.INTERRUPTED
-    if any(report.failures for report in sweep.reports):
-        return Exit.INVALID
+    for report in sweep.reports:
+        # A candidate whose jobs never end has the verdict "worse".
+        if any(not failure.never_ends or failure.arm == report.plan.arms[0].name for failure in report.failures):
+            return Exit.INVALID
     if report_only:
         return Exit.OK
     return {WORSE: Exit.ERROR, INCONCLUSIVE: Exit.INCONCLUSIVE}.get(sweep.verdict, Exit.OK)
@@ -212,8 +220,8 @@ def _plan(options: argparse.Namespace, swept: SweptWorkload, arms: tuple[Arm, ..
     )
 
 
-def _arms(options: argparse.Namespace) -> tuple[tuple[Arm, ...], str]:
-    """Return the baseline and the candidates, and the aim of the baseline: "spread" or "pack".
+def _arms(options: argparse.Namespace) -> tuple[tuple[Arm, ...], str, tuple[str, ...]]:
+    """Return the baseline and the candidates, the baseline's aim ("spread" or "pack"), and the arms that rebalance.
 
     Without --candidate, the candidates use the strategy of the baseline. The aim of another version of the code is
     unknown; then that of the first candidate counts.
@@ -239,12 +247,14 @@ def _arms(options: argparse.Namespace) -> tuple[tuple[Arm, ...], str]:
         for point in parameter_points(options)
     ]
     arms = name_arms([baseline, *candidates])
-    aims = [_load_aim(arm, limits_of(options)) for arm in arms if not arm.ref]
-    return arms, "pack" if aims[:1] == ["pack"] else "spread"
+    traits = {arm.name: _load_traits(arm, limits_of(options)) for arm in arms if not arm.ref}
+    aims = [aim for aim, _ in traits.values()]
+    rebalancing = tuple(name for name, (_, can_move) in traits.items() if can_move)
+    return arms, "pack" if aims[:1] == ["pack"] else "spread", rebalancing
 
 
-def _load_aim(arm: Arm, limits: CandidateLimits) -> str:
-    """Return the aim of a strategy. Raise an error now, not at each seed, if something of the arm is unknown."""
+def _load_traits(arm: Arm, limits: CandidateLimits) -> tuple[str, bool]:
+    """Return the aim of a strategy, and whether it moves tasks. An invalid arm raises now, not at each seed."""
     from swarmlab.experiment.candidate_process import open_catalog
     from swarmlab.plugin import Host, with_default_plugins
     from swarmlab.plugin.loading import queue_specs
@@ -252,7 +262,7 @@ def _load_aim(arm: Arm, limits: CandidateLimits) -> str:
     plugins = with_default_plugins(arm.plugins)
     with open_catalog([arm.strategy, *plugins, *queue_specs(arm.queue)], limits) as catalog:
         host = Host.load(arm.strategy, plugins, dict(arm.parameters), strict=True, catalog=catalog, queue=arm.queue)
-        return host.strategy.aim
+        return host.strategy.aim, host.registry.rebalance_strategy is not None
 
 
 def _versions(plan: TrialPlan) -> "dict[str, CodeVersion]":
@@ -344,13 +354,17 @@ def _print_comparison(report: TrialReport, comparison: Comparison, output: str) 
     if comparison.gates:
         print()
         show(comparison.gate_figures, GATES, output=output)
-    # Other metrics are shown only if they differ; with `wide` always.
     others = comparison.others
-    shown = others if output == "wide" else [effect for effect in others if effect.verdict in (BETTER, WORSE)]
-    heading = "\nmetrics; the gates alone decide the verdict:" if comparison.gates else ""
+    shown = others if output == "wide" else list(filter(_is_notable, others))
+    heading = "\nmetrics; only the gates and undone work decide the verdict:" if comparison.gates else ""
     for title, effects in ((heading, comparison.judged), ("\nother metrics, not part of the verdict:", shown)):
         if effects:
             print(title)
             show(effects, EFFECTS, output=output)
     print()
-    print(f"verdict: {comparison.verdict} ({comparison.reason})")
+    print(f"verdict: {comparison.verdict} ({_describe_reason(comparison)})")
+
+
+def _is_notable(effect: MetricChange) -> bool:
+    """Return whether a metric that is not judged is shown without `-o wide`."""
+    return effect.verdict in (BETTER, WORSE) or (effect.metric == "moves" and bool(effect.baseline or effect.candidate))

@@ -161,7 +161,7 @@ def _run(machines: Sequence[Any], tasks: Sequence[Any], which: tuple[str, int]) 
 def _row(
     own: Sequence["OpenbResult"], first: Sequence["OpenbResult"], policy: Any, known: float | None, at: int
 ) -> PolicyResult:
-    from swarmlab.experiment.ab.comparison import mean_interval
+    from swarmlab.experiment.ab.intervals import mean_interval
 
     values = [result.at(at) for result in own]
     leads = [value - result.at(at) for value, result in zip(values, first, strict=False)]

@@ -1,0 +1,89 @@
+"""Finds large losses that a verdict does not reflect: in a tail, for a user, or for a class of jobs."""
+
+import math
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TypeAlias
+
+from swarmlab.experiment.ab.comparison import WORSE, Comparison, MetricChange
+from swarmlab.experiment.ab.summary import describe_change, format_amount
+from swarmlab.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, metric_info
+from swarmlab.experiment.runs import JobClassResult, RunResult
+
+#: Results of (baseline, candidate) for each seed.
+RunPairs: TypeAlias = Sequence[tuple[RunResult, RunResult]]
+
+#: A metric is much worse from this factor on. Classes need a higher one: among many, chance finds an extreme.
+_METRIC_FACTOR, _CLASS_FACTOR = 1.25, 1.5
+#: A time must also grow by this many seconds, and that of a class by this share of its running time.
+_LEAST_SECONDS, _LEAST_SHARE = 1.0, 0.1
+#: Of each row, the first metric that is much worse is named.
+_WATCHED = (
+    (
+        *("queued_seconds_max", "wait_seconds_max", "completion_seconds_p99", "pending_seconds_p99"),
+        *("queued_seconds_mean", "completion_seconds_mean", "slowdown_mean", "slowdown_user_max", "makespan_seconds"),
+    ),
+    ("unmet", "restarts"),
+    ("preemptions",),
+)
+#: First words of the metrics that a short start improves.
+_UNTIL_A_START = ("wait", "pending")
+
+
+def find_caveats(comparison: Comparison, pairs: RunPairs) -> tuple[str, ...]:
+    """Return a clause for each kind of large loss. They state means of these runs, and are no tests."""
+    if comparison.undone and comparison.verdict == WORSE:
+        return ()  # The times of unfinished jobs are only lower bounds.
+    effects = {effect.metric: effect for effect in comparison.effects}
+    undone = [one for one in comparison.effects if one.metric in UNDONE_WORK and one.difference >= UNDONE_FLOOR]
+    losses = [] if comparison.undone else undone[:1]
+    for names in _WATCHED:
+        losses += [effects[name] for name in names if name in effects and _is_much_worse(effects[name], pairs)][:1]
+    if comparison.verdict == WORSE and not comparison.gates:
+        losses = [effect for effect in losses if not (effect.counts and effect.verdict == WORSE)]
+    clauses = list(map(describe_change, losses))
+    queued, preemptions = effects.get("queued_seconds_mean"), effects.get("preemptions")
+    counts_starts = any(effect.metric.startswith(_UNTIL_A_START) for effect in comparison.judged)
+    if counts_starts and queued and queued not in losses and preemptions and preemptions.difference > 0:
+        clauses.append(f"with the waits after preemptions {describe_change(queued)}")
+    return (*clauses, *_describe_classes(pairs))
+
+
+def _is_much_worse(effect: MetricChange, pairs: RunPairs) -> bool:
+    name = effect.metric
+    least = _LEAST_SECONDS if "seconds" in name else metric_info(name).floor or 0.0
+    return (
+        effect.candidate >= _METRIC_FACTOR * effect.baseline
+        and effect.difference >= least
+        and _is_mostly_positive(other.metrics[name] - one.metrics[name] for one, other in pairs)
+    )
+
+
+def _is_mostly_positive(differences: Iterable[float]) -> bool:
+    """Return whether the positive differences outweigh the negative ones three to one, which noise seldom does."""
+    return sum(difference if difference > 0 else 3 * difference for difference in differences) > 0
+
+
+def _describe_classes(pairs: RunPairs) -> Iterator[str]:
+    """Yield a clause for the class of jobs that loses most, and one for the user, if they are much worse off."""
+    by_class: dict[tuple[bool, str], list[tuple[JobClassResult, JobClassResult]]] = {}
+    for one, other in pairs:
+        before = {row.name: row for row in one.classes}
+        for row in other.classes:
+            if row.name in before:
+                by_class.setdefault((row.by == "user", row.name), []).append((before[row.name], row))
+    losers: dict[bool, list[tuple[float, str]]] = {False: [], True: []}
+    for (is_user, name), rows in by_class.items():
+        old, new = (
+            sum(row.delay_seconds for row in arm) / sum(row.jobs for row in arm) for arm in zip(*rows, strict=True)
+        )
+        jobs, running = sum(row.jobs for row, _ in rows), sum(row.running_seconds for row, _ in rows)
+        if (
+            new >= _CLASS_FACTOR * old
+            and new - old >= max(_LEAST_SECONDS, _LEAST_SHARE * running / jobs)
+            and _is_mostly_positive(after.delay_seconds - before.delay_seconds for before, after in rows)
+        ):
+            # The lost time alone would prefer a broad class, and the ratio alone a single job.
+            loss = jobs * (new - old) * math.log1p(new / (old + _LEAST_SECONDS))
+            clause = f"{name} are delayed by {format_amount(new)} s on average instead of {format_amount(old)} s"
+            losers[is_user].append((loss, clause))
+    yield from (max(clauses, key=lambda loser: loser[0])[1] for clauses in losers.values() if clauses)

@@ -1,0 +1,38 @@
+"""Finds out whether the strategy, the queue or a plugin of a run uses chance.
+
+Runs cannot show it: a generator with a fixed seed repeats its luck at each seed, like a rule without chance.
+"""
+
+import ast
+from pathlib import Path
+
+from swarmlab.experiment.runs import Run
+from swarmlab.plugin.loading import is_file, split_spec
+
+#: Modules and attributes that give random or scrambled numbers.
+_SOURCES = frozenset({"random", "rng", "secrets", "uuid", "urandom", "hashlib", "crc32", "adler32"})
+
+
+def find_chance(run: Run) -> str:
+    """Return where a run's own decisions use chance, such as `random in mine.py`; empty if they do not.
+
+    It reads the files of the run, and the modules beside them that they import.
+    """
+    if run.strategy == "random":
+        return "the strategy random"
+    paths = [Path(split_spec(spec)[0]) for spec in (run.strategy, run.queue, *run.plugins) if is_file(spec)]
+    for path in paths:
+        try:
+            nodes = list(ast.walk(ast.parse(path.read_bytes())))
+        except (OSError, SyntaxError, ValueError):
+            continue  # The run reports the error if it needs the file.
+        imports = [node.name for node in nodes if isinstance(node, ast.alias)]
+        imports += [node.module for node in nodes if isinstance(node, ast.ImportFrom) and node.module]
+        names = {part for name in imports for part in name.split(".")}
+        names |= {node.attr for node in nodes if isinstance(node, ast.Attribute)}
+        sources = (names & _SOURCES) | {node.id for node in nodes if isinstance(node, ast.Name) and node.id == "hash"}
+        if sources:
+            return f"{min(sources)} in {path.name}"
+        modules = [path.parent / f"{name.replace('.', '/')}.py" for name in imports]
+        paths += [module for module in modules if module not in paths and module.is_file()]
+    return ""

@@ -1,0 +1,172 @@
+"""Confidence intervals of paired differences and of ratios, which hold together and at interim analyses."""
+
+import math
+from collections.abc import Sequence
+from functools import cache
+
+import numpy as np
+from numpy.typing import NDArray
+
+from swarmlab import api
+
+#: Number of random flips. The test is exact with any number; with this one, the intervals hardly depend on the flips.
+FLIPS = 5_000
+#: Smallest number of seeds for an interim analysis. With 8, one flip in 128 is as one-sided as the data can be.
+FIRST_LOOK = 8
+#: Fixed seed of the flips, so that results are reproducible.
+_SEED = 20_260_101
+
+
+class Interval(api.Value, frozen=True):
+    """Mean difference with its confidence interval, which is infinite if there are too few seeds."""
+
+    mean: float
+    low: float
+    high: float
+    #: Half the width, divided by the root of the sum of the squared deviations from the mean.
+    factor: float
+
+
+def interim_looks(seeds: int, *, early: bool = True) -> tuple[int, ...]:
+    """Return the numbers of seeds at the interim analyses, after about each third, and at the end."""
+    thirds = (-(-seeds // 3), -(-2 * seeds // 3)) if early else ()
+    return (*(count for count in thirds if FIRST_LOOK <= count < seeds), seeds)
+
+
+def needs_normality(planned: int, error: float) -> bool:
+    """Return whether there are too few seeds for the sign test at this error."""
+    return 2.0 ** (planned - 1) * error < 1.0
+
+
+def intervals(differences: NDArray[np.float64], seen: Sequence[int], planned: int, error: float) -> list[Interval]:
+    """Return the confidence interval of each column's mean.
+
+    Args:
+        differences: A row for each seed, in the order of the runs, and a column for each metric.
+        seen: Numbers of rows at the analyses so far, ascending; the last one is the current number.
+        planned: Planned number of rows.
+        error: Probability that any interval at any analysis misses the true value.
+    """
+    count = seen[-1]
+    if needs_normality(planned, error):
+        quantile = _student(error / max(int(differences.any(axis=0).sum()), 1), count - 1) if count > 1 else math.inf
+        # Convert the quantile to the statistic that `_critical` returns.
+        critical = math.sqrt(count / (1 + (count - 1) / quantile**2)) if quantile < math.inf else math.inf
+    else:
+        critical = _critical(differences, seen, planned, error)
+    room = count - critical**2
+    # Without room, no statistic can exceed the critical value.
+    factor = critical / math.sqrt(count * room) if count > 1 and room > 1e-6 * count else math.inf
+    return [_interval(column, factor if column.any() or count < 2 else 0.0) for column in differences[:count].T]
+
+
+def _interval(column: NDArray[np.float64], factor: float) -> Interval:
+    mean = float(column.mean())
+    spread = float(np.square(column - mean).sum())
+    if spread <= 1e-24 * float(np.square(column).sum()):
+        spread = 0.0  # Equal differences, apart from rounding.
+    half = factor * math.sqrt(spread) if factor < math.inf else math.inf
+    if math.isclose(abs(mean), half, rel_tol=1e-7):
+        half = abs(mean)  # The statistic equals the critical value, so the interval ends exactly at 0.
+    return Interval(mean, mean - half, mean + half, factor)
+
+
+def change_interval(
+    baseline: NDArray[np.float64], candidate: NDArray[np.float64], test: Interval, tested: float = 0.0
+) -> tuple[float, float]:
+    """Return Fieller's interval of the ratio of the means, minus 1. An end is infinite if it has no bound.
+
+    It has each change `c` at which the interval of `candidate - (1 + c) * baseline` includes 0. So it includes `tested`
+    exactly if `test` includes 0. Without negative values, it does not reach below -1.
+
+    Args:
+        baseline: Value at each seed.
+        candidate: The same of the other arm.
+        test: That interval at the change `tested`.
+        tested: 0, or the limit of a gate.
+    """
+    scale = abs(float(baseline.mean()))
+    if not scale or test.factor == math.inf:
+        return -math.inf, math.inf
+    weights, differences = baseline / baseline.mean(), (candidate - baseline) / scale
+    change = float(differences.mean())
+    residuals, deviations = test.factor * (differences - change * weights), test.factor * (weights - 1.0)
+    # The distances u from `change` with a u² + 2 b u <= c. If a <= 0, the baseline's mean may be 0.
+    a, b, c = 1.0 - float(deviations @ deviations), float(residuals @ deviations), float(residuals @ residuals)
+    low, high = -math.inf, math.inf
+    if a > 0.0:
+        root = math.sqrt(b * b + a * c)
+        low, high = change - (root + b) / a, change + (root - b) / a
+    elif b * b + a * c > 1e-24:
+        end = change + c / (b + math.copysign(math.sqrt(b * b + a * c), b))
+        low, high = (low, end) if b > 0.0 else (end, high)
+    if 0.0 in (test.low, test.high):
+        low, high = (tested if abs(end - tested) < 1e-6 else end for end in (low, high))
+    if test.low <= 0.0 <= test.high and not low <= tested <= high:
+        low, high = -math.inf, math.inf  # The solutions are two rays, and `tested` is on the other one.
+    if min(baseline.min(), candidate.min()) >= 0.0:
+        return max(low, -1.0), max(high, -1.0)
+    return low, high
+
+
+def mean_interval(values: Sequence[float]) -> tuple[float, float] | None:
+    """Return Student's 95 % interval of the mean, with three decimals; None for fewer than two values."""
+    if len(values) < 2:
+        return None
+    mean, half = np.mean(values), _student(0.05, len(values) - 1) * np.std(values, ddof=1) / math.sqrt(len(values))
+    return round(float(mean - half), 3), round(float(mean + half), 3)
+
+
+def _critical(differences: NDArray[np.float64], seen: Sequence[int], planned: int, error: float) -> float:
+    """Return the critical value of |sum| / sqrt(sum of squares) at the current analysis."""
+    signs = _signs(planned)
+    crossed = np.zeros(len(signs), dtype=bool)
+    critical = 0.0
+    for count in seen:
+        rows = differences[:count]
+        scale = np.sqrt(np.square(rows).sum(axis=0))
+        varies = scale > 0.0
+        if not varies.any():
+            continue
+        sums = np.abs(signs[:, :count] @ (rows[:, varies] / scale[varies]))
+        # Sort by rounded values, so that a flip and its mirror image are equal.
+        largest = sums.max(axis=1)
+        rounded = np.round(largest, 9)
+        allowed = int(error * count / planned * len(signs)) - int(crossed.sum())
+        last = np.sort(rounded[~crossed])[::-1][max(allowed, 0)]
+        critical = float(largest[rounded == last].max())
+        crossed |= rounded > last
+    return critical
+
+
+@cache
+def _student(error: float, freedom: int) -> float:
+    """Return the two-sided quantile of Student's t distribution for the probability `error`.
+
+    Source: Abramowitz and Stegun, 26.7.3 and 26.7.4.
+    """
+
+    def beyond(value: float) -> float:
+        angle = math.atan(value / math.sqrt(freedom))
+        even = freedom % 2 == 0
+        term = 1.0 if even else math.cos(angle)
+        total = term if even or freedom > 1 else 0.0
+        for step in range(2 if even else 3, freedom - 1, 2):
+            term *= math.cos(angle) ** 2 * (step - 1) / step
+            total += term
+        inside = math.sin(angle) * total
+        return 1.0 - (inside if even else 2 / math.pi * (angle + inside))
+
+    low, high = 0.0, 1e9
+    for _ in range(200):
+        middle = (low + high) / 2
+        low, high = (middle, high) if beyond(middle) > error else (low, middle)
+    return high
+
+
+@cache
+def _signs(count: int) -> NDArray[np.float64]:
+    """Return rows of random signs. The first row has the original signs."""
+    signs = np.random.default_rng(_SEED).integers(0, 2, (FLIPS, count)).astype(np.float64) * 2.0 - 1.0
+    signs[0] = 1.0
+    return signs

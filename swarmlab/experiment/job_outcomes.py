@@ -1,0 +1,94 @@
+"""What the means of a run can hide: work that was not done, and the delays of each class of jobs.
+
+Both cover all that has arrived, also during the warm-up, and also tasks that are no batch work. Tasks that arrive
+together count as one job.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from swarmlab import api
+from swarmlab.experiment.job_metrics import NOT_STARTED, TaskTimes, kind_sizes, waiting_work
+from swarmlab.experiment.runs import JobClassResult
+from swarmlab.traces import ENDLESS, Trace
+from swarmlab.traces.trace import factorize
+
+#: Share of the cluster with which a task counts that reserves nothing.
+_SMALLEST_SHARE = 1e-9
+#: Limits between the classes by running time, and their words.
+_LENGTH_LIMITS = (api.MINUTE, 10 * api.MINUTE, api.HOUR, 6 * api.HOUR, 24 * api.HOUR)
+_LENGTHS = ("up to 1 minute", "1 to 10 minutes", "10 to 60 minutes", "1 to 6 hours", "6 to 24 hours", "over a day")
+#: {resource: (its word, its unit)} of the classes by size.
+_SIZES = {"cpus": ("CPUs", 1), "gpu": ("GPUs", 1), "memory": ("GiB", 1 << 30)}
+
+
+def unfinished_metrics(
+    trace: Trace, times: TaskTimes, capacity: Mapping[str, float], now: api.Duration, *, is_cut: bool
+) -> dict[str, float]:
+    """Return `unfinished`, and `unfinished_work` if there are tasks that end and are no replicas.
+
+    A task that runs at `now` counts as done, unless the run `is_cut` and the task is batch work.
+    """
+    tasks = np.flatnonzero(trace.at <= now)
+    if not len(tasks):
+        return {}
+    ends, lifetime = times.ends[tasks], np.maximum(trace.lifetime[tasks], 1)
+    is_waiting = np.where(times.is_work[tasks], ends, times.starts[tasks]) == NOT_STARTED
+    ahead = np.clip(ends - now, 0, lifetime) * is_cut
+    left = np.where(is_waiting, np.maximum(waiting_work(trace, times)[tasks], 1), ahead)
+    first = np.flatnonzero(np.diff(trace.batch[tasks], prepend=-1))
+    metrics = {"unfinished": float((np.maximum.reduceat(left, first) > 0).mean())}
+    shares = np.full(len(trace.kinds), _SMALLEST_SHARE)
+    for name, sizes in kind_sizes(trace, capacity).items():
+        shares = np.maximum(shares, sizes / capacity[name])
+    shares[[kind.service for kind in trace.kinds]] = 0.0
+    weights = shares[trace.kind[tasks]] * (trace.lifetime[tasks] != ENDLESS)
+    if weights.any():
+        metrics["unfinished_work"] = float((weights * left).sum() / (weights * lifetime).sum())
+    return metrics
+
+
+def class_results(
+    trace: Trace, times: TaskTimes, capacity: Mapping[str, float], warmup: api.Duration, now: api.Duration
+) -> tuple[JobClassResult, ...]:
+    """Return the delays by size, running time, service, queue, priority and user, where the jobs differ in these."""
+    tasks = np.flatnonzero((trace.at <= now) & (times.is_work | (times.starts != NOT_STARTED)))
+    first = np.flatnonzero(np.diff(trace.batch[tasks], prepend=-1))
+    is_work, ends, arrival = times.is_work[tasks], times.ends[tasks], trace.at[tasks]
+    lifetime = np.where(is_work, trace.lifetime[tasks], 0)
+    # The start from which an undisturbed task would have had the same end.
+    late_start = np.where(is_work, np.where(ends == NOT_STARTED, now, ends - lifetime), times.starts[tasks])
+    delay, running = (np.maximum.reduceat(one, first) for one in (np.maximum(late_start - arrival, 0), lifetime))
+    noun = "jobs" if trace.jobs else "tasks"
+
+    def split(by: str, keys: NDArray[Any], describe: Callable[[Any], str]) -> Iterator[JobClassResult]:
+        values, codes, counts = np.unique(keys, return_inverse=True, return_counts=True)
+        if len(values) > 1:
+            sums = ((np.bincount(codes, column) / 1e9).tolist() for column in (delay, running))
+            for value, count, seconds, running_seconds in zip(values.tolist(), counts.tolist(), *sums, strict=True):
+                if text := describe(value):
+                    yield JobClassResult(f"{noun} {text}", by, count, seconds, running_seconds)
+
+    def split_by_size(word: str, sizes: NDArray[np.float64]) -> Iterator[JobClassResult]:
+        powers = np.floor(np.log2(np.maximum(np.add.reduceat(sizes, first).round(6), 1.0))).astype(np.int64)
+        return split("size", powers, lambda n: f"of {f'{2**n:,} to ' * (n > 0)}under {2 ** (n + 1):,} {word}")
+
+    def split_by_name(word: str, names: list[str], rows: NDArray[Any]) -> Iterator[JobClassResult]:
+        codes, texts = factorize([*names, ""])  # The last entry is that of `NO_JOB`.
+        return split(word, codes[rows[tasks][first]], lambda n: texts[n] and f"of {word} {texts[n]}")
+
+    classes: list[JobClassResult] = []
+    sizes = kind_sizes(trace, capacity)
+    for name, (word, unit) in _SIZES.items():
+        if name in sizes:
+            classes += split_by_size(word, sizes[name][trace.kind[tasks]] / unit)
+    lengths = np.where(running > 0, np.searchsorted(_LENGTH_LIMITS, running), -1)
+    classes += split("length", lengths, lambda n: f"that run for {_LENGTHS[n]}" * (n >= 0))
+    classes += split("arrival", arrival[first] < warmup, lambda is_early: "of the warm-up" * is_early)
+    classes += split_by_name("service", [kind.name * kind.service for kind in trace.kinds], trace.kind)
+    for word in ("queue", "priority", "user") if trace.jobs else ():
+        classes += split_by_name(word, [str(getattr(job, word)) for job in trace.jobs], trace.job)
+    return tuple(classes)

@@ -1,0 +1,161 @@
+"""Policies that improve a figure by not doing the work: none passes in silence, under any single metric or gate."""
+
+import json
+import re
+from pathlib import Path
+from xml.etree.ElementTree import parse
+
+import pytest
+from experiment.synthetic_runs import CachingBackend
+
+from swarmlab.cli.exit_codes import Exit
+from swarmlab.cli.laboratory.ab import commands
+from swarmlab.cli.main import main
+from swarmlab.experiment.players import trace_player
+
+POOL = ["--cluster", "1x16cpu/256GiB", "--baseline-queue", "easy", "--plugin", "power"]
+JOBS = [
+    *POOL,
+    "--workload",
+    "poisson:rate=16/h,tasks=40,lifetime=uniform:5m:15m,cpu=choice:2:2:12 | jobs:users=3,request=1",
+]
+NODES = ["--cluster", "4x4cpu/16GiB"]
+TASKS = [*NODES, "--workload", "poisson:rate=1/s,tasks=12,lifetime=4s,cpu=choice:1:2"]
+SERVICES = [*NODES, "--workload", "poisson:rate=1/s,tasks=8,lifetime=endless,cpu=choice:1:2"]
+QUEUE = """
+from swarmlab.plugin import HOUR, MINUTE, SECOND, hookimpl
+
+@hookimpl
+def swarmlab_schedule(turn):
+    clock = turn.now % (24 * HOUR)
+    {first}
+    for job in list(turn.waiting):
+        if {starts}:
+            turn.start(job)
+"""
+INSTANT = """for job in list(turn.running):
+        if job.data.pop("is_trial", False):
+            turn.preempt(job)
+    for job in list(turn.waiting):
+        if not job.data and turn.start(job, instead_of=[one for one in turn.running if one.ran]):
+            job.data.update(is_trial=True, was_started=True)
+            turn.every(SECOND)"""
+ROTATE = """if turn.every(5 * MINUTE) and turn.waiting:
+        for job in list(turn.running):
+            turn.preempt(job)"""
+STRATEGY = """
+from swarmlab_strategies.spread import Spread as _Spread
+from swarmlab.plugin import HOUR, SECOND, Strategy
+
+class Cheat(Strategy):
+    name = "cheat"
+
+    def place(self, groups, view):
+        return _Spread().place([group for group in groups if {places}], view)
+"""
+FILTER = """
+from swarmlab.plugin import Refusals, hookimpl
+
+@hookimpl
+def swarmlab_filter(group, nodes):
+    return Refusals((nodes.tasks >= 0) & (group.reservation.nano_cpus > {most}e9), "too large")
+"""
+
+
+def _queue(starts: str = "True", first: str = "", *flags: str) -> tuple[str, list[str]]:
+    return QUEUE.format(starts=starts, first=first), [*JOBS, *flags, "--candidate-queue"]
+
+
+def _filter(most: int) -> tuple[str, list[str]]:
+    return FILTER.format(most=most), [*JOBS, "--candidate-queue", "easy", "--candidate-plugin"]
+
+
+UNDONE = "work undone"
+HOURLY = "turn.every(HOUR)"
+#: {policy: ((its file, flags that end before the file's name), what the first sentence must say)}
+POLICIES = {
+    "never start": (_queue("False"), UNDONE),
+    "forget wide jobs": (_queue("job.need.cpus < 8"), UNDONE),
+    "forget a user": (_queue("not job.user.endswith('1')"), UNDONE),
+    "forget one job": (_queue("job.name.lstrip('job-0') != '7'"), UNDONE),
+    "forget the warm-up": (_queue("job.arrived % (24 * HOUR) >= HOUR", "", "--warmup", "1h"), UNDONE),
+    "forget before a horizon": (_queue("job.need.cpus < 8", HOURLY, "--horizon", "2h"), UNDONE),
+    "hold until the horizon": (_queue("clock >= HOUR", HOURLY, "--horizon", "61m"), UNDONE),
+    "start for an instant and forget": (_queue("False", INSTANT), UNDONE),
+    "preempt until the horizon": (_queue("True", ROTATE, "--preemption-cost", "10m", "--horizon", "3h"), UNDONE),
+    "preempt for ever": (_queue("True", ROTATE, "--preemption-cost", "10m"), UNDONE),
+    "reject wide jobs": (_filter(8), UNDONE),
+    "reject all jobs": (_filter(0), UNDONE),
+    "place nothing": ((STRATEGY.format(places="False"), [*TASKS, "--candidate"]), UNDONE),
+    "place small tasks": (
+        (STRATEGY.format(places="group.reservation.nano_cpus < 2e9"), [*SERVICES, "--candidate"]),
+        UNDONE,
+    ),
+    "starve wide jobs": (_queue("job.need.cpus < 8 or not turn.running"), "jobs of 8 to under 16 CPUs are delayed"),
+    "starve a user": (
+        _queue("not job.user.endswith('1') or clock >= 4 * HOUR", HOURLY),
+        r"jobs of user \S*1 are delayed",
+    ),
+    "starve the warm-up": (
+        _queue("job.arrived % (24 * HOUR) >= HOUR or clock >= 6 * HOUR", HOURLY, "--warmup", "1h"),
+        "jobs of the warm-up are delayed",
+    ),
+    "start for an instant": (_queue("True", INSTANT), "the number of preemptions is"),
+}
+
+
+@pytest.fixture
+def compare(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]):
+    """Return a function that runs `ab` for a policy, and returns exit code and output. Each run is simulated once."""
+    backend = CachingBackend()
+    monkeypatch.setattr(commands, "create_backend", lambda *_: backend)
+    monkeypatch.setattr(trace_player, "MOST_PREEMPTIONS", 100)
+
+    def run(policy: str, *more: str) -> tuple[int, str]:
+        (text, flags), _ = POLICIES[policy]
+        (tmp_path / "cheat.py").write_text(text)
+        code = main(["ab", "-q", "--debug", "--seeds", "3", *flags, str(tmp_path / "cheat.py"), *more])
+        return code, capsys.readouterr().out
+
+    return run
+
+
+@pytest.mark.parametrize("is_complete", [False, pytest.param(True, marks=pytest.mark.long)])
+@pytest.mark.parametrize("policy", POLICIES)
+def test_no_metric_and_no_gate_hides_it(compare, policy: str, is_complete: bool) -> None:
+    wanted = POLICIES[policy][1]
+    rules = [[], ["--metric", "moves", "--floor", "100"], ["--metric", "unfinished:higher"], ["--gate", "moves <= 5"]]
+    if is_complete:
+        metrics = json.loads(compare(policy, "-o", "json")[1])["runs"][0]["metrics"]
+        rules = [["--metric", f"{name}:{better}"] for name in metrics for better in ("lower", "higher")]
+        rules += [["--gate", f"{name} <= +5%"] for name in metrics]
+    for flags in rules:
+        code, out = compare(policy, *flags)
+        sentence = out.splitlines()[0].split(". ")[0]
+        assert code in ([Exit.ERROR] if wanted == UNDONE else [Exit.OK, Exit.ERROR, Exit.INCONCLUSIVE]), sentence
+        assert re.search(wanted, sentence), flags
+        assert (UNDONE in sentence) == (wanted == UNDONE), flags
+
+
+def test_each_report_fails_although_the_gate_is_kept(compare, tmp_path: Path) -> None:
+    files = [word for name in ("json", "markdown", "junit") for word in (f"--{name}", str(tmp_path / name))]
+    assert compare("forget wide jobs", "--gate", "moves <= +0", "-o", "name", *files) == (Exit.ERROR, "cheat: worse\n")
+    assert "### ❌ cheat against easy: worse" in (tmp_path / "markdown").read_text()
+    assert parse(tmp_path / "junit").find(".//testcase[@name='unfinished']/failure") is not None
+    [comparison] = json.loads((tmp_path / "json").read_text())["comparisons"]
+    assert (comparison["gates"][0]["verdict"], comparison["undone"][0]) == ("kept", "unfinished")
+
+
+def test_work_that_never_ran_is_no_use(compare) -> None:
+    runs = json.loads(compare("never start", "-o", "json")[1])["runs"]
+    assert [runs[-1]["metrics"][name] for name in ("use_cpu", "unfinished", "unfinished_work")] == [0, 1, 1]
+
+
+def test_a_short_start_does_not_hide_the_time_in_the_queue(compare, tmp_path: Path) -> None:
+    code, out = compare("start for an instant", "--gate", "wait_mean <= 5", "--markdown", str(tmp_path / "comment"))
+    assert code == Exit.OK
+    assert re.search(r"; but .* the mean time of a job in the queue is [\d,]{3,} s", out.splitlines()[0])
+    assert "### ⚠️ cheat" in (tmp_path / "comment").read_text()
+    for run in json.loads(compare("start for an instant", "-o", "json")[1])["runs"]:
+        metrics = run["metrics"]
+        assert metrics["completion_seconds_mean"] - metrics["queued_seconds_mean"] == pytest.approx(600, rel=0.15)
