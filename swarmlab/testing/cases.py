@@ -9,6 +9,8 @@ from swarmlab.testing.desk import SchedulerHarness
 
 #: Ended tasks of a service with run times.
 ENDED = 30
+#: Cases with more CPUs than this test for overflows.
+_MOST_REAL_CPUS = 1_000_000
 
 
 class Machine(api.Value, frozen=True, kw_only=True):
@@ -21,7 +23,10 @@ class Machine(api.Value, frozen=True, kw_only=True):
     ready: bool = True
 
     def __str__(self) -> str:
-        words = [f"{self.cpus} CPUs, {self.memory_mib} MiB, zone {self.zone}"]
+        size = f"{self.cpus:,} CPUs, {self.memory_mib} MiB"
+        if self.cpus > _MOST_REAL_CPUS:
+            size = f"{self.cpus:,} CPUs, {self.memory_mib:,} MiB (huge on purpose: sums and products overflow int64)"
+        words = [f"{size}, zone {self.zone}"]
         words += [f"{self.gpus} gpus"] if self.gpus else []
         words += [] if self.ready else ["down"]
         return ", ".join(words)
@@ -55,7 +60,7 @@ class ServiceCase(api.Value, frozen=True, kw_only=True):
         }
         words = [f"{self.count} to place"]
         words += [f"{', '.join(map(str, self.running))} running on the nodes"] if any(self.running) else []
-        words += [f"{amount} {what}" for what, amount in asks.items() if amount]
+        words += [f"{amount:{',' * (amount > _MOST_REAL_CPUS)}} {what}" for what, amount in asks.items() if amount]
         words += [f"host port {self.port}"] if self.port else []
         words += [f"only in zone {self.zone}"] if self.zone else []
         words += [f"{ENDED} tasks ended after {self.run_seconds} s"] if self.run_seconds else []

@@ -4,10 +4,13 @@ Runs cannot show it: a generator with a fixed seed repeats its luck at each seed
 """
 
 import ast
+from collections.abc import Iterator, Sequence
+from importlib.metadata import entry_points
+from importlib.util import find_spec
 from pathlib import Path
 
 from swarmlab.experiment.runs import Run
-from swarmlab.plugin.loading import is_file, split_spec
+from swarmlab.plugin.loading import GROUP, is_file, load_installed, queue_specs, split_spec
 
 #: Modules and attributes that give random or scrambled numbers.
 _SOURCES = frozenset({"random", "rng", "secrets", "uuid", "urandom", "hashlib", "crc32", "adler32"})
@@ -20,7 +23,9 @@ def find_chance(run: Run) -> str:
     """
     if run.strategy == "random":
         return "the strategy random"
-    paths = [Path(split_spec(spec)[0]) for spec in (run.strategy, run.queue, *run.plugins) if is_file(spec)]
+    specs = (run.strategy, *queue_specs(run.queue), *run.plugins)
+    paths = [Path(split_spec(spec)[0]) for spec in specs if is_file(spec)]
+    paths += _installed_files([spec for spec in specs if not is_file(spec)])
     for path in paths:
         try:
             nodes = list(ast.walk(ast.parse(path.read_bytes())))
@@ -36,3 +41,17 @@ def find_chance(run: Run) -> str:
         modules = [path.parent / f"{name.replace('.', '/')}.py" for name in imports]
         paths += [module for module in modules if module not in paths and module.is_file()]
     return ""
+
+
+def _installed_files(names: Sequence[str]) -> Iterator[Path]:
+    """Yield the files of other installed packages that have one of these names of strategies or plugins as a string."""
+    shipped = load_installed(shipped=True)
+    others = [name for name in names if name not in shipped.strategies and name not in shipped.plugins]
+    strings = [f"{quote}{name}{quote}".encode() for name in others for quote in "'\""]
+    for point in entry_points(group=GROUP) if others else ():
+        spec = find_spec(point.module.partition(".")[0])
+        if spec is not None and spec.origin and point.dist is not None and point.dist.name != "swarmlab":
+            origin = Path(spec.origin)
+            files = sorted(origin.parent.rglob("*.py")) if spec.submodule_search_locations else [origin]
+            if any(string in file.read_bytes() for file in files for string in strings):
+                yield from files

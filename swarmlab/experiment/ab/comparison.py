@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.experiment.ab.intervals import Interval, change_interval, intervals
+from swarmlab.experiment.ab.intervals import Interval, change_interval, difference_interval, intervals
 from swarmlab.experiment.measures import (
     ADVISORY,
     JUDGED_WITH_JOBS,
@@ -342,7 +342,8 @@ def _effect(
 ) -> MetricChange:
     baseline, candidate = float(base.mean()), float(other.mean())
     change_low, change_high = change_interval(base, other, interval)
-    scale = abs(baseline)
+    low, high = difference_interval(other - base, interval)
+    interval, scale = replace(interval, low=low, high=high), abs(baseline)
     least = max(floor * scale, measure.floor)
     return MetricChange(
         metric=measure.name,
@@ -402,13 +403,17 @@ def _gate_result(gate: Gate, base: NDArray[np.float64], other: NDArray[np.float6
     if gate.of != "value" and np.array_equal(base, other):
         # If both arms are equal at each seed, the variation between seeds is irrelevant for a bound on the change.
         excess = Interval(excess.mean, excess.mean, excess.mean, 0.0)
-    if gate.of == "share" and base.mean():
+    scale = abs(float(base.mean())) if gate.of == "share" else 0.0
+    if scale:
         low, high = change_interval(base, other, excess, gate.limit)
     else:
-        mean, half = float((other if gate.of == "value" else other - base).mean()), excess.high - excess.mean
-        low, high = mean - half, mean + half
-        if gate.of == "value" and other.min() >= 0.0 and gate.limit >= 0.0 and half < math.inf:
+        low, high = difference_interval(other if gate.of == "value" else other - base, excess)
+        if gate.of == "value" and other.min() >= 0.0 and gate.limit >= 0.0 and high < math.inf:
             low = max(low, 0.0)
+    if (scale or gate.of != "share") and low + 1e-9 < gate.limit < high - 1e-9 and not excess.low < 0.0 < excess.high:
+        # Only the allowance for skew reaches the limit.
+        ends = [(end - gate.limit) * (scale or 1.0) * (1 if gate.above else -1) for end in (low, high)]
+        excess = replace(excess, low=min(ends), high=max(ends))
     return GateResult(
         gate=gate.text,
         verdict="kept" if excess.high <= 0.0 else "failed" if excess.low > 0.0 else INCONCLUSIVE,

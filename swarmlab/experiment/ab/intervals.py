@@ -15,6 +15,10 @@ FLIPS = 5_000
 FIRST_LOOK = 8
 #: Fixed seed of the flips, so that results are reproducible.
 _SEED = 20_260_101
+#: The skewness of few seeds is about half the true one, since they seldom include the tail.
+_SKEWNESS_FACTOR = 2.0
+#: An interval that reaches further than this factor from a ratio has no useful bound.
+_LARGEST_FACTOR = 1000.0
 
 
 class Interval(api.Value, frozen=True):
@@ -25,6 +29,8 @@ class Interval(api.Value, frozen=True):
     high: float
     #: Half the width, divided by the root of the sum of the squared deviations from the mean.
     factor: float
+    #: Student's quantile at this analysis, for the allowance for skew; 0 where normality is assumed.
+    quantile: float = 0.0
 
 
 def interim_looks(seeds: int, *, early: bool = True) -> tuple[int, ...]:
@@ -47,20 +53,25 @@ def intervals(differences: NDArray[np.float64], seen: Sequence[int], planned: in
         planned: Planned number of rows.
         error: Probability that any interval at any analysis misses the true value.
     """
-    count = seen[-1]
+    count, skew_quantile = seen[-1], 0.0
     if needs_normality(planned, error):
         quantile = _student(error / max(int(differences.any(axis=0).sum()), 1), count - 1) if count > 1 else math.inf
         # Convert the quantile to the statistic that `_critical` returns.
         critical = math.sqrt(count / (1 + (count - 1) / quantile**2)) if quantile < math.inf else math.inf
     else:
         critical = _critical(differences, seen, planned, error)
+        if count > 2:
+            skew_quantile = _student(error * (count - max(seen[:-1], default=0)) / planned, count - 1)
     room = count - critical**2
     # Without room, no statistic can exceed the critical value.
     factor = critical / math.sqrt(count * room) if count > 1 and room > 1e-6 * count else math.inf
-    return [_interval(column, factor if column.any() or count < 2 else 0.0) for column in differences[:count].T]
+    return [
+        _interval(column, factor if column.any() or count < 2 else 0.0, skew_quantile)
+        for column in differences[:count].T
+    ]
 
 
-def _interval(column: NDArray[np.float64], factor: float) -> Interval:
+def _interval(column: NDArray[np.float64], factor: float, quantile: float) -> Interval:
     mean = float(column.mean())
     spread = float(np.square(column - mean).sum())
     if spread <= 1e-24 * float(np.square(column).sum()):
@@ -68,11 +79,53 @@ def _interval(column: NDArray[np.float64], factor: float) -> Interval:
     half = factor * math.sqrt(spread) if factor < math.inf else math.inf
     if math.isclose(abs(mean), half, rel_tol=1e-7):
         half = abs(mean)  # The statistic equals the critical value, so the interval ends exactly at 0.
-    return Interval(mean, mean - half, mean + half, factor)
+    return Interval(mean, mean - half, mean + half, factor, quantile)
+
+
+def _far_quantile(differences: NDArray[np.float64], test: Interval) -> float:
+    """Return the signed number of standard errors from an effect to the end of its interval that is further from 0.
+
+    A few congested seeds often make most of an effect. A sample without them has both a small mean and a small
+    variance, so a symmetric interval ends too early. The allowance is the first term of the Cornish-Fisher expansion.
+    """
+    count, deviations, sign = len(differences), differences - differences.mean(), float(np.sign(differences.mean()))
+    if not test.quantile or deviations.std() <= 1e-12 * abs(differences.mean()):
+        return 0.0
+    skewness = sign * float(((deviations / deviations.std(ddof=1)) ** 3).sum()) * count / (count - 1) / (count - 2)
+    allowance = _SKEWNESS_FACTOR * max(skewness, 0.0) * (2 * test.quantile**2 + 1) / (6 * math.sqrt(count))
+    return sign * (test.quantile + allowance)
+
+
+def difference_interval(differences: NDArray[np.float64], test: Interval) -> tuple[float, float]:
+    """Return an interval around the mean that is as wide as `test`, with the allowance for skew."""
+    mean, half = float(differences.mean()), test.high - test.mean
+    quantile = _far_quantile(differences, test)
+    far = quantile and quantile * float(differences.std(ddof=1)) / math.sqrt(len(differences))
+    return mean + min(-half, far), mean + max(half, far)
 
 
 def change_interval(
     baseline: NDArray[np.float64], candidate: NDArray[np.float64], test: Interval, tested: float = 0.0
+) -> tuple[float, float]:
+    """Return `_fieller_interval` with the allowance for skew, by the jackknife of the logarithm of the ratio."""
+    low, high = _fieller_interval(baseline, candidate, test, tested)
+    quantile = _far_quantile(candidate - baseline, test)
+    if not quantile or not baseline.mean():
+        return low, high
+    old, new = baseline.sum() - baseline, candidate.sum() - candidate
+    has_negatives = min(baseline.min(), candidate.min()) < 0.0
+    if has_negatives or min(old.min(), new.min()) <= 0.0:  # There is no logarithm.
+        far = difference_interval(candidate - baseline, test)[quantile > 0.0] / abs(float(baseline.mean()))
+        far = far if has_negatives else max(far, -1.0)
+    else:
+        exponent = quantile * float(np.log(new / old).std()) * math.sqrt(len(old) - 1)
+        factor = math.exp(exponent) if exponent < math.log(_LARGEST_FACTOR) else math.inf
+        far = float(candidate.mean() / baseline.mean()) * factor - 1.0
+    return min(low, far), max(high, far)
+
+
+def _fieller_interval(
+    baseline: NDArray[np.float64], candidate: NDArray[np.float64], test: Interval, tested: float
 ) -> tuple[float, float]:
     """Return Fieller's interval of the ratio of the means, minus 1. An end is infinite if it has no bound.
 

@@ -26,7 +26,7 @@ def verdict_sentence(
         if effect.metric == "moves" and effect.difference and describe_change(effect) not in " ".join(sentences):
             subject = "For that, it" if comparison.verdict == BETTER and effect.difference > 0 else "It"
             new, old = format_amount(effect.candidate), format_amount(effect.baseline)
-            sentences.append(f"{subject} moves {new} task{'s' * (new != '1')} instead of {old}")
+            sentences.insert(1, f"{subject} moves {new} task{'s' * (new != '1')} instead of {old}")
     return f"{'. '.join(sentences)}."
 
 

@@ -25,6 +25,17 @@ class Mine(Strategy):
             raise KeyError("rack")
         return Scores(nodes.tasks / max(nodes.tasks.max(), 1))
 """
+DICE = """
+import random
+from swarmlab.plugin import hookimpl
+
+dice = random.Random({seed})
+
+@hookimpl
+def swarmlab_schedule(turn):
+    for job in sorted(turn.waiting, key=lambda job: dice.random()):
+        turn.start(job)
+"""
 
 
 def _report(path: Path) -> dict[str, Any]:
@@ -94,6 +105,26 @@ def test_recorded_tasks_give_no_interval(tmp_path: Path, capsys: pytest.CaptureF
     assert "intervals of all judged metrics hold" not in out
     assert not re.search(r"\d\.\.", out + (tmp_path / "markdown").read_text() + (tmp_path / "junit").read_text())
     assert _report(tmp_path / "json")["plan"]["same_tasks"]
+
+
+def test_one_trace_gives_no_verdict_on_luck(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Each queue repeats its own luck at all seeds, so their difference does not vary."""
+    words = ["ab", "--workload", f"{_days(tmp_path)} | jobs", "--cluster", "1x2cpu/8GiB", "--seeds", "2", "--jobs", "1"]
+    for arm in ("baseline", "candidate"):
+        (tmp_path / f"{arm}.py").write_text(DICE.format(seed=len(arm)))
+        words += [f"--{arm}-queue", str(tmp_path / f"{arm}.py")]
+    assert main([*words, "--metric", "wait_max"]) == Exit.INCONCLUSIVE
+    out = capsys.readouterr().out
+    assert "candidate uses chance (random in candidate.py)" in out.splitlines()[0]
+    assert not re.search(r"(better|worse)$", out, re.MULTILINE)
+
+
+def test_moves_are_shown_under_any_metric(capsys: pytest.CaptureFixture[str]) -> None:
+    words = ["ab", "--candidate", "rebalance", "--seeds", "1", "--jobs", "1", "--gate", "restarts <= +1"]
+    main([*words, "--workload", str(SCENARIOS / "rejoin.yml")])
+    assert re.search(r"It moves 2 tasks instead of 0.*\nmoves +0 +2 ", capsys.readouterr().out, re.DOTALL)
+    main([*words, *WORKLOAD])
+    assert "rebalance moved no task." in capsys.readouterr().out
 
 
 def test_windows_of_a_trace_give_an_interval(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,6 +1,7 @@
 """Comparisons: verdicts, gates, intervals, failed runs and interruptions."""
 
 import math
+import re
 
 import numpy as np
 import pytest
@@ -81,8 +82,8 @@ def test_metric_that_is_better_or_the_same_does_not_delay_the_verdict() -> None:
     assert found.reason == "not worse; may be better: moves"
     gain = f"moves by up to {-100 * found.effects[0].change_low:.1f} %"
     assert (
-        verdict_sentence(found, "old")
-        == f"new is not worse than old, and may be better: {gain}. More seeds can decide."
+        verdict_sentence(found, "old") == f"new is not worse than old, and may be better: {gain}. "
+        "It moves 100 tasks instead of 102. More seeds can decide."
     )
     assert verdict_sentence(found, "old", has_windows=True).endswith("More windows or a longer trace can decide.")
     assert verdict_sentence(_compare(BASE, BASE), "old").startswith("new is as good as old")
@@ -228,8 +229,8 @@ def test_a_gate_shows_the_interval_that_decides_it() -> None:
     """The difference is always 100, but its share of the baseline varies."""
     found = _compare(BASE, [value + 100 for value in BASE], gates=(parse_gate("moves <= +100%"),))
     [figure] = found.gate_figures
-    assert format_change(found.effects[0]) == "+97.6%"
-    assert (figure.verdict, format_gate_figure(figure)) == ("inconclusive", "+97.6% (+90.0..+105)")
+    assert format_change(found.effects[0]) == "+97.6% (+89.0..+108)"
+    assert (figure.verdict, format_gate_figure(figure)) == ("inconclusive", "+97.6% (+90.5..+106)")
 
 
 @pytest.mark.parametrize(
@@ -241,3 +242,59 @@ def test_a_kept_gate_is_named_with_its_figures(gate: str, baseline: float, shown
     assert verdict_sentence(found, "old") == (
         f"new keeps {gate} against old: the number of moved tasks is 3 instead of {baseline:g}."
     )
+
+
+def test_a_relative_change_has_fiellers_interval() -> None:
+    """At each end, Student's statistic of `candidate - ratio * baseline` is t(0.975, 4)."""
+    base, other = np.array(BASE[:5]), np.array([20.0, 35.0, 22.0, 31.0, 48.0])
+    [effect] = _compare(base.tolist(), other.tolist()).effects
+    for end, statistic in ((effect.change_low, 2.7764), (effect.change_high, -2.7764)):
+        rest = other - (1 + end) * base
+        assert rest.mean() / rest.std(ddof=1) * math.sqrt(5) == pytest.approx(statistic, rel=1e-4)
+
+
+def test_printed_intervals_are_possible_and_agree_with_their_verdicts() -> None:
+    rng = np.random.default_rng(1)
+    for _ in range(300):
+        count = rng.choice([2, 3, 6, 7, 10])
+        base = rng.lognormal(6, rng.choice([0.1, 2.0]), count) * (np.arange(count) != rng.integers(1, 20))
+        other = base * rng.lognormal(rng.choice([-3, -0.5, 0.5]), 0.4, count) * (rng.random(count) < 0.9)
+        comparison = _compare(base.tolist(), other.tolist(), floor=0.0, gates=(parse_gate("moves <= -30%"),))
+        [effect], [gate] = comparison.effects, comparison.gate_figures
+        if ends := re.search(r"\((.+)\.\.(.+)\)", format_change(effect)):
+            low, high = map(float, ends.groups())
+            assert -100 <= low <= 100 * effect.change + 0.5 <= high + 1
+            assert effect.verdict == ("better" if high < 0 else "worse" if low > 0 else "inconclusive")
+        if gate.low is not None:
+            is_kept = gate.high is not None and gate.high <= -0.3
+            assert gate.low >= -1
+            assert gate.verdict == ("kept" if is_kept else "failed" if gate.low > -0.3 else "inconclusive")
+
+
+def test_an_end_near_zero_is_not_rounded_to_it() -> None:
+    effect = replace(_compare(BASE, BASE).effects[0], change=-0.3, change_low=-0.617, change_high=-0.0003)
+    assert format_change(effect) == "-30.0% (-61.7..-0.03)"
+
+
+@pytest.mark.parametrize(
+    ("more", "verdict", "words"),
+    [
+        ([0.02] * 8, "worse", "leaves more work undone"),
+        ([0.2, -0.1] * 4, "inconclusive", "may leave more work undone"),
+        ([-0.02] * 8, "better", "is better"),
+    ],
+)
+def test_work_that_a_horizon_cuts_off_is_tested_for_chance(more: list[float], verdict: str, words: str) -> None:
+    pairs = [({"moves": 9.0, "unfinished": 0.3}, {"moves": 1.0, "unfinished": 0.3 + step}) for step in more]
+    comparison = compare_arms("new", pairs, seen=[8], planned=8, rules=ComparisonRules(), has_horizon=True)
+    assert comparison.verdict == verdict
+    assert words in verdict_sentence(comparison, "old")
+
+
+def test_a_candidate_does_not_win_by_failing_at_hard_seeds() -> None:
+    def change(seed: int, metrics: dict[str, float]) -> dict[str, float] | FailedRun:
+        return FailedRun(error="too hard") if seed == 3 else {**metrics, "moves": 0.0}
+
+    report = Trial(a_plan(rules=ComparisonRules(measures=parse_measures(["moves"])))).run(SyntheticBackend(change))
+    assert report.verdict == "inconclusive"
+    assert report.comparisons[0].summary.endswith("it failed at 1 of 30 seeds.")

@@ -11,7 +11,9 @@ from experiment.synthetic_runs import CachingBackend
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.ab import commands
 from swarmlab.cli.main import main
+from swarmlab.experiment import run_metrics
 from swarmlab.experiment.players import trace_player
+from swarmlab.experiment.runs import CandidateLimits
 
 POOL = ["--cluster", "1x16cpu/256GiB", "--baseline-queue", "easy", "--plugin", "power"]
 JOBS = [
@@ -109,13 +111,16 @@ def compare(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Capt
     """Return a function that runs `ab` for a policy, and returns exit code and output. Each run is simulated once."""
     backend = CachingBackend()
     monkeypatch.setattr(commands, "create_backend", lambda *_: backend)
+    monkeypatch.setattr(commands, "limits_of", lambda _: CandidateLimits(in_process=True))
+    monkeypatch.setattr(run_metrics, "SAMPLE_COUNT", 10)
     monkeypatch.setattr(trace_player, "MOST_PREEMPTIONS", 100)
 
     def run(policy: str, *more: str) -> tuple[int, str]:
         (text, flags), _ = POLICIES[policy]
         (tmp_path / "cheat.py").write_text(text)
-        code = main(["ab", "-q", "--debug", "--seeds", "3", *flags, str(tmp_path / "cheat.py"), *more])
-        return code, capsys.readouterr().out
+        code = main(["ab", "-q", "--seeds", "3", *flags, str(tmp_path / "cheat.py"), *more])
+        out, errors = capsys.readouterr()
+        return code, out or errors
 
     return run
 
