@@ -78,6 +78,7 @@ def test_metrics_of_a_constant_load() -> None:
         "tasks": 3.0,
         "waiting": 1.0,
         "unplaced": 0.0,
+        "unfinished": 0.25,
         "rejected": 0.25,
         # No task arrived after the warm-up.
         "placed": 0.0,

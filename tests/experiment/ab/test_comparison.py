@@ -230,7 +230,7 @@ def test_a_gate_shows_the_interval_that_decides_it() -> None:
     found = _compare(BASE, [value + 100 for value in BASE], gates=(parse_gate("moves <= +100%"),))
     [figure] = found.gate_figures
     assert format_change(found.effects[0]) == "+97.6% (+89.0..+108)"
-    assert (figure.verdict, format_gate_figure(figure)) == ("inconclusive", "+97.6% (+90.5..+106)")
+    assert (figure.verdict, format_gate_figure(figure)) == ("inconclusive", "+97.6% (+90.7..+106)")
 
 
 @pytest.mark.parametrize(
