@@ -7,6 +7,8 @@ docs/own-cluster/affinity.md explains the terms.
 
 from swarmlab.plugin import AFFINITY_LABEL, Group, InvalidSpec, Terms, hookimpl, parse_term
 
+is_stateless = True
+
 
 @hookimpl
 def swarmlab_affinity(group: Group) -> Terms | None:

@@ -12,6 +12,8 @@ import numpy as np
 
 from swarmlab.plugin import NodeTable, Option, Scores, hookimpl, read_only
 
+is_stateless = True
+
 
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:

@@ -2,6 +2,8 @@
 
 from swarmlab.plugin import NodeTable, Refusals, hookimpl
 
+is_stateless = True
+
 
 @hookimpl
 def swarmlab_filter(nodes: NodeTable) -> Refusals:

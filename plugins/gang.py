@@ -12,6 +12,8 @@ from swarmlab.plugin import Group, Option, hookimpl, parse_switch
 
 LABEL = "swarmlab.gang"
 
+is_stateless = True
+
 
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:

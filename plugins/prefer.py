@@ -14,6 +14,8 @@ from swarmlab.plugin import Group, NodeTable, Option, Scores, hookimpl, read_onl
 
 LABEL = "swarmlab.prefer"
 
+is_stateless = True
+
 
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:

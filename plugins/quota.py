@@ -16,6 +16,8 @@ from swarmlab.plugin import ClusterView, Group, InvalidSpec, Limit, NodeTable, O
 KINDS = {"tasks": ("tasks", 1), "cpus": ("nano-CPUs", 10**9), "memory": ("bytes", 1)}
 BINARY = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30, "t": 1 << 40}
 
+is_stateless = True
+
 
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:

@@ -14,6 +14,8 @@ from swarmlab.plugin import ClusterView, Group, Limit, NodeTable, Option, hookim
 
 LABEL = "swarmlab.zone"
 
+is_stateless = True
+
 
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:

@@ -25,6 +25,7 @@ class Balanced(Strategy):
     """
 
     name = "balanced"
+    is_stateless = True
 
     def __init__(self, free_weight: float = 0.0) -> None:
         if free_weight < 0:

@@ -66,6 +66,7 @@ class BestFit(Strategy):
     """
 
     name = "best-fit"
+    is_stateless = True
 
     def __init__(
         self, cpu_weight: float = 1.0, memory_weight: float = 1.0, generic_weight: float = 1.0, steps: int = 0

@@ -35,6 +35,8 @@ class BinPack(Strategy):
 
     name = "binpack"
     aim = "pack"
+    is_stateless = True
+    places_in_order = True
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores:  # noqa: ARG002
         """Return the dominant share of each node with one task of the group in place."""

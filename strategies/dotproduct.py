@@ -28,6 +28,7 @@ class DotProduct(Strategy):
     """
 
     name = "dotproduct"
+    is_stateless = True
 
     def __init__(self, largest: bool = True, scale: str = "node", memory: bool = True, steps: int = 0) -> None:
         if scale not in ("node", "largest"):

@@ -17,6 +17,7 @@ class FirstFit(Strategy):
 
     name = "first-fit"
     aim = "pack"
+    is_stateless = True
 
     def __init__(self) -> None:
         #: Cache of the age of each node's oldest task, for one column of CPU totals.

@@ -35,6 +35,8 @@ class Spread(Strategy):
 
     name = "spread"
     aim = "spread"
+    is_stateless = True
+    places_in_order = True
 
     def place(self, groups: Sequence[Group], view: ClusterView) -> Plan:
         """Return a plan that places one group after the other, with the same result as task by task."""

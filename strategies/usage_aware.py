@@ -23,6 +23,7 @@ class UsageAware(Strategy):
 
     name = "usage-aware"
     aim = "spread"
+    is_stateless = True
 
     def __init__(self, percentile: float = 0.95, window_seconds: float = 300.0) -> None:
         if not 0 < percentile <= 1:

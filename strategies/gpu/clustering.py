@@ -36,6 +36,7 @@ class GpuClustering(Strategy):
     """
 
     name = "gpu-clustering"
+    is_stateless = True
 
     def __init__(self, family: str = "gpu") -> None:
         self._family = family

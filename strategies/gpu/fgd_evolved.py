@@ -36,6 +36,7 @@ class FgdEvolved(Fgd):
     """
 
     name = "fgd-evolved"
+    is_stateless = True
 
     def __init__(self, family: str = "gpu", typical: str = "") -> None:
         super().__init__(family, typical)

@@ -358,6 +358,7 @@ class OffersStrategy(TypicalTaskStrategy):
 
     name = "offers"
     aim = "pack"
+    is_stateless = True
     counts_memory = True
 
     def __init__(self, family: str = "gpu", typical: str = "") -> None:

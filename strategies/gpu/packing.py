@@ -23,6 +23,7 @@ class GpuPacking(Strategy):
     """
 
     name = "gpu-packing"
+    is_stateless = True
 
     def __init__(self, family: str = "gpu") -> None:
         self._family = family

@@ -76,6 +76,7 @@ class Kube(Strategy):
 
     name = "kube"
     aim = "spread"
+    places_in_order = True
 
     def __init__(
         self, zone: str = "zone", version: str = "", fit: str = "LeastAllocated", shape: str = "0=0,100=10"

@@ -23,6 +23,7 @@ class Nilas(Strategy):
 
     name = "nilas"
     aim = "pack"
+    is_stateless = True
 
     def __init__(self) -> None:
         self._best_fit = BestFit()

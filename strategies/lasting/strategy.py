@@ -51,6 +51,7 @@ class Lasting(Strategy):
 
     name = "lasting"
     aim = "pack"
+    is_stateless = True
 
     def __init__(self, fit: float = 0.1) -> None:
         if fit < 0:
@@ -185,6 +186,7 @@ class LastingMoves(Lasting):
     """
 
     name = "lasting-moves"
+    is_stateless = True
 
     def __init__(self, fit: float = 0.1, tasks_per_move: int = 50, gain_seconds: float = 7200.0) -> None:
         super().__init__(fit)

@@ -50,6 +50,8 @@ class MakeRoom(Spread):
 
     name = "make-room"
     aim = "none"
+    is_stateless = True
+    places_in_order = True
 
     def __init__(self, effort: float = 0.1, cells: int = 2000, seed: int = 0, wait: float = 5.0) -> None:
         super().__init__()

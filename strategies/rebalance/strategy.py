@@ -88,6 +88,8 @@ class Rebalance(Spread):
     """
 
     name = "rebalance"
+    is_stateless = True
+    places_in_order = True
 
     def __init__(
         self,

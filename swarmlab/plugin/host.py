@@ -50,6 +50,7 @@ from swarmlab.plugin.registry import (
     reset_strategy,
 )
 from swarmlab.plugin.run_times import RunTimeHistory
+from swarmlab.plugin.shortcuts import PlanShortcuts, find_shortcuts
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult, PlacedJob
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.validation import (
@@ -309,6 +310,13 @@ class Host:
     def hooks(self) -> HookImplementations:
         """Hook implementations of the plugins in use, and their options."""
         return self.registry.hooks
+
+    @property
+    def shortcuts(self) -> PlanShortcuts | None:
+        """Which plans of the cluster's strategy may be left out; None: none."""
+        if self.real_time or self.registry.pools or self.evaluator is not NO_EVALUATION:
+            return None
+        return find_shortcuts(type(self.strategy), self.hooks)
 
     def replace_plugins(self, other: Self, names: Iterable[str]) -> None:
         """Use the plugins of `other` from the next decision on, and reset the circuit breakers of `names`."""

@@ -44,6 +44,8 @@ class JobState(api.Value, frozen=True, kw_only=True):
     priority: int = 0
     tasks: int = 0
     units: Units = (0, 0, 0)
+    #: Jobs with the same number need the same room on the same nodes; 0: unknown.
+    shape: int = 0
     requested: api.Duration | None = None
     arrived: api.Instant
     started: api.Instant | None = None
@@ -120,6 +122,10 @@ class ClusterPlacer(JobPlacer):
         """As `start`, if the job `reserved` still has room once the jobs `ending` have ended; otherwise None."""
 
     @abstractmethod
+    def has_refused_shape(self) -> bool:
+        """Return whether the last start, which has failed, would fail in the same way for each job of its shape."""
+
+    @abstractmethod
     def may_preempt(self, job: str) -> bool:
         """Return whether the budgets allow the preemption of this job."""
 
@@ -143,7 +149,20 @@ class QueuedJob:
     """A job that waits, runs or has ended. It is the same object in all turns. Set only `estimate` and `data`."""
 
     __slots__ = (
-        *("_amount", "_end", "_estimate", "_mask", "_ran", "_times", "_units", "arrived", "data", "name", "need"),
+        *(
+            "_amount",
+            "_end",
+            "_estimate",
+            "_mask",
+            "_ran",
+            "_shape",
+            "_times",
+            "_units",
+            "arrived",
+            "data",
+            "name",
+            "need",
+        ),
         *("priority", "queue", "requested", "reserved", "started", "tasks", "user"),
     )
     #: Begins the error for a misspelled member; see `summarize_exception`.
@@ -176,7 +195,7 @@ class QueuedJob:
         self.need, self._amount, self._mask = _convert_units(state.units)
         #: Its latest start; None unless it runs.
         self.started = state.started
-        self._units, self._ran = state.units, state.ran
+        self._units, self._shape, self._ran = state.units, state.shape, state.ran
 
     @property
     def ran(self) -> api.Duration:

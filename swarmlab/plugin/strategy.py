@@ -58,6 +58,12 @@ class Strategy(RenamedMembers):
     api: ClassVar[tuple[int, int]] = API
     #: Timeout of `place` and `rebalance` in a live cluster, which decides nothing else meanwhile; 0: the host's 5 s.
     deadline_seconds: ClassVar[float] = 0.0
+    #: `place` and `score` draw no random numbers, and no call changes the result of a later one. A simulation then
+    #: leaves out the plans that must fail. Subclasses do not inherit it.
+    is_stateless: ClassVar[bool] = False
+    #: `place` takes the groups one by one in their order, places all tasks that have room, and does nothing for a job
+    #: without room, as the inherited method does. A simulation then omits such groups. Subclasses do not inherit it.
+    places_in_order: ClassVar[bool] = False
     #: Arguments of the constructor, for a new start after an interruption; None: unknown.
     _created_with: Mapping[str, Any] | None = None
 

@@ -1,8 +1,9 @@
 """Turn of a queue: it decides which jobs start and stop now. It runs in the process of the queue."""
 
-from bisect import bisect_left, insort
+from bisect import bisect_left, bisect_right, insort
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from operator import attrgetter
 from typing import Any
 
 from swarmlab import api
@@ -25,6 +26,7 @@ from swarmlab.plugin.jobs import (
 HISTORY = 100
 #: Limit for timers: so many turns in a row, each less than a millisecond after the last, in which no job has changed.
 MOST_QUICK_TURNS = 10_000
+_END = attrgetter("_end")
 
 
 class QueueState:
@@ -63,7 +65,8 @@ class QueueState:
                 ended.append(job)
         if update.is_whole:
             self._keep_only([state.name for state in update.jobs if not state.has_ended])
-        turn = (ClusterTurn if update.has_nodes else Turn)(self, update, placer, ended)
+        kind = (ReportingTurn if update.is_whole else ClusterTurn) if update.has_nodes else Turn
+        turn = kind(self, update, placer, ended)
         if self._takes_only_turn:
             result = self._function(turn)
         else:
@@ -71,7 +74,7 @@ class QueueState:
             result = self._function(*[given[name] for name in self._arguments])
         if result is not None:
             raise TypeError(f"swarmlab_schedule returned {type(result).__name__}, wanted: None; call turn.start(job)")
-        if update.is_whole and isinstance(turn, ClusterTurn):
+        if isinstance(turn, ReportingTurn):
             turn._report()
         return turn._next_turn() if turn._timers or turn._period_end else None
 
@@ -145,6 +148,8 @@ class Turn:
 
     #: Begins the error for a misspelled member; see `summarize_exception`.
     __missing_member__ = "a turn has no"
+    #: Shapes for which the nodes have no room. Only the stop of a job can change that.
+    _misfits: Set[int] = frozenset()
 
     def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
         self._state, self._placer = state, placer
@@ -209,7 +214,7 @@ class Turn:
             return self._runs(job)
         units, free = job._units, self._free
         if not instead_of:
-            if units[0] > free[0] or units[1] > free[1] or units[2] > free[2]:
+            if units[0] > free[0] or units[1] > free[1] or units[2] > free[2] or job._shape in self._misfits:
                 return False
             bottleneck = self._profile.bottleneck if self._profile is not None else None
             if (
@@ -337,17 +342,11 @@ class ClusterTurn(Turn):
         super().__init__(state, update, placer, ended)
         #: The job whose reservation is checked on the nodes.
         self._first = ""
-        #: For the report: the jobs that were tried, as an ordered set; {job: the job that it would delay}.
-        self._tried: dict[str, None] = {}
+        self._misfits: set[int] = set()
+        #: Shapes that would take its room, each with the start of the reservation. A start or stop clears them.
+        self._displacing: set[tuple[int, int]] = set()
+        #: {job: the job whose reservation it would delay}
         self._delays: dict[str, str] = {}
-
-    def start(self, job: QueuedJob, instead_of: Iterable[QueuedJob] = ()) -> bool:
-        self._tried[_name_of(job)] = None
-        return super().start(job, instead_of)
-
-    def reserve(self, job: QueuedJob, at: int | None = None, *, timer: bool = True) -> bool:
-        self._tried[_name_of(job)] = None
-        return super().reserve(job, at, timer=timer)
 
     def preempt(self, job: QueuedJob) -> None:
         if self._runs(job) and self._placer.may_preempt(job.name):
@@ -357,23 +356,57 @@ class ClusterTurn(Turn):
         start = super()._find_start(job, profile)
         if start is None or self._bookings:
             return start
-        running = sorted(self._state.running.values(), key=lambda other: other._end)
-        least = sum(other._end <= start for other in running)
+        running = sorted(self._state.running.values(), key=_END)
+        least = bisect_right(running, start, key=_END)
         count = self._placer.count_ends(job.name, [other.name for other in running], least)
         if count is None:
             return None
         self._first = job.name
+        self._displacing.clear()
         return running[count - 1]._end if count > least else start
 
     def _place(self, job: QueuedJob, victims: list[str]) -> bool:
         booking = self._bookings.get(self._first)
         if booking is None or job.name == self._first or self.now + job.remaining <= booking[0]:
-            return super()._place(job, victims)
-        ending = [name for name, other in self._state.running.items() if other._end <= booking[0]]
-        is_placed = self._placer.start_beside(job.name, victims, self._first, ending)
+            is_placed: bool | None = self._placer.start(job.name, victims)
+        elif not victims and (job._shape, booking[0]) in self._displacing:
+            return False
+        else:
+            ending = [name for name, other in self._state.running.items() if other._end <= booking[0]]
+            is_placed = self._placer.start_beside(job.name, victims, self._first, ending)
+        if is_placed:
+            self._displacing.clear()
+            return True
         if is_placed is None:
             self._delays[job.name] = self._first
-        return bool(is_placed)
+        if job._shape and not victims and self._placer.has_refused_shape():
+            if booking is not None and is_placed is None:
+                self._displacing.add((job._shape, booking[0]))
+            else:
+                self._misfits.add(job._shape)
+        return False
+
+    def _stop(self, job: QueuedJob) -> None:
+        self._misfits.clear()
+        self._displacing.clear()
+        super()._stop(job)
+
+
+class ReportingTurn(ClusterTurn):
+    """Turn in a live cluster, which shows why each job waits."""
+
+    def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
+        super().__init__(state, update, placer, ended)
+        #: The jobs that were tried, as an ordered set.
+        self._tried: dict[str, None] = {}
+
+    def start(self, job: QueuedJob, instead_of: Iterable[QueuedJob] = ()) -> bool:
+        self._tried[_name_of(job)] = None
+        return super().start(job, instead_of)
+
+    def reserve(self, job: QueuedJob, at: int | None = None, *, timer: bool = True) -> bool:
+        self._tried[_name_of(job)] = None
+        return super().reserve(job, at, timer=timer)
 
     def _keeps_reservations(self, job: QueuedJob, victims: Sequence[QueuedJob]) -> bool:
         keeps = super()._keeps_reservations(job, victims)

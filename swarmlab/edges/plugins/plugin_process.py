@@ -491,6 +491,8 @@ def _strategy_class(loader: PluginProcess, spec: str, described: LoadedStrategy)
     members = {
         **{name: method(name) for name in described.methods},
         **{name: getattr(described, name) for name in ("name", "aim", "api", "deadline_seconds")},
+        "is_stateless": described.is_stateless,
+        "places_in_order": described.places_in_order,
         "__doc__": described.summary,
         "__init__": create,
         "__signature__": inspect.Signature(
@@ -524,7 +526,7 @@ def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: Loade
         functions["swarmlab_schedule"].advance_pool = hook(ADVANCE_POOL, ())  # type: ignore[attr-defined]
     if described.options:
         functions["swarmlab_add_options"] = hookimpl(lambda: described.options)
-    return SimpleNamespace(**functions, api=described.api, __file__=remote.spec)
+    return SimpleNamespace(**functions, api=described.api, is_stateless=described.is_stateless, __file__=remote.spec)
 
 
 def _to_limits(found: Any) -> Any:

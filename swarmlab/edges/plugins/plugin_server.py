@@ -50,6 +50,7 @@ from swarmlab.plugin.loading import (
 )
 from swarmlab.plugin.pool import PoolLoop
 from swarmlab.plugin.registry import create_strategy
+from swarmlab.plugin.shortcuts import is_stateless, is_stateless_plugin, places_in_order
 from swarmlab.plugin.validation import check_type, constructor_parameters
 from swarmlab.process.message_socket import MessageSocket, connect_owner
 
@@ -202,6 +203,7 @@ class PluginServer(PluginConnection):
             api=getattr(plugin, "api", API),
             hooks={hook: function.arguments for hook, function in own.items()},
             options=tuple(Option(option.partition(".")[2], value) for option, value in hooks.options.items()),
+            is_stateless=is_stateless_plugin(plugin),
             source=used.get(spec, b""),
         )
 
@@ -252,6 +254,8 @@ def _describe_strategy(cls: type[Strategy], origin: str, source: bytes = b"") ->
         aim=cls.aim,
         api=cls.api,
         deadline_seconds=cls.deadline_seconds,
+        is_stateless=is_stateless(cls),
+        places_in_order=places_in_order(cls),
         parameters=constructor_parameters(cls, origin),
         methods=tuple(name for name in members_of(Strategy) if getattr(cls, name) is not getattr(Strategy, name)),
         origin=origin,
@@ -380,6 +384,9 @@ class RemotePlacer(ClusterPlacer):
             self._number, "start_beside", (job, victims, reserved, ending), bool | None
         )
         return found
+
+    def has_refused_shape(self) -> bool:
+        return bool(self._server.call(self._number, "has_refused_shape", (), bool))
 
     def may_preempt(self, job: str) -> bool:
         return bool(self._server.call(self._number, "may_preempt", (job,), bool))

@@ -77,6 +77,8 @@ class LoadedStrategy(api.Value, frozen=True, kw_only=True):
     aim: str
     api: tuple[int, int]
     deadline_seconds: float
+    is_stateless: bool = False
+    places_in_order: bool = False
     #: {parameter of the constructor: default}
     parameters: Mapping[str, bool | int | float | str]
     #: The inherited methods that it overrides.
@@ -94,6 +96,7 @@ class LoadedPlugin(api.Value, frozen=True, kw_only=True):
     #: {hook: the arguments that its implementation takes}
     hooks: Mapping[str, tuple[str, ...]]
     options: tuple[Option, ...] = ()
+    is_stateless: bool = False
     source: bytes = b""
 
 

@@ -114,6 +114,13 @@ def capacity(group: Group, table: BranchNodeTable, refused: Sequence[Refusals]) 
     return np.multiply(room, unmasked(masks, len(table)), out=room) if refused else room
 
 
+def resource_capacity(group: Group, table: BranchNodeTable) -> Ints:
+    """Return `capacity` by the built-in filters, for a group without ports, networks, volumes and rules of pods."""
+    if group.count == 1:
+        return fits_one(group, table)
+    return np.maximum(capacity(group, table, ()), 0) * _common_refusals(group, table).capacity
+
+
 def unmasked(masks: Sequence[Flags], n: int) -> Flags:
     """Return the nodes that are in none of the masks."""
     if not masks:

@@ -25,8 +25,9 @@ from swarmlab.manager.job_labels import (
     read_number,
 )
 from swarmlab.manager.orchestrator.slots import created_at, has_stopped, is_live
-from swarmlab.manager.scheduler.demand import group_key, job_of, occupies_node, reservation_of
+from swarmlab.manager.scheduler.demand import group_key, job_of, occupies_node, reservation_of, to_group
 from swarmlab.manager.scheduler.pending_tasks import OBSERVED, TaskBatch, to_batches
+from swarmlab.manager.scheduler.room import TaskShape, shape_of
 from swarmlab.plugin import declared_run_time, parse_switch
 from swarmlab.plugin.jobs import JobState
 from swarmlab.store import Snapshot
@@ -56,8 +57,13 @@ class JobIndex:
         self.partial: dict[str, None] = {}
         #: (instant, job) of the recent preemptions of jobs of services.
         self.preemptions: set[tuple[int, str]] = set()
+        #: The running job whose end has last made room for a waiting one. The next search tries it first.
+        self.last_needed = ""
         #: Whether a service has had a job.
         self.has_services = False
+        #: {job of a workload: its shape}, and the number of each shape.
+        self.shapes: dict[str, TaskShape | None] = {}
+        self._shape_numbers: dict[TaskShape | None, int] = {None: 0}
         self._changes: dict[str, JobState] = {}
         #: Of services: {task: its job}, {job: key of its place among the waiting or running ones}, the latest ends.
         self._jobs: dict[api.TaskId, str] = {}
@@ -146,7 +152,7 @@ class JobIndex:
         elif not runs and state.started is not None:
             state = replace(state, started=None, ran=api.Duration(state.ran + now - state.started))
         if first is None:
-            del self.tasks[job], self.states[job]
+            del self.tasks[job], self.states[job], self.shapes[job]
             self._changes.pop(job, None)  # Ends are listed in their order.
             self._changes[job] = replace(state, has_ended=True)
             return
@@ -158,14 +164,19 @@ class JobIndex:
 
     def _with_size(self, state: JobState, first: api.Task) -> JobState:
         tasks = cpus = memory = gpus = 0
-        for batch in self.batches(state.name):
+        batches, shape = self.batches(state.name), None
+        for batch in batches:
             one, count = reservation_of(batch.tasks[0].spec), len(batch.tasks)
             tasks += count
             cpus += count * one.nano_cpus
             memory += count * one.memory_bytes
             gpus += count * (1000 * one.generic.get(GPU, 0) + one.devices.get(GPU, 0))
         requested = declared_run_time(first.service_annotations.labels)
-        return replace(state, tasks=tasks, units=(cpus, memory, gpus), requested=requested)
+        if not first.service_id:
+            groups = (to_group(batch.id, batch.tasks[0], None, len(batch.tasks)) for batch in batches)
+            shape = self.shapes[state.name] = shape_of(groups)
+        number = self._shape_numbers.setdefault(shape, len(self._shape_numbers))
+        return replace(state, tasks=tasks, units=(cpus, memory, gpus), shape=number, requested=requested)
 
     # --- jobs of services
 

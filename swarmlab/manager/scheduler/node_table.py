@@ -487,6 +487,35 @@ class BranchNodeTable(NodeTable):
         table._usage_before = (self._usage, nodes)
         return table
 
+    def has_devices(self, reservation: Reservation) -> bool:
+        """Return whether a reservation has devices, by their family or by their own names."""
+        return bool(reservation.devices or (reservation.generic and self._device_rows.keys() & reservation.generic))
+
+    def with_released(self, released: Iterable[tuple[int, Reservation]]) -> "BranchNodeTable":
+        """Return the branch without these tasks, each (node, reservation). They have no service, ports or devices.
+
+        It equals `with_tasks` for each, but copies the columns once: a reservation of a queue removes hundreds.
+        """
+        nodes, reservations = zip(*released, strict=True)
+        places = np.array(nodes, np.int64)
+
+        def add(column: Column, amounts: list[int]) -> Column:
+            column = column.copy()
+            np.add.at(column, places, np.array(amounts, column.dtype))
+            return read_only(column)
+
+        generic = dict(self._generic)
+        for kind in {kind: None for one in reservations for kind in one.generic}:
+            generic[kind] = add(self.generic_free(kind), [one.generic.get(kind, 0) for one in reservations])
+        cpu_free = add(self.cpu_free, [one.nano_cpus for one in reservations])
+        memory_free = add(self.memory_free, [one.memory_bytes for one in reservations])
+        tasks = add(self.tasks, [-1] * len(nodes))
+        table = BranchNodeTable(self.base, cpu_free, memory_free, tasks, generic, self._services, self._ports)
+        table.least_cpu, table.least_memory = self.least_cpu, self.least_memory
+        table.lineage, table.replaced = (api.ServiceId(""), self.lineage), self.replaced
+        table._devices = self._devices
+        return table
+
     def with_replaced(self, group: Group, node: int) -> "BranchNodeTable":
         """Return the branch in which a newer task replaces one of the group on the node at this place.
 

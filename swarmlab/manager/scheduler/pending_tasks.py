@@ -8,6 +8,7 @@ Only `group_tasks` is tuned for speed; its docstring has the plain code that it 
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import filterfalse
 from operator import itemgetter
 from typing import NamedTuple
 
@@ -81,15 +82,19 @@ class PendingTasks:
         """Return the number of tasks by the reason why they are pending."""
         return Counter(map(self.code_of, self.tasks))
 
-    def for_round(self) -> "RoundTasks":
-        """Return the tasks as one round decides about them."""
-        if self._codes:
-            self._codes = {task: code for task, code in self._codes.items() if task in self.tasks}
+    def count_refused(self) -> int:
+        """Return the number of tasks that were pending after the last round, or a few more."""
+        return len(self._codes)
+
+    def for_round(self, only: Iterable[api.TaskId] | None = None) -> "RoundTasks":
+        """Return the tasks, or `only` these, as one round decides about them."""
+        for task_id in [*filterfalse(self.tasks.__contains__, self._codes)]:
+            del self._codes[task_id]
         unassigned: list[api.Task] = []
         preassigned: list[api.Task] = []
         moving: list[api.Task] = []
         ending: list[api.Task] = []
-        for task_id in sorted(self.tasks):
+        for task_id in sorted(self.tasks if only is None else only):
             task = self.tasks[task_id]
             labels = task.annotations.labels
             if labels and OBSERVED in labels and not self._with_observed:

@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import chain, groupby, repeat
-from typing import Any
+from typing import Any, NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.component import Record
 from swarmlab.manager.moves import MOVE_FROM, MOVE_REASON, MOVE_RELEASES, MOVE_TO
+from swarmlab.manager.scheduler.backlog import LEAST_BACKLOG, Backlog
 from swarmlab.manager.scheduler.decision_history import (
     MAX_RECORDS,
     DecisionHistory,
@@ -61,6 +62,16 @@ RELEASE_INTERVAL = api.SECOND
 MOST_TOGETHER = 100
 
 
+class UnplacedTasks(NamedTuple):
+    """Tasks of a group that the plan of its strategy has left out."""
+
+    group: Group
+    batch: TaskBatch
+    strategy: Strategy
+    #: Why its gang or job was taken out of the plan, if it was.
+    shortage: api.Shortage | None
+
+
 class SchedulingRound:
     """One scheduling round: all decisions on one view. They take effect once they are committed."""
 
@@ -89,12 +100,18 @@ class SchedulingRound:
         #: {(row, kind): units assigned in this round}
         self._assigned_units: dict[tuple[int, str], dict[str, int]] = {}
 
-    def decide(self, pending_tasks: PendingTasks, deferred: Collection[str] = ()) -> None:
+    def decide(
+        self, pending_tasks: PendingTasks, deferred: Collection[str] = (), backlog: Backlog | None = None
+    ) -> None:
         """Decide about preassigned tasks first, then about all others, then about moves, which are optional.
 
         `deferred`: ids of the groups that a later round decides. Jobs are left to the queue, if the host has one.
+        `backlog`: that of the earlier rounds, if there is neither a queue nor a history.
         """
-        unassigned, preassigned, moving, ending = pending_tasks.for_round()
+        is_long = pending_tasks.count_refused() >= LEAST_BACKLOG
+        shortcuts = self._host.shortcuts if is_long and not self._host.hooks.gangs else None
+        changed = backlog.keep(pending_tasks.tasks) if backlog and shortcuts else None
+        unassigned, preassigned, moving, ending = pending_tasks.for_round(changed)
         for task in ending:
             self._end_task(task)
         for batch in preassigned:
@@ -103,7 +120,13 @@ class SchedulingRound:
             unassigned = [
                 batch for batch in unassigned if not job_of(batch.tasks[0]) and batch.tasks[0].job_iteration is None
             ]
-        self._place([batch for batch in unassigned if batch.id not in deferred], pending_tasks)
+        offers: Iterable[list[TaskBatch]] = [[batch for batch in unassigned if batch.id not in deferred]]
+        if backlog and shortcuts:
+            backlog.add(unassigned, self._snapshot)
+            offers = backlog.offer(shortcuts, lambda: self._view.table)
+        # The reasons are those after all placements.
+        for unplaced in [unplaced for batches in offers for unplaced in self._place(batches, pending_tasks)]:
+            self._give_reason(unplaced, pending_tasks)
         for task in moving:
             self._move(task)
 
@@ -181,8 +204,8 @@ class SchedulingRound:
             tasks = [task for task, _ in refused]
             self._leave_pending(group, tasks, [texts[place] for _, place in refused], count_shortages(found), None)
 
-    def _place(self, queue: Sequence[TaskBatch], pending_tasks: PendingTasks) -> None:
-        """Have the strategies place all groups at once."""
+    def _place(self, queue: Sequence[TaskBatch], pending_tasks: PendingTasks) -> list[UnplacedTasks]:
+        """Have the strategies place all groups at once. Return the tasks that are left."""
         groups: dict[str, Group] = {}
         left: dict[str, TaskBatch] = {}
         for batch in queue:
@@ -190,7 +213,7 @@ class SchedulingRound:
             if group is not None:
                 groups[group.id], left[group.id] = group, batch
         if not groups:
-            return
+            return []
         requested = sorted(groups.values(), key=lambda group: -group.priority)
         if self._view.real_time:
             later = self._host.think(requested, self._view)
@@ -198,7 +221,7 @@ class SchedulingRound:
                 self.retry_after, self.deferred = later.after, later.groups
                 requested = [group for group in requested if group.id not in later.groups]
                 if not requested:
-                    return
+                    return []
         # Only the last MAX_RECORDS groups: the history would drop earlier records.
         recorded = {group.id for group in requested[-MAX_RECORDS:]} if self._history is not None else set[str]()
 
@@ -212,22 +235,29 @@ class SchedulingRound:
         with self._view.observing(note):
             parts, held = plan_with_gangs(requested, self._view, self._host)
             self._execute(parts, groups, left, recorded)
-        for own, _, strategy in parts:
-            for group in [group for group in own if left[group.id].tasks]:
-                if group.job and self._history is None and left[group.id].tasks[-1].status.err:
-                    continue  # It keeps its first reason, and a queue of jobs can be long.
-                found = count_shortages(self._view.refusals(group))
-                code: api.PendingCode | None = None
-                if group.id in held:
-                    found, code = (held[group.id], *found), GANG
-                elif group.job and 0 < (room := self._view.total_room(group)) < group.count:
-                    found, code = (job_shortage(group.job, room, group.count), *found), GANG
-                elif self._view.capacity(group).any():
-                    found = (api.Shortage(strategy.name, f"strategy {strategy.name} held it back", 0), *found)
-                    code = "strategy"
-                reason = pending_reason(found, code)
-                pending_tasks.set_codes(zip(left[group.id].names, repeat(reason.code)))
-                self._leave_pending(group, left[group.id].tasks, repeat(str(reason)), found, strategy)
+        return [
+            UnplacedTasks(group, left[group.id], strategy, held.get(group.id))
+            for own, _, strategy in parts
+            for group in own
+            if left[group.id].tasks
+        ]
+
+    def _give_reason(self, unplaced: UnplacedTasks, pending_tasks: PendingTasks) -> None:
+        group, batch, strategy, shortage = unplaced
+        if group.job and self._history is None and batch.tasks[-1].status.err:
+            return  # It keeps its first reason, and a queue of jobs can be long.
+        found = count_shortages(self._view.refusals(group))
+        code: api.PendingCode | None = None
+        if shortage is not None:
+            found, code = (shortage, *found), GANG
+        elif group.job and 0 < (room := self._view.total_room(group)) < group.count:
+            found, code = (job_shortage(group.job, room, group.count), *found), GANG
+        elif self._view.capacity(group).any():
+            found = (api.Shortage(strategy.name, f"strategy {strategy.name} held it back", 0), *found)
+            code = "strategy"
+        reason = pending_reason(found, code)
+        pending_tasks.set_codes(zip(batch.names, repeat(reason.code)))
+        self._leave_pending(group, batch.tasks, repeat(str(reason)), found, strategy)
 
     def _execute(
         self,

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.component import CancelTimer, Effect, Event, ProposalQueue, Proposed, Record, SetTimer, TimerFired
 from swarmlab.manager.scheduler.affinity_index import AffinityIndex
+from swarmlab.manager.scheduler.backlog import Backlog
 from swarmlab.manager.scheduler.decision_history import DecisionHistory, DecisionRecord
 from swarmlab.manager.scheduler.demand import is_active, occupies_node, to_group
 from swarmlab.manager.scheduler.explain import explain_observed_task, explain_service, explain_task
@@ -113,6 +114,7 @@ class Scheduler:
         self._pending_tasks = PendingTasks()
         self._queue = JobQueue(self._host) if self._host.hooks.queues else None
         self._decision_history = DecisionHistory() if self._explains else None
+        self._backlog = None if self._explains else Backlog()
         self._view: Snapshot | None = None
         #: A change may have helped a pending task.
         self._dirty = False
@@ -373,7 +375,7 @@ class Scheduler:
         """Decide about all pending tasks: jobs last, if there is a queue. Return the change of its timer."""
         queue = self._queue
         if queue is None:
-            scheduling_round.decide(self._pending_tasks)
+            scheduling_round.decide(self._pending_tasks, backlog=self._backlog)
             return ()
         queue.decide(scheduling_round, self._pending_tasks)
         self._dirty |= queue.is_due

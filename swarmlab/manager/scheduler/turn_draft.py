@@ -13,6 +13,7 @@ from swarmlab.manager.scheduler.demand import occupies_node, to_group
 from swarmlab.manager.scheduler.filters import count_shortages, pending_reason
 from swarmlab.manager.scheduler.gangs import plan_with_gangs
 from swarmlab.manager.scheduler.job_index import JobIndex
+from swarmlab.manager.scheduler.room import ShapeRefusals, must_displace
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Group, Host, Placement, Plan, Refusals, StrategyPlan
 from swarmlab.plugin.jobs import ClusterPlacer, TurnReport, spare_victims
@@ -21,6 +22,8 @@ from swarmlab.plugin.validation import InvalidResult
 #: Sliding window of the budgets of preemptions, and how often one job may be preempted in it.
 BUDGET_WINDOW = api.Duration(10 * api.MINUTE)
 JOB_BUDGET = 5
+#: Size of the cache of branches without some running jobs.
+_MOST_BRANCHES = 64
 
 
 class JobPlan(NamedTuple):
@@ -130,13 +133,18 @@ class TurnDraft(ClusterPlacer):
         #: {(service, reserved job): result} of the starts without victims that have failed since the last change. The
         #: other jobs of a service are equal, and there may be thousands.
         self._refused: dict[tuple[api.ServiceId, str], bool | None] = {}
+        self._shortcuts = host.shortcuts
+        self._has_refused_shape = False
+        #: Caches until the next start or stop: {running jobs: the branch without them}, {branch: its refusals}.
+        self._branches: dict[frozenset[str], SchedulerView] = {}
+        self._refusals: dict[int, ShapeRefusals] = {}
 
     def find_victims(self, job: str, candidates: list[str]) -> list[str] | None:
         self._check(job, candidates)
         allowed = [other for other in candidates if self._is_in_budget([other])]
         needed = self._count_needed(job, allowed, 0)
         if needed is not None:
-            victims = spare_victims(allowed[:needed], lambda others: self._plan(job, self._without(others)) is not None)
+            victims = spare_victims(allowed[:needed], lambda others: self._fits(job, self._without(others)))
             if self._is_in_budget(victims):
                 return victims
         if needed is not None or len(allowed) < len(candidates):
@@ -148,6 +156,9 @@ class TurnDraft(ClusterPlacer):
 
     def start_beside(self, job: str, victims: list[str], reserved: str, ending: list[str]) -> bool | None:
         self._check_start(job, victims)
+        self._has_refused_shape = self._lacks_room(job, self._without(victims))
+        if self._has_refused_shape:
+            return False
         self._check(reserved or None, ending)
         service = next(iter(self._index.tasks[job].values())).service_id
         if not service or victims or not can_start(self._index.tasks[job].values()):
@@ -160,15 +171,18 @@ class TurnDraft(ClusterPlacer):
 
     def _try_start(self, job: str, victims: list[str], reserved: str, ending: list[str]) -> bool | None:
         view = self._without(victims)
+        later = self._without(dict.fromkeys((*victims, *ending))) if reserved else view
+        self._has_refused_shape = self._must_displace(job, view, reserved, later)
+        if self._has_refused_shape:
+            return None
         found = self._plan(job, view)
         if found is None:
             return False
-        later = self._without(dict.fromkeys((*victims, *ending))) if reserved else view
-        if reserved and not self._plan(reserved, later.after(found.plan)) and (room := self._plan(reserved, later)):
+        if reserved and not self._fits(reserved, later.after(found.plan)) and (room := self._plan(reserved, later)):
             # The strategy may have chosen these nodes although others have room.
             with view.refusing(reserved_nodes({reserved: room}, view)) as elsewhere:
                 found = self._plan(job, elsewhere)
-            if found is None or self._plan(reserved, later.after(found.plan)) is None:
+            if found is None or not self._fits(reserved, later.after(found.plan)):
                 return None
         self._stop(victims, job)
         self.starts[job], self.view = found, view.after(found.plan)
@@ -177,6 +191,9 @@ class TurnDraft(ClusterPlacer):
     def count_ends(self, job: str, running: list[str], least: int) -> int | None:
         self._check(job, running)
         return self._count_needed(job, running, min(max(least, 0), len(running)))
+
+    def has_refused_shape(self) -> bool:
+        return self._has_refused_shape
 
     def may_preempt(self, job: str) -> bool:
         is_allowed = self._is_in_budget([job])
@@ -224,17 +241,39 @@ class TurnDraft(ClusterPlacer):
 
     def _count_needed(self, job: str, running: Sequence[str], least: int) -> int | None:
         """Return the number of jobs at the beginning of `running` without which the job has room, at least `least`."""
+        with_room = self._count_for_room(job, running, least)
+        if with_room > len(running):
+            return None
+        if self._needs_only_room(job):
+            return with_room
 
         def fits(count: int) -> bool:
-            return self._plan(job, self._without(running[:count])) is not None
+            return count >= with_room and self._plan(job, self._without(running[:count])) is not None
 
         if fits(least):
             return least
         count = bisect_left(range(len(running) + 1), True, least + 1, key=fits)
         return count if count <= len(running) else None
 
+    def _count_for_room(self, job: str, running: Sequence[str], least: int) -> int:
+        """Return a lower bound of `_count_needed`, without a plan; more than there are if all are not enough."""
+
+        def has_room(count: int) -> bool:
+            return not self._lacks_room(job, self._without(running[:count]))
+
+        low, high, index = least, len(running) + 1, self._index
+        guess = running.index(index.last_needed) if index.last_needed in running[least:] else least
+        for count in (guess, guess + 1):
+            if low <= count < high:
+                low, high = (low, count) if has_room(count) else (count + 1, high)
+        count = bisect_left(range(high), True, low, key=has_room)
+        index.last_needed = running[count - 1] if least < count <= len(running) else ""
+        return count
+
     def _stop(self, jobs: Sequence[str], by: str) -> None:
         self._refused.clear()
+        self._branches.clear()
+        self._refusals.clear()
         for job in jobs:
             if self._is_stored(job):
                 self.victims[job] = by
@@ -244,20 +283,59 @@ class TurnDraft(ClusterPlacer):
         """Return the branch on which these running jobs have stopped."""
         if not jobs:
             return self.view
-        if not any(job in self.starts for job in jobs):
-            return self.view.without_tasks(self._tasks_of(jobs))
-        # The tasks of a start are not on their nodes in the store, so the branch is built again without that start.
-        view = self._before.without_tasks(self._tasks_of(dict.fromkeys((*self.victims, *jobs))))
-        for job, found in self.starts.items():
-            view = view if job in jobs else view.after(found.plan)
+        wanted = frozenset(jobs)
+        if wanted in self._branches:
+            return self._branches[wanted]
+        nearest = max((stopped for stopped in self._branches if stopped < wanted), key=len, default=frozenset[str]())
+        others = [job for job in jobs if job not in nearest]
+        if self.starts.keys().isdisjoint(others):
+            view = self._branches.get(nearest, self.view).without_tasks(self._tasks_of(others))
+        else:
+            # The tasks of a start are not on their nodes in the store, so the branch is built again without that start.
+            view = self._before.without_tasks(self._tasks_of(dict.fromkeys((*self.victims, *jobs))))
+            for job, found in self.starts.items():
+                view = view if job in wanted else view.after(found.plan)
+        if len(self._branches) >= _MOST_BRANCHES:
+            self._branches.clear()
+            self._refusals.clear()
+        self._branches[wanted] = view
         return view
 
     def _tasks_of(self, jobs: Iterable[str]) -> list[api.TaskId]:
         return tasks_on_nodes((task for job in jobs for task in self._index.tasks[job].values()), self._before)
 
+    def _lacks_room(self, job: str, view: SchedulerView) -> bool:
+        """Return whether a plan for the job must fail, and may be left out."""
+        shape = self._index.shapes.get(job)
+        if shape is None or self._shortcuts is None:
+            return False
+        if view.branch not in self._refusals:
+            self._refusals[view.branch] = ShapeRefusals(view.table, is_stateless=self._shortcuts.is_stateless)
+        return self._refusals[view.branch][shape]
+
+    def _must_displace(self, job: str, view: SchedulerView, reserved: str, later: SchedulerView) -> bool:
+        """Return whether each plan for the job takes the room that `reserved` has on `later`, and may be left out."""
+        shape, other = self._index.shapes.get(job), self._index.shapes.get(reserved)
+        if shape is None or other is None or self._shortcuts is None or not self._shortcuts.is_stateless:
+            return False
+        return must_displace(shape, view.table, other, later.table) and self._fits(reserved, later)
+
+    def _needs_only_room(self, job: str) -> bool:
+        """Return whether a plan for the job must succeed unless it lacks room, and may be left out."""
+        shape, shortcuts = self._index.shapes.get(job), self._shortcuts
+        if shape is None or shortcuts is None or shortcuts.has_filters or len(shape.groups) > 1:
+            return False
+        if not (shortcuts.is_stateless and shortcuts.places_in_order):
+            return False
+        return not self.view.binding_terms(register_groups(job, self._index, self.view)[0])
+
+    def _fits(self, job: str, view: SchedulerView) -> bool:
+        """Return whether the strategies would place the job."""
+        return not self._lacks_room(job, view) and (self._needs_only_room(job) or self._plan(job, view) is not None)
+
     def _plan(self, job: str, view: SchedulerView) -> JobPlan | None:
         """Return the strategies' plan for a job; None unless it has all tasks."""
-        if not can_start(self._index.tasks[job].values()):
+        if self._lacks_room(job, view) or not can_start(self._index.tasks[job].values()):
             return None
         groups = register_groups(job, self._index, view)
         found = JobPlan(groups, plan_with_gangs(groups, view, self._host).parts)

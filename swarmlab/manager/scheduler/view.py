@@ -749,9 +749,17 @@ class SchedulerView(ClusterView):
 
     def without_tasks(self, tasks: Iterable[api.TaskId]) -> "SchedulerView":
         """Return the branch without these tasks. Raises NotFound for a task that is on no node."""
-        table = self.table
-        for task in tasks:
-            table = self._with_move(table, task, None)
+        table, stored, places = self.table, self.snapshot.task, self._root.base.node_rows.index
+        released: list[tuple[int, Reservation]] = []
+        for name in tasks:
+            task = stored(name)
+            if task and not (task.service_id or task.endpoint or self._moved_tasks) and occupies_node(task):
+                reservation = _to_reservation(task.spec.resources)
+                if task.node_id in places and not table.has_devices(reservation):
+                    released.append((places[task.node_id], reservation))
+                    continue
+            table = self._with_move(table, name, None)
+        table = table.with_released(released) if released else table
         return SchedulerView(self._root, table, self._root.branches.new_branch(), self._moved_tasks, self._added)
 
     def with_replaced(self, task_id: api.TaskId) -> "SchedulerView":

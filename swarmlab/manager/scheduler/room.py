@@ -1,0 +1,94 @@
+"""Room for shapes: finds, without a strategy, the waiting tasks that no plan can place.
+
+**The problem.** In a long queue nearly no job fits, and a plan that fails takes as long as one that succeeds.
+
+**The idea.** A shape has only what the built-in filters read, so thousands of jobs have a few shapes. The room of a
+shape is counted once on each branch.
+
+**Why it is correct.** Plugins and affinity terms only take room away, and the host refuses a plan that exceeds the
+room. So these tasks stay pending whatever the strategy is. `Host.shortcuts` says whether the call may be left out, too.
+"""
+
+from collections.abc import Iterable
+from functools import lru_cache
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.kubernetes.rules import POD_LABEL
+from swarmlab.manager.scheduler.demand import has_cluster_volumes, to_group
+from swarmlab.manager.scheduler.filters import resource_capacity
+from swarmlab.manager.scheduler.node_table import BranchNodeTable
+from swarmlab.plugin import STRATEGY_LABEL, WHOLE, Group
+
+
+class TaskShape:
+    """Needs of tasks that are placed all or none. Equal ones are usually one object, which is a fast key."""
+
+    __slots__ = ("groups", "least_cpus", "least_memory")
+
+    def __init__(self, groups: Iterable[Group]) -> None:
+        #: Without names and labels.
+        self.groups = tuple(groups)
+        #: No task needs less.
+        self.least_cpus = min(group.reservation.nano_cpus for group in self.groups)
+        self.least_memory = min(group.reservation.memory_bytes for group in self.groups)
+
+
+def shape_of(groups: Iterable[Group]) -> TaskShape | None:
+    """Return the shape of a job, or of one task of a group without a job.
+
+    None: they have a strategy of their own, or needs that a shape does not have.
+    """
+    needs = []
+    for group in groups:
+        if STRATEGY_LABEL in group.labels or POD_LABEL in group.labels:
+            return None
+        if group.host_ports or group.drivers or has_cluster_volumes(group.spec):
+            return None
+        needs.append((group.spec.resources, group.spec.placement, group.count if group.job else 1))
+    return _to_shape(tuple(needs))
+
+
+@lru_cache(1 << 12)
+def _to_shape(needs: tuple[tuple[api.ResourceRequirements | None, api.Placement | None, int], ...]) -> TaskShape:
+    return TaskShape(
+        to_group("shape", api.Task(spec=api.TaskSpec(resources=resources, placement=placement)), None, count)
+        for resources, placement, count in needs
+    )
+
+
+class ShapeRefusals(dict[TaskShape, bool]):
+    """{shape: whether the nodes of one branch lack room for it}, computed at the first use.
+
+    `is_stateless`: a lack of room for one group of a job is enough. Otherwise all must lack it, since the strategy
+    would place the others before the plan is dropped.
+    """
+
+    def __init__(self, table: BranchNodeTable, *, is_stateless: bool) -> None:
+        self._table, self._combine = table, any if is_stateless else all
+        self._most_cpus, self._most_memory = int(table.cpu_free.max(initial=0)), int(table.memory_free.max(initial=0))
+
+    def __missing__(self, shape: TaskShape) -> bool:
+        is_refused = self[shape] = (
+            shape.least_cpus > self._most_cpus
+            or shape.least_memory > self._most_memory
+            or self._combine(resource_capacity(group, self._table).sum() < group.count for group in shape.groups)
+        )
+        return is_refused
+
+
+def must_displace(shape: TaskShape, now: BranchNodeTable, reserved: TaskShape, later: BranchNodeTable) -> bool:
+    """Return whether `reserved` lacks room on `later` after each placement of `shape` on `now`; False if unknown."""
+    for group in shape.groups:
+        if any(amount % WHOLE for amount in group.reservation.devices.values()):
+            continue  # The loss depends on the device that the strategy chooses.
+        capacity = resource_capacity(group, now)
+        nodes = np.flatnonzero(capacity)
+        with_one_each = later.with_tasks(group, nodes, np.ones(len(nodes), np.int64))
+        for other in reserved.groups:
+            room = resource_capacity(other, later)
+            is_harmless = room - resource_capacity(other, with_one_each) <= room.sum() - other.count
+            if capacity[is_harmless].sum() < group.count:
+                return True
+    return False

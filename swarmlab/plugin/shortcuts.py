@@ -1,0 +1,53 @@
+"""Shortcuts of plans: the calls that a host may leave out without changing any decision.
+
+A call whose result is known may still draw a random number, or change the state of its plugin. So it is left out only
+if the code that it would run declares that it does neither.
+"""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from swarmlab.plugin.hook_implementations import HookFunction, HookImplementations
+from swarmlab.plugin.strategy import Strategy
+
+
+class PlanShortcuts(NamedTuple):
+    """Properties of a strategy together with the plugins. At least one of the first two holds."""
+
+    #: A plan that is dropped has no effect.
+    is_stateless: bool
+    #: As `Strategy.places_in_order`.
+    places_in_order: bool
+    #: Some strategies read the scores of a group without room, unless it has a job.
+    has_stateless_scorers: bool
+    #: Plugins may refuse tasks that have room.
+    has_filters: bool
+
+
+def is_stateless(cls: type[Strategy]) -> bool:
+    """Return `Strategy.is_stateless` of exactly this class."""
+    return vars(cls).get("is_stateless") is True
+
+
+def places_in_order(cls: type[Strategy]) -> bool:
+    """Return `Strategy.places_in_order` of exactly this class."""
+    return cls.place is Strategy.place or vars(cls).get("places_in_order") is True
+
+
+def is_stateless_plugin(plugin: object) -> bool:
+    """Return whether a plugin declares that its hooks draw no random numbers and keep no state."""
+    return getattr(plugin, "is_stateless", False) is True
+
+
+def find_shortcuts(cls: type[Strategy], hooks: HookImplementations) -> PlanShortcuts | None:
+    """Return the shortcuts; None if even a plan for a job without room may have an effect."""
+
+    def are_stateless(functions: Iterable[HookFunction]) -> bool:
+        return all(is_stateless_plugin(hooks.plugins[function.plugin]) for function in functions)
+
+    filters, has_stateless_scorers = (*hooks.filters, *hooks.limits, *hooks.gangs), are_stateless(hooks.scorers)
+    shortcuts = PlanShortcuts(
+        is_stateless(cls) and has_stateless_scorers, places_in_order(cls), has_stateless_scorers, bool(filters)
+    )
+    is_safe = (shortcuts.is_stateless or shortcuts.places_in_order) and are_stateless((*filters, *hooks.affinities))
+    return shortcuts if is_safe else None
