@@ -246,6 +246,13 @@ class BatchProblem:
             most = max(self._of[at].max_replicas for at in among)
             if most and len(among) > 1:
                 yield among, np.clip(most - own, 0, None)
+        jobs: dict[str, list[int]] = {}
+        for at, group in enumerate(self._of):
+            if group.job and group.max_replicas and not group.service:
+                jobs.setdefault(group.job, []).append(at)
+        for among in jobs.values():
+            if len(among) > 1:
+                yield among, np.full(self._room.shape[1], min(self._of[at].max_replicas for at in among), np.int64)
         for among in rows_by_port(self._of):
             yield among, np.ones(self._room.shape[1], np.int64)
 

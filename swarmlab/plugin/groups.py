@@ -48,7 +48,7 @@ class Group(api.Value, frozen=True, kw_only=True):
     preferences: tuple[str, ...] = ()
     #: Accepted (os, architecture) pairs; an empty string accepts any value, and no pair accepts every platform.
     platforms: tuple[tuple[str, str], ...] = ()
-    #: Maximum number of tasks of the service on one node; 0: no limit.
+    #: Maximum number of tasks of the service, or else of the job, on one node; 0: no limit.
     max_replicas: int = 0
     #: (protocol, port) pairs that the task uses on the host: ("tcp", 8080).
     host_ports: tuple[tuple[str, int], ...] = ()

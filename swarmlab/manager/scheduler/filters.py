@@ -107,7 +107,7 @@ def capacity(group: Group, table: BranchNodeTable, refused: Sequence[Refusals]) 
     for family, amount in group.reservation.devices.items():
         np.minimum(room, room_of(table.devices_free(family), amount, group.count), out=room)
     if group.max_replicas:
-        np.minimum(room, group.max_replicas - table.tasks_of(group.service), out=room)
+        np.minimum(room, group.max_replicas - table.limited_tasks(group), out=room)
     if group.host_ports:
         np.minimum(room, 1, out=room)
     # If less than nothing is free, a filter has refused the node.
@@ -327,7 +327,7 @@ def _host_ports(group: Group, table: BranchNodeTable) -> Refusals:
 
 def _max_replicas(group: Group, table: BranchNodeTable) -> Refusals:
     return Refusals(
-        read_only(table.tasks_of(group.service) >= group.max_replicas),
+        read_only(table.limited_tasks(group) >= group.max_replicas),
         REASONS[MAX_REPLICAS],
         plugin=MAX_REPLICAS,
     )
@@ -374,7 +374,8 @@ def refusal_text(refusal: Refusals, group: Group, table: BranchNodeTable, place:
         taken = [port for port in group.host_ports if table.port_users(port)[place]]
         return "in use: " + ", ".join(f"{port}/{protocol}" for protocol, port in taken)
     if by == MAX_REPLICAS:
-        return f"has {table.tasks_of(group.service)[place]} of at most {group.max_replicas} tasks of the service"
+        owner = "service" if group.service else "job"
+        return f"has {table.limited_tasks(group)[place]} of at most {group.max_replicas} tasks of the {owner}"
     if refusal.need is None or refusal.have is None:
         return refusal.reason
     need, have = int(refusal.need[place]), int(refusal.have[place])

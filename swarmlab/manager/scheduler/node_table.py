@@ -314,6 +314,15 @@ class BranchNodeTable(NodeTable):
         cache[service] = (added, found)
         return found
 
+    def limited_tasks(self, group: Group) -> Counts:
+        """Return the tasks on each node that count for `group.max_replicas`: those of its service, or else its job.
+
+        A job starts as a whole, so only the branch has such tasks of a job that is being placed.
+        """
+        if group.service:
+            return self.tasks_of(group.service)
+        return self._add_tasks(self.base.zeros, self._services.get(_job_key(group), ()))
+
     def added_tasks(self, service: api.ServiceId) -> AddedTasks:
         """Return the tasks that the branch has added to a service. It is another object after each change."""
         return self._services.get(service, ())
@@ -475,9 +484,8 @@ class BranchNodeTable(NodeTable):
         cpu_free, least_cpu = _take(self.cpu_free, nodes, counts, wanted.nano_cpus, self.least_cpu)
         memory_free, least_memory = _take(self.memory_free, nodes, counts, wanted.memory_bytes, self.least_memory)
         tasks, services, ports = _take(self.tasks, nodes, counts, -1)[0], self._services, self._ports
-        if group.service:
-            added = self._with_placement(services.get(group.service, ()), nodes, counts)
-            services = services.with_changes({group.service: added})
+        if owner := group.service or (_job_key(group) if group.max_replicas else None):
+            services = services.with_changes({owner: self._with_placement(services.get(owner, ()), nodes, counts)})
         for port in group.host_ports:
             ports = ports.with_changes({port: ((nodes, counts), *ports.get(port, ()))})
         table = BranchNodeTable(self.base, cpu_free, memory_free, tasks, generic, services, ports)
@@ -543,6 +551,11 @@ class BranchNodeTable(NodeTable):
         nodes, more = added[0] if len(added) == 1 else map(np.concatenate, zip(*added, strict=True))
         np.add.at(full, nodes, more.astype(np.int32))
         return read_only(full)
+
+
+def _job_key(group: Group) -> api.ServiceId:
+    """Return the key under which a branch counts tasks that have a limit per node and no service."""
+    return api.ServiceId(f"job {group.job or group.id}")
 
 
 def _take(free: Column, nodes: Ints, counts: Ints, need: int, least: int = 0) -> tuple[Column, int]:
