@@ -484,7 +484,8 @@ class BranchNodeTable(NodeTable):
         cpu_free, least_cpu = _take(self.cpu_free, nodes, counts, wanted.nano_cpus, self.least_cpu)
         memory_free, least_memory = _take(self.memory_free, nodes, counts, wanted.memory_bytes, self.least_memory)
         tasks, services, ports = _take(self.tasks, nodes, counts, -1)[0], self._services, self._ports
-        if owner := group.service or (_job_key(group) if group.max_replicas else None):
+        # The stored tasks of a job are not counted, so neither is their removal.
+        if owner := group.service or (_job_key(group) if group.max_replicas and counts.sum() > 0 else None):
             services = services.with_changes({owner: self._with_placement(services.get(owner, ()), nodes, counts)})
         for port in group.host_ports:
             ports = ports.with_changes({port: ((nodes, counts), *ports.get(port, ()))})

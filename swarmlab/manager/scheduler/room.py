@@ -9,10 +9,11 @@ shape is counted once on each branch.
 room. So these tasks stay pending whatever the strategy is. `Host.shortcuts` says whether the call may be left out, too.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 
 import numpy as np
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.kubernetes.rules import POD_LABEL
@@ -66,16 +67,25 @@ class ShapeRefusals(dict[TaskShape, bool]):
     """
 
     def __init__(self, table: BranchNodeTable, *, is_stateless: bool) -> None:
-        self._table, self._combine = table, any if is_stateless else all
+        self._table, self._is_stateless = table, is_stateless
         self._most_cpus, self._most_memory = int(table.cpu_free.max(initial=0)), int(table.memory_free.max(initial=0))
 
     def __missing__(self, shape: TaskShape) -> bool:
         is_refused = self[shape] = (
             shape.least_cpus > self._most_cpus
             or shape.least_memory > self._most_memory
-            or self._combine(resource_capacity(group, self._table).sum() < group.count for group in shape.groups)
+            or self._lacks_room(shape.groups)
         )
         return is_refused
+
+    def _lacks_room(self, groups: Sequence[Group]) -> bool:
+        capacities = [resource_capacity(group, self._table) for group in groups]
+        lacks = [capacity.sum() < group.count for group, capacity in zip(groups, capacities, strict=True)]
+        if len(groups) == 1 or not self._is_stateless:
+            return all(lacks)
+        if all(group.max_replicas == 1 for group in groups):  # Each task needs a node of its own.
+            lacks.append(np.any(capacities, axis=0).sum() < sum(group.count for group in groups))
+        return any(lacks)
 
 
 def must_displace(shape: TaskShape, now: BranchNodeTable, reserved: TaskShape, later: BranchNodeTable) -> bool:
@@ -85,7 +95,7 @@ def must_displace(shape: TaskShape, now: BranchNodeTable, reserved: TaskShape, l
             continue  # The loss depends on the device that the strategy chooses.
         capacity = resource_capacity(group, now)
         nodes = np.flatnonzero(capacity)
-        with_one_each = later.with_tasks(group, nodes, np.ones(len(nodes), np.int64))
+        with_one_each = later.with_tasks(replace(group, max_replicas=0), nodes, np.ones(len(nodes), np.int64))
         for other in reserved.groups:
             room = resource_capacity(other, later)
             is_harmless = room - resource_capacity(other, with_one_each) <= room.sum() - other.count

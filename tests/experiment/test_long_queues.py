@@ -1,0 +1,192 @@
+"""Long queues: plans that must fail are left out, and no schedule changes."""
+
+import random
+
+import numpy as np
+import pytest
+
+from swarmlab.experiment.python_run import run_workload
+from swarmlab.manager.scheduler import round as scheduling_round
+from swarmlab.plugin import Host, Scores, Strategy
+
+HEAD = "job,arrival,lifetime,requested,count,cpus,gpus,max_replicas,priority,user"
+CLUSTER = "4x8cpu/32GiB/gpu=2"
+
+
+class RandomScores(Strategy):
+    name = "random-scores"
+
+    def score(self, group, nodes, view):
+        return Scores(np.array([view.rng.random() for _ in range(len(nodes))]))
+
+
+class Blocking(Strategy):
+    """Lets no job pass an earlier one, and depends on the time."""
+
+    name = "blocking"
+    is_stateless = True
+
+    def score(self, group, nodes, view):
+        return Scores(np.array([float(node == view.now // 10**9 % 4) for node in range(len(nodes))]))
+
+    def place(self, groups, view):
+        return super().place([group for group in groups if group.job == groups[0].job], view)
+
+
+class Counting(Blocking):
+    """Each call changes its choice of nodes, also one that places nothing."""
+
+    name = "counting"
+    calls = 0
+
+    def score(self, group, nodes, view):
+        return Scores(np.array([float(node == self.calls % 4) for node in range(len(nodes))]))
+
+    def place(self, groups, view):
+        self.calls += 1
+        return super().place(groups, view)
+
+
+def random_jobs(rng):
+    """Return the rows of jobs that overload `CLUSTER`. Some need several nodes, or have tasks of two sizes."""
+    share_of_mixed = rng.choice([0, 0.2])
+    for job in range(24):
+        times = f"{job},{job // 2 * 7},{rng.randint(20, 200)},{rng.choice([100, 200, 600])}"
+        rest = f"{rng.choice([0, 1])},{rng.choice([0, 0, 1])},u{job % 3}"
+        yield f"{times},{rng.choice([1, 1, 2, 3])},{rng.choice([2, 3, 5, 8])},{rng.choice([0, 0, 1])},{rest}"
+        if rng.random() < share_of_mixed:
+            yield f"{times},1,4,0,{rest}"
+
+
+@pytest.fixture
+def planned(monkeypatch):
+    """Return the list of all groups that strategies have got."""
+    groups, plan_groups = [], Host.plan_groups
+    monkeypatch.setattr(Host, "plan_groups", lambda *given: groups.extend(given[1]) or plan_groups(*given))
+    monkeypatch.setattr(scheduling_round, "LEAST_BACKLOG", 1)
+    return groups
+
+
+@pytest.fixture
+def compare(monkeypatch, planned):
+    """Return a function that checks a run against one without shortcuts, and returns the share of its plans."""
+
+    def check(*arguments, **options):
+        placements, add_record = [], scheduling_round.SchedulingRound._add_record
+
+        def record(self, *given):
+            add_record(self, *given)
+            placements.append((self.view.now, self.records[-1]))
+
+        monkeypatch.setattr(scheduling_round.SchedulingRound, "_add_record", record)
+        jobs = run_workload(*arguments, **options).jobs
+        count, with_shortcuts, placements = len(planned), placements, []
+        monkeypatch.setattr(Host, "shortcuts", None)
+        assert run_workload(*arguments, **options).jobs == jobs
+        assert placements == with_shortcuts != []
+        return count / (len(planned) - count)
+
+    return check
+
+
+@pytest.mark.search(1)
+@pytest.mark.parametrize(
+    ("queue", "strategy"),
+    [
+        *((queue, strategy) for queue in ("", "easy") for strategy in ("spread", "random", RandomScores, Blocking)),
+        *[("conservative", "binpack"), ("priority", "best-fit"), ("srtf", "spread")],
+    ],
+)
+def test_schedules_are_equal_without_shortcuts(queue, strategy, seed, table, compare):
+    assert compare(table(HEAD, *random_jobs(random.Random(seed))), CLUSTER, strategy, queue=queue) <= 1
+
+
+@pytest.mark.long
+@pytest.mark.search(1)
+@pytest.mark.parametrize("queue", ["", "easy"])
+@pytest.mark.parametrize("strategy", ["kube", "lasting", "fgd", "offers", "gpu-clustering", "nilas", "usage-aware"])
+def test_schedules_of_strategies_with_caches_are_equal(queue, strategy, seed, table, compare):
+    assert compare(table(HEAD, *random_jobs(random.Random(seed))), CLUSTER, strategy, queue=queue) <= 1
+
+
+@pytest.mark.parametrize("service", ["", "web"])
+def test_tasks_without_a_job_are_not_planned_again(service, table, compare):
+    rows = [f"{task},{50 + task % 7 * 9},{4.1 + task % 15 / 10:.1f},{service and task % 15}" for task in range(30)]
+    assert compare(table("arrival,lifetime,cpus,service", *rows), CLUSTER) < 0.4
+
+
+def scattered(table, count=1):
+    """Return 20 equal jobs. While they wait, the free CPUs suffice in sum and on no node."""
+    return table(HEAD, *(f"{job},{job},{100 + job * 37 % 60},600,{count},5,0,1,0,u" for job in range(20)))
+
+
+@pytest.mark.parametrize("count", [1, 2])
+@pytest.mark.parametrize(("queue", "most"), [("", 40), ("easy", 20)])
+def test_a_job_is_planned_at_its_start_and_for_its_reason(queue, most, count, table, planned):
+    run_workload(scattered(table, count), CLUSTER, queue=queue)
+    assert 20 <= len(planned) <= most
+
+
+def test_jobs_that_would_delay_a_reservation_are_not_planned(table, planned):
+    """Only the node of the short job has room for them, and the wide job waits for all of it."""
+    running = [f"{job},0,900,900,1,6,0,0,0,u" for job in "abc"]
+    later = [f"{job},{2 + job},10,2000,1,3,0,0,0,u" for job in range(10)]
+    workload = table(HEAD, *running, "short,0,100,100,1,4,0,0,0,u", "wide,1,10,10,1,8,0,0,0,u", *later)
+    jobs = run_workload(workload, CLUSTER, queue="easy").jobs
+    assert [job.start_seconds for job in jobs[4:6]] == [100, 110]
+    assert len(planned) == len(jobs)
+
+
+@pytest.mark.parametrize("queue", ["", "easy"])
+def test_a_strategy_with_state_gets_each_call(queue, table, compare):
+    assert compare(scattered(table), CLUSTER, Counting, queue=queue) == 1
+
+
+FILTER = """
+import numpy as np
+from swarmlab.plugin import Refusals, hookimpl
+is_stateless = {}
+@hookimpl
+def swarmlab_filter(nodes, view):
+    return Refusals(np.arange(len(nodes)) == {} % 4, "closed")
+"""
+
+
+@pytest.mark.parametrize(("is_stateless", "node"), [(True, "view.now // 10**9"), (False, "view.rng.randrange(4)")])
+@pytest.mark.long
+def test_filters_that_depend_on_time_or_chance(is_stateless, node, table, compare):
+    plugin = table(FILTER.format(is_stateless, node), name="closed.py")
+    assert (compare(scattered(table), CLUSTER, plugins=[plugin], queue="easy") < 1) is is_stateless
+
+
+def test_a_queue_and_a_strategy_from_files(table, planned):
+    strategy = table(
+        "from swarmlab.plugin import Strategy",
+        "class Own(Strategy):",
+        "    name, is_stateless = 'own', True",
+        "    def place(self, groups, view): return super().place(groups[::-1], view)",
+        name="own.py",
+    )
+    queue = table(
+        "from swarmlab.plugin import hookimpl",
+        "@hookimpl",
+        "def swarmlab_schedule(turn): [turn.start(job) for job in turn.waiting]",
+        name="each.py",
+    )
+    run_workload(scattered(table), CLUSTER, strategy, queue=queue)
+    assert len(planned) == 20
+
+
+@pytest.mark.parametrize("gpus", [0, 0.25])
+def test_a_job_that_stops_and_starts_in_one_turn_has_different_nodes(gpus, table, monkeypatch):
+    def restart(turn):
+        for job in turn.running:
+            turn.preempt(job)
+        for job in turn.waiting:
+            turn.start(job)
+
+    plans, plan_groups = [], Host.plan_groups
+    monkeypatch.setattr(Host, "plan_groups", lambda *given: plans.append(plan_groups(*given)) or plans[-1])
+    workload = table(HEAD, f"a,0,100,100,2,1,{gpus},1,0,u", "b,10,10,10,1,1,0,0,0,u")
+    run_workload(workload, "2x8cpu/32GiB/gpu_0=1000", "binpack", queue=restart)
+    assert [parts[0].plan.placements[0].counts.tolist() for parts in plans] == [[1, 1], [1], [1, 1]]
