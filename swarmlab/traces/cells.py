@@ -69,6 +69,8 @@ def parse_instant(cell: str, unit: str = "") -> int:
 
 def parse_seconds(cells: Sequence[str]) -> list[int] | None:
     """Parse a column of plain seconds, much faster than `parse_time`; None if any cell has another form."""
+    if all(map(str.isdecimal, cells)) and max(map(len, cells), default=0) <= 9:
+        return [seconds * 10**9 for seconds in map(int, cells)]
     if not all(map(_SECONDS.fullmatch, cells)):
         return None
     return [int(whole + part.ljust(9, "0")) for whole, _, part in map(str.partition, cells, repeat("."))]

@@ -13,7 +13,7 @@ from swarmlab.traces.jobs import JobSplit, parse_split
 _COMMON = {
     "cpus": (
         *("cpu", "cores", "vcpus", "vcpu", "ncpus", "numcpus", "numcores", "cpucores", "cpucount", "cpunum"),
-        *("cpurequest", "reqcpus", "cpuspernode", "corespernode"),
+        *("cpurequest", "reqcpus", "cpusreq", "cpuspernode", "corespernode"),
     ),
     "memory": (
         *("mem", "ram", "memorybytes", "membytes", "memoryrequest", "memrequest"),
@@ -30,13 +30,16 @@ TASK_NAMES: Mapping[str, Sequence[str]] = {
     "start": ("starttime", "startingtime", "started", "startedat"),
     "end": ("endtime", "ended", "endedat", "finishtime", "finished", "finishedat", "completiontime"),
     "count": ("instances", "instancenum", "numinstances", "workernum", "replicas"),
-    "node_count": ("nodenum", "numnodes", "nnodes", "nodesalloc"),
+    "node_count": ("nodenum", "numnodes", "nnodes", "nodesalloc", "allocnodes", "numnodesalloc", "reqnodes"),
     "kind": ("name", "jobname", "taskname"),
     "job": ("jobid", "jobnumber"),
     "user": ("username", "userid", "organization"),
     "queue": ("queuename", "partition"),
     "priority": (),
     "requested": ("requestedtime", "timerequested", "timelimit"),
+    "eligible": ("eligibletime", "timeeligible", "eligibleat"),
+    "recorded_wait": ("wait", "waited", "waittime", "waitingtime", "queuewait"),
+    "array_index": ("arraytaskid", "idarraytask", "arraytask", "arrayidx", "jobarrayindex"),
     **_COMMON,
 }
 MACHINE_NAMES: Mapping[str, Sequence[str]] = {
@@ -44,7 +47,9 @@ MACHINE_NAMES: Mapping[str, Sequence[str]] = {
     **_COMMON,
 }
 _UNITS: Mapping[str, Mapping[str, object]] = {
-    **dict.fromkeys(("arrival", "lifetime", "start", "end", "at", "requested"), TIME_UNITS),
+    **dict.fromkeys(
+        ("arrival", "lifetime", "start", "end", "at", "requested", "eligible", "recorded_wait"), TIME_UNITS
+    ),
     "memory": BYTE_UNITS,
     "cpus": CPU_UNITS,
     "gpu": CPU_UNITS,
@@ -78,6 +83,8 @@ class TableSettings(NamedTuple):
     split: JobSplit | None = None
     #: Share of the jobs to read.
     share: float = 1.0
+    #: Whether rows with the same job and arrival are one job; None: unless the table shows that they are an array.
+    join: bool | None = None
 
 
 NO_SETTINGS = TableSettings()
@@ -162,7 +169,7 @@ def parse_settings(text: str, names: Sequence[str]) -> TableSettings:
     """
     columns: dict[str, ChosenColumn] = {}
     skip: list[tuple[str, Sequence[str]]] = []
-    split, part_read = None, 1.0
+    split, part_read, join = None, 1.0, None
     for part in filter(None, text.split("&")):
         name, sign, value = (word.strip() for word in part.partition("="))
         if name == "per":
@@ -172,13 +179,17 @@ def parse_settings(text: str, names: Sequence[str]) -> TableSettings:
                 part_read = share(value)
             except ValueError as error:
                 raise api.InvalidSpec(f"{part}, wanted: {error}") from error
+        elif name == "join":
+            if value not in ("yes", "no"):
+                raise api.InvalidSpec(f"{part}, wanted: join=yes or join=no")
+            join = value == "yes"
         elif name == "skip":
             header, colon, patterns = value.partition(":")
             if not header or not colon:
                 raise api.InvalidSpec(f"{part!r}, wanted: skip=COLUMN:VALUE,VALUE; * stands for any text")
             skip.append((header, [pattern.strip().lower() for pattern in patterns.split(",")]))
         elif name not in names:
-            known = [*names, "skip", "per", "thin"]
+            known = [*names, "skip", "per", "thin", *(["join"] if names else [])]
             raise api.InvalidSpec(f"unknown column {name!r}{suggest_names(name, known)}, wanted: {', '.join(known)}")
         elif not sign or not value:
             raise api.InvalidSpec(
@@ -186,7 +197,7 @@ def parse_settings(text: str, names: Sequence[str]) -> TableSettings:
             )
         else:
             columns[name] = _parse_column(name, value)
-    return TableSettings(text, columns, skip, split, part_read)
+    return TableSettings(text, columns, skip, split, part_read, join)
 
 
 def _parse_column(name: str, text: str) -> ChosenColumn:

@@ -1,6 +1,6 @@
 """Reads the columns of a table that say which rows are a job, whose it is, and how much time it requests."""
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 
 import numpy as np
 from numpy.typing import NDArray
@@ -8,57 +8,121 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.traces.cells import EMPTY, parse_instant, parse_lifetime
 from swarmlab.traces.column_names import squeeze
+from swarmlab.traces.log_times import UNKNOWN, LogTimes
 from swarmlab.traces.tables import TextTable
-from swarmlab.traces.trace import NO_JOB, TraceJob, factorize
+from swarmlab.traces.trace import ENDLESS, NO_JOB, TraceJob, factorize
 
 JOB_COLUMNS = ("job", "user", "queue", "priority", "requested")
+#: Beginning of the note about jobs with several runs.
+REQUEUED = "requeued jobs, each run of which is a job of its own"
+#: Values of `array_index` for a job outside of an array. The large one is Slurm's.
+_NO_INDEX = EMPTY | {"-1", str(2**32 - 2)}
 #: Requested times that are none, as Slurm writes them.
 _UNLIMITED = frozenset({"unlimited", "partition_limit", "invalid"})
 #: Number of rows that show whether the column `queue` has waits.
 _SAMPLE = 100
 
 
-def read_jobs(table: TextTable, at: NDArray[np.int64]) -> tuple[list[TraceJob], NDArray[np.int32]]:
-    """Return the jobs of a table, and for each row the index of its job or `NO_JOB`.
+def has_jobs(table: TextTable) -> bool:
+    """Return whether a table has one of `JOB_COLUMNS`, `node_count` or `job_name`, or a setting for jobs."""
+    has_setting = table.settings.split is not None or table.settings.join is not None
+    return _has_job_names(table) or has_setting or any(column in table for column in (*JOB_COLUMNS, "node_count"))
 
-    A table has jobs if it has one of `JOB_COLUMNS`, `node_count` or `job_name`, or the setting `per`. Rows with the
-    same arrival and `job`, otherwise `batch`, are one job, and the first one has its properties. Replicas of services,
-    and rows with an empty `job`, are none.
+
+def read_jobs(
+    table: TextTable, times: LogTimes, keys: Sequence[Hashable] | None
+) -> tuple[list[TraceJob], NDArray[np.int32], NDArray[np.int64]]:
+    """Return the jobs of a table, and for each row the index of its job or `NO_JOB`, and its arrival.
+
+    Rows with equal `keys` are one job; without them, `_find_keys` decides. The first row has the properties of the job,
+    which arrives when all its rows are eligible. Replicas of services, and rows with an empty `job`, are none.
     """
-    has_names = squeeze(table.headers.get("kind", "")) == "jobname"
-    if not (has_names or table.settings.split or any(column in table for column in (*JOB_COLUMNS, "node_count"))):
-        return [], np.full(len(table), NO_JOB, np.int32)
-    keys: Sequence[str | int]
-    if "job" in table:
-        keys = names = table.texts("job")
-    else:
-        keys = [batch or row for row, batch in enumerate(table.texts("batch"))]
-        given = table.texts("kind" if has_names else "batch")
-        names = [name or str(number) for number, name in enumerate(given, 1)]
-    users, queues = table.texts("user"), _read_queues(table, at)
+    job, at = np.full(len(table), NO_JOB, np.int32), times.eligible.copy()
+    if not has_jobs(table):
+        return [], job, at
+    names = _read_names(table)
+    users, queues = table.texts("user"), _read_queues(table, times.submitted)
     priorities = table.numbers("priority", -(2.0**53), empty=0, whole=True).astype(np.int64).tolist()
     requests = table.read_amounts("requested", _parse_request, "seconds or a duration such as 10m, or nothing")
     is_job = np.array([bool(name) and not own for name, own in zip(names, table.texts("service"), strict=True)], bool)
     rows = np.flatnonzero(is_job & table.good)
-    numbers, _ = factorize(zip([keys[row] for row in rows.tolist()], at[rows].tolist(), strict=True))
-    job = np.full(len(table), NO_JOB, np.int32)
-    job[rows] = numbers
+    numbers, distinct = factorize(
+        _find_keys(table, names, times, rows.tolist()) if keys is None else map(keys.__getitem__, rows.tolist())
+    )
+    arrivals = np.zeros(len(distinct), np.int64)
+    np.maximum.at(arrivals, numbers, at[rows])
+    job[rows], at[rows] = numbers, arrivals[numbers]
+    waits = [None if wait < 0 else wait for wait in (times.started - at).tolist()]
+    firsts = rows[np.unique(numbers, return_index=True)[1]].tolist()
     jobs = [
-        TraceJob(name=names[row], user=users[row], queue=queues[row], priority=priorities[row], requested=requests[row])
-        for row in rows[np.unique(numbers, return_index=True)[1]].tolist()
+        TraceJob(
+            name=names[row],
+            user=users[row],
+            queue=queues[row],
+            priority=priorities[row],
+            requested=requests[row],
+            recorded_wait=waits[row],
+        )
+        for row in firsts
     ]
-    return jobs, job
+    return jobs, job, at
+
+
+def _has_job_names(table: TextTable) -> bool:
+    return squeeze(table.headers.get("kind", "")) == "jobname"
+
+
+def _read_names(table: TextTable) -> Sequence[str]:
+    """Return the name of each row's job. Job 3 of the array 900 is `900_3`."""
+    names = table.texts("job")
+    if "job" not in table:
+        given = table.texts("kind" if _has_job_names(table) else "batch")
+        names = [name or str(number) for number, name in enumerate(given, 1)]
+    if "array_index" not in table or table.settings.join:
+        return names
+    indices = [cell.removesuffix(".0") for cell in table.texts("array_index")]
+    return [
+        name if not name or index.lower() in _NO_INDEX or name.endswith(f"_{index}") else f"{name}_{index}"
+        for name, index in zip(names, indices, strict=True)
+    ]
+
+
+def _find_keys(table: TextTable, names: Sequence[str], times: LogTimes, rows: list[int]) -> Sequence[Hashable]:
+    """Return a key for each of these rows. Those with the same arrival and `job`, otherwise `batch`, are one job.
+
+    But the tasks of a job start together. If any such rows did not, the table has a row for each job of an array.
+    """
+    join = table.settings.join
+    ids = names if "job" in table else table.texts("batch")
+    keys = list(zip([ids[row] or row for row in rows], times.submitted[rows].tolist(), strict=True))
+    repeated = len(keys) - len(set(keys))
+    if join is not None or not repeated:
+        return keys if join else rows
+    starts = {pair for pair in zip(keys, times.started[rows].tolist(), strict=True) if pair[1] != UNKNOWN}
+    seen = f"rows with the job and arrival of an earlier one: {repeated:,}"
+    if len(starts) > len({key for key, _ in starts}):
+        table.remark(f"{seen}; their starts differ, as in an array, so each is a job; ?join=yes starts them together")
+        return rows
+    if "batch" not in table and not table.is_public:
+        table.remark(f"{seen}; they start together as one job; if they are an array, add ?join=no")
+    return keys
 
 
 def cut_at_requests(
     table: TextTable, lifetime: NDArray[np.int64], jobs: Sequence[TraceJob], job: NDArray[np.int32]
 ) -> NDArray[np.int64]:
-    """Return the lifetimes of the rows, at most the requested time of their jobs. A note counts the longer ones."""
+    """Return the lifetimes of the rows, at most the requested time of their jobs. Notes count the longer ones."""
     limit = np.array([*(one.requested for one in jobs), 0], np.int64)[job]
     longer = (limit > 0) & (lifetime > limit)
-    if longer.any():
-        table.remark(f"jobs that ran longer than they requested, and now end then: {len(np.unique(job[longer])):,}")
-    return np.where(longer, limit, lifetime)
+    running = (lifetime == ENDLESS) & (job != NO_JOB) & ("end" in table)
+    for rows, what in (
+        (longer, "jobs that ran longer than they requested, and now end then"),
+        (running & (limit > 0), "jobs that still ran, and now end at their requested time"),
+        (running & (limit == 0), "jobs that still ran and have no requested time, so they never end"),
+    ):
+        if rows.any():
+            table.remark(f"{what}: {len(np.unique(job[rows])):,}")
+    return np.where(longer | (running & (limit > 0)), limit, lifetime)
 
 
 def _parse_request(cell: str, unit: str) -> int:
@@ -84,5 +148,5 @@ def _read_queues(table: TextTable, at: NDArray[np.int64]) -> Sequence[str]:
 
     if 2 * sum(map(is_wait, rows)) <= len(rows) or all(queues[row] == "0" for row in rows):
         return queues
-    table.remark(f"{table.headers['queue']} has the waits of the log, which a run computes itself")
+    table.remark(f"{table.headers['queue']} has the waits of the log, not the names of queues")
     return [""] * len(table)

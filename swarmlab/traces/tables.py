@@ -104,6 +104,10 @@ class TextTable:
     def texts(self, column: str) -> Sequence[str]:
         """Return the stripped cells of a column. They are empty if the file has no such column."""
         self._used.add(column)
+        return self.peek(column)
+
+    def peek(self, column: str) -> Sequence[str]:
+        """Return the same cells as `texts`, without counting the column as used."""
         if column not in self._columns:
             return [""] * len(self)
         if column not in self._clean:
@@ -112,9 +116,11 @@ class TextTable:
         return self._columns[column]
 
     @property
-    def unused_headers(self) -> list[str]:
-        """Headers of the columns that were not read."""
-        return [header for column, header in self.headers.items() if column not in self._used and header.strip()]
+    def unused_columns(self) -> dict[str, str]:
+        """The columns that were not read, with their headers."""
+        return {
+            column: header for column, header in self.headers.items() if column not in self._used and header.strip()
+        }
 
     def plain(self, text: str) -> str:
         """Return a number of a spreadsheet with a decimal point and without an exponent."""
@@ -247,8 +253,8 @@ class TextTable:
             raise api.InvalidSpec(
                 f"{self.path}: no valid row, {len(left_out.rows)} skipped; the first: {left_out.rows[0]}"
             )
-        if (unused := self.unused_headers) and not self.is_public:
-            left_out.note(f"{self.path}: columns not used: {', '.join(unused[:10])}{', ...' * (len(unused) > 10)}")
+        if (unused := list(self.unused_columns.values())) and not self.is_public:
+            left_out.note(f"{self.path}: columns not used: {', '.join(unused[:30])}{', ...' * (len(unused) > 30)}")
 
 
 def read_table(
@@ -260,7 +266,7 @@ def read_table(
     headless: Sequence[str] = (),
     rename: Renaming = list,
     numbered: bool = False,
-    prepare: Callable[[str], str] = str,
+    prepare: Callable[[Iterable[str]], Iterable[str]] | None = None,
     keys: Sequence[str] = ("batch",),
 ) -> TextTable:
     """Read a table: CSV with commas, semicolons, tabs or "|", or JSON objects, one per line or in a list.
@@ -273,7 +279,7 @@ def read_table(
         headless: All columns in order, if the file may lack a header.
         rename: Returns the names of the columns for the headers. Nested JSON fields are `field.field`.
         numbered: `rename` knows columns by their numbers, so the file may lack a header.
-        prepare: Converts the text of the file to a table with as many lines.
+        prepare: Converts the lines of the file to as many lines of a table.
         keys: Rows with the same value in the first of these columns that the table has are kept or dropped together.
 
     Raises:
@@ -281,14 +287,18 @@ def read_table(
         InvalidSpec: The table is invalid or lacks a required column.
     """
     share, left_out = settings.share, left_out or SkippedRows()
-    text = prepare(read_text(path, note=left_out.note)) if share == 1 else read_text(path, START)
-    if text.lstrip()[0] in "{[":
+    text = read_text(path, note=left_out.note) if share == 1 else read_text(path, START)
+    if prepare:
+        text = "".join(prepare(io.StringIO(text, newline="")))
+    if text.lstrip().startswith(("{", "[")):
         if share < 1:
             raise api.InvalidSpec(
                 f"{path}: thin={share:g} needs a table in CSV; for JSON, use the step | thin:{share:g}"
             )
         return _read_json(path, text, wanted, settings, left_out, rename)
     source: Iterable[str] = io.StringIO(text, newline="") if share == 1 else open_lines(path)
+    if prepare and share < 1:
+        source = prepare(source)
     top = [line for line in text[:20_000].splitlines() if line.strip()]
     if numbered:
         # Such a table may have comments above it. Their lines stay, so that the other lines keep their numbers.
@@ -317,7 +327,7 @@ def read_table(
         if share < 1:
             together = next((columns.index(key) for key in keys if key in columns), None)
             values = map(str, numbers) if together is None else (row[together].strip() for row in some)
-            fine = [place for place, cell in enumerate(values) if crc32(cell.encode()) < share * 2**32]
+            fine = [place for place, cell in enumerate(values) if is_in_share(cell, share)]
             some, numbers = [some[place] for place in fine], [numbers[place] for place in fine]
         kept += numbers
         for column, more in zip(cells, zip(*some, strict=True), strict=False):
@@ -328,6 +338,11 @@ def read_table(
     unique = [name if name and name not in columns[:place] else f"{name} {place}" for place, name in enumerate(columns)]
     found = dict(zip(unique, cells, strict=True))
     return TextTable(path, found, kept, left_out, settings, headers=headers, comma=comma, clean=not spaces)
+
+
+def is_in_share(key: str, share: float) -> bool:
+    """Return whether the setting `thin` keeps the rows with this key."""
+    return crc32(key.encode()) < share * 2**32
 
 
 def _is_row(line: str) -> bool:

@@ -1,6 +1,6 @@
 """Converts tables with a row for each task, for several equal ones, or for a job of many processors, to tasks."""
 
-from collections.abc import Sequence
+from collections.abc import Hashable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -19,8 +19,9 @@ from swarmlab.traces.cells import (
 )
 from swarmlab.traces.distributions import expected_value
 from swarmlab.traces.generators import MAX_TASKS
-from swarmlab.traces.job_columns import cut_at_requests, read_jobs
+from swarmlab.traces.job_columns import cut_at_requests, has_jobs, read_jobs
 from swarmlab.traces.jobs import MOST_TASKS, NODES, JobSplit, split_job
+from swarmlab.traces.log_times import LogTimes, leave_out_unstarted, read_log_times
 from swarmlab.traces.tables import TextTable
 from swarmlab.traces.trace import (
     ENDLESS,
@@ -33,6 +34,7 @@ from swarmlab.traces.trace import (
     deduplicate_names,
     factorize,
 )
+from swarmlab.traces.unused_columns import note_unused_columns
 
 SIZES = ("cpus", "memory", "generic")
 TIME_WANTED = "seconds or a duration such as 10m, at most 100 years"
@@ -46,12 +48,14 @@ def read_tasks(
     table: TextTable,
     *,
     split: JobSplit | None = None,
+    job_keys: Sequence[Hashable] | None = None,
     machines: Sequence[TraceMachine] = (),
     events: Sequence[MachineEvent] = (),
 ) -> Trace:
     """Return the trace of a table of tasks or jobs. docs/reference/trace-formats.md lists the columns.
 
-    `split` is by default what the user has set, otherwise one task for each node of a job.
+    `split` is by default what the user has set, otherwise one task for each node of a job. Rows with equal `job_keys`
+    are one job; by default those with the same `job` and arrival.
 
     Raises:
         InvalidSpec: No row is valid, no column has a size, or there are too many tasks.
@@ -59,29 +63,34 @@ def read_tasks(
     table.skip_chosen()
     has_sizes = any(size in table for size in (*SIZES, "gpu"))
     at = table.read_times("arrival", parse_instant, TIME_WANTED)
-    lifetime = _lifetimes(table, at)
+    times = read_log_times(table, at)
+    lifetime = _lifetimes(table, times)
+    leave_out_unstarted(table, times, lifetime, has_jobs=has_jobs(table))
+    split = split or table.settings.split or NODES
     count = table.numbers("count", 1, 10**6, empty=1, whole=True).astype(np.int64)
     names = table.texts("kind")
     if "name" in table.headers.get("kind", "") and len(set(names)) > _MOST_NAMES:
         names = [""] * len(names)
     sizes = read_sizes(table)
     nodes = table.numbers("node_count", 1, MOST_TASKS, empty=1, whole=True).astype(np.int64).tolist()
-    columns = [
-        table.texts("service"),
-        names,
-        sizes,
-        nodes,
-        table.read("constraints", _parts, "constraints separated by |", ()),
-        table.numbers("max_replicas", 0, 10**9, empty=0, whole=True).astype(np.int64).tolist(),
-        table.read("labels", read_labels, "LABEL=VALUE separated by |", ()),
-    ]
+    limits = table.numbers("max_replicas", 0, 10**9, empty=0, whole=True).astype(np.int64)
+    constraints_of = table.read("constraints", _parts, "constraints separated by |", ())
+    labels_of = table.read("labels", read_labels, "LABEL=VALUE separated by |", ())
+    jobs, job, at = read_jobs(table, times, job_keys)
+    if split == NODES:
+        # The nodes of a job are different ones.
+        limits[(limits == 0) & (np.array(nodes) > 1) & (job != NO_JOB)] = 1
+    columns = [table.texts("service"), names, sizes, nodes, constraints_of, limits.tolist(), labels_of]
     batches = table.texts("batch")
-    jobs, job = read_jobs(table, at)
     lifetime = cut_at_requests(table, lifetime, jobs, job)
+    if held := np.count_nonzero((times.eligible > times.submitted) & table.good):
+        table.remark(f"rows that arrive when they became eligible, after a hold, a dependency or a requeue: {held:,}")
+    note_unused_columns(table)
     table.report()
-    if table.unused_headers and not has_sizes:
+    if table.unused_columns and not has_sizes:
+        unused = ", ".join(table.unused_columns.values())
         raise api.InvalidSpec(
-            f"{table.path}: no task requests anything; columns not used: {', '.join(table.unused_headers)[:200]}; "
+            f"{table.path}: no task requests anything; columns not used: {unused[:200]}; "
             f"wanted: cpus, memory or gpu, or their names as in csv:{table.path}?cpus=COLUMN"
         )
     number, different = factorize(zip(*columns, strict=True))
@@ -91,7 +100,7 @@ def read_tasks(
     pieces: list[list[tuple[int, int]]] = []
     for service, kind, size, parts, constraints, most, labels in different:
         pieces.append([])
-        for resources, tasks in split_job(size, parts, split or table.settings.split or NODES).items():
+        for resources, tasks in split_job(size, parts, split).items():
             label = service or kind or _name(resources)
             key = (label, resources, constraints, most, labels, bool(service))
             pieces[-1].append((kinds.setdefault(key, len(kinds)), tasks))
@@ -149,14 +158,14 @@ def _expand(
     return np.concatenate(rows), np.concatenate(kinds)
 
 
-def _lifetimes(table: TextTable, at: NDArray[np.int64]) -> NDArray[np.int64]:
+def _lifetimes(table: TextTable, times: LogTimes) -> NDArray[np.int64]:
     """Return the lifetimes, or the times from `start`, otherwise from the arrival, to `end`."""
-    has_lifetime = "lifetime" in table
+    at, has_lifetime = times.submitted, "lifetime" in table
     wanted = f"{TIME_WANTED}, or nothing"
     lifetime = table.read_times("lifetime", parse_lifetime, wanted) if has_lifetime else at
     if "end" not in table:
         return lifetime if has_lifetime else np.full(len(at), ENDLESS, dtype=np.int64)
-    if has_lifetime and "start" not in table:
+    if has_lifetime and ("start" not in table or "lifetime" not in table.headers):
         return lifetime
 
     def instant(cell: str, unit: str) -> int:
@@ -167,8 +176,10 @@ def _lifetimes(table: TextTable, at: NDArray[np.int64]) -> NDArray[np.int64]:
     if "start" in table:
         started = np.array(table.read_amounts("start", instant, f"{TIME_WANTED}, or a date"), dtype=np.int64)
         start = np.where(started == ENDLESS, at, started)
+    elif "recorded_wait" in table:
+        start = np.maximum(at, times.started)
     elif (
-        "end" in table.headers and table.unused_headers and "start" not in table.headers.get("arrival", "start").lower()
+        "end" in table.headers and table.unused_columns and "start" not in table.headers.get("arrival", "start").lower()
     ):
         table.remark("no column start, so lifetimes begin at the arrival and include any wait; start=COLUMN names one")
     if has_lifetime:

@@ -54,7 +54,7 @@ class TaskKind(api.Value, frozen=True, kw_only=True):
     resources: api.Resources = api.Resources()
     #: As in `Placement.constraints`.
     constraints: tuple[str, ...] = ()
-    #: Maximum number of tasks of this kind on a node; 0: no limit.
+    #: Maximum number of tasks of this kind on a node, or in a job of all its tasks with a limit; 0: no limit.
     max_replicas: int = 0
     #: Labels of the service, including affinity terms.
     labels: Mapping[str, str] = field(default_factory=dict)

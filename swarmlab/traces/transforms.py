@@ -104,8 +104,14 @@ def _scale(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
         lifetime=lifetime.astype(np.int64),
         kinds=[replace(kind, resources=_scale_resources(kind.resources, size)) for kind in trace.kinds],
         events=[replace(event, at=api.Duration(round(event.at * arrivals))) for event in trace.events],
-        jobs=[_with_request(job, job.requested * lives) for job in trace.jobs],
+        jobs=[_with_request(_scale_wait(job, time), job.requested * lives) for job in trace.jobs],
     )
+
+
+def _scale_wait(job: TraceJob, time: float) -> TraceJob:
+    if not job.recorded_wait:
+        return job
+    return replace(job, recorded_wait=api.Duration(min(round(job.recorded_wait * time), LONGEST)))
 
 
 def _with_request(job: TraceJob, nanoseconds: float) -> TraceJob:
@@ -261,6 +267,8 @@ def _to_services(trace: Trace, _: Settings, __: PortableRandom) -> Trace:
     services: dict[int, int] = {}
     for number, place in enumerate(trace.kind.tolist()):
         own = trace.kinds[place]
+        if trace.job[number] != NO_JOB:
+            own = replace(own, max_replicas=0)  # It limits one job, not all tasks of the kind.
         kind[number] = services.setdefault(place, len(kinds)) if is_service(own) else len(kinds)
         if kind[number] == len(kinds):
             kinds.append(own if is_service(own) else replace(own, name=f"{TASK_SERVICE}{number}", labels=_MOVABLE))

@@ -102,7 +102,7 @@ def test_a_job_ends_at_its_requested_time(tmp_path: Path) -> None:
 def test_the_priority_of_slurm_is_noted_and_not_used(tmp_path: Path) -> None:
     trace = opened(tmp_path, "sacct.txt", f"JobID|Priority|Submit|Start|End|AllocCPUS\n7|4711|{TIMES}|1\n")
     assert trace.jobs[0].priority == 0
-    assert "Priority is not used" in trace.about["notes"][0]
+    assert "Priority is not used" in " ".join(trace.about["notes"])
 
 
 def test_generated_jobs_have_one_lifetime_within_their_request() -> None:

@@ -17,11 +17,13 @@ import numpy as np
 from swarmlab import api
 from swarmlab.traces.column_names import TableSettings
 from swarmlab.traces.formats.detection import TraceReader
+from swarmlab.traces.log_times import note_unscheduled
 from swarmlab.traces.machines import MachineRecord, machines_over_time
 from swarmlab.traces.tables import TextTable, has_columns, is_table, read_table
 from swarmlab.traces.task_table import read_tasks
 from swarmlab.traces.text_files import read_text
 from swarmlab.traces.trace import ENDLESS, TaskKind, Trace, build_trace, deduplicate_names, factorize, machine_trace
+from swarmlab.traces.unused_columns import note_unused_columns
 
 #: Assumed memory of the largest machine of 2018, which the trace does not contain.
 MEMORY = 512 << 30
@@ -36,6 +38,8 @@ CONTAINER_COLUMNS = (
 _MACHINE = re.compile(r"m_[0-9]+,[0-9]*,[^,]*,[^,]*,[0-9.]*,[0-9.]*,[A-Z_]+")
 _BATCH = re.compile(r"[^,]+,[0-9.]*,j_[0-9]+,[0-9.]*,[A-Za-z]+(,[0-9.]*){4}")
 _CONTAINER = re.compile(r"c_[0-9]+,m_[0-9]+,[0-9.]+,app_[0-9]+,[a-z]+(,[0-9.]*){3}")
+#: Name of a task with the numbers of those that it waits for, such as R3_1_2.
+_DEPENDENT = re.compile(r"[A-Z]+[0-9]+_[0-9]")
 INSTANCE_COLUMNS = (
     *("instance_sn", "role", "app_name", "cpu_request", "gpu_request", "rdma_request", "memory_request"),
     *("max_instance_per_node", "creation_time", "scheduled_time", "deletion_time"),
@@ -83,6 +87,8 @@ def _read_batch_2018(path: Path, settings: TableSettings) -> Trace:
     # An end at 0 is one that is not known yet.
     table.add_column("end", ["" if cell in ("0", "0.0") else cell for cell in table.texts("end_time")])
     _add_memory_2018(table, "plan_mem")
+    if any(map(_DEPENDENT.match, table.texts("task_name"))):
+        table.remark("the dependencies in task_name are not used: tasks arrive at their recorded start")
     return read_tasks(path, "alibaba2018", table)
 
 
@@ -124,6 +130,8 @@ def read_instances_2025(path: Path) -> Trace:
     began = np.maximum(np.where(scheduled < 0, created, scheduled), 0)
     for row in np.flatnonzero((deleted >= 0) & (deleted < began)).tolist():
         table.skip_row(row, f"deletion_time is {deleted[row]:.12g}, wanted: at least {began[row]:.12g}")
+    note_unscheduled(table, (scheduled < 0) & (created >= 0))
+    note_unused_columns(table)
     table.report()
     good = np.flatnonzero(table.good)
     apps, roles = table.texts("app_name"), table.texts("role")

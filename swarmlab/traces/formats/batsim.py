@@ -17,7 +17,15 @@ from swarmlab.traces.task_table import read_tasks
 from swarmlab.traces.text_files import read_text
 from swarmlab.traces.trace import SkippedRows, Trace
 
-_START = re.compile(r'\s*\{(?=.*"nb_res"\s*:)(?=.*"(jobs|profiles)"\s*:)', re.DOTALL)
+#: The keys may have any order, and each part may be longer than the text that detection reads.
+_START = re.compile(
+    r'\s*\{(?:(?=.*"nb_res"\s*:)(?=.*"(jobs|profiles)"\s*:)|(?=.*"jobs"\s*:\s*\[)(?=.*"subtime"\s*:)'
+    r'|(?=.*"profiles"\s*:\s*\{)(?=.*"type"\s*:\s*"(?i:delay|parallel|msg_par|smpi|composed|ptask)))',
+    re.DOTALL,
+)
+_USED = frozenset({"id", "subtime", "res", "profile", "walltime", "expected_execution_time"})
+#: Most further fields of jobs that are reported.
+_MOST_FIELDS = 100
 #: Memory of a machine, which the format does not have.
 _MEMORY = 1 << 30
 
@@ -40,15 +48,19 @@ def read_batsim(path: Path, settings: TableSettings) -> Trace:
             "job": [str(job["id"]) for job, _ in jobs],
             "requested": [str(job.get("walltime") or "") for job, _ in jobs],
         }
+        others = list(dict.fromkeys(name for job, _ in jobs for name in job if name not in _USED))[:_MOST_FIELDS]
+        columns |= {f"jobs.{name}": [str(job.get(name, "")) for job, _ in jobs] for name in others}
         machines = name_machines([(api.Resources(10**9, _MEMORY), {})] * int(found["nb_res"]))
     except (msgspec.DecodeError, KeyError, TypeError, ValueError) as error:
         raise api.InvalidSpec(f"{path}: {error!r}, wanted: a workload of Batsim") from error
     table = TextTable(path, columns, range(1, len(jobs) + 1), left_out, settings)
+    table.is_public = False
     for row, (_, profile) in enumerate(jobs):
         if is_endless(columns["lifetime"][row]):
             wanted = "delay, or a job with expected_execution_time"
             table.skip_row(row, f"the profile is {profile.get('type')!r}, wanted: {wanted}")
-    return read_tasks(path, "batsim", table, split=settings.split or PROCESSORS, machines=machines)
+    split = settings.split or PROCESSORS
+    return read_tasks(path, "batsim", table, split=split, job_keys=range(len(table)), machines=machines)
 
 
 READERS = {

@@ -7,18 +7,28 @@ columns, and `column_names.py` other usual names of them. "|" separates constrai
 import csv
 import gzip
 import io
-from collections.abc import Iterable, Mapping, Sequence
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.traces.cells import LEAST_BYTES, parse_instant
-from swarmlab.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings
+from swarmlab.traces.cells import LEAST_BYTES, parse_cpu, parse_devices, parse_instant, parse_size
+from swarmlab.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings, squeeze
 from swarmlab.traces.formats.detection import TraceReader
 from swarmlab.traces.job_columns import JOB_COLUMNS
 from swarmlab.traces.tables import TextTable, has_columns, read_table
 from swarmlab.traces.task_table import SIZES, TIME_WANTED, read_labels, read_sizes, read_tasks
 from swarmlab.traces.text_files import find_file, read_text
-from swarmlab.traces.trace import ENDLESS, NO_JOB, MachineEvent, SkippedRows, Trace, TraceMachine, machine_trace
+from swarmlab.traces.trace import (
+    ENDLESS,
+    NO_JOB,
+    MachineEvent,
+    SkippedRows,
+    Trace,
+    TraceJob,
+    TraceMachine,
+    machine_trace,
+)
 
 TASKS = ("arrival", "lifetime", "batch", "service", "kind", *SIZES, "constraints", "max_replicas", "labels")
 MACHINES = ("name", *SIZES, "labels")
@@ -34,6 +44,12 @@ _NAMES = {"tasks.csv": TASK_NAMES, "machines.csv": MACHINE_NAMES, "events.csv": 
 CHOICES = tuple(dict.fromkeys((*TASKS, *TASK_NAMES, *MACHINES)))
 #: Columns whose equal values keep rows together.
 _KEYS = ("job", "batch")
+#: {size: its words in headers such as `mem_alloc_gb` and `req_cpus`, and its parser}
+_SIZE_WORDS = {
+    "cpus": ("cpus?|cores", parse_cpu),
+    "memory": ("mem|memory", parse_size),
+    "gpu": ("gpus?", parse_devices),
+}
 #: Rows below a table that are no machines.
 _TOTALS = frozenset({"total", "totals", "sum", "average", "mean", "summe", "gesamt"})
 
@@ -67,12 +83,41 @@ def read_csv(path: Path, settings: TableSettings) -> Trace:
             raise api.InvalidSpec(
                 f"{path}?{settings.text}: the settings per and thin are for tasks, and this table has machines"
             )
+        if settings.join is not None:
+            raise api.InvalidSpec(f"{path}?{settings.text}: the setting join is for jobs, and this table has machines")
         next(iter(tables.values())).skip_chosen()
     machines = _machines(tables["machines.csv"]) if "machines.csv" in tables else []
     events = _events(tables["events.csv"], machines) if "events.csv" in tables else []
     if "tasks.csv" in tables:
+        _use_allocated(tables["tasks.csv"])
         return read_tasks(path, "csv", tables["tasks.csv"], machines=machines, events=events)
     return machine_trace(path.stem, "csv", path, machines, left_out, events)
+
+
+def _use_allocated(table: TextTable) -> None:
+    """Take each size from a column of what jobs held, and a missing one from a column of what they requested.
+
+    Such a column stays unused if the user has named another, or if it has cells that cannot be read.
+    """
+    for size, (words, parse) in _SIZE_WORDS.items():
+        for verb in ("alloc(?:ated)?", "req(?:uested)?"):
+            if size in table.settings.columns or (size in table and verb.startswith("req")):
+                break
+            pattern = re.compile(f"(?:num|n)?(?:{verb}(?:{words})|(?:{words}){verb})([kmgt]i?b|)")
+            for column, header in table.unused_columns.items():
+                name = pattern.fullmatch(squeeze(header))
+                if name and _has_amounts(table, column, parse, name[1]):
+                    table.add_column(size, table.texts(column), name[1])
+                    if size in table.headers:
+                        table.remark(f"{header} is used instead of {table.headers[size]}")
+                    break
+
+
+def _has_amounts(table: TextTable, column: str, parse: Callable[[str, str], int], unit: str) -> bool:
+    try:
+        return sum(parse(table.plain(cell), unit) for cell in set(table.peek(column))) > 0
+    except (ValueError, ArithmeticError, KeyError, api.InvalidSpec):
+        return False
 
 
 def detect_table(start: str) -> str:
@@ -109,8 +154,11 @@ def write_table(trace: Trace, path: Path) -> None:
 def _tables(trace: Trace) -> dict[str, str]:
     """Return {file: its text} for the tables that have rows."""
     texts = {}
+    job_columns = list(JOB_COLUMNS) if trace.jobs else []
+    if any(job.recorded_wait is not None for job in trace.jobs):
+        job_columns.append("recorded_wait")
     for name, columns, rows in (
-        ("tasks.csv", (*TASKS, *JOB_COLUMNS) if trace.jobs else TASKS, _task_rows(trace)),
+        ("tasks.csv", (*TASKS, *job_columns), _task_rows(trace, job_columns)),
         ("machines.csv", MACHINES, _machine_rows(trace)),
         ("events.csv", EVENTS, _event_rows(trace)),
     ):
@@ -124,7 +172,19 @@ def _tables(trace: Trace) -> dict[str, str]:
     return texts
 
 
-def _task_rows(trace: Trace) -> Iterable[Sequence[object]]:
+def _job_cells(job: TraceJob, columns: Sequence[str]) -> Sequence[object]:
+    cells = {
+        "job": job.name,
+        "user": job.user,
+        "queue": job.queue,
+        "priority": job.priority or "",
+        "requested": _seconds(job.requested) if job.requested else "",
+        "recorded_wait": "" if job.recorded_wait is None else _seconds(job.recorded_wait),
+    }
+    return [cells[column] for column in columns]
+
+
+def _task_rows(trace: Trace, job_columns: Sequence[str]) -> Iterable[Sequence[object]]:
     kinds = [
         (
             kind.name if kind.service else "",
@@ -136,11 +196,8 @@ def _task_rows(trace: Trace) -> Iterable[Sequence[object]]:
         )
         for kind in trace.kinds
     ]
-    jobs: dict[int, Sequence[object]] = {
-        number: (job.name, job.user, job.queue, job.priority or "", _seconds(job.requested) if job.requested else "")
-        for number, job in enumerate(trace.jobs)
-    }
-    jobs[NO_JOB] = ("",) * len(JOB_COLUMNS) if trace.jobs else ()
+    jobs = {number: _job_cells(job, job_columns) for number, job in enumerate(trace.jobs)}
+    jobs[NO_JOB] = ("",) * len(job_columns)
     columns = (trace.at, trace.lifetime, trace.batch, trace.kind, trace.job)
     for at, lifetime, batch, kind, job in zip(*(column.tolist() for column in columns), strict=True):
         yield _seconds(at), "" if lifetime == ENDLESS else _seconds(lifetime), batch, *kinds[kind], *jobs[job]

@@ -33,6 +33,7 @@ FORMATS = {
     "batsim": "batsim",
     "swf": "swf",
     "slurm": "slurm",
+    "pbs": "pbs",
     "recording": "recording_trace",
     "kubernetes": "kubernetes",
     "docker": "docker_swarm",
@@ -104,8 +105,9 @@ def locate_trace(path: Path) -> tuple[str, Path]:
     else:
         start = read_text(path, START)
         # Trying all formats imports all readers.
-        is_log = plain_name(path).endswith(".swf") and find_reader("swf").file(start)
-        found = dict.fromkeys(["swf"] if is_log else _formats_of(start), path)
+        by_name = ["swf"] if plain_name(path).endswith((".swf", ".gwf")) else []
+        is_log = by_name and find_reader("swf").file(start)
+        found = dict.fromkeys(by_name if is_log else _formats_of(start) or by_name, path)
         seen = repr(start.lstrip().partition("\n")[0][:60])
     if len(found) > 1:
         first = next(iter(found))
@@ -149,7 +151,10 @@ def read_file(path: Path, name: str, settings: str, rng: PortableRandom) -> Trac
     if settings and reader.columns is None:
         others = ", ".join(other for other in FORMATS if find_reader(other).columns is not None)
         raise api.InvalidSpec(f"{name}:{path}?{settings}: {name} has no settings; these formats have some: {others}")
-    found = reader.read(path, parse_settings(settings, reader.columns or ()), rng)
+    parsed = parse_settings(settings, reader.columns or ())
+    if parsed.join is not None and name != GENERAL:
+        raise api.InvalidSpec(f"{name}:{path}?{settings}: {name} has no setting join; only {GENERAL} has it")
+    found = reader.read(path, parsed, rng)
     return _count_from_start(_check_content(found, path, name))
 
 

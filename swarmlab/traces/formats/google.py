@@ -195,6 +195,11 @@ def read_google(path: Path, form: GoogleFormat) -> Trace:
         left_out.note(f"{path}: {cut} tasks began before the first event; they arrive with it")
     if endless := int((lifetime == ENDLESS).sum()):
         left_out.note(f"{path}: {endless} tasks have no end event; they stay")
+    starts = np.bincount(task[tasks.event == SCHEDULE], minlength=len(first))
+    if unscheduled := int(((starts == 0) & (lifetime != ENDLESS) & (tasks.event[first] != END)).sum()):
+        left_out.note(f"{path}: {unscheduled} tasks ended without a start; they run from their arrival to that end")
+    if repeated := int((starts > 1).sum()):
+        left_out.note(f"{path}: {repeated} tasks started several times; they run once, for the sum of these times")
     limits = np.maximum(tasks.limit[first], known[job[first], 1]).astype(np.int64)
     # The limit is per job, so the tasks of a job with a limit need a separate kind.
     own = np.where(limits > 0, job[first], -1)

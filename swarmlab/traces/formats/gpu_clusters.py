@@ -17,6 +17,7 @@ from swarmlab import api
 from swarmlab.traces.cells import parse_instant
 from swarmlab.traces.column_names import TableSettings
 from swarmlab.traces.formats.detection import TraceReader
+from swarmlab.traces.jobs import NODES
 from swarmlab.traces.tables import TextTable, first_row, read_table
 from swarmlab.traces.task_table import read_tasks
 from swarmlab.traces.text_files import read_text
@@ -42,6 +43,7 @@ def read_pai(path: Path, settings: TableSettings) -> Trace:
     table.leave_out([not start for start in table.texts("start_time")], "tasks that have not started")
     table.use_columns(arrival="start_time", end="end_time", count="inst_num", job="job_name")
     table.use_columns(cpus="plan_cpu:%", memory="plan_mem:gb", gpu="plan_gpu:%")
+    table.remark("the table has no times of submission, so tasks arrive at their start")
     return read_tasks(path, "pai", table)
 
 
@@ -78,8 +80,14 @@ def read_philly(path: Path, settings: TableSettings) -> Trace:
     if not rows:
         raise api.InvalidSpec(f"{path}: none of the {len(jobs)} jobs ran")
     lines, *cells = zip(*rows, strict=True)
-    columns = dict(zip(("arrival", "lifetime", "count", "gpu", "job", "user", "queue"), cells, strict=True))
-    return read_tasks(path, "philly", TextTable(path, columns, lines, left_out, settings))
+    names = ("arrival", "start", "lifetime", "count", "gpu", "job", "user", "queue", "max_replicas")
+    columns = dict(zip(names, cells, strict=True))
+    if settings.split not in (None, NODES):
+        del columns["max_replicas"]
+    table = TextTable(path, columns, lines, left_out, settings)
+    if repeated := sum(len(job["attempts"]) > 1 for job in jobs):
+        table.remark(f"jobs with several attempts, which hold their GPUs between them, too: {repeated:,}")
+    return read_tasks(path, "philly", table, job_keys=lines)
 
 
 def _job_rows(path: Path, number: int, job: Mapping[str, Any], left_out: SkippedRows) -> Iterator[Sequence[Any]]:
@@ -94,9 +102,9 @@ def _job_rows(path: Path, number: int, job: Mapping[str, Any], left_out: Skipped
     except ValueError:
         left_out.add(path, number, f"job {job['jobid']} ended at {max(ends)!r}, wanted: a date")
         return
-    properties = job["jobid"], job.get("user") or "", job.get("vc") or ""
+    properties = job["jobid"], job.get("user") or "", job.get("vc") or "", "1" if ran[0]["detail"][1:] else ""
     for gpus, machines in Counter(len(machine["gpus"]) for machine in ran[0]["detail"]).items():
-        yield number, job["submitted_time"], str(seconds), str(machines), str(gpus), *properties
+        yield number, job["submitted_time"], ran[0]["start_time"], str(seconds), str(machines), str(gpus), *properties
 
 
 READERS = {

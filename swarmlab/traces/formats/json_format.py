@@ -1,6 +1,7 @@
 """JSON format for traces; docs/reference/trace-formats.md describes its fields."""
 
 import gzip
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -25,6 +26,8 @@ from swarmlab.traces.trace import (
 )
 
 VERSION = 1
+#: With sorted keys, a long list of events comes before the name of the format.
+_START = re.compile(r'"swarmlab-trace"|"events"\s*:\s*\[\s*\{\s*"at"\s*:[^}]*"event"\s*:')
 
 _Count = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 _Time = Annotated[int, Meta(ge=0, le=LONGEST)]
@@ -229,6 +232,6 @@ READERS = {
     "json": TraceReader(
         "Traces written by `swarmlab trace import`",
         lambda path, *_: read_json(path),
-        file=lambda start: '"swarmlab-trace"' in start,
+        file=lambda start: _START.search(start) is not None,
     )
 }

@@ -14,6 +14,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.traces.formats.detection import TraceReader, has_prefix
+from swarmlab.traces.log_times import note_unscheduled
 from swarmlab.traces.tables import TextTable, has_columns, read_table
 from swarmlab.traces.text_files import find_file, read_text
 from swarmlab.traces.trace import (
@@ -27,6 +28,7 @@ from swarmlab.traces.trace import (
     factorize,
     machine_trace,
 )
+from swarmlab.traces.unused_columns import note_unused_columns
 
 MACHINE_COLUMNS = ("sn", "cpu_milli", "memory_mib", "gpu", "model")
 TASK_COLUMNS = ("name", "cpu_milli", "memory_mib", "num_gpu", "gpu_milli")
@@ -129,6 +131,8 @@ def read_openb(path: Path) -> Trace:
     began = np.where(scheduled < 0, created, scheduled)
     for row in np.flatnonzero((deleted >= 0) & (deleted < began)).tolist():
         table.skip_row(row, f"deletion_time is {deleted[row]:.0f}, wanted: at least {began[row]:.0f}")
+    note_unscheduled(table, (scheduled < 0) & ("scheduled_time" in table))
+    note_unused_columns(table)
     table.report()
     good = table.good
     lifetime = np.where(deleted < 0, ENDLESS, np.maximum(deleted - began, 1) * api.SECOND).astype(np.int64)

@@ -1,33 +1,46 @@
-"""Reads jobs of Slurm: the output of `sacct`, parted by `|` or with columns of fixed width, and tables of its database.
+"""Reads jobs of Slurm: the output of `sacct` as text or JSON, and tables of its database.
 
-Rows for the steps of a job, such as 101.batch, are left out, as are jobs that have not started. Jobs that still run do
-not end.
+Each row is a job, apart from steps such as 101.batch, which are left out, and the parts of a heterogeneous job.
 """
 
 import re
-from collections.abc import Mapping, Sequence
-from fractions import Fraction
+from collections import Counter
+from collections.abc import Hashable, Mapping, Sequence
+from itertools import compress
 from pathlib import Path
 
+import numpy as np
+from msgspec.structs import replace
+
 from swarmlab import api
-from swarmlab.traces.cells import EMPTY, CellError, parse_instant, parse_lifetime
-from swarmlab.traces.column_names import ColumnNames, TableSettings
-from swarmlab.traces.formats.detection import TraceReader
+from swarmlab.traces.cells import parse_instant, parse_lifetime
+from swarmlab.traces.column_names import TASK_NAMES, ColumnNames, TableSettings, squeeze
+from swarmlab.traces.formats.detection import START, TraceReader
+from swarmlab.traces.formats.sacct_json import is_sacct_json, read_sacct_json
+from swarmlab.traces.formats.sacct_text import to_table_lines
+from swarmlab.traces.formats.slurm_resources import add_sizes, to_value
+from swarmlab.traces.job_columns import REQUEUED
+from swarmlab.traces.jobs import NODES
+from swarmlab.traces.log_times import NOT_STARTED
 from swarmlab.traces.tables import TextTable, has_columns, read_table
 from swarmlab.traces.task_table import read_tasks
+from swarmlab.traces.text_files import read_text
 from swarmlab.traces.trace import Trace
 
+#: Names of the arrival in users' tables, which Slurm does not write.
+_OTHER_ARRIVALS = ("arrival", *(name for name in TASK_NAMES["arrival"] if name != "submit" and "start" not in name))
 #: {field: its name in the database}
 FIELDS: Mapping[str, Sequence[str]] = {
     "jobid": ("idjob", "jobidraw"),
-    "arrival": ("submit", "timesubmit", "eligible", "timeeligible"),
-    "start": ("timestart",),
-    "end": ("timeend",),
+    "arrival": ("submit", "timesubmit", *_OTHER_ARRIVALS, "eligible", "timeeligible"),
+    "eligible": ("timeeligible", "eligibletime"),
+    "start": ("timestart", "starttime"),
+    "end": ("timeend", "endtime"),
     "elapsed": ("elapsedraw",),
     "alloccpus": ("ncpus",),
     "reqcpus": ("cpusreq",),
     "reqmem": ("memreq",),
-    "nnodes": ("nodesalloc",),
+    "nnodes": ("nodesalloc", "allocnodes", "numnodes", "reqnodes"),
     "alloctres": ("tresalloc",),
     "reqtres": ("tresreq",),
     "allocgres": ("gresalloc",),
@@ -36,25 +49,26 @@ FIELDS: Mapping[str, Sequence[str]] = {
     "user": ("iduser", "uid"),
     "queue": ("partition",),
     "timelimit": ("timelimitraw",),
+    "state": ("jobstate",),
+    "nodelist": (),
+    "array_index": ("arraytaskid",),
+    "het_job_id": ("packjobid",),
+    # Not the placement constraints of a table of tasks.
+    "features": ("constraints",),
 }
 #: Sets of columns of which a file of Slurm has one. Other schedulers have `ncpus`, too.
 _SIGNS = ("alloccpus",), ("reqcpus",), ("alloctres",), ("reqmem",), ("ncpus", "elapsed", "state")
 _SURE_NAMES = ColumnNames({**FIELDS, "alloccpus": ()})
+_PLAIN_NAMES = ColumnNames({"arrival": _OTHER_ARRIVALS})
 #: The command that prints all that is needed.
-COMMAND = "sacct -P --format=JobID,User,Partition,Timelimit,State,Submit,Start,End,NNodes,AllocCPUS,ReqMem,AllocTRES"
-#: {number of a resource in the database: its name}. Numbers above 1000 are generic resources, which are GPUs.
-_TRES = {"1": "cpu", "2": "mem", "4": "node"}
-_FIRST_GENERIC = 1001
-_GPU = re.compile(r"gres/gpu(:.*)?")
-#: A kind and a number may follow. Some versions write "gpu" as a number.
-_GRES_GPU = re.compile(r"(?:gpu|7696487)(?::[^:]*[^:0-9][^:]*)?(?::([0-9]+))?")
-_MEMORY = re.compile(r"([0-9.]+)([KMGTP]?)([cn]?)", re.IGNORECASE)
-#: Added to the memory in MB if it is for each CPU: in 64 bits, and for old jobs in 32.
-_PER_CPU_FLAGS = (1 << 63, 1 << 31)
-#: Time limits in the database that stand for none, and for that of the partition.
-_NO_LIMITS = (str(2**32 - 1), str(2**32 - 2))
-#: The line below the header of columns with a fixed width.
-_DASHES = re.compile(r"^[ \t]*-+(?: +-+)+[ \t\r]*$", re.MULTILINE)
+COMMAND = (
+    "TZ=UTC sacct -P --allusers --duplicates "
+    "--format=JobID,User,Partition,Timelimit,State,Submit,Eligible,Start,End,Elapsed,NNodes,AllocCPUS,ReqMem,AllocTRES"
+)
+_STEP = re.compile(r".*\.(batch|extern|interactive|[0-9]+)")
+_PART = re.compile(r"([0-9]+)\+[0-9]+")
+#: States of a run after which the job may run again.
+_INTERRUPTED = ("REQUEUE", "NODE_FAIL", "PREEMPTED", "RESIZING")
 
 
 def read_slurm(path: Path, settings: TableSettings) -> Trace:
@@ -64,20 +78,42 @@ def read_slurm(path: Path, settings: TableSettings) -> Trace:
     """
     names = ColumnNames(FIELDS)
     try:
-        table = read_table(path, ("jobid",), settings, rename=names, prepare=_split_columns, keys=("jobid",))
+        if is_sacct_json(read_text(path, START)):
+            table = read_sacct_json(path, settings, names)
+        else:
+            table = read_table(path, ("jobid",), settings, rename=names, prepare=to_table_lines, keys=("jobid",))
+            table.is_public = False
         _add_arrival(table)
     except api.InvalidSpec as error:
         raise api.InvalidSpec(f"{error}; this command prints all that is needed: {COMMAND}") from error
-    jobs = table.texts("jobid")
-    if not all("." in job for job in jobs):
-        # Otherwise a program has written all numbers with a decimal.
-        table.leave_out(["." in job for job in jobs], "steps of jobs")
-    started = [_known(cell) for cell in table.texts("start" if "start" in table else "arrival")]
-    allocated = table.texts("alloccpus")
-    waiting = [not start or not _known(cpus or "?") for start, cpus in zip(started, allocated, strict=True)]
-    table.leave_out(waiting, "jobs that have not started")
-    _add_columns(table)
-    return read_tasks(path, "slurm", table)
+    for column in ("eligible", "start", "end"):
+        if column in table:
+            table.add_column(column, list(map(to_value, table.texts(column))))
+    _leave_out_steps(table)
+    _leave_out_unstarted(table)
+    _leave_out_repeated(table)
+    table.skip_chosen()
+    keys = _add_jobs(table)
+    _add_run_times(table)
+    add_sizes(table)
+    if any(map(to_value, table.texts("priority"))):
+        table.remark("Priority is not used: Slurm computes it from the waits and the use of its own schedule")
+    if len(set(compress(table.texts("queue"), table.good.tolist()))) > 1:
+        table.remark("all partitions share all machines; ?skip=partition:NAME leaves one out")
+    table.add_column("priority", [""] * len(table))
+    trace = read_tasks(path, "slurm", table, job_keys=keys)
+    if "arrival" not in table.headers:
+        trace.jobs = tuple(replace(job, recorded_wait=None) for job in trace.jobs)
+    return trace
+
+
+def _is_slurm(start: str) -> bool:
+    """Return whether a file that begins with this text is from Slurm. Users' tables have some of its columns, too."""
+    if is_sacct_json(start):
+        return True
+    text = "".join(to_table_lines(start.splitlines(keepends=True)))
+    signs = (("alloctres",),) if has_columns(text, ("arrival",), _PLAIN_NAMES) else _SIGNS
+    return any(has_columns(text, ("jobid", *some), _SURE_NAMES) for some in signs)
 
 
 def _add_arrival(table: TextTable) -> None:
@@ -110,144 +146,113 @@ def _start_of(end: str, elapsed: str) -> str:
         return end
 
 
-def _split_columns(text: str) -> str:
-    """Separate columns of fixed width with "|". The line of dashes below the header shows where they are."""
-    dashes = _DASHES.search(text[:20_000])
-    if dashes is None:
-        return text
-    starts = [match.start() for match in re.finditer(r"-+", dashes[0])]
-    ends = [match.end() for match in re.finditer(r"-+", dashes[0])]
-    places = list(zip(starts, ends, strict=True))
-    lines = text.split("\n")
-    blank = text.count("\n", 0, dashes.start())
-    lines[blank] = ""
-    return "\n".join(
-        "|".join(line[start:end].strip() for start, end in places) if line.strip() else "" for line in lines
-    )
+def _leave_out_steps(table: TextTable) -> None:
+    ids = table.texts("jobid")
+    table.leave_out([job.lower() == table.headers["jobid"] for job in ids], "further headers")
+    if not all("." in job for job in ids):
+        table.leave_out(["." in job for job in ids], "steps of jobs")
+    elif not all(job.endswith(".0") for job in ids):  # Otherwise a program has written all numbers with a decimal.
+        table.leave_out([_STEP.fullmatch(job) is not None for job in ids], "steps of jobs")
 
 
-def _add_columns(table: TextTable) -> None:
-    """Add the columns of tasks: names, times, and the sizes of whole jobs."""
-    table.add_column("job", [cell.removesuffix(".0") for cell in table.texts("jobid")])
-    table.add_column("requested", [_to_time_limit(cell) for cell in table.texts("timelimit")], "min")
-    if any(map(_known, table.texts("priority"))):
-        table.remark("Priority is not used: Slurm computes it from the waits and the use of its own schedule")
-    table.add_column("priority", [""] * len(table))
-    for column in ("start", "end"):
-        if column in table:
-            table.add_column(column, [_known(cell) for cell in table.texts(column)])
-    if "end" not in table and "elapsed" in table:
-        table.add_column("lifetime", table.texts("elapsed"))
-    if any(cell.strip("0:.-") for cell in table.texts("suspended")) and "end" in table:
+def _leave_out_unstarted(table: TextTable) -> None:
+    """Leave out the jobs that never had nodes. Up to Slurm 21.08, one that was cancelled has its end as its start."""
+    has_tres = any(map(to_value, table.texts("alloctres")))
+
+    def has_started(start: str, end: str, elapsed: str, state: str, tres: str, nodes: str, cpus: str) -> bool:
+        if not to_value(start) or not to_value(cpus or "?"):
+            return False
+        if state.startswith("PENDING") or nodes.startswith("None assi"):
+            return False
+        took_no_time = start == end or (bool(elapsed) and not elapsed.strip("0:."))
+        # 4 is CANCELLED in the database.
+        return bool(to_value(tres)) or not took_no_time or not (has_tres or state == "4" or state.startswith("CANCEL"))
+
+    first = "start" if "start" in table else "arrival"
+    columns = (first, "end", "elapsed", "state", "alloctres", "nodelist", "alloccpus")
+    table.leave_out([not has_started(*row) for row in zip(*map(table.texts, columns), strict=True)], NOT_STARTED)
+
+
+def _leave_out_repeated(table: TextTable) -> None:
+    """Keep the last row of each run. The outputs for two periods both have the jobs that ran across their border."""
+    rows = np.flatnonzero(table.good).tolist()
+    ids, states, starts = table.texts("jobid"), table.texts("state"), table.texts("start")
+    columns = ("jobid", "jobidraw", "cluster", "arrival", "array_index", "nodelist")
+    jobs = list(zip(*map(table.peek, columns), strict=True))
+    final = {(jobs[row], starts[row]) for row in rows if not states[row].startswith(_INTERRUPTED)}
+    # Other programs, and columns that are too narrow, give the jobs of an array one id.
+    if table.headers["jobid"] not in ("jobid", "jobidraw") or len(final) > len({job for job, _ in final}):
+        return
+    ends = table.texts("end")
+    last = {(jobs[row], starts[row]): row for row in sorted(rows, key=lambda row: bool(ends[row]))}
+    kept = set(last.values())
+    table.leave_out([row not in kept and not job.endswith("+") for row, job in enumerate(ids)], "repeated rows")
+
+
+def _add_jobs(table: TextTable) -> list[Hashable]:
+    """Add the names of the jobs, and return a key for each row that only the parts of one job share."""
+    ids = [cell.removesuffix(".0") for cell in table.texts("jobid")]
+    leaders = [
+        part[1] if (part := _PART.fullmatch(job)) else to_value(leader).removesuffix(".0")
+        for job, leader in zip(ids, table.texts("het_job_id"), strict=True)
+    ]
+    table.add_column("job", [leader or job for leader, job in zip(leaders, ids, strict=True)])
+    runs = Counter[tuple[str, str]]()
+    keys: list[Hashable] = list(range(len(table)))
+    #: {job: the end of its interrupted run}
+    interruptions: dict[tuple[str, str], str] = {}
+    eligible, requeued = list(table.texts("eligible")), set()
+    clusters, states, ends = table.peek("cluster"), table.texts("state"), table.texts("end")
+    starts = table.texts("start" if "start" in table else "arrival")
+    for row in sorted(np.flatnonzero(table.good).tolist(), key=starts.__getitem__):
+        job = clusters[row], ids[row]
+        runs[job] += 1
+        if leaders[row]:
+            keys[row] = clusters[row], leaders[row], runs[job]
+        if job in interruptions:
+            eligible[row] = max(eligible[row], interruptions.pop(job))
+            requeued.add(job)
+        if states[row].startswith(_INTERRUPTED):
+            interruptions[job] = ends[row]
+    if "eligible" not in table and "submit" in squeeze(table.headers.get("arrival", "")):
+        table.remark("no column Eligible, so jobs that were held or depended on others may start too early")
+    table.add_column("eligible", eligible)
+    if requeued:
+        table.remark(f"{REQUEUED}: {len(requeued):,}")
+    if mixed := set(compress(leaders, table.good.tolist())) - {""}:
+        table.remark(f"heterogeneous jobs, whose parts start together: {len(mixed):,}")
+        if table.settings.split in (None, NODES):
+            table.add_column("max_replicas", ["1" if leader else "" for leader in leaders])
+    return keys
+
+
+def _add_run_times(table: TextTable) -> None:
+    """Add the requested times, and the lifetimes if the log has `Elapsed`."""
+    table.add_column("requested", [_with_hours(to_value(cell)) for cell in table.texts("timelimit")], "min")
+    elapsed, suspended = list(map(_with_hours, table.texts("elapsed"))), table.texts("suspended")
+    was_suspended = any(cell.strip("0:.-") for cell in compress(suspended, table.good.tolist()))
+    if all(compress(elapsed, table.good.tolist())):
+        # Unlike the time from start to end, it has no suspensions and no change to or from summer time.
+        ends = table.texts("end") if "end" in table else elapsed
+        table.add_column("lifetime", [time if end else "" for time, end in zip(elapsed, ends, strict=True)])
+        if was_suspended:
+            table.remark("jobs that were suspended run without that pause")
+    elif "end" not in table:
+        table.add_column("lifetime", elapsed)
+    elif was_suspended:
         table.remark("jobs that were suspended run for that time, too")
-    tres = table.read(
-        "alloctres" if "alloctres" in table else "reqtres",
-        _parse_tres,
-        "resources such as cpu=16,mem=64G,gres/gpu=2",
-        {},
-    )
-    cpus, nodes = (
-        [next(filter(None, map(_known, row)), "") for row in zip(*columns, strict=True)]
-        for columns in (
-            (table.texts("alloccpus"), [found.get("cpu", "") for found in tres], table.texts("reqcpus")),
-            (table.texts("nnodes"), [found.get("node", "") for found in tres]),
-        )
-    )
-    memory: list[str] = []
-    for row, (cell, found) in enumerate(zip(table.texts("reqmem"), tres, strict=True)):
-        try:
-            memory.append(f"{_parse_memory(_known(cell) or found.get('mem', ''), cpus[row], nodes[row])}b")
-        except (ValueError, api.InvalidSpec):
-            table.skip_row(
-                row, f"reqmem is {cell!r}, wanted: a size such as 64G, 4Gc for each CPU or 4000Mn for each node"
-            )
-            memory.append("")
-    table.add_column("cpus", cpus)
-    table.add_column("node_count", nodes)
-    table.add_column("memory", memory)
-    gpus = [found.get("gpu", "") for found in tres]
-    for column, times in (("allocgres", ["1"] * len(table)), ("reqgres", nodes)):
-        counts = table.read(column, _parse_gres, "resources such as gpu:2 or gpu:v100:2", 0)
-        gpus = [
-            known
-            or (
-                str(count * round(float(factor)))
-                if count and factor.removesuffix(".0").isdecimal()
-                else str(count or "")
-            )
-            for known, count, factor in zip(gpus, counts, times, strict=True)
-        ]
-    table.add_column("gpu", gpus)
 
 
-def _to_time_limit(cell: str) -> str:
-    """Return a limit in minutes or with hours; empty if there is none. `sacct` may leave out the hours."""
-    if cell.removesuffix(".0") in _NO_LIMITS:
-        return ""
+def _with_hours(cell: str) -> str:
+    """Return a time of `sacct` with the hours, which it may leave out."""
     return f"0:{cell}" if cell.count(":") == 1 else cell
-
-
-def _known(cell: str) -> str:
-    """Return a cell, or an empty text if it stands for no value. The database writes 0 for times to come."""
-    return "" if cell in ("0", "0.0") or cell.lower() in EMPTY else cell
-
-
-def _parse_tres(cell: str) -> Mapping[str, str]:
-    """Parse `cpu=16,mem=64G,node=1,gres/gpu=2`, or `1=16,2=65536,4=1,1002=2` from the database."""
-    if cell.endswith("+"):
-        raise CellError("the whole text, which is cut off here: use `sacct -P`")
-    found: dict[str, str] = {}
-    typed = 0
-    #: The sum, and in the database also each kind: only its own tables tell which number is what.
-    numbered: list[int] = []
-    for part in filter(None, cell.split(",")):
-        name, sign, amount = part.partition("=")
-        if not sign:
-            raise ValueError
-        if name.isdecimal() and int(name) >= _FIRST_GENERIC:
-            numbered.append(int(amount))
-        elif match := _GPU.fullmatch(name):
-            # Kinds of GPUs may stand beside their sum.
-            if match[1]:
-                typed += int(amount)
-            else:
-                numbered.append(int(amount))
-        else:
-            found[_TRES.get(name, name)] = amount
-    if gpus := max(typed, *numbered, 0):
-        found["gpu"] = str(gpus)
-    return found
-
-
-def _parse_gres(cell: str) -> int:
-    """Return the GPUs of `gpu:2,mic:1`, as Slurm wrote them before version 20.11."""
-    if cell.endswith("+"):
-        raise CellError("the whole text, which is cut off here: use `sacct -P`")
-    matches = filter(None, (_GRES_GPU.fullmatch(part) for part in cell.split(",")))
-    return sum(int(match[1] or 1) for match in matches)
-
-
-def _parse_memory(cell: str, cpus: str, nodes: str) -> int:
-    """Return the memory of a whole job in bytes. Plain numbers are from the database: MB for each node or CPU."""
-    if not cell:
-        return 0
-    match = _MEMORY.fullmatch(cell)
-    if match is None:
-        raise ValueError
-    amount, unit, basis = match.groups()
-    megabytes = Fraction(amount) * Fraction(1024) ** ("KMGTP".index(unit.upper() or "M") - 1)
-    for flag in _PER_CPU_FLAGS:
-        if flag <= megabytes < 2 * flag:
-            amount, unit, basis = str(round(megabytes - flag)), "M", "c"
-    times = {"c": float(cpus or 1), "n": float(nodes or 1)}.get(basis.lower() or ("" if unit else "n"), 1)
-    return round(api.parse_bytes(f"{amount}{unit or 'M'}") * times)
 
 
 READERS = {
     "slurm": TraceReader(
-        "Jobs of Slurm, as `sacct -P` prints them",
+        "Jobs of Slurm, as `sacct -P` or `sacct --json` prints them",
         lambda path, settings, _: read_slurm(path, settings),
-        file=lambda start: any(has_columns(_split_columns(start), ("jobid", *some), _SURE_NAMES) for some in _SIGNS),
+        file=_is_slurm,
         columns=(),
     )
 }

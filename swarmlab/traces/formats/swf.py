@@ -4,12 +4,13 @@ Lines that begin with ";" are comments, some of them `; Name: value`. Then each 
 Source: Feitelson, "The Standard Workload Format", Parallel Workloads Archive.
 """
 
+import io
+import math
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from itertools import compress
 from pathlib import Path
-
-import numpy as np
 
 from swarmlab import api
 from swarmlab.traces.column_names import TableSettings
@@ -31,8 +32,7 @@ _CANCELLED, _PARTS = "5", ("2", "3", "4")
 #: Memory of a machine for each of its processors, if no job requests more. The logs do not have it.
 _MEMORY = 1 << 30
 _HEADER = re.compile(r"^[;#]\s*(MaxNodes|MaxProcs):\s*([0-9]+)", re.MULTILINE)
-#: The first line of data, below the comments.
-_FIRST = re.compile(r"(?:[ \t]*(?:[;#][^\n]*|\r)?\n)*[ \t]*(-?[0-9.]+(?:[ \t]+-?[0-9.]+){17,28})[ \t]*(?:\r?\n|$)")
+_NUMBER = re.compile(r"-?(?:[0-9]{1,30}(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?")
 
 
 def read_swf(path: Path, settings: TableSettings) -> Trace:
@@ -41,11 +41,18 @@ def read_swf(path: Path, settings: TableSettings) -> Trace:
     Raises InvalidSpec also if the header lacks the size of a node for `per=node`.
     """
     split = settings.split or PROCESSORS
-    # The Grid Workloads Format has further columns.
     start = read_text(path, 1 << 16)
-    first = _FIRST.match(start)
-    more = [f"column {number}" for number in range(len(COLUMNS) + 1, len(first[1].split()) + 1)] if first else []
-    table = read_table(path, COLUMNS, settings, headless=(*COLUMNS, *more), numbered=True)
+    line, first = _find_first_row(start)
+    if len(first) < len(COLUMNS):
+        raise api.InvalidSpec(
+            f"{path}:{line}: {len(first)} columns, wanted: the {len(COLUMNS)} of the Standard Workload Format"
+        )
+    # The Grid Workloads Format has further columns.
+    more = [f"column {number}" for number in range(len(COLUMNS) + 1, len(first) + 1)]
+    prepare = partial(_to_table_lines, first=line, width=len(first))
+    table = read_table(path, COLUMNS, settings, headless=(*COLUMNS, *more), prepare=prepare)
+    if more:
+        table.remark(f"columns not used: the {len(more)} after column {len(COLUMNS)}")
     limits = {name: int(value) for name, value in _HEADER.findall(start)}
     nodes = limits.get("MaxNodes", limits.get("MaxProcs", 0))
     processors = max(limits.get("MaxProcs", nodes) // nodes, 1) if nodes else 0
@@ -66,7 +73,46 @@ def read_swf(path: Path, settings: TableSettings) -> Trace:
         size = max(_MEMORY, memory << 10)
         machines = name_machines([(api.Resources(processors * 10**9, size * processors), {})] * nodes)
         table.left_out.note(f"{path}: machines have {api.format_bytes(size)} for each processor; the log has no sizes")
-    return read_tasks(path, "swf", table, split=split, machines=machines)
+    return read_tasks(path, "swf", table, split=split, job_keys=range(len(table)), machines=machines)
+
+
+def _to_cells(line: str) -> list[str]:
+    """Return the cells of a line, which blanks, semicolons or commas separate. A comment has none."""
+    if ";" not in line and "," not in line and '"' not in line and "#" not in line:
+        return line.split()
+    if line.lstrip(' \t"').startswith((";", "#")):
+        return []
+    line = line.replace('"', "")
+    if line.count(";") >= len(COLUMNS) - 1:
+        cells = line.replace(",", ".").split(";")
+    elif line.count(",") >= len(COLUMNS) - 1 and not all(map(_NUMBER.fullmatch, line.split()[:2])):
+        cells = line.split(",")
+    else:
+        return line.replace(",", ".").replace(";", " ").split()
+    return [cell.strip() or "-1" for cell in cells] if any(map(str.strip, cells)) else []
+
+
+def _find_first_row(start: str) -> tuple[int, list[str]]:
+    """Return the number and the cells of the first line that begins with a number."""
+    rows = enumerate(map(_to_cells, io.StringIO(start, newline="")), 1)
+    return next(((line, cells) for line, cells in rows if cells and _NUMBER.fullmatch(cells[0])), (1, []))
+
+
+def _to_table_lines(lines: Iterable[str], first: int, width: int) -> Iterator[str]:
+    """Yield a line of CSV for each line. Those before `first` are blank, and whole rows have `width` cells."""
+    for number, line in enumerate(lines, 1):
+        cells = _to_cells(line) if number >= first else []
+        if len(COLUMNS) <= len(cells) != width:
+            cells = (cells + [""] * width)[:width]
+        yield ",".join(cells) + "\n"
+
+
+def _is_swf(start: str) -> bool:
+    """Return whether the first line below the comments begins with 18 numbers. With commas, it may be any table."""
+    line = next(filter(_to_cells, start.splitlines()), "")
+    cells = _to_cells(line)[: len(COLUMNS)]
+    is_csv = line.count(",") >= len(COLUMNS) - 1 and _HEADER.search(start) is None
+    return len(cells) == len(COLUMNS) and all(map(_NUMBER.fullmatch, cells)) and not is_csv
 
 
 def _add_columns(table: TextTable) -> int:
@@ -84,7 +130,7 @@ def _add_columns(table: TextTable) -> int:
     status, ran = table.texts("status"), known("ran")
     processors = known("processors_requested", "processors")
     table.leave_out([cell in _PARTS for cell in status], "parts of a job that has a line of its own")
-    never = [cell == _CANCELLED and (not time or not float(time)) for cell, time in zip(status, ran, strict=True)]
+    never = [cell == _CANCELLED and not _to_number(time) for cell, time in zip(status, ran, strict=True)]
     table.leave_out(never, "jobs that were cancelled before they started")
     for column, cells, wanted in (("ran", ran, "the seconds that it ran"), ("processors", processors, "a number")):
         for row, cell in enumerate(cells if "" in cells else ()):
@@ -93,6 +139,7 @@ def _add_columns(table: TextTable) -> int:
     memory = known("memory_requested", "memory_used")
     table.add_column("arrival", known("submitted"))
     table.add_column("lifetime", ran)
+    table.add_column("recorded_wait", known("waited"))
     table.add_column("cpus", processors)
     table.add_column("memory", memory, "kb", "cpu")
     table.add_column("requested", known("time_requested"))
@@ -100,8 +147,16 @@ def _add_columns(table: TextTable) -> int:
         table.add_column(column, known(column))
     if dependent := sum(cell not in ("", "0") for cell in compress(known("previous_job"), table.good)):
         table.remark(f"jobs that depend on an earlier one, but arrive at their own time: {dependent:,}")
-    sizes = np.array([float(cell or 0) for cell in set(memory)])
-    return int(np.ceil(sizes.max(initial=0)))
+    for what, requested, held in (("processors", processors, "processors"), ("memory", memory, "memory_used")):
+        pairs = compress(zip(requested, known(held), strict=True), table.good.tolist())
+        if larger := sum(asked != had and _to_number(asked) < _to_number(had) for asked, had in pairs):
+            table.remark(f"jobs that had more {what} than they requested, and reserve their request: {larger:,}")
+    return math.ceil(max(map(_to_number, set(memory)), default=0))
+
+
+def _to_number(cell: str) -> float:
+    """Return the number in a cell, or 0. `read_tasks` reports invalid cells."""
+    return float(cell) if _NUMBER.fullmatch(cell) else 0
 
 
 READERS = {
@@ -109,7 +164,7 @@ READERS = {
         "Jobs in the Standard Workload Format, as in the Parallel Workloads Archive",
         lambda path, settings, _: read_swf(path, settings),
         lambda names: any(name.endswith((".swf", ".gwf")) for name in names),
-        lambda start: _FIRST.match(start) is not None,
+        _is_swf,
         (),
     )
 }

@@ -203,7 +203,7 @@ def test_sacct_without_p_has_columns_of_fixed_width(tmp_path: Path) -> None:
         (1800, -1 / S, 1),
     ]
     file.write_text("JobID|AllocCPUS|State\n7|16|COMPLETED\n")
-    with pytest.raises(InvalidSpec, match=r"no column arrival.* this command prints all that is needed: sacct -P"):
+    with pytest.raises(InvalidSpec, match=r"no column arrival.* this command prints all that is needed: TZ=UTC sacct"):
         open_trace(str(file))
 
 
@@ -267,7 +267,7 @@ def test_tables_of_slurms_database_have_numbers(tmp_path: Path) -> None:
         "2,1,4,0,0,1767225600,0,0,\n"
     )
     two = (generic_amount("gpu", 2),)
-    assert jobs(open_trace(str(file))) == [(0, 3600, 2, Resources(20 * S, 20 * GIB, two))]
+    assert jobs(open_trace(str(file))) == [(0, 3600, 2, Resources(20 * S, 170_000 << 20, two))]
 
 
 @pytest.mark.parametrize(

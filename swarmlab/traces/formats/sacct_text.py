@@ -1,0 +1,105 @@
+"""Converts the text that `sacct` prints to a valid table: it may have columns of fixed width, and it quotes nothing."""
+
+import csv
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, islice
+
+from swarmlab.traces.tables import TOP
+
+#: The line below the header of columns with a fixed width.
+_DASHES = re.compile(r"[ \t]*-+(?: +-+)+\s*")
+#: Columns that users fill, also with "|" and line breaks.
+_FREE_TEXT = re.compile("jobname|submitline|constraints|licenses|(admin|system)?comment|extra|workdir")
+#: {pattern of headers: form of their cells}. These columns show where a free text ends.
+_FORMS = {
+    "submit|eligible|start|end": r"[0-9][-0-9T:]{8,}|Unknown|None",
+    "jobid|jobidraw": r"[0-9]\S*",
+    "elapsed|timelimit|cputime|suspended": r"[-0-9]+:[0-9:]+|UNLIMITED|INVALID|Partition_Limit|",
+    "nnodes|ncpus|alloccpus|reqcpus|allocnodes|elapsedraw|cputimeraw": r"[0-9.]+[KM]?",
+    "reqmem": r"[0-9.]+[KMGTP?]?[cn]?|",
+    "state": r"[A-Z_]{4,}( by .*)?",
+    "alloctres|reqtres": r"\S+=\S+|",
+    "user|account|partition|qos|group": r"[\w.,@-]*",
+}
+
+
+def to_table_lines(lines: Iterable[str]) -> Iterator[str]:
+    """Yield a line of CSV for each line. Tables that `sacct` has not printed stay as they are."""
+    lines = iter(lines)
+    top = list(islice(lines, TOP))
+    if dashes := next(filter(_DASHES.fullmatch, top), None):
+        spans = [match.span() for match in re.finditer("-+", dashes)]
+        for line in chain(top, lines):
+            yield "\n" if line == dashes else _to_line([line[start:end].strip() for start, end in spans])
+        return
+    for place, line in enumerate(top):
+        headers = line.strip().lower().split("|")
+        if {"jobid", "jobidraw"} & set(headers) and any(map(_FREE_TEXT.fullmatch, headers)):
+            yield from top[: place + 1]
+            yield from _quote_free_text(chain(top[place + 1 :], lines), headers)
+            return
+    yield from chain(top, lines)
+
+
+def _quote_free_text(lines: Iterable[str], headers: Sequence[str]) -> Iterator[str]:
+    free = [place for place, header in enumerate(headers) if _FREE_TEXT.fullmatch(header)]
+    forms = [
+        re.compile(next((form for names, form in _FORMS.items() if re.fullmatch(names, header)), ".*"))
+        for header in headers
+    ]
+    for row, height in _join_broken_rows(lines, len(headers), free):
+        if _is_valid_row(row, len(headers)):
+            yield row + "\n"
+        else:
+            yield _to_line(_join_free_text(row.split("|"), free, forms))
+        yield from "\n" * (height - 1)
+
+
+def _join_broken_rows(lines: Iterable[str], width: int, free: Sequence[int]) -> Iterator[tuple[str, int]]:
+    """Yield each row with its number of lines. A row that stops in a free text may go on in the next line."""
+    parts: list[str] = []
+    separators = 0
+    for line in lines:
+        count = line.count("|")
+        is_short, has_id = count < width - 1, line[:1].isdecimal()
+        if separators < width - 1:
+            continues = separators >= free[0] and (is_short or not has_id)
+        else:
+            continues = free[-1] == width - 1 and is_short and not has_id
+        if parts and not continues:
+            yield " ".join(parts), len(parts)
+            parts, separators = [], 0
+        parts.append(line.rstrip("\r\n"))
+        separators += count
+    if parts:
+        yield " ".join(parts), len(parts)
+
+
+def _is_valid_row(row: str, width: int) -> bool:
+    """Return whether a row is CSV with this number of cells, as it is after another program has saved it."""
+    if '"' not in row:
+        return row.count("|") == width - 1
+    try:
+        return len(next(csv.reader([row], delimiter="|", strict=True))) == width
+    except csv.Error:
+        return False
+
+
+def _join_free_text(cells: list[str], free: Sequence[int], forms: Sequence[re.Pattern[str]]) -> list[str]:
+    """Give each free text the fewest surplus cells with which the columns up to the next one have their forms."""
+    for place, following in zip(free, (*free[1:], len(forms)), strict=True):
+        surplus = len(cells) - len(forms)
+        if surplus <= 0:
+            break
+        for more in range(surplus if place == free[-1] else 0, surplus + 1):
+            if all(forms[other].fullmatch(cells[other + more]) for other in range(place + 1, following)):
+                cells[place : place + more + 1] = ["|".join(cells[place : place + more + 1])]
+                break
+    return cells
+
+
+def _to_line(cells: Iterable[str]) -> str:
+    return (
+        "|".join('"' + cell.replace('"', '""') + '"' if '"' in cell or "|" in cell else cell for cell in cells) + "\n"
+    )

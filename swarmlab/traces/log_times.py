@@ -1,0 +1,79 @@
+"""Reads what a log says about the time before a job ran: whether it started, from when it could, how long it waited."""
+
+from collections.abc import Callable
+from itertools import compress
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from swarmlab import api
+from swarmlab.traces.cells import is_endless, parse_instant, parse_time
+from swarmlab.traces.tables import TextTable
+
+#: Value of a time that a row does not have.
+UNKNOWN = -1
+NOT_STARTED = "jobs that have not started"
+#: Beginnings of the states of jobs that still wait, and of those that may have ended while they waited.
+_WAITING, _CANCELLED = ("pending", "queued", "waiting", "held"), ("cancel", "deleted", "revoked")
+
+
+class LogTimes(NamedTuple):
+    """Instants of each row in nanoseconds."""
+
+    submitted: NDArray[np.int64]
+    #: When the scheduler could first start it: from `submitted` to `started`.
+    eligible: NDArray[np.int64]
+    #: Or `UNKNOWN`.
+    started: NDArray[np.int64]
+
+
+def read_log_times(table: TextTable, submitted: NDArray[np.int64]) -> LogTimes:
+    """Read the columns `start`, `recorded_wait` and `eligible`."""
+    started = _read_optional(table, "start", parse_instant)
+    if "recorded_wait" in table:
+        wait = _read_optional(table, "recorded_wait", parse_time)
+        started = np.where((started == UNKNOWN) & (wait != UNKNOWN), submitted + wait, started)
+    eligible = _read_optional(table, "eligible", parse_instant)
+    eligible = np.where(started == UNKNOWN, eligible, np.minimum(eligible, started))
+    return LogTimes(submitted, np.maximum(eligible, submitted), started)
+
+
+def leave_out_unstarted(table: TextTable, times: LogTimes, lifetime: NDArray[np.int64], *, has_jobs: bool) -> None:
+    """Leave out the rows that still wait, or were cancelled while they waited."""
+    # Databases write 0 for a start that never came.
+    lacks_start = (times.started == UNKNOWN) | ((times.started == 0) & (times.submitted > 0))
+    lacks_start &= "start" in table and not lacks_start.all()
+    unstarted = lacks_start & has_jobs & ((lifetime <= 0) | ("lifetime" not in table))
+    for column in ("state", "status", "job_state"):
+        if column in table:
+            states = [cell.lower() for cell in table.peek(column)]
+            may_not_have_run = np.array([state.startswith((*_WAITING, *_CANCELLED)) for state in states], np.bool_)
+            unstarted |= may_not_have_run & (lacks_start | (lifetime == 0))
+    table.leave_out(unstarted.tolist(), NOT_STARTED)
+
+
+def note_unscheduled(table: TextTable, rows: NDArray[np.bool_]) -> None:
+    """Count the tasks that never got a machine, but stay in a trace because its published studies have them."""
+    if count := np.count_nonzero(rows & table.good):
+        table.remark(f"tasks that were never scheduled, and run from their creation to their deletion: {count:,}")
+
+
+def _read_optional(table: TextTable, column: str, parse: Callable[[str, str], int]) -> NDArray[np.int64]:
+    """Parse times that a row can do without. Invalid ones are `UNKNOWN`, and a note shows the first."""
+    if column not in table:
+        return np.full(len(table), UNKNOWN, np.int64)
+    invalid: set[str] = set()
+
+    def parse_cell(cell: str, unit: str) -> int:
+        try:
+            return UNKNOWN if is_endless(cell) else parse(cell, unit)
+        except (ValueError, api.InvalidSpec):
+            invalid.add(cell)
+            return UNKNOWN
+
+    times = table.read_times(column, parse_cell, "a time")
+    cells = compress(table.texts(column), table.good.tolist()) if invalid else ()
+    if first := next((cell for cell in cells if cell in invalid), None):
+        table.remark(f"{table.headers.get(column, column)} is not used where it is no time, such as {first!r}")
+    return times
