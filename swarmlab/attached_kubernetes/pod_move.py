@@ -23,6 +23,7 @@ which is then undone. The first row that applies counts.
 | the new pod has no node | twice `ANSWER_TIME` | none of the service |
 | it has restarted a container, or has turned unready | none | none to the target |
 | it is not ready, or not for `minReadySeconds` and `HOLD_TIME` | the progress deadline | none to the target |
+| other pods are not ready, and one of them has failed its own move | none | a new plan |
 | other pods are not ready | the progress deadline | a new plan |
 | a budget refuses the eviction | `EVICTION_TIME` | a new plan |
 | the eviction fails otherwise | `EVICTION_TIME` | none of the service |
@@ -115,6 +116,8 @@ class PodMove(Struct, kw_only=True):
     hinted_at: api.Instant | None = None
     #: Another pod of the Deployment is claimed.
     has_further_pod: bool = False
+    #: A pod of an earlier move has failed, and can return only after this move.
+    delays_return: bool = False
     #: The errors of its hint, and of the last eviction.
     hint_error: str = ""
     eviction_error: str = ""
@@ -251,7 +254,7 @@ class PodMove(Struct, kw_only=True):
         )
         if around.serves(old) and not is_complete:
             why = _outdated("other pods of its Deployment are not ready")
-            return why._replace(patience=self.limit(around.workloads))
+            return why if self.delays_return else why._replace(patience=self.limit(around.workloads))
         if not self.eviction_error:
             return None
         budgets = around.workloads.budgets_of(old.namespace, old.labels)

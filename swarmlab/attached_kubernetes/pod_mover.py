@@ -151,6 +151,8 @@ class PodMover:
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects = list(self._on_event(event, now))
         self._due = []
+        if self._is_acting:
+            effects += self._report_late_failures(now)
         for moving in list(self._moves.values()):
             effects += self._advance(moving, now)
         if self._is_acting:
@@ -324,6 +326,7 @@ class PodMover:
                 yield from self._end(moving, Obstacle(TASK_GONE), now)
             return
         moving.has_further_pod = self._claims.has_further_pod(moving)
+        moving.delays_return = any(pod.owner == moving.owner for pod, _ in self._cooling.failed)
         has_room = new is not None and self._check_target(moving, new, now) and new.uid in self._claims
         obstacle = self._judge(moving, now)
         if new is not None and has_room and moving.failure is None:
@@ -431,13 +434,15 @@ class PodMover:
         if now >= opens_at:
             yield from self._writer.write(PodWrite.OPEN, new, open_gate_request, now)
 
-    def _return_failed_pods(self, now: api.Instant) -> Iterator[Effect]:
-        """Report the pods that have failed in their cool-down, and begin to move them back."""
+    def _report_late_failures(self, now: api.Instant) -> Iterator[Effect]:
         for pod, move, why in self._cooling.pop_failures({each.new for each in self._moves.values()}, now):
             new = api.TaskId(pod.uid)
             yield move_record(MOVE_FAILED, move, self._view.task(new), None, **{"from": move.source}, why=str(why))
             yield from self._create_event(pod.owner, move, str(why), now)
             self._reports += MoveBegun(move.task, move, new), MoveEnded(move.task, why, "target")
+
+    def _return_failed_pods(self, now: api.Instant) -> Iterator[Effect]:
+        """Begin to move the pods back that have failed in their cool-down."""
         for pod, cooling in self._cooling.failed:
             if now >= cooling.return_at and not self._is_moving(pod):
                 cooling.return_at = api.after(now, RETURN_BACKOFF)

@@ -14,6 +14,7 @@ from attached_kubernetes.move_cases import (
     on_pod,
     on_web,
     replacement,
+    uneven,
 )
 
 from swarmlab import api
@@ -120,6 +121,17 @@ def test_returns_that_a_budget_refuses_do_not_go_on(fault, returns):
     on_pod(replacement, fault)(harness.model)
     harness.run(LONG)
     assert len(harness.process.fields_of("move-failed")) <= 1 + returns
+
+
+def test_the_next_move_does_not_wait_for_the_failed_pod():
+    harness = uneven(replicas=6)
+    harness.start()
+    harness.apply()
+    assert harness.run(LONG, lambda: harness.model.serving()["n3"] == 2)
+    on_pod(replacement, UNREADY)(harness.model)
+    harness.run(30)
+    check_tidy(harness)
+    assert harness.model.serving().total() == 6
 
 
 def test_the_cool_down_outlasts_the_process():
