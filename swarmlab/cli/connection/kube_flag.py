@@ -1,5 +1,7 @@
 """The flag `--kube [CONTEXT]`, whose optional value must not take an argument of the command."""
 
+import re
+import shlex
 from functools import partial
 
 from swarmlab.cli.exit_codes import quote
@@ -11,6 +13,16 @@ ELSEWHERE = (
     "it follows attach, status, explain, top, doctor, a command of rebalance, or 'sim place'; other commands use the "
     "socket of a running 'swarmlab attach --kube'"
 )
+#: A quoted command that takes the flag: its words, and the rest.
+_COMMAND = re.compile(r"'(swarmlab (?:attach|status|explain|top|doctor|rebalance \w+))((?: [^']*)?)'")
+
+
+def with_kube_flag(text: str, context: str | None) -> str:
+    """Return the text with this value of the flag in its quoted commands, so that they work as typed."""
+    if context is None:
+        return text
+    flag = f"{KUBE}={shlex.quote(context)}" if context else KUBE
+    return _COMMAND.sub(lambda command: f"'{command[1]}{command[2].replace(f' {KUBE}', '')} {flag}'", text)
 
 
 def add_kube(parser: Parser, what: str = "use", *, beside_arguments: bool = False) -> None:

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.connection.attachment import temporary_socket, wait_for_moves
+from swarmlab.cli.connection.kube_flag import with_kube_flag
 from swarmlab.cli.connection.paths import runtime_directory
 from swarmlab.cli.exit_codes import CommandError, Unreachable
 from swarmlab.cli.output.formats import print_line
@@ -60,9 +61,13 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
                 for name, why in cluster.status.unreadable.items():
                     print_line(f"Warning: the {name} cannot be read, and is skipped: {why}", error=True)
         was_halted = moving is not None and moving.rebalance_status().halted
-        yield path
+        try:
+            yield path
+        except api.Precondition as error:
+            raise api.Precondition(with_kube_flag(str(error), options.kube)) from error
         if moving is not None and not was_halted and (halted := moving.rebalance_status().halted):
-            raise CommandError(f"the rebalancer is halted: {halted}; 'swarmlab rebalance resume --kube' ends that")
+            remedy = with_kube_flag("'swarmlab rebalance resume' ends that", options.kube)
+            raise CommandError(f"the rebalancer is halted: {halted}; {remedy}")
 
 
 @contextmanager

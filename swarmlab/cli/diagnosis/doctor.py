@@ -13,9 +13,10 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, is_kube
+from swarmlab.cli.connection.kube_flag import with_kube_flag
 from swarmlab.cli.connection.paths import socket_path
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Finding, Level, no_leader_finding, run_checks
-from swarmlab.cli.diagnosis.kubernetes_checks import KUBERNETES_CHECKS, with_kube_flag
+from swarmlab.cli.diagnosis.kubernetes_checks import KUBERNETES_CHECKS
 from swarmlab.cli.exit_codes import Exit, Unreachable
 from swarmlab.cli.output.formats import show
 from swarmlab.cli.output.table import Column

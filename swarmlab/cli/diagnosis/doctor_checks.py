@@ -264,6 +264,10 @@ def _copied_engines(facts: ClusterFacts) -> list[Finding]:
     ]
 
 
+def _strategy_command(facts: ClusterFacts) -> str:
+    return "swarmlab strategy set" if facts.kubernetes is None else "swarmlab attach --kube --strategy"
+
+
 def _plugins(facts: ClusterFacts) -> CheckResult:
     found = []
     for plugin in facts.plugins:
@@ -277,7 +281,7 @@ def _plugins(facts: ClusterFacts) -> CheckResult:
             text += "; the cluster does not call it for now" if left_out else ""
             remedy = f"correct it and run 'swarmlab plugin reload {plugin.name}'; 'swarmlab plugin check' tests it"
             if plugin.origin == SHIPPED_STRATEGIES:
-                remedy = "'spread' decides meanwhile; choose another strategy with 'swarmlab strategy set'"
+                remedy = f"'spread' decides meanwhile; choose another strategy with '{_strategy_command(facts)}'"
             found.append(problem(text, remedy, severe=left_out))
     return found or f"{sum(plugin.in_use for plugin in facts.plugins)} in use, no errors"
 
@@ -321,7 +325,7 @@ def _rebalancer(facts: ClusterFacts) -> CheckResult:
     elif status.conflict and status.mode == "plan":
         last = Finding(level=Level.OK, text=f"no tasks are moved: {status.conflict}")
     elif status.conflict:
-        last = problem(status.conflict, "choose another placement strategy: 'swarmlab strategy set NAME'")
+        last = problem(status.conflict, f"choose another placement strategy: '{_strategy_command(facts)} NAME'")
     else:
         last = Finding(level=Level.OK, text=f"mode {status.mode}, strategy {status.strategy}")
     return [*found, last]

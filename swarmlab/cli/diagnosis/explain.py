@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, find_node, find_tasks
+from swarmlab.cli.connection.kube_flag import with_kube_flag
 from swarmlab.cli.diagnosis.arguments import NODES
 from swarmlab.cli.diagnosis.move_plans import MOVE_FROM, MOVE_TO, RecordedMovePlan, plan_text, read_plans
 from swarmlab.cli.diagnosis.pod_names import PodNames, read_pod_names
@@ -50,6 +51,7 @@ async def explain(options: argparse.Namespace) -> None:
         limit = NODES if options.nodes is None else options.nodes
         tasks, found = printable_texts(tasks), printable_texts(found)
         text = "\n\n".join(_text(one, tasks, limit, wide=options.output == "wide") for one in found)
+        text = with_kube_flag(text, options.kube)
         print(wrap_text(text, get_terminal_size().columns) if on_terminal() else text)
 
 

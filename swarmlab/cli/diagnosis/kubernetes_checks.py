@@ -1,7 +1,6 @@
 """The checks of `doctor` for a Kubernetes cluster."""
 
 import re
-import shlex
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 
@@ -18,14 +17,6 @@ TESTED_VERSIONS = ("1.31", "1.33", "1.34")
 FOLLOWED_SHARE, LEAST_HINTS = 0.9, 10
 _GATE = "swarmlab.io/placement"
 _MANIFEST = "examples/kubernetes/swarmlab.yml"
-#: A quoted command that takes --kube: its words, and the rest.
-_COMMAND = re.compile(r"'(swarmlab (?:attach|status|explain|top|doctor|rebalance \w+))((?: [^']*)?)'")
-
-
-def with_kube_flag(remedy: str, context: str) -> str:
-    """Return the remedy with --kube in the commands that take it, so that they work as typed."""
-    flag = f"--kube={shlex.quote(context)}" if context else "--kube"
-    return _COMMAND.sub(lambda found: f"'{found[1]}{found[2].replace(' --kube', '')} {flag}'", remedy)
 
 
 def followed_text(status: api.KubernetesStatus) -> str:

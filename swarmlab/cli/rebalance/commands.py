@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.cli.connection.client import Client, ObjectNames, connect, find_node, find_object, names_of
 from swarmlab.cli.connection.convergence import ProgressLine
+from swarmlab.cli.connection.kube_flag import with_kube_flag
 from swarmlab.cli.diagnosis.pod_names import read_pod_names
 from swarmlab.cli.exit_codes import CommandError, Exit, InvalidInput, UsageError
 from swarmlab.cli.output.formats import count_text, format_flapping, format_instant, print_line, show, show_data
@@ -41,7 +42,18 @@ async def plan(options: argparse.Namespace) -> None:
     flags = [word for flag in scope if flag[1] for word in flag]
     if options.kube is not None:
         flags.insert(0, f"--kube={options.kube}" if options.kube else "--kube")
-    show_plan(found, names, options.output, shlex.join(["rebalance", "apply", *flags]), order=order)
+    show_plan(
+        _with_typed_remedies(found, options),
+        names,
+        options.output,
+        shlex.join(["rebalance", "apply", *flags]),
+        order=order,
+    )
+
+
+def _with_typed_remedies(planned: api.RebalancePlan, options: argparse.Namespace) -> api.RebalancePlan:
+    kept = tuple(replace(one, reason=with_kube_flag(one.reason, options.kube)) for one in planned.kept)
+    return replace(planned, kept=kept)
 
 
 async def apply(options: argparse.Namespace) -> int:
@@ -53,7 +65,7 @@ async def apply(options: argparse.Namespace) -> int:
             return await _follow(client, started, options)
         if not show_data((), plan_document(started), options.output):
             print(started_text(started))
-            _show_kept(started.kept, await names_of(client, _tasks_of(started)))
+            _show_kept(_with_typed_remedies(started, options).kept, await names_of(client, _tasks_of(started)))
     return Exit.OK
 
 

@@ -5,8 +5,9 @@ from cli_harness import NOW, a_node, a_service, a_task
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.cli.connection.kube_flag import with_kube_flag
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Level, run_checks
-from swarmlab.cli.diagnosis.kubernetes_checks import KUBERNETES_CHECKS, with_kube_flag
+from swarmlab.cli.diagnosis.kubernetes_checks import KUBERNETES_CHECKS
 from swarmlab.cli.diagnosis.pod_names import PodNames
 from swarmlab.cli.exit_codes import CommandError
 from swarmlab.kubernetes.store_labels import AT_GATES, WORKLOAD
