@@ -96,6 +96,10 @@ class NodeNetwork(Value, frozen=True, kw_only=True):
     failed_probes: tuple[FailedProbe, ...] = ()
     #: {id of an overlay, or "" for all: why the node cannot set it up}
     errors: Mapping[str, str] = field(default_factory=dict)
+    #: The node process has started, and does not have the last three fields yet. The stored ones stay.
+    is_partial: bool = False
+    #: Why its containers may not answer, although their tasks are running.
+    outage: str = ""
 
 
 class NodeDescription(Value, frozen=True, kw_only=True):
@@ -166,6 +170,8 @@ class ContainerNetwork(Value, frozen=True):
     names: tuple[str, ...] = ()
     #: Other servers resolve the names outside the cluster for it.
     has_own_dns: bool = False
+    #: Its node is about to stop it.
+    is_unhealthy: bool = False
 
 
 class ImageFacts(Value, frozen=True):

@@ -24,6 +24,8 @@ DATA_PATH_PORTS = range(1024, 49152)
 VXLAN_BYTES, WIREGUARD_BYTES = 50, 80
 #: Seconds for which a client may keep the address of a name. A withdrawn task goes on for as long.
 NAME_TTL = 1
+#: Time for the other nodes to drop a task that its own node is about to stop, and for its name to expire.
+WITHDRAWAL_SECONDS = NAME_TTL + 1
 #: Part of the error about a network that has a container of a user. It passes soon after that has gone.
 HAS_CONTAINER = "is in use by a container"
 _MTUS = range(576, 65536)
@@ -70,10 +72,12 @@ class OverlayTask(Value, frozen=True, kw_only=True):
     addresses: tuple[OverlayAddress, ...] = ()
     #: It runs, and should: it gets new connections.
     is_serving: bool = False
-    #: It ran when its node went down.
+    #: It ran when its node went down, or reported an outage.
     is_lost: bool = False
     #: Other servers resolve the names outside the cluster for it.
     has_own_dns: bool = False
+    #: It also has a network that is neither an overlay nor internal.
+    has_other_exit: bool = False
 
 
 class OverlayChanges(Value, frozen=True, kw_only=True):

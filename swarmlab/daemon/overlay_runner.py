@@ -54,7 +54,9 @@ class OverlayRunner:
     def open(self, cluster: str, advertised: api.NodeNetwork) -> None:
         """Begin to carry the overlays of a cluster, or go on with another advertised address."""
         if self._site is not None:
-            self._facts = replace(self._facts, address=advertised.address, is_detected=advertised.is_detected)
+            self._facts = replace(
+                self._facts, address=advertised.address, is_detected=advertised.is_detected, outage=""
+            )
             return
         self._site = OverlaySite(cluster, host.machine_id())
         self._process = OverlayProcess(self._site, self._log, self._notify)
@@ -94,8 +96,22 @@ class OverlayRunner:
             return None
         report = self._process.report
         return replace(
-            self._facts, public_key=report.public_key, failed_probes=report.failed_probes, errors=report.errors
+            self._facts,
+            public_key=report.public_key,
+            failed_probes=report.failed_probes,
+            errors=report.errors,
+            is_partial=not report.number,
         )
+
+    async def withdraw_tasks(self) -> None:
+        """Give the other machines time to drop the tasks of a node that leaves, if it is alone on its machine."""
+        if self._process is None:
+            return
+        state = self._process.state
+        own = [node.id for node in state.nodes.values() if node.machine == self._facts.machine and not node.is_down]
+        if len(own) == 1 < len(state.nodes) and any(task.node_id in own for task in state.tasks.values()):
+            self.report_outage("it is leaving the cluster")
+            await asyncio.sleep(api.WITHDRAWAL_SECONDS)
 
     def set_address(self, address: str) -> None:
         """Use the address at which the managers say that this machine is reached."""
@@ -137,6 +153,12 @@ class OverlayRunner:
         self._on_change()
 
     # The executor
+
+    def report_outage(self, why: str) -> None:
+        """Report why the containers of this machine may not answer; empty: they do again."""
+        if why != self._facts.outage:
+            self._facts = replace(self._facts, outage=why)
+            self._notify()
 
     async def resolve(self, task: api.Task) -> api.Task:
         """Wait for the records of a task. Return it with the present MTU in the options of its overlays.
@@ -191,7 +213,7 @@ class OverlayRunner:
     def networks(self) -> tuple[api.Network, ...]:
         """The overlays of the cluster, sorted by id."""
         networks = self._process.state.networks if self._process is not None else {}
-        return tuple(networks[key] for key in sorted(networks))
+        return tuple(networks[key] for key in sorted(networks) if not networks[key].pending_delete)
 
     async def attach(self, request: api.AttachContainerRequest) -> api.AttachContainerResponse:
         """Get an address for a container of this machine, as a task that runs no program.

@@ -182,6 +182,8 @@ class WorkerRunner(StackedContext):
 
     async def leave(self) -> None:
         """Stop and remove all tasks without a report to the managers. Those that do not stop in time are killed."""
+        if self._overlays is not None and self.connected:
+            await self._overlays.withdraw_tasks()
         self._is_silent = True
         if not self._is_frozen:
             self._agent.post(LeaveRequested())

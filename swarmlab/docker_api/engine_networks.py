@@ -113,6 +113,8 @@ async def remove_unused(client: Client, request: DockerRequest) -> None:
     """Remove the swarm's networks from the Engine that have no container there."""
     engine = await request.engine.client()
     if engine is not None:
-        from swarmlab.executors.docker.networks import EngineNetworks
+        from swarmlab.executors.docker.networks import EngineNetworks, engine_name
 
-        await EngineNetworks(engine).remove_unused((await client.list_clusters())[0].id)
+        # The executor may hold the bridge of an overlay for a container that another client is creating.
+        overlays = [engine_name(one) for one in await swarm_networks(client) if api.is_own_overlay(one)]
+        await EngineNetworks(engine).remove_unused((await client.list_clusters())[0].id, keep=overlays)

@@ -106,13 +106,14 @@ def unreached_nodes(network: api.Network, nodes: Sequence[api.Node], tasks: Iter
     """Return {id of a node that must get no task of the overlay: why}.
 
     Of two nodes that do not reach each other, one is enough: that with more such peers, else that with fewer tasks on
-    the network, else the newer one. `tasks` are read only if there is such a pair.
+    any network, else the newer one. So it is the same for all networks of a service. `tasks` are read only if there is
+    such a pair.
     """
     found: dict[str, str] = {node.id: trouble.text for node, trouble in _node_troubles(network, nodes)}
     pairs = [pair for pair in _pairs(network, nodes) if pair.one.id not in found and pair.other.id not in found]
     if not pairs:
         return found
-    load = Counter(task.node_id for task in tasks if network.id in held_addresses(task))
+    load = Counter(task.node_id for task in tasks if held_addresses(task))
     #: {node: {peer that it does not reach: their pair}}. A drained node has no tasks that others could miss.
     peers: dict[api.NodeId, dict[api.NodeId, _BrokenPair]] = {}
     for pair in (pair for pair in pairs if api.hosts_tasks(pair.one) and api.hosts_tasks(pair.other)):
@@ -196,6 +197,9 @@ def _node_troubles(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[
         if error := report.errors.get(network.id) or report.errors.get(""):
             remedy = "remove the cause; the node tries again every few seconds"
             found.append(("failed", f"{name} cannot set up its part: {error}", remedy))
+        if report.outage:
+            text = f"the tasks on {name} get connections only if their service has no others: {report.outage}"
+            found.append(("failed", text, f"end that, or replace them: 'swarmlab node drain {name}'"))
         for cause, text, remedy in found:
             yield node, NetworkTrouble(cause=cause, nodes=(name,), text=text, remedy=remedy)
 

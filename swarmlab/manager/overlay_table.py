@@ -4,8 +4,11 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from swarmlab import api
-from swarmlab.manager.allocator.networks import find_network, requested_networks
+from swarmlab.manager.allocator.networks import find_network, find_overlap, requested_networks, vxlan_ids
+from swarmlab.manager.network_troubles import held_addresses
 from swarmlab.store import Snapshot
 
 OverlayRecord = api.OverlayNode | api.Network | api.OverlayService | api.OverlayTask
@@ -29,11 +32,14 @@ class OverlayTable:
     """A record for each overlay, for each service and task on one, and for each node that carries them.
 
     A commit costs its own changes. Without an overlay there are no records, and a commit costs nothing.
+
+    A removed overlay stays, as `pending_delete`, while its last tasks stop: they need its tunnels and its isolation.
     """
 
     def __init__(self, view: Snapshot) -> None:
         self._view = view
         self._records = all_records(view)
+        self._removed: list[api.Network] = []
 
     def changes(self, ids: Iterable[str] | None = None) -> api.OverlayChanges:
         """Return the records with these ids, sorted, or all."""
@@ -53,8 +59,14 @@ class OverlayTable:
         """Update the records after a commit, and return what changed."""
         before, self._view = self._view, view
         records: dict[str, OverlayRecord | None] = {}
-        if view.table(api.Network) is not before.table(api.Network):
-            records = dict.fromkeys(self._records) | all_records(view)
+        removed, has_other_networks = self._removed, view.table(api.Network) is not before.table(api.Network)
+        if has_other_networks:
+            removed = [
+                one for one in self._records.values() if isinstance(one, api.Network) and not view.network(one.id)
+            ]
+        self._removed = [replace(one, pending_delete=True) for one in removed if _is_still_needed(view, one)]
+        if has_other_networks or len(removed) != len(self._removed):
+            records = dict.fromkeys(self._records) | all_records(view, self._removed)
         elif self._records:
             for change in changes:
                 obj = change.object
@@ -64,7 +76,9 @@ class OverlayTable:
                     records[obj.id] = _service_record(view, view.service(obj.id))
                 elif isinstance(obj, api.Node):
                     record = records[obj.id] = _node_record(view.node(obj.id))
-                    if record != self._records.get(obj.id):
+                    if record != self._records.get(obj.id) or _may_be_silent(obj) != _may_be_silent(
+                        before.node(obj.id)
+                    ):
                         records |= {task.id: _task_record(view, task) for task in view.tasks_on(obj.id)}
         changed = ChangedRecords(set(), [])
         for key, new in records.items():
@@ -83,9 +97,23 @@ class OverlayTable:
         return changed
 
 
-def all_records(view: Snapshot) -> dict[str, OverlayRecord]:
-    """Return {id: record} of the whole store."""
-    networks = [network for network in view.networks() if api.is_own_overlay(network)]
+def _is_still_needed(view: Snapshot, removed: api.Network) -> bool:
+    """Return whether a task runs on a removed overlay, and no new one has taken its subnet or its VXLAN id."""
+    subnets = [config.subnet for config in (removed.ipam.configs if removed.ipam is not None else ())]
+    for other in filter(api.is_own_overlay, view.networks()):
+        has_same_id = not set(vxlan_ids(other.driver_state)).isdisjoint(vxlan_ids(removed.driver_state))
+        if has_same_id or any(find_overlap(other, subnet) for subnet in subnets):
+            return False
+    return any(
+        task.status.state is api.TaskState.RUNNING and not _may_be_silent(view.node(task.node_id))
+        for task in view.tasks()
+        if removed.id in held_addresses(task)
+    )
+
+
+def all_records(view: Snapshot, removed: Iterable[api.Network] = ()) -> dict[str, OverlayRecord]:
+    """Return {id: record} of the whole store, and of these removed overlays."""
+    networks = [*filter(api.is_own_overlay, view.networks()), *removed]
     if not networks:
         return {}
     records = (
@@ -100,6 +128,10 @@ def all_records(view: Snapshot) -> dict[str, OverlayRecord]:
 def should_serve(task: api.Task) -> bool:
     """Return whether the task runs, and is not to stop."""
     return task.status.state is api.TaskState.RUNNING <= task.desired_state <= api.TaskState.COMPLETE
+
+
+def _may_be_silent(node: api.Node | None) -> bool:
+    return node is None or node.status.state is api.NodeState.DOWN or bool(api.node_network(node).outage)
 
 
 def _node_record(node: api.Node | None) -> api.OverlayNode | None:
@@ -155,15 +187,18 @@ def _task_record(view: Snapshot, task: api.Task | None) -> api.OverlayTask | Non
             addresses.append(address)
     if not addresses:
         return None
-    is_down = node.status.state is api.NodeState.DOWN
+    is_healthy = not any(one.is_unhealthy for one in container.networks)
+    is_lost = task.status.state is api.TaskState.RUNNING and is_healthy and _may_be_silent(node)
+    others = [one.network.spec for one in task.networks if one.network and not api.is_own_overlay(one.network)]
     dns = task.spec.container.dns_config if task.spec.container is not None else None
     return api.OverlayTask(
         id=task.id,
         node_id=task.node_id,
         service_id=task.service_id,
         addresses=tuple(addresses),
-        is_serving=should_serve(task) and not is_down,
-        is_lost=is_down and task.status.state is api.TaskState.RUNNING,
+        is_serving=should_serve(task) and is_healthy and not is_lost,
+        is_lost=is_lost,
+        has_other_exit=any(not (spec.internal or spec.ingress) for spec in others),
         has_own_dns=bool(dns and dns.nameservers) or any(one.has_own_dns for one in container.networks),
     )
 

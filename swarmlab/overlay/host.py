@@ -13,6 +13,8 @@ from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from typing import NamedTuple
 
+import msgspec
+
 from swarmlab import api
 from swarmlab.edges.interface_address import interface_address
 from swarmlab.overlay.state import OverlaySite
@@ -88,14 +90,6 @@ def read_routes(site: OverlaySite) -> tuple[api.HostRoute, ...]:
     return tuple(api.HostRoute(str(subnet), device) for subnet, device in widest)
 
 
-def has_address(address: str) -> bool:
-    """Return whether this machine has the IPv4 address."""
-    with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
-        probe.bind((address, 0))
-        return True
-    return False
-
-
 def read_mtu(site: OverlaySite, address: str) -> int:
     """Return the MTU of the interface with this address, else of the route to it; 0 if there is neither."""
     if api.is_loopback(address):
@@ -116,8 +110,25 @@ class ResolverConfig(NamedTuple):
     options: tuple[str, ...] = ()
 
 
-def read_resolver_config(path: Path = Path("/etc/resolv.conf")) -> ResolverConfig:
-    """Return the settings of this machine; empty ones if it has no such file."""
+class _EngineDns(msgspec.Struct, rename="kebab"):
+    """The same settings in the `daemon.json` of an Engine."""
+
+    dns: tuple[str, ...] | None = None
+    dns_search: tuple[str, ...] | None = None
+    dns_opts: tuple[str, ...] | None = None
+
+
+def read_resolver_config(etc: Path = Path("/etc")) -> ResolverConfig:
+    """Return the settings that the Engine gives its containers: its own, or else those of the machine."""
+    machine, engine = _read_resolv_conf(etc / "resolv.conf"), _EngineDns()
+    with suppress(OSError, msgspec.DecodeError):  # An Engine that runs has not read such a file either.
+        engine = msgspec.json.decode((etc / "docker" / "daemon.json").read_bytes(), type=_EngineDns)
+    return ResolverConfig(
+        engine.dns or machine.nameservers, engine.dns_search or machine.search, engine.dns_opts or machine.options
+    )
+
+
+def _read_resolv_conf(path: Path) -> ResolverConfig:
     try:
         lines = [line.split() for line in path.read_text(errors="replace").splitlines() if line.strip()]
     except FileNotFoundError:

@@ -9,7 +9,8 @@ from contextlib import suppress
 from typing import Any
 
 from pyroute2 import AsyncIPRoute, NetlinkError
-from pyroute2.netlink.rtnl import RTM_GETNEIGH
+from pyroute2.netlink.rtnl import RTM_GETADDR, RTM_GETNEIGH
+from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
 from pyroute2.netlink.rtnl.ndmsg import NTF_MASTER, NTF_SELF, NUD_NOARP, NUD_PERMANENT, ndmsg
 
 from swarmlab import api
@@ -19,6 +20,8 @@ from swarmlab.overlay.wanted import ADDRESS, BEHIND, NEIGHBOUR, REMOTE, EntryKey
 
 #: Attributes of a neighbour, and the bytes before them.
 _NDA_DST, _NDA_LLADDR, _NDMSG = 1, 2, 12
+#: The same of an address.
+_IFA_LOCAL, _IFADDRMSG = 2, 8
 _IFF_UP = 1
 #: The Ethernet type of ARP, and the head of a request for an IPv4 address. Source: RFC 826.
 _ARP, _ARP_REQUEST = 0x0806, struct.pack("!HHBBH", 1, 0x0800, 6, 4, 1)
@@ -29,6 +32,21 @@ _GONE = (errno.ENODEV, errno.ENOENT, errno.EADDRNOTAVAIL)
 def list_devices() -> dict[str, int]:
     """Return {name: index} of the devices of this machine."""
     return {name: index for index, name in socket.if_nameindex()}
+
+
+async def has_address(site: OverlaySite, address: str) -> bool:
+    """Return whether the machine has the IPv4 address. WireGuard's device has it even behind a NAT."""
+    own = {index for name, index in list_devices().items() if site.owns(name)}
+    addresses = set()
+
+    def add_address(body: bytes) -> None:
+        if struct.unpack_from("4xi", body)[0] not in own:
+            addresses.add(socket.inet_ntoa(attributes(body, _IFADDRMSG)[_IFA_LOCAL]))
+
+    request = ifaddrmsg()
+    request["family"] = socket.AF_INET
+    await dump(socket.NETLINK_ROUTE, request, RTM_GETADDR, add_address)
+    return address in addresses
 
 
 def explain_error(error: NetlinkError | OSError) -> str:

@@ -21,9 +21,9 @@ from swarmlab.edges.loop_driver import freeze_gc
 from swarmlab.overlay.control import OverlayCommand, OverlayReport, program_version, socket_path
 from swarmlab.overlay.events import watch_kernel
 from swarmlab.overlay.firewall import has_timeouts
-from swarmlab.overlay.host import has_address, has_wireguard, machine_id
+from swarmlab.overlay.host import has_wireguard, machine_id
 from swarmlab.overlay.kernel import OverlayKernel
-from swarmlab.overlay.links import list_devices
+from swarmlab.overlay.links import has_address, list_devices
 from swarmlab.overlay.names import NameTable
 from swarmlab.overlay.probes import Prober
 from swarmlab.overlay.resolver import Resolver
@@ -72,6 +72,8 @@ class OverlayProgram:
         self._state: OverlayState | None = None
         self._has_wireguard = self._has_timeouts = False
         self._has_left = False
+        #: {advertised address: whether the machine has it}, since the last comparison with the kernel.
+        self._is_own: dict[str, bool] = {}
         self._wanted = NOTHING
         self._errors: dict[str, str] = {}
         #: Addresses of the machines whose nodes are down, and that answer probes all the same.
@@ -133,9 +135,15 @@ class OverlayProgram:
         node.stream.close()
 
     def _use(self, state: OverlayState) -> None:
-        self._state = state
+        self._state, self._answering = state, self._find_answering(state)
         self._resolver.use(NameTable(state, self._answering))
         self._changed.set()
+
+    def _find_answering(self, state: OverlayState) -> frozenset[str]:
+        # A machine that has left and joined again answers for its new node.
+        nodes = state.nodes.values()
+        down = {node.address for node in nodes} - {node.address for node in nodes if not node.is_down}
+        return self._prober.history.answering() & down
 
     def _report(self, numbers: dict[_NodeConnection, int]) -> None:
         """Send the present state to the node processes for which it is new. `numbers`: their commands in effect."""
@@ -181,6 +189,7 @@ class OverlayProgram:
             return
         if time.monotonic() >= self._next_check:
             self._next_check = time.monotonic() + _CHECK_SECONDS + _CHECK_SECONDS_PER_ENTRY * len(self._wanted.entries)
+            self._is_own.clear()
             await self._kernel.check()
         # A bridge may go at any time. Only a failure that stays is reported.
         for _ in range(2):
@@ -198,8 +207,10 @@ class OverlayProgram:
 
     async def _apply_once(self, state: OverlayState) -> dict[str, str]:
         address = self._prober.address = own_address(state, self._site)
+        if address not in self._is_own:
+            self._is_own[address] = await has_address(self._site, address)
         facts = MachineFacts(
-            list_devices(), has_address(address), self._has_wireguard, self._answering, self._has_timeouts
+            list_devices(), self._is_own[address], self._has_wireguard, self._answering, self._has_timeouts
         )
         before, wanted = self._wanted, wanted_state(state, self._site, facts)
         # Until the kernel has it, connections to the tasks of both states are in order.
@@ -223,13 +234,8 @@ class OverlayProgram:
     async def _probe(self) -> None:
         while True:
             await asyncio.sleep(_ROUND_SECONDS * max(1, len(self._prober.history) / _PEERS))
-            if self._state is not None:
-                # A machine that has left and joined again answers for its new node.
-                nodes = self._state.nodes.values()
-                down = {node.address for node in nodes} - {node.address for node in nodes if not node.is_down}
-                if (answering := self._prober.history.answering() & down) != self._answering:
-                    self._answering = answering
-                    self._use(self._state)
+            if self._state is not None and self._find_answering(self._state) != self._answering:
+                self._use(self._state)
             if time.monotonic() >= self._next_check or self._is_replaced():
                 self._changed.set()
             self._report({})

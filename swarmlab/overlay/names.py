@@ -30,6 +30,8 @@ class NameAnswer(NamedTuple):
     addresses: tuple[str, ...] = ()
     #: For a reverse query.
     name: str = ""
+    #: False for a service without a task on this network.
+    is_served: bool = True
 
 
 class NameScope(NamedTuple):
@@ -63,26 +65,31 @@ class NameTable:
         networks = [self._state.networks.get(key) for key in (keys if network_id in keys else [network_id])]
         if task is not None and task.has_own_dns:
             outside = NoAnswer.REFUSE
-        elif any(network is not None and not network.spec.internal for network in networks):
+        elif (task and task.has_other_exit) or any(one is not None and not one.spec.internal for one in networks):
             outside = NoAnswer.FORWARD
         else:
             outside = NoAnswer.UNKNOWN
         return NameScope(tuple(network.id for network in networks if network is not None), outside)
 
     def look_up(self, name: str, scope: NameScope) -> NameAnswer | NoAnswer:
-        """Return what a name stands for on the first network that has it. It has no dot at its end."""
+        """Return what a name stands for on the first network that has it. It has no dot at its end.
+
+        A virtual address without a task comes last, since a service may be on its way to a further network.
+        """
         name = name.lower()
         short = name.removesuffix(f".{SEARCH_DOMAIN}")
-        is_known = short != name
+        is_known, unserved = short != name, None
         for key in scope.networks:
             if key not in self._names:
                 self._names[key] = self._collect(key)
             names, suffix = self._names[key], f".{api.name_of(self._state.networks[key]).lower()}"
             answer = names.get(short) or names.get(short.removesuffix(suffix))
             if answer is not None and (answer.addresses or answer.name):
-                return answer
+                if answer.is_served:
+                    return answer
+                unserved = unserved or answer
             is_known = is_known or answer is not None
-        return NoAnswer.UNKNOWN if is_known else scope.outside
+        return unserved or (NoAnswer.UNKNOWN if is_known else scope.outside)
 
     def _collect(self, network_id: str) -> dict[str, NameAnswer]:
         live = self._state.live_tasks(self._answering)
@@ -110,4 +117,7 @@ class NameTable:
             for one in owners
             if one.address and one.names
         }
-        return {name: NameAnswer(tuple(sorted(found))) for name, found in (of_tasks | of_services).items()} | reverse
+        return {
+            name: NameAnswer(tuple(sorted(addresses)), is_served=of_services.get(f"tasks.{name}") != set())
+            for name, addresses in (of_tasks | of_services).items()
+        } | reverse

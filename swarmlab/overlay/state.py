@@ -40,7 +40,7 @@ class OverlayState:
 
     def live_tasks(self, answering: Collection[str]) -> list[api.OverlayTask]:
         """Return the tasks that may answer. Those of a node that is down do if its address is among `answering`."""
-        nodes = {node.id for node in self.nodes.values() if node.address in answering}
+        nodes = {node.id for node in self.nodes.values() if not node.is_down or node.address in answering}
         return [task for task in self.tasks.values() if not task.is_lost or task.node_id in nodes]
 
     def mtu_of(self, network: api.Network) -> int:
@@ -100,7 +100,7 @@ class OverlaySite(NamedTuple):
 def serving_addresses(live: Iterable[api.OverlayTask]) -> dict[tuple[str, str], list[str]]:
     """Return {(service, network): addresses of the tasks that get new connections}.
 
-    The tasks of a node whose process is stopped serve as long as no other one does.
+    The tasks of a node whose process or Engine is stopped serve as long as no other one does.
     """
     serving: dict[tuple[str, str], list[str]] = {}
     lost: dict[tuple[str, str], list[str]] = {}

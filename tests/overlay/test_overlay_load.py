@@ -265,3 +265,29 @@ def test_a_udp_flow_follows_its_service(cluster):
         with without_power(cluster, seen[-1].host):
             follow()
     cluster.cli("service", "rm", "udp")
+
+
+def test_an_unhealthy_task_is_withdrawn_before_it_stops(cluster):
+    sick = cluster.tasks("web")[-1]
+    with no_failures(cluster):
+        cluster.exec(sick, "rm", "/bin/wget")
+        wait_until(lambda: sick not in cluster.tasks("web"), "it has stopped")
+
+
+def test_the_tasks_of_a_stopped_engine_get_no_connections(cluster):
+    host = cluster.hosts[follower(cluster)]
+    [ended] = [task for task in cluster.tasks("web") if task.host == host.name]
+    host.stop_engine()
+    try:
+        wait_until(lambda: "its Docker Engine does not answer" in cluster.cli("doctor", check=False), "doctor says so")
+        with no_failures(cluster):
+            pass
+    finally:
+        host.start_engine()
+    wait_until(lambda: ended not in cluster.tasks("web"), "its task has ended")
+
+
+def test_a_leave_loses_no_request(cluster):
+    """This is the last test."""
+    with no_failures(cluster):
+        cluster.cli("swarm", "leave", "--force", on=follower(cluster))

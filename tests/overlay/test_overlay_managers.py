@@ -15,10 +15,11 @@ from swarmlab import api
 from swarmlab.cli.diagnosis.doctor_checks import CHECKS, ClusterFacts, run_checks
 from swarmlab.component import DELAY_TIMER, PostEvent, Received, Send, TimerFired
 from swarmlab.manager.controlapi import create_network
+from swarmlab.manager.dispatcher.assignments import NodeStatusUpdate, _with_update
 from swarmlab.manager.dispatcher.dispatcher import _reached_at
-from swarmlab.manager.overlay_table import OverlayTable
+from swarmlab.manager.overlay_table import OverlayTable, all_records
 from swarmlab.manager.route_distributor import RouteDistributor, TasksWithdrawn
-from swarmlab.overlay.state import OverlayState
+from swarmlab.overlay.state import OverlayState, serving_addresses
 from swarmlab.plugin import Host
 from swarmlab.store import BecameLeader, ImmediateProposer, Store
 from swarmlab.store.codec import decode_snapshot, encode_change, encode_entry, encode_snapshot
@@ -74,6 +75,9 @@ def test_a_network_belongs_to_one_kind_of_node(nodes, wanted, driver):
 def test_a_network_of_an_earlier_release_stays_on_its_machine():
     earlier = replace(network("old"), driver_state=api.Driver("local@m1"))
     assert allocated(own_node(1), own_node(2), earlier).view.network("old").driver_state.name == "local@m1"
+    drained = own_node(1, availability=api.Availability.DRAIN)
+    assert allocated(drained, earlier).view.network("old").driver_state.name == "local@m1"
+    assert allocated(drained, own_node(2), earlier).view.network("old").driver_state.name == "local@m2"
 
 
 @pytest.mark.parametrize(
@@ -150,10 +154,65 @@ def test_the_changes_add_up_to_the_records_of_the_whole_store(seed):
         }
         task = task_on(BACK, service, rng.randrange(10, 16), f"n{number}", **states)
         machine = own_node(number, state=rng.choice(list(api.NodeState)), lacks=rng.choice(("", "", "no root")))
+        machine = with_report(machine, outage=rng.choice(("", "", "silent")))
         put(rng.choice((BACK, service, machine, task, task, task)), remove=rng.random() < 0.3)
-        whole = OverlayState()
-        whole.apply(OverlayTable(store.view).changes())
-        assert vars(received) == vars(whole)
+        removed = [one for one in received.networks.values() if one.pending_delete]
+        assert received.nodes | received.networks | received.services | received.tasks == all_records(
+            store.view, removed
+        )
+
+
+@pytest.mark.parametrize(
+    "end",
+    [
+        task_on(BACK, WEB, 5, "n1", state=api.TaskState.SHUTDOWN),
+        own_node(1, state=api.NodeState.DOWN),
+        overlay("same-id", "10.71.0.0/24"),
+        overlay("same-subnet", **{api.VXLAN_LIST: "4097"}),
+    ],
+)
+def test_a_removed_overlay_stays_while_its_last_task_stops(end):
+    store, put = new_store(lambda commit: table.apply_commit(commit.view, commit.changes))
+    table = OverlayTable(store.view)
+    for one in (own_node(1), BACK, WEB, task_on(BACK, WEB, 5, "n1")):
+        put(one)
+    put(WEB, remove=True)
+    put(BACK, remove=True)
+    assert table.changes(["back", "t5", "n1"]).removed == ()
+    put(end)
+    assert table.changes(["back"]).removed == ("back",)
+
+
+def with_report(node, **fields):
+    return replace(node, description=replace(node.description, network=replace(node.description.network, **fields)))
+
+
+@pytest.mark.parametrize(("machine", "stays"), [("m1", True), ("booted", False)])
+def test_key_and_troubles_outlast_a_restart_of_the_node_process(machine, stays):
+    stored = with_report(own_node(1, failed={2: 0}, errors={"": "no memory"}), public_key="key")
+    started = with_report(own_node(1), machine=machine, is_partial=True).description
+    for update in ({"description": started}, {"network": started.network}):
+        report = api.node_network(_with_update(stored, NodeStatusUpdate(api.NodeState.READY, **update)) or stored)
+        assert [bool(one) for one in (report.public_key, report.failed_probes, report.errors)] == [stays] * 3
+
+
+def test_tasks_of_a_silent_engine_serve_only_if_no_other_does():
+    store, put = new_store()
+    nodes = own_node(1), with_report(own_node(2), outage="its Docker Engine does not answer")
+
+    def serving(*objects):
+        for one in objects:
+            put(one)
+        state = OverlayState()
+        state.apply(OverlayTable(store.view).changes())
+        return serving_addresses(state.live_tasks(()))[WEB.id, "back"]
+
+    other = task_on(BACK, WEB, 5, "n1")
+    assert serving(*nodes, BACK, WEB, task_on(BACK, WEB, 6, "n2")) == ["10.70.0.6"]
+    assert serving(other) == ["10.70.0.5"]
+    unhealthy = api.ContainerStatus(networks=(api.ContainerNetwork("back", is_unhealthy=True),))
+    assert serving(replace(other, status=replace(other.status, container=unhealthy))) == ["10.70.0.6"]
+    assert ([level for level, _ in findings(*nodes)], placed_on(*nodes)) == (["ERROR"], ["n1"])
 
 
 def test_a_task_stops_when_all_nodes_have_dropped_it_and_its_name_has_expired():
@@ -247,6 +306,8 @@ def test_no_strategy_uses_a_node_that_the_network_does_not_reach(strategy):
 def test_of_a_broken_pair_the_node_with_the_tasks_stays():
     pair = own_node(1, failed={2: 0}), own_node(2, failed={1: 0})
     assert [placed_on(*pair, task_on(BACK, WEB, 5, name)) for name in ("n1", "n2")] == [["n1"], ["n2"]]
+    elsewhere = [task_on(overlay("front"), WEB, number, "n2") for number in (6, 7)]
+    assert placed_on(*pair, task_on(BACK, WEB, 5, "n1"), *elsewhere) == ["n2"], "the same node on all networks"
 
 
 def test_a_machine_that_has_died_is_not_taken_for_a_blocked_port():
@@ -300,3 +361,8 @@ def test_a_node_without_wireguard_gets_no_task_of_an_encrypted_network():
         "no task of encrypted networks runs on n2: WireGuard is missing (apt install wireguard-tools)",
         "no task of overlays runs on n3: no root",
     ]
+
+
+def test_a_worker_of_an_earlier_version_is_named():
+    [(_, text)] = findings(own_node(1), node("old", "local@m9"))
+    assert text.endswith("the node has an earlier version of swarmlab")

@@ -9,7 +9,7 @@ from overlay_builders import overlay
 
 from swarmlab import api
 from swarmlab.executors.docker.networks import overlay_dns
-from swarmlab.overlay.host import ResolverConfig
+from swarmlab.overlay.host import ResolverConfig, read_resolver_config
 from swarmlab.overlay.names import NameTable
 from swarmlab.overlay.probes import ProbeHistory
 from swarmlab.overlay.resolver import build_answer
@@ -44,7 +44,7 @@ def records(*more_tasks):
         task("a1", "app", at("10.70.1.4")),
         task("o1", "own", at("10.70.1.5"), has_own_dns=True),
     )
-    nodes = tuple(api.OverlayNode(id=f"n{one}", address=f"10.0.0.{one}", machine=f"m{one}") for one in (1, 2))
+    nodes = tuple(api.OverlayNode(id=f"n{n}", address=f"10.0.0.{n}", machine=f"m{n}", is_down=n == 2) for n in (1, 2))
     state.apply(api.OverlayChanges(nodes=nodes, networks=(FRONT, BACK), services=services, tasks=(*tasks, *more_tasks)))
     return state
 
@@ -155,3 +155,22 @@ def test_probes_tell_a_blocked_port_from_a_narrow_path():
     assert (play(20, 0), history.answering()) == ([[], [0]], frozenset())
     assert play(1, 1500) == [[]]
     assert (play(20, 1365), history.answering()) == ([[], [1350]], {"10.0.0.2"})
+
+
+def test_a_network_that_is_no_overlay_gives_a_task_the_names_outside():
+    names = NameTable(records(task("x", "other", at("10.70.0.9"), has_other_exit=True)))
+    assert [texts(ask(client, "example.org", names=names)) for client in ("10.70.0.9", DB)] == ["forwarded", "NXDOMAIN"]
+
+
+def test_a_name_stays_on_the_network_that_has_tasks_while_a_service_gets_another():
+    state = records()
+    state.services["db"] = api.OverlayService(id="db", addresses=(at("10.70.1.9", "db"), at("10.70.0.2", "db")))
+    assert [texts(ask(client, "db", names=NameTable(state))) for client in (WEB, APP)] == ["10.70.0.2", "10.70.1.9"]
+
+
+def test_the_name_servers_of_the_engine_come_before_those_of_the_machine(tmp_path):
+    (tmp_path / "resolv.conf").write_text("nameserver 127.0.0.53\nsearch lan\n")
+    assert read_resolver_config(tmp_path) == ResolverConfig(("127.0.0.53",), ("lan",))
+    (tmp_path / "docker").mkdir()
+    (tmp_path / "docker" / "daemon.json").write_text('{"dns": ["127.0.0.2"], "dns-opts": ["ndots:2"], "debug": true}')
+    assert read_resolver_config(tmp_path) == ResolverConfig(("127.0.0.2",), ("lan",), ("ndots:2",))

@@ -260,11 +260,12 @@ def test_rules_return_after_a_firewall_has_deleted_them(stack):
 @pytest.mark.long
 def test_a_blocked_port_is_named_and_its_node_avoided(stack):
     host = stack.hosts["n3"]
-    host.run("iptables", "-I", "INPUT", "-p", "udp", "--dport", str(PORT), "-i", "eth0", "-j", "DROP")
+    rule = f"type filter hook input priority 0; iifname eth0 udp dport {PORT} drop;"
+    host.run("nft", f"table ip firewall {{ chain inbound {{ {rule} }}; }}")
     stack.wait_trouble(rf"UDP port {PORT} is blocked between n1 \(10.0.0.1\) and n3 \(10.0.0.3\); open")
     stack.wait_trouble("between n2 .* and n3")
     assert stack.nodes_of_new_service() == {"n1", "n2"}
-    host.run("iptables", "-D", "INPUT", "1")
+    host.run("nft", "delete", "table", "ip", "firewall")
     stack.wait_mended()
     assert stack.nodes_of_new_service() == set(NODES)
 
@@ -298,6 +299,37 @@ def test_a_subnet_that_overlaps_or_is_nearly_full_is_named(stack):
     cli("service", "scale", "few=1")
     stack.wait_mended()
     cli("service", "rm", "few")
+
+
+@pytest.mark.long
+def test_an_encrypted_network_loses_no_packet_while_a_node_process_restarts(stack):
+    ping = "ping -i 0.02 -w 120 s_vault-n2 > /tmp/ping & echo $! > /tmp/pid; wait"
+    stack.hosts["n1"].docker("exec", "-d", stack.tasks["vault", "n1"].container, "sh", "-c", ping)
+    stack.cluster.kill("n2")
+    stack.cluster.start("n2")
+    stack.cluster.wait_nodes("Ready", "n2")
+    summary = stack.shell("vault", "n1", "sleep 3; kill -INT $(cat /tmp/pid); sleep 1; cat /tmp/ping")
+    answered = sorted(map(int, re.findall(r"seq=(\d+)", summary)))
+    [sent] = map(int, re.findall(r"(\d+) packets transmitted", summary))
+    assert answered == list(range(len(answered)))
+    assert len(answered) > max(50, sent - 50), "only those of the last second may be on their way"
+
+
+@pytest.mark.long
+def test_a_deployment_names_the_keys_of_networks_that_have_no_effect(stack):
+    def deploy(networks, used="default"):
+        file = stack.hosts["n1"].home / "other.yml"
+        service = f"{{image: busybox, networks: [{used}], deploy: {{replicas: 0}}}}"
+        file.write_text(f"services: {{a: {service}}}\nnetworks: {{{networks}, six: {{enable_ipv6: true}}}}")
+        return stack.cluster.cli("stack", "deploy", "-c", str(file), "t", check=False)
+
+    assert "network t_six cannot connect the machines" in deploy("default: {}", "default, six")
+    assert stack.cluster.cli("stack", "rm", "t").strip() == "Removed network t_default"
+    printed = deploy("default: {enable_ipv4: false, driver_opts: {encrypt: a}}")
+    for text in ("every network has IPv4", "the option encrypt has no effect", "t_six has no service, and is left out"):
+        assert text in printed
+    assert "t_default exists with other values of driver_opts, internal;" in deploy("default: {internal: true}")
+    stack.cluster.cli("stack", "rm", "t")
 
 
 def test_names_outlive_the_node_process_and_a_leave_restores_the_host(stack):

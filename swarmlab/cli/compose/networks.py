@@ -19,7 +19,7 @@ def read_networks(root: Section, stack: str) -> tuple[dict[str, str], tuple[api.
     names: dict[str, str] = {}
     specs = []
     for key, item in root["networks"].entries():
-        names[key], spec = item.parse(partial(_read_network, key=key, stack=stack), ignored=("enable_ipv4",))
+        names[key], spec = item.parse(partial(_read_network, key=key, stack=stack))
         specs += [spec] if spec is not None else []
     return names, tuple(specs)
 
@@ -37,6 +37,8 @@ def _read_network(section: Section, key: str, stack: str) -> tuple[str, api.Netw
             if not item.is_off:
                 item.warn("ignored: the network is external, so the stack does not create it")
         return name, None
+    if section.text_at("enable_ipv4").lower() == "false":
+        section["enable_ipv4"].warn("ignored: every network has IPv4")
     found = replace(
         default_network(name, stack),
         annotations=api.Annotations(name, {**section["labels"].labels(), STACK_LABEL: stack}),

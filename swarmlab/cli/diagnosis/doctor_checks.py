@@ -11,7 +11,14 @@ from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
 from swarmlab.cli.node.certificate_validity import RENEWAL, WARN_LEFT, certificate_validity
 from swarmlab.cli.output.formats import count_text, format_age, format_flapping, format_instant, some_names
 from swarmlab.cli.service.port_troubles import find_port_troubles
-from swarmlab.manager.allocator.carriers import NODES_OPTION, NetworkCarriers, has_driver, why_no_overlay
+from swarmlab.manager.allocator.carriers import (
+    NODES_OPTION,
+    NetworkCarriers,
+    carrier_of,
+    has_driver,
+    runs_containers,
+    why_no_overlay,
+)
 from swarmlab.manager.allocator.networks import driver_state_name
 from swarmlab.manager.job_labels import NOT_QUEUED, QUEUED
 from swarmlab.manager.network_troubles import find_full_subnets, find_node_troubles, held_addresses
@@ -231,6 +238,8 @@ def _missing_overlays(facts: ClusterFacts) -> Iterator[Finding]:
         report = api.node_network(node)
         if report.lacks:
             lacking["overlays", report.lacks].append(node)
+        elif not report.address and carrier_of(node).startswith(LOCAL_DRIVER) and runs_containers(node):
+            lacking["overlays", "the node has an earlier version of swarmlab"].append(node)
         elif report.machine and not has_driver(node, api.ENCRYPTED_OVERLAY) and any(map(api.is_encrypted, overlays)):
             lacking["encrypted networks", "WireGuard is missing (apt install wireguard-tools)"].append(node)
     running = (task for task in facts.tasks if task.status.state is api.TaskState.RUNNING)

@@ -191,7 +191,13 @@ async def ps(options: argparse.Namespace) -> None:
 async def rm(options: argparse.Namespace) -> None:
     """Remove stacks with their services, secrets, configs and networks. If one of them does not exist, remove none."""
     async with connect(options) as client:
-        found = {stack: await _services_of(client, stack) for stack in dict.fromkeys(options.names)}
+        # A deployment that was refused may have left only networks.
+        unfinished = set(map(_stack_of, await client.list_networks()))
+        unfinished -= {"", *map(_stack_of, await client.list_services())}
+        found = {
+            stack: [] if stack in unfinished else await _services_of(client, stack)
+            for stack in dict.fromkeys(options.names)
+        }
         for stack in found:
             for kind in ("service", "secret", "config", "network"):
                 for one in sorted(await list_objects(client, kind), key=api.name_of):

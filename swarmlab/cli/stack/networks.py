@@ -11,7 +11,7 @@ from swarmlab.cli.compose.stack_file import Stack
 from swarmlab.cli.connection.client import Client
 from swarmlab.cli.output.formats import print_line
 from swarmlab.manager.allocator.carriers import runs_containers
-from swarmlab.manager.allocator.networks import PREDEFINED
+from swarmlab.manager.allocator.networks import OVERLAY, PREDEFINED
 
 
 async def connect_services(client: Client, stack: Stack, create: Callable[[api.NetworkSpec], Awaitable[str]]) -> Stack:
@@ -24,7 +24,8 @@ async def connect_services(client: Client, stack: Stack, create: Callable[[api.N
         NotFound: An external network does not exist.
     """
     present: dict[str, str] = {name: name for name in PREDEFINED}
-    present |= {api.name_of(network): network.id for network in await client.list_networks()}
+    networks = {api.name_of(network): network for network in await client.list_networks()}
+    present |= {name: network.id for name, network in networks.items()}
     missing = [name for name in stack.external_networks if name not in present]
     if not any(map(runs_containers, await client.list_nodes())):
         for name in missing:
@@ -42,11 +43,35 @@ async def connect_services(client: Client, stack: Stack, create: Callable[[api.N
             f"network {name} is declared as external, but does not exist; create it: swarmlab network create {name}"
         )
     for name, spec in sorted(specs.items()):
-        if name not in present:
-            present[name] = await create(spec)
+        if name in networks and (keys := ", ".join(_changed_keys(networks[name].spec, spec))):
+            remedy = f"a network cannot change, so run 'swarmlab stack rm {stack.name}' and deploy again"
+            print_line(f"Warning: network {name} exists with other values of {keys}; {remedy}", error=True)
+        try:
+            present[name] = present.get(name) or await create(spec)
+        except api.Precondition as error:
+            if name in used:
+                raise
+            print_line(f"Warning: network {name} has no service, and is left out: {error}", error=True)
     return stack._replace(
         services=tuple(replace(one, spec=_connected(one.spec, stack.name, present)) for one in stack.services)
     )
+
+
+def _changed_keys(present: api.NetworkSpec, wanted: api.NetworkSpec) -> list[str]:
+    """Return the keys of a stack file whose values a network does not have."""
+
+    def values(spec: api.NetworkSpec) -> dict[str, object]:
+        driver, pools = spec.driver_config or api.Driver(), spec.ipam.configs if spec.ipam is not None else ()
+        return {
+            "attachable": spec.attachable,
+            "driver": driver.name or OVERLAY,
+            "driver_opts": dict(driver.options),
+            "enable_ipv6": spec.ipv6_enabled,
+            "internal": spec.internal,
+            "ipam": [(pool.subnet, pool.range, pool.gateway) for pool in pools],
+        }
+
+    return [key for key, value in values(wanted).items() if values(present)[key] != value]
 
 
 def _names(spec: api.ServiceSpec, default: str) -> list[str]:

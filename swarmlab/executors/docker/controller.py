@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from urllib.parse import quote
 
 import msgspec
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.agent.exec import Dependencies, LogOptions, RuntimeStatus, TaskLogLine
@@ -159,6 +160,10 @@ class DockerController:
             if not _is_running(found):
                 self._check_exit((await self._with_reason(found))["State"])
                 return
+            if _health(found) == "unhealthy" and overlays_of(self._task):
+                networks = container_addresses(found, self._task)
+                self._node.on_addresses(self._task.id, tuple(replace(one, is_unhealthy=True) for one in networks))
+                await asyncio.sleep(api.WITHDRAWAL_SECONDS)
             await self._check_health(found)
             await self._watch.wait_changed(version, INSPECT_SECONDS[self._watch.is_connected])
 

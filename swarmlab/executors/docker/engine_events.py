@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 import msgspec
@@ -62,6 +62,8 @@ class EngineEvents:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self.connected = False
+        #: Gets the reason while the stream is broken, and "" when it is open.
+        self.on_outage: Callable[[str], None] = lambda _: None
         self._watches: dict[str, list[ContainerWatch]] = {}
         self._listener: asyncio.Task[None] | None = None
         self._first_attempt = asyncio.Event()
@@ -118,6 +120,7 @@ class EngineEvents:
             watch.notify()
 
     def _notify_all(self) -> None:
+        self.on_outage("" if self.connected else "its Docker Engine does not answer")
         for watches in self._watches.values():
             for watch in watches:
                 watch.notify()

@@ -52,6 +52,8 @@ class DockerExecutor:
         self._facts = facts
         self._pulls = ImagePuller(engine)
         self._present: set[api.TaskId] = set()
+        if overlays is not None:
+            engine.events.on_outage = overlays.report_outage
         policy = pull_policy({}, pull or os.environ.get(PULL_VARIABLE, "missing"))
         self._context = ContainerContext(
             engine,

@@ -2,7 +2,7 @@
 
 import asyncio
 import hashlib
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Collection, Mapping
 from contextlib import asynccontextmanager
 from typing import Any, Protocol
 
@@ -39,6 +39,9 @@ class TaskOverlays(Protocol):
     @property
     def networks(self) -> tuple[api.Network, ...]:
         """All overlays of the cluster."""
+
+    def report_outage(self, why: str) -> None:
+        """Report why the containers of this machine may not answer; empty: they do again."""
 
     async def resolve(self, task: api.Task) -> api.Task:
         """Return the task with the MTU of its overlays in their options. Raises `ExecutorError`."""
@@ -182,11 +185,11 @@ class EngineNetworks:
         """
         return bool(overlays_of(task)) and await self._engine.api_version() >= _SEVERAL_NETWORKS
 
-    async def remove_unused(self, cluster: str) -> None:
-        """Remove the networks of the cluster that no container has, running or not."""
+    async def remove_unused(self, cluster: str, keep: Collection[str] = ()) -> None:
+        """Remove the networks of the cluster that no container has, running or not. `keep` has names on the Engine."""
         async with self._lock:
             for network in await self._engine.list_json("/networks", label=[f"{CLUSTER_LABEL}={cluster}"]):
-                if network["Name"] not in self.held.values():
+                if network["Name"] not in (*self.held.values(), *keep):
                     await self._remove_unused(network["Name"])
 
     async def create(self, network: api.Network, cluster: str) -> None:
@@ -279,8 +282,5 @@ def _driver(network: api.Network) -> str:
 
 
 def engine_name(network: api.Network) -> str:
-    """Return the network's name on the Engine, which nodes of a cluster share. Other clusters have other ids.
-
-    A network within one machine may become an overlay while its earlier bridge still has containers.
-    """
+    """Return the network's name on the Engine, which nodes of a cluster share. Other clusters have other ids."""
     return f"{api.name_of(network)}.{network.id}" + (".overlay" if api.is_own_overlay(network) else "")

@@ -48,13 +48,15 @@ class NetworkCarriers:
 
         A network stays where it is while a node carries it, since its tasks run there. A new one spans machines if it
         can, on the kind of node of which there are more. Otherwise it is on the machine with the most nodes. A network
-        of containers never becomes one of processes.
+        of containers never becomes one of processes. One of a machine never becomes an overlay of the own nodes: its
+        bridge may still have the subnet, and earlier versions could no longer read the store.
         """
         if current and self._nodes[current] > 0:
             return current
         wanted = NODE_KINDS.get(api.driver_options(network).get(NODES_OPTION, ""))
         if wanted is None:
-            can_be_own = self.has_overlays and not self.obstacle(network)
+            is_bridge = current.startswith(LOCAL_DRIVER) and current != PROCESS_NETWORK
+            can_be_own = self.has_overlays and not is_bridge and not self.obstacle(network)
             if self._nodes[OVERLAY] >= max(1, self._nodes[_ACTIVE] if can_be_own else 0):
                 return OVERLAY
             if can_be_own:

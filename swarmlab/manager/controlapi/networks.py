@@ -124,10 +124,12 @@ def _check_carriers(view: Snapshot, network: api.Network) -> None:
         raise api.Precondition(f"{name} cannot have {NODES_OPTION}={kind}: {obstacle}")
     is_confined = kind is None and driver.startswith(api.LOCAL_DRIVER) and carriers.has_several_machines
     # During an upgrade, networks are created as by the earlier version.
-    if is_confined and all(api.node_network(node).address for node in view.nodes() if runs_containers(node)):
+    present = (node for node in view.nodes() if runs_containers(node) and node.status.state is not api.NodeState.DOWN)
+    if is_confined and all(api.node_network(node).address for node in present):
         raise api.Precondition(
             f"{name} cannot connect the machines: {why_no_overlay(network, carriers, view.nodes())}. With the "
-            f"option {NODES_OPTION}=one-machine, it is created for one machine, on which all its tasks run"
+            f"option {NODES_OPTION}=one-machine, it is created for one machine, on which all its tasks run. With the "
+            "driver bridge, they run anywhere, and reach only those on their own machine"
         )
     for config in network.spec.ipam.configs if network.spec.ipam is not None and driver == api.OWN_OVERLAY else ():
         for node in view.nodes() if config.subnet else ():

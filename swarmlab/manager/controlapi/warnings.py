@@ -100,6 +100,17 @@ def _container_paths(container: api.ContainerSpec) -> Iterator[tuple[str, str]]:
             yield mount.target.rstrip("/"), "SWARMLAB_MOUNTS_DIR"
 
 
+#: The options that act on an overlay of the own nodes; the usual ones first. The Engine reads the last two.
+_OVERLAY_OPTIONS = (
+    "encrypted",
+    api.MTU_OPTION,
+    NODES_OPTION,
+    api.VXLAN_LIST,
+    "com.docker.network.container_iface_prefix",
+    "com.docker.network.host_ipv4",
+)
+
+
 def _network_warnings(spec: api.ServiceSpec, view: Snapshot) -> Iterator[str]:
     found = [find_network(view, one.target) for one in spec.task.networks]
     networks = [network for network in found if network is not None and connects_tasks(network)]
@@ -108,6 +119,10 @@ def _network_warnings(spec: api.ServiceSpec, view: Snapshot) -> Iterator[str]:
     carriers = NetworkCarriers(view.nodes())
     for network in networks:
         name, driver = api.name_of(network), carriers.choose(network, driver_state_name(network))
+        for option in sorted(
+            api.driver_options(network).keys() - _OVERLAY_OPTIONS if driver == api.OWN_OVERLAY else ()
+        ):
+            yield f"network {name}: the option {option} has no effect, wanted: {', '.join(_OVERLAY_OPTIONS[:3])}"
         if driver == PROCESS_NETWORK:
             yield f"network {name}: processes do not find each other by name on it, wanted: published ports"
         elif NODES_OPTION in api.driver_options(network):

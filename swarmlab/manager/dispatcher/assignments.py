@@ -444,6 +444,14 @@ def _completed(update: NodeStatusUpdate, older: NodeStatusUpdate) -> NodeStatusU
     return replace(update, description=description, addr=update.addr or older.addr, network=network)
 
 
+def _whole_report(report: api.NodeNetwork, stored: api.NodeNetwork) -> api.NodeNetwork:
+    """Complete the report of a restarted node process. Without its key, the peers would close their tunnels to it."""
+    known = stored if report.is_partial and report.machine == stored.machine else report
+    return replace(
+        report, public_key=known.public_key, failed_probes=known.failed_probes, errors=known.errors, is_partial=False
+    )
+
+
 def _with_update(node: api.Node, update: NodeStatusUpdate) -> api.Node | None:
     """Return the node with the new status; None if it has that already."""
     addr = update.addr or node.status.addr
@@ -451,8 +459,8 @@ def _with_update(node: api.Node, update: NodeStatusUpdate) -> api.Node | None:
     message = node.status.message if stopped else update.message
     status = replace(node.status, state=update.state, message=message, addr=addr)
     description = update.description or node.description
-    if description is not None and update.network is not None:
-        description = replace(description, network=update.network)
+    if description is not None and (report := update.network or description.network) is not None:
+        description = replace(description, network=_whole_report(report, api.node_network(node)))
     changed = replace(node, status=status, description=description)
     return None if changed == node else changed
 
