@@ -11,7 +11,8 @@ rollbacks. So the mover takes the update back, and repeats it without them:
 | `find_repeat`, once all replicas run | new | last good, with the label `REPEAT` |
 
 Docker then makes the update with the owner's settings. The label has no effect on Docker. It shows any instance that
-the second write is missing. If a further update comes between the two writes, `merge_updates` combines both.
+the second write is missing. If a further update comes between the two writes, `merge_updates` combines both. A
+rollback between them cancels the update: `find_cancelled`.
 
 A task of the new version that has already replaced its predecessor is not taken back unless it fails: it may have
 migrated data. If it runs for the `monitor` of the service, the update goes on without a way back.
@@ -31,6 +32,8 @@ from swarmlab.attached_swarm.spec_edits import (
     has_older_tasks,
     has_repeat_label,
     is_running,
+    read_label,
+    to_digest,
     to_owner_spec,
     update_state,
 )
@@ -44,15 +47,33 @@ class RevertedUpdate(NamedTuple):
     after: Json
 
 
-def to_reverted_spec(service: Json) -> Json | None:
+def to_reverted_spec(service: Json, tasks: Sequence[Json]) -> Json | None:
     """Return the spec that takes back an update of the tasks which has copied a temporary spec; None without one."""
-    spec, before = service["Spec"], service.get("PreviousSpec")
-    if before is None or find_label(spec) is None or find_label(spec) != find_label(before):
-        return None
-    if update_state(service).startswith("rollback") or not differs(spec["TaskTemplate"], before["TaskTemplate"]):
+    spec, before, parts = to_owner_spec(service["Spec"]), service.get("PreviousSpec"), read_label(service["Spec"])
+    if before is None or parts is None or find_label(service["Spec"]) != find_label(before):
         return None
     good = to_owner_spec(before)
+    digests = to_digest(spec["TaskTemplate"]), to_digest(good["TaskTemplate"])
+    if parts.digest and parts.digest not in digests:
+        # After a further write of the owner, only the tasks have the last good version.
+        template = next((task["Spec"] for task in tasks if to_digest(task["Spec"]) == parts.digest), None)
+        if template is None:
+            return None
+        kept = {key: value for key, value in good["TaskTemplate"].items() if key in ("Placement", "Runtime")}
+        good = {**spec, "TaskTemplate": {**template, **kept}}
+    elif (
+        update_state(service).startswith("rollback")
+        or digests[0] == parts.digest != digests[1]
+        or all(spec.get(key) == good.get(key) for key in ("TaskTemplate", "EndpointSpec"))
+    ):
+        return None
     return {**good, "Labels": {**good["Labels"], REPEAT: "true"}}
+
+
+def find_cancelled(service: Json) -> Json | None:
+    """Return the last good spec if the owner has rolled back an update that was taken back, and so brought it back."""
+    is_swapped = has_repeat_label(service.get("PreviousSpec")) and update_state(service).startswith("rollback")
+    return to_owner_spec(service["PreviousSpec"]) if is_swapped and find_label(service["Spec"]) is not None else None
 
 
 def find_first_updated(service: Json, tasks: Sequence[Json]) -> Json | None:

@@ -34,7 +34,7 @@ again later.
 | | a request, and tasks whose login may be old | writes `PROBE` | `FOLLOWING` |
 | | a request whose turn it is | reads the source | `MARKING` |
 | `MARKING` | the source or the service cannot be read | refuses the request | `WAITING` |
-| | a mark is needed, and would disturb a task | refuses the request | `WAITING` |
+| | a write of the source or the target would disturb a task | refuses the request | `WAITING` |
 | | a mark is needed | marks the source | `MARKING` |
 | | the node cannot be marked | refuses the request | `WAITING` |
 | | another mark, a temporary spec, or an objection | gives up its mark | `WAITING` |
@@ -45,25 +45,26 @@ again later.
 | | the new task has a node | removes the mark, reports `MoveBegun` | `FOLLOWING` |
 | `RESTORING` | the old task is still stopping | waits, at most `UPDATE_TIMEOUT` | `RESTORING` |
 | | the temporary spec is gone, or is another one | | `SETTLING` |
+| | the owner has rolled back an update that was taken back | writes the last good spec | `RESTORING` |
 | | an update has copied the temporary spec | waits for its first task, or takes it back | `RESTORING` |
 | | no running task stops because of the write | writes the owner's spec | `RESTORING` |
 | | a new task that does not run would be kept | writes a spec that stops it | `RESTORING` |
-| `SETTLING` | one task in each slot, and the source was read after its mark | reports `MoveEnded` | `WAITING` |
+| `SETTLING` | one task in each slot, and the written nodes were read again | reports `MoveEnded` | `WAITING` |
 | | a temporary spec, or a timeout | reports `MoveEnded` | `WAITING` |
 
 A request that has not ended when its service returns to `WAITING` begins again: after a probe, after an overtaken
 write, and up to `TRIES` times if SwarmKit has replaced no task.
 
 **Why it is correct.** The other tasks of the source survive, since that node is paused while it has the mark, and the
-mark goes as soon as the new task has a node; `node_marks` has the one exception. No mark is set or removed while a
-temporary spec excludes the id of that node. Each write of a spec names the version that was read, so it never
-overwrites a change by the owner. After an error, the next reading shows whether the write has happened. All that is
-needed to end a move is in the label of the temporary spec. So an instance ends what a killed one has begun, and two
-instances that follow the same move write the same specs. The owner's spec returns only if no running task then stops
-for one that does not run, or if an update by the owner has waited for `UPDATE_TIMEOUT`.
+mark goes as soon as the new task has a node; `node_marks` has the one exception. No move sets or removes a mark, or
+changes the overlay networks of a node, while a temporary spec excludes the id of that node. Each write of a spec names
+the version that was read, so it never overwrites a change by the owner. After an error, the next reading shows whether
+the write has happened. All that is needed to end a move is in the label of the temporary spec. So an instance ends what
+a killed one has begun, and two instances that follow the same move write the same specs. The owner's spec returns only
+if no running task then stops for one that does not run, or if an update by the owner has waited for `UPDATE_TIMEOUT`.
 
 **The tripwire.** The swarm may change between a reading and a write. So the tasks of a node are read again after its
-mark is gone. If Docker has stopped a task that was not to move, the mover reports `TaskDisturbed` (`side_effects`).
+last write. If Docker has stopped a task that was not to move, the mover reports `TaskDisturbed` (`side_effects`).
 
 **Invariants.** A service has at most one request, and one reading or write under way (`is_busy`). It has an `attempt`
 exactly from `FOLLOWING` to `SETTLING`. An instance holds one mark at a time, and gives it up with the first reading
@@ -124,7 +125,15 @@ from swarmlab.attached_swarm.spec_edits import (
     to_return_spec,
 )
 from swarmlab.component import DELAY_TIMER, DelayQueue, Effect, Event, PostEvent, Record, TimerFired
-from swarmlab.manager.bystanders import find_bystander, find_misplaced_sibling, needs_mark
+from swarmlab.manager.bystanders import (
+    constraints_of,
+    explain_node_write,
+    find_bystander,
+    find_changed_overlay,
+    find_misplaced_sibling,
+    needs_mark,
+)
+from swarmlab.manager.constraint import unmet_constraints
 from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.moves import (
     MOVE_TIMEOUT,
@@ -141,6 +150,8 @@ from swarmlab.manager.moves import (
     TaskDisturbed,
 )
 from swarmlab.manager.orchestrator.slots import is_live
+from swarmlab.manager.rebalancer.rules import is_closed
+from swarmlab.manager.rebalancer.state import load_state
 from swarmlab.plugin import Move
 from swarmlab.store import EMPTY, BecameLeader, Committed
 
@@ -207,7 +218,8 @@ class SwarmMover:
                 self._view = view
             case Committed(view, changes):
                 self._view = view
-                yield from report_side_effects(self._view, self._services, self._marks.written, changes, now)
+                written = self._marks.written.union(*(each.overlay_nodes for each in self._services.values()))
+                yield from report_side_effects(self._view, self._services, written, changes, now)
             case MovesRequested(moves):
                 yield PostEvent(REBALANCER, MovesQueued(tuple(move.task for move in moves)))
                 for move in moves:
@@ -284,7 +296,11 @@ class SwarmMover:
 
     def _free_at(self, move: Move, now: api.Instant) -> api.Instant | None:
         """Return when the move may begin; None while another one is in its way."""
-        if move.source in self._excluded_nodes() and needs_mark(self._view, move.service, move.source):
+        # A move that releases its room waits for the others.
+        others = (each for each in self._services.values() if not (each.request and each.request.releases))
+        if any(move.source in each.overlay_nodes for each in others):
+            return None
+        if (excluded := self._excluded_nodes() - {""}) and not excluded.isdisjoint(self._find_node_writes(move)):
             return None
         return self._marks.free_at(move.source, move.to, now)
 
@@ -320,7 +336,8 @@ class SwarmMover:
         """Drop the attempt and the mark. A request that has not ended begins again."""
         self._marks.release(moving.id, now)
         moving.state, moving.attempt, moving.is_own, moving.error = MoveState.WAITING, None, False, ""
-        moving.updated_since = None
+        self._marks.check_later(() if moving.is_checking else moving.overlay_nodes, now)
+        moving.updated_since, moving.overlay_nodes, moving.is_checking = None, (), False
 
     def _on_read(self, moving: ServiceMove, read: ServiceRead, now: api.Instant) -> Iterator[Effect]:
         """Make the next step of the service's move."""
@@ -336,6 +353,11 @@ class SwarmMover:
             moving.failed.clear()
             yield from self._refuse(moving, why, "service")
         moving.error = ""
+        if side_effects.is_cut_short(service, tasks):
+            name = service["Spec"]["Name"]
+            yield PostEvent(
+                REBALANCER, TaskDisturbed(f"Docker has stopped a task of {name}: {side_effects.ROLLED_BACK}")
+            )
         steps = {
             MoveState.WAITING: self._wait,
             MoveState.MARKING: self._evict,
@@ -369,8 +391,8 @@ class SwarmMover:
             moving.reverted = RevertedUpdate(now, to_owner_spec(service["Spec"]), repeat)
         elif moving.reverted is not None and copied_updates.is_overwritten(service):
             repeat = copied_updates.merge_updates(moving.reverted, service["Spec"])
-            if repeat is None:
-                yield PostEvent(REBALANCER, TaskDisturbed(_LOST_UPDATE.format(service["Spec"]["Name"])))
+        if repeat is None and copied_updates.is_overwritten(service) and (moving.reverted or find_repair(service)):
+            yield PostEvent(REBALANCER, TaskDisturbed(_LOST_UPDATE.format(service["Spec"]["Name"])))
         moving.reverted = None if repeat is None else moving.reverted
         if find_label(service["Spec"]) is not None:
             yield from self._refuse(moving, TASKS_CHANGED)
@@ -407,6 +429,10 @@ class SwarmMover:
         self, moving: ServiceMove, move: Move, service: Json, tasks: Sequence[Json], now: api.Instant
     ) -> Iterator[Effect]:
         if self._removes(move, service):
+            if self._find_overlays(move) and self._free_at(move, now) != now:
+                moving.needs_turn = True
+                return
+            moving.overlay_nodes = tuple(self._find_overlays(move))
             moving.state, moving.attempt = MoveState.FOLLOWING, TaskRemoval(tasks, now, move)
             moving.is_own = moving.is_busy = True
             yield RemoveTask(moving.id, move.task)
@@ -425,8 +451,10 @@ class SwarmMover:
         move = moving.request
         assert move is not None, "only a request reads its source"
         marks = needs_mark(self._view, moving.id, move.source)
-        why = find_bystander(self._view, move.source) if marks else None
-        why = api.Reason("other", "its node cannot be read: {}", (read.error,)) if read.error else why
+        why = api.Reason("other", "its node cannot be read: {}", (read.error,)) if read.error else None
+        for node, overlay in self._find_node_writes(move).items():
+            if why is None and (effect := find_bystander(self._view, node)):
+                why = explain_node_write(self._view, node, effect, overlay)
         if why:
             self._return_to_waiting(moving, now)
             yield from self._refuse(moving, why)
@@ -466,7 +494,7 @@ class SwarmMover:
             self._return_to_waiting(moving, now)
             return
         spec = to_evict_spec(service, tasks, self._open_nodes(), (move.source, move.to), move.order, moving.mark)
-        moving.tries += 1
+        moving.tries, moving.overlay_nodes = moving.tries + 1, tuple(self._find_overlays(move))
         yield self._write_temporary(
             moving, service, tasks, spec, TaskEviction(spec, tasks, now, waits_for_room=move.releases)
         )
@@ -491,11 +519,14 @@ class SwarmMover:
         assert attempt is not None, "an attempt has ended"
         assert attempt.ended_at is not None, "an attempt has ended"
         is_late = now > api.after(attempt.ended_at, UPDATE_TIMEOUT)
-        if not is_late and self._is_old_task_stopping(attempt, tasks):
+        reverted = copied_updates.to_reverted_spec(service, tasks)
+        if not is_late and attempt.order == STOP_FIRST and self._is_old_task_stopping(attempt, tasks):
             self._read_later(moving, now, now)  # The task that follows the new one would not wait for it.
         elif label is None or label != attempt.label:
             moving.state = MoveState.SETTLING
-        elif (reverted := copied_updates.to_reverted_spec(service)) and not self._has_held(moving, service, tasks, now):
+        elif good := copied_updates.find_cancelled(service):
+            yield self._write(moving, service, good)
+        elif reverted and not self._has_held(moving, service, tasks, now):
             is_safe = is_late or is_safe_to_restore({**service, "Spec": reverted}, tasks)
             if is_safe and copied_updates.find_first_updated(service, tasks) is None:
                 moving.reverted = RevertedUpdate(now, to_owner_spec(reverted), to_owner_spec(service["Spec"]))
@@ -515,12 +546,10 @@ class SwarmMover:
         attempt, is_own = moving.attempt, moving.is_own
         assert attempt is not None, "an attempt has ended"
         is_temporary = find_label(service["Spec"]) is not None
-        # The result of a move includes what the writes of its source have done.
-        is_unchecked = (
-            attempt.why is None and moving.request is not None and moving.request.source in self._marks.written
-        )
-        is_open = (is_own and is_unchecked) or bool(doubled_slots(tasks))
-        if is_open and not is_temporary and now < api.after(attempt.ended_at or now, BEGIN_TIMEOUT):
+        is_unchecked = is_own and attempt.why is None and self._awaits_check(moving, attempt, tasks, now)
+        timeout = UPDATE_TIMEOUT if is_unchecked and moving.overlay_nodes else BEGIN_TIMEOUT
+        is_open = is_unchecked or bool(doubled_slots(tasks))
+        if is_open and not is_temporary and now < api.after(attempt.ended_at or now, timeout):
             self._read_later(moving, now, now)
             return
         self._return_to_waiting(moving, now)
@@ -530,6 +559,16 @@ class SwarmMover:
             moving.failed.clear()
         elif is_own and (attempt.why != NOTHING_REPLACED or moving.tries >= TRIES or moving.side_effect):
             yield from report_end(self._view, moving, attempt, tasks, now)
+
+    def _awaits_check(self, moving: ServiceMove, attempt: MoveAttempt, tasks: Sequence[Json], now: api.Instant) -> bool:
+        """Return whether a written node has yet to be read. The result of a move includes what its writes have done."""
+        if moving.request is None:
+            return False
+        if moving.request.source in moving.overlay_nodes and self._is_old_task_stopping(attempt, tasks):
+            return True
+        self._marks.check_later(() if moving.is_checking else moving.overlay_nodes, now)
+        moving.is_checking = True
+        return not self._marks.written.isdisjoint((moving.request.source, *moving.overlay_nodes))
 
     def _bring_back(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Effect | None:
         """Return the next write that starts the replica of a failed move on its source; None if there is none.
@@ -543,6 +582,8 @@ class SwarmMover:
         if not moving.is_probed and needs_probe(service, tasks):
             return self._probe(moving, service, tasks, now)
         moving.returns_left -= 1
+        ends = sorted({node for move in moving.failed.values() for node in (move.source, move.to)})
+        moving.overlay_nodes = tuple(node for node in ends if find_changed_overlay(self._view, moving.id, node))
         return self._write_temporary(moving, service, tasks, spec, to_attempt(spec, tasks, now))
 
     def _find_return(self, move: Move, service: Json, tasks: Sequence[Json]) -> Json | None:
@@ -552,11 +593,23 @@ class SwarmMover:
         strays = find_live(slot) or [task for task in slot if task.get("NodeID") == move.to][:1]
         # On another node than the target, a task that is starting may go on; one that waits for its restart may not.
         is_late = any(task["DesiredState"] == "ready" or task.get("NodeID") in (move.to, "", None) for task in strays)
-        is_open = api.node_takes_tasks(self._view.node(move.source))
+        home = self._find_home(move, tasks)
         can_write = service["Spec"]["TaskTemplate"].get("Placement") is not None
-        if len(strays) == 1 and is_late and not is_running(strays[0]) and is_open and can_write:
-            return to_return_spec(service, tasks, self._open_nodes(), strays[0], move.source)
+        if len(strays) == 1 and is_late and not is_running(strays[0]) and home and can_write:
+            return to_return_spec(service, tasks, self._open_nodes(), strays[0], home)
         return None
+
+    def _find_home(self, move: Move, tasks: Sequence[Json]) -> api.NodeId | None:
+        """Return the node for the replica of a failed move: its source, or else one with the fewest of the service."""
+        view, service, count = self._view, self._view.service(move.service), count_live(tasks)
+        if service is None or find_misplaced_sibling(view, service, move.to):
+            return None
+        if api.node_takes_tasks(view.node(move.source)):
+            return move.source
+        failed = {move.to, *(each.target for each in load_state(view).failures if each.service == service.id)}
+        nodes = (node for node in view.nodes() if api.node_takes_tasks(node) and not is_closed(node))
+        fitting = {node.id for node in nodes if not unmet_constraints(constraints_of(service.spec.task), node)}
+        return min(sorted(fitting - failed), key=lambda node: count[node], default=None)
 
     # --- facts
 
@@ -565,6 +618,19 @@ class SwarmMover:
 
     def _excluded_nodes(self) -> set[api.NodeId]:
         return {each.excluded for each in self._services.values()}
+
+    def _find_overlays(self, move: Move) -> dict[api.NodeId, str]:
+        """Return {source or target: an overlay network that the move takes from it, or brings to it}."""
+        view, leaving = self._view, {key for key, each in self._services.items() if each.attempt} - {move.service}
+        overlays = {move.to: find_changed_overlay(view, move.service, move.to, leaving)}
+        if not needs_mark(view, move.service, move.source):
+            overlays[move.source] = find_changed_overlay(view, move.service, move.source, {*leaving, move.service})
+        return {node: name for node, name in overlays.items() if name}
+
+    def _find_node_writes(self, move: Move) -> dict[api.NodeId, str]:
+        """Return {node that is written for the move: the overlay network that causes this; empty: the mark does}."""
+        marked = {move.source: ""} if needs_mark(self._view, move.service, move.source) else {}
+        return marked | self._find_overlays(move)
 
     def _removes(self, move: Move, service: Json) -> bool:
         """Return whether the move removes its task. That deletes its volumes, and may bring it back to its node."""
@@ -579,6 +645,8 @@ class SwarmMover:
         """Return why the move must not begin."""
         if self._is_stopped:
             return _STOPPED
+        if blocked := load_state(self._view).blocking_reason:
+            return api.Reason("other", "{}", (blocked,))
         removes = self._removes(move, service)
         # The spec for rollbacks may be that of the probe.
         if why := find_objection({**service, "PreviousSpec": None}, tasks, removes=removes):
@@ -603,9 +671,9 @@ class SwarmMover:
         return has_run or now > api.after(moving.attempt.ended_at or now, MOVE_TIMEOUT)
 
     def _is_old_task_stopping(self, attempt: MoveAttempt, tasks: Sequence[Json]) -> bool:
-        """Return whether the old task of a stop-first move may still run, and its node will report the end."""
+        """Return whether the old task is to stop and may still run, and its node will report the end."""
         old = next((task for task in tasks if task["ID"] == attempt.old), None)
-        if old is None or attempt.order != STOP_FIRST or find_live([old]) or has_stopped(old):
+        if old is None or find_live([old]) or has_stopped(old):
             return False
         node = self._view.node(api.NodeId(old.get("NodeID") or ""))
         return node is not None and node.status.state != api.NodeState.DOWN

@@ -5,8 +5,8 @@ manual has the same table, in `docs/your-cluster/docker-swarm.md`.
 
 | effect | writes | who else acts on it | who may copy it | left after a kill |
 |---|---|---|---|---|
-| `MarkNode` | label, pause | `scheduler`; unpaused: as below | `docker node update` | a paused node |
-| `UnmarkNode` | the owner's node | `constraintenforcer`, `global` | nobody | nothing |
+| `MarkNode` | label, pause | `scheduler`, `jobs`; unpaused: as below | `docker node update` | a paused node |
+| `UnmarkNode` | the owner's node | `constraintenforcer`, `global` | nobody | no check of its effect |
 | `WriteService` | `EVICT` | `update`, `restart`, `scheduler` | `docker service update` | few nodes, slow updates |
 | | `RETURN`, `PROBE` | the same | the same | the same |
 | | the owner's spec | `update` keeps one task of a slot | nobody | a temporary spec for rollbacks |
@@ -16,7 +16,8 @@ manual has the same table, in `docs/your-cluster/docker-swarm.md`.
 | `RemoveTask` | | `replicated` fills the slot; the agent deletes its volumes | nobody | nothing |
 
 Each write of a service replaces its spec for rollbacks. While a spec excludes a node, any change of that node lets
-`constraintenforcer` stop the service's tasks there. `allocator` and `csi` act on new and ended tasks only. Before a
+`constraintenforcer` stop the service's tasks there. `csi` acts on new and ended tasks only. So does `allocator`, but it
+then writes the source or the target if an overlay network leaves or arrives, with the effects of `UnmarkNode`. Before a
 write, `swarmlab.manager.bystanders` and `promises` look for other tasks that it would stop; afterwards, `side_effects`.
 """
 

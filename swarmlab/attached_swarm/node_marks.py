@@ -160,6 +160,10 @@ class NodeMarks:
         if event.node in self._seen and self._seen[event.node][0].startswith(token):
             del self._seen[event.node]
 
+    def check_later(self, nodes: Collection[api.NodeId], now: api.Instant) -> None:
+        """Read the tasks of these nodes once SwarmKit has acted on a write of them."""
+        self._checks |= dict.fromkeys(nodes, api.after(now, CHECK_DELAY))
+
     def on_checked(self, node: api.NodeId, now: api.Instant, *, has_failed: bool) -> None:
         """End the check of the node, unless it was written again meanwhile. After a failure, try again."""
         if has_failed:

@@ -27,6 +27,7 @@ _LONG_GRACE = (
     "it has to stop first and may need more than 55s for that, but Docker starts the new task after a minute; shorten "
     f"its stop grace period, or set {ORDER}={START_FIRST} if two tasks may run together"
 )
+_COPIED_ORDER = "an update during the move would stop a second replica first, although its updates start first"
 
 
 def make_promise(
@@ -51,16 +52,19 @@ def make_promise(
     if deployed is not None and now < api.after(deployed, rollback_time):
         recent = f"it was updated less than {rollback_time // api.MINUTE} minutes ago, and may be rolled back"
         recent += "; 'swarmlab attach --rollback-time' sets this time"
+    copies_order = not removes and _has_safer_updates(spec)
+    on_request = f"{_COPIED_ORDER}; move it with 'swarmlab rebalance apply', or remove its label {ORDER}"
     wait = _find_check_interval(spec)
     notes = {
         "updated a short time ago; after a move, 'docker service rollback' does nothing": bool(recent),
+        _COPIED_ORDER: copies_order,
         "a new task may start before the old one has ended": removes,
         "a new registry login after the move restarts the moved task once": not removes,
         f"a new task may serve only after its first health check, in {format_duration(wait)}": wait >= _LONG_CHECK,
     }
     return MovePromise(
         objection=str(find_objection(service, tasks, removes=removes) or ""),
-        only_on_request=recent,
+        only_on_request=on_request if copies_order else recent,
         refused_orders=refused,
         # The order of its updates does not count: stop-first is Docker's default.
         default_order=START_FIRST,
@@ -105,6 +109,12 @@ def find_objection(service: Json, tasks: Sequence[Json], *, removes: bool = Fals
     if not removes and (len(running) != replicas or len(live) != replicas):
         return api.Reason("other", "{} of its {} replicas run", (len(running), replicas))
     return None
+
+
+def _has_safer_updates(spec: Json) -> bool:
+    """Return whether the updates of several replicas start first, while their moves stop first."""
+    orders = (spec.get("UpdateConfig") or {}).get("Order"), (spec.get("Labels") or {}).get(ORDER)
+    return orders == (START_FIRST, STOP_FIRST) and spec["Mode"].get("Replicated", {}).get("Replicas", 0) > 1
 
 
 def _find_check_interval(spec: Json) -> api.Duration:

@@ -75,6 +75,10 @@ class ServiceMove(Struct):
     side_effect: str = ""
     #: The node whose id the temporary spec excludes. No other move writes it, since that would stop the old task.
     excluded: api.NodeId = api.NodeId("")
+    #: The nodes that Docker writes during the attempt, because an overlay network arrives or leaves; and whether
+    #: their last reading was requested.
+    overlay_nodes: tuple[api.NodeId, ...] = ()
+    is_checking: bool = False
 
 
 def report_begin(view: Snapshot, moving: ServiceMove, attempt: MoveAttempt) -> Iterator[Effect]:
@@ -126,7 +130,7 @@ def report_side_effects(
     """Report the tasks that Docker stops because of a move, beside the one that moves, and halt further moves.
 
     Those of the moving service are added to the result of its move, which ends if it has no new task yet. `written`:
-    the nodes that this instance has just written.
+    the nodes that are written for a move, or have just been.
     """
     for change in changes:
         task = change.object

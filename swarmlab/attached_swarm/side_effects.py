@@ -1,13 +1,16 @@
 """What a move in a Docker Swarm may do to other tasks than the one that moves."""
 
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm.node_marks import SOURCE
-from swarmlab.attached_swarm.spec_edits import EXCLUDED
+from swarmlab.attached_swarm.spec_edits import EVICT, EXCLUDED, Json, find_live, is_running, read_label, update_state
 from swarmlab.manager.bystanders import constraints_of
 from swarmlab.manager.constraint import unmet_constraints
 from swarmlab.manager.mounts import find_local_volumes
+from swarmlab.manager.moves import START_FIRST
 from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.plugin import Move
 from swarmlab.store import Snapshot
@@ -15,6 +18,7 @@ from swarmlab.store import Snapshot
 NODE_CHANGED = "its node changed while the temporary spec of a move excluded it"
 TEMPORARY_SPEC = "it was replaced for the temporary spec of a move"
 NODE_WRITTEN = "its node was written for a move at that time"
+ROLLED_BACK = "a rollback has brought the temporary spec of a move back, before the new task ran"
 RENEWED_AFTER_MOVE = "a move has started it, and Docker replaces such a task once when the registry login changes"
 
 #: The error of a task that SwarmKit rejects when its node changes.
@@ -61,6 +65,8 @@ def find_cause(change: api.Change, view: Snapshot, *, is_moving: bool) -> str:
 def may_follow_node_write(change: api.Change, view: Snapshot) -> bool:
     """Return whether this change stops a task as SwarmKit does after a write of its node, whatever its service."""
     task, old = change.object, change.old
+    if isinstance(task, api.Task) and change.kind == api.ChangeKind.CREATED:
+        return _REJECTED in task.status.err
     if not isinstance(task, api.Task) or not isinstance(old, api.Task) or not is_live(old):
         return False
     if task.status.state == api.TaskState.REJECTED:
@@ -69,6 +75,17 @@ def may_follow_node_write(change: api.Change, view: Snapshot) -> bool:
     is_global = service is not None and api.mode_of(service.spec) == api.Mode.GLOBAL
     is_stopped = task.desired_state == _SHUTDOWN and (task.status.state <= _RUNNING or task.status.state == _SHUTDOWN)
     return is_global and is_stopped and api.hosts_tasks(view.node(task.node_id))
+
+
+def is_cut_short(service: Json, tasks: Sequence[Json]) -> bool:
+    """Return whether a rollback to the spec of a start-first move has left a replica with only its starting task."""
+    parts, placement = read_label(service["Spec"]), service["Spec"]["TaskTemplate"].get("Placement")
+    if parts is None or (parts.kind, parts.order) != (EVICT, START_FIRST) or "rollback" not in update_state(service):
+        return False
+    live = find_live(tasks)
+    starting = {task.get("Slot") for task in live if task["Spec"].get("Placement") == placement}
+    starting -= {task.get("Slot") for task in live if is_running(task)}
+    return any(task.get("Slot") in starting and task.get("NodeID") == parts.source for task in tasks)
 
 
 def _has_temporary_placement(task: api.Task, service: api.Service) -> bool:

@@ -15,6 +15,7 @@ and each field that changes restarts all tasks.
 """
 
 import copy
+import hashlib
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Any
@@ -42,6 +43,8 @@ DEFAULT_UPDATE: Json = {"Parallelism": 1, "FailureAction": "pause", "Monitor": 5
 #: A write would resume a paused update, and restart the others without their failure action.
 BUSY = frozenset({"updating", "paused", "rollback_started", "rollback_paused"})
 
+#: Fields that do not count when a task is compared with its service. Docker shows the runtime of services only.
+_IGNORED: Json = {"Placement": None, "Runtime": None}
 #: Beginning of a constraint that excludes one node.
 EXCLUDED = "node.id!="
 #: Earlier releases would remove only one of the added constraints. With these update settings, they write nothing.
@@ -66,6 +69,8 @@ class TemporaryParts(api.Value, frozen=True):
     closed: tuple[str, ...] = ()
     #: Of the other kinds: `UpdateConfig` before the move.
     before: Json | None = None
+    #: `to_digest` of the tasks before the move. Earlier releases have none.
+    digest: str = ""
 
     @property
     def source(self) -> api.NodeId:
@@ -172,6 +177,7 @@ def _to_temporary(
         update=_FOR_LATER_RELEASES,
         closed=tuple(sorted(node for node in nodes if node != target and not count[node])),
         before=spec.get("UpdateConfig"),
+        digest=to_digest(spec["TaskTemplate"]),
     )
     placement["Constraints"] = [*(placement.get("Constraints") or ()), *parts.constraints]
     placement["MaxReplicas"] = parts.max_replicas[0]
@@ -311,9 +317,12 @@ def has_older_tasks(service: Json, tasks: Sequence[Json]) -> bool:
 
 def differs(template: Json, spec: Json) -> bool:
     """Return whether SwarmKit would replace a task with this spec, wherever it runs."""
-    # Docker shows the runtime of services only.
-    ignored = {"Placement": None, "Runtime": None}
-    return {**template, **ignored} != {**spec, **ignored}
+    return {**template, **_IGNORED} != {**spec, **_IGNORED}
+
+
+def to_digest(template: Json) -> str:
+    """Return a short text that is equal for two specs of tasks unless one `differs` from the other."""
+    return hashlib.sha256(msgspec.json.encode({**template, **_IGNORED}, order="sorted")).hexdigest()[:12]
 
 
 def update_state(service: Json) -> str:

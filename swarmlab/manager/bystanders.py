@@ -10,11 +10,14 @@ SwarmKit checks a node after each write of it, whatever has changed. So a write 
 | | `global`, `reconcileOneNode` | outdated global tasks, whatever the state of their update | `_find_outdated` |
 | the placement of a service | `update` | any of its tasks that breaks its constraints | `find_misplaced_sibling` |
 
-The replicated orchestrator and the restart supervisor act only on nodes that are down or drained. The scheduler and
-the allocator stop no task. The functions err on the safe side: they name a task that one tested Engine would stop.
+The mover writes a node to mark it. SwarmKit's `allocator` writes one when it gets its first task on an overlay network,
+or loses its last one: `find_changed_overlay`.
+
+The replicated orchestrator and the restart supervisor act only on nodes that are down or drained. The scheduler stops
+no task. The functions err on the safe side: they name a task that one tested Engine would stop.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from operator import attrgetter
 
 from msgspec.structs import replace
@@ -27,6 +30,11 @@ from swarmlab.store import Snapshot
 
 #: {field of `api.Resources`: its name in a message}
 _AMOUNTS = {"memory_bytes": "memory", "nano_cpus": "CPU"}
+#: Engine 20.10 keeps the tasks of a removed job. A new leader deletes them, and checks all active nodes.
+_NEW_LEADER = (
+    "they are removed, but only a new leader forgets them: pause that node, restart Docker on the leading manager, and "
+    "make the node active again"
+)
 
 
 def needs_mark(view: Snapshot, service: api.ServiceId, node: api.NodeId) -> bool:
@@ -34,16 +42,35 @@ def needs_mark(view: Snapshot, service: api.ServiceId, node: api.NodeId) -> bool
     return sum(task.service_id == service and is_live(task) for task in view.tasks_on(node)) > 1
 
 
-def find_bystander(view: Snapshot, node_id: api.NodeId) -> api.Reason | None:
-    """Return which task a write of the node would disturb, and the way out; None if it would disturb none."""
+def find_changed_overlay(view: Snapshot, service: api.ServiceId, node: api.NodeId, leaving: Container[str] = ()) -> str:
+    """Return an overlay network of the service that no task keeps on the node; empty if there is none.
+
+    `leaving`: services whose tasks do not count, since they may leave the node.
+    """
+    own = _to_overlays([*filter(is_live, view.tasks_of(service))] or view.tasks_of(service))
+    live = (task for task in view.tasks_on(node) if is_live(task) and not has_stopped(task))
+    staying = (task for task in live if task.service_id not in leaving)
+    return min(own - _to_overlays(staying), default="") if own else ""
+
+
+def explain_node_write(view: Snapshot, node_id: api.NodeId, effect: str, overlay: str = "") -> api.Reason:
+    """Return the objection to a move that marks the node, or changes an overlay there. See `find_bystander`."""
+    node = view.node(node_id)
+    name = api.node_name(node) if node is not None else node_id
+    if overlay:
+        text = "its move changes whether {} is on the network {}, and Docker would {}"
+        return api.Reason("policy", text, (name, overlay, effect))
+    return api.Reason("policy", "its move has to mark {}, and Docker would {}", (name, effect))
+
+
+def find_bystander(view: Snapshot, node_id: api.NodeId) -> str:
+    """Return which task a write of the node would disturb, and the way out; empty if it would disturb none."""
     node = view.node(node_id)
     if node is None or node.spec.availability != api.Availability.ACTIVE:
-        return None
+        return ""
     tasks = sorted(view.tasks_on(node_id), key=age_key)
-    for find in (_find_misplaced, _find_overbooked, _find_lost_resource, _find_outdated):
-        for effect in find(view, node, tasks):
-            return api.Reason("policy", "its move has to mark {}, and Docker would {}", (api.node_name(node), effect))
-    return None
+    checks = (_find_misplaced, _find_overbooked, _find_lost_resource, _find_outdated)
+    return next((effect for find in checks for effect in find(view, node, tasks)), "")
 
 
 def find_misplaced_sibling(view: Snapshot, service: api.Service, source: api.NodeId) -> api.Reason | None:
@@ -81,7 +108,8 @@ def _find_overbooked(view: Snapshot, node: api.Node, tasks: Sequence[api.Task]) 
         finished = _to_names(view, [task for task in holders if has_stopped(task)])
         effect = f"reject tasks of {', '.join(running or finished)} there"
         if finished:
-            way_out = f"once they are done, 'docker service rm {' '.join(finished)}' frees it"
+            jobs = _to_names(view, [task for task in holders if has_stopped(task) and view.service(task.service_id)])
+            way_out = f"once they are done, 'docker service rm {' '.join(jobs)}' frees it" if jobs else _NEW_LEADER
             yield f"{effect}, since it still counts the {what} that finished jobs have reserved; {way_out}"
         else:
             yield f"{effect}, since they reserve more {what} than the node has; lower their reservations"
@@ -115,10 +143,23 @@ def _find_outdated(view: Snapshot, node: api.Node, tasks: Sequence[api.Task]) ->
             task.spec != replace(spec, placement=task.spec.placement) or created_at(task) < begun for task in current
         ):
             name = api.name_of(service)
+            # After a rollback, Docker has no earlier version, or the broken one.
+            can_undo = status is not None and status.state in (api.UpdateState.UPDATING, api.UpdateState.PAUSED)
             yield (
                 f"replace the outdated task of {name} there at once; let the update of {name} end, or type "
-                f"'docker service rollback {name}'"
+                f"'docker service {'rollback' if can_undo else 'update --force'} {name}'"
             )
+
+
+def _to_overlays(tasks: Iterable[api.Task]) -> set[str]:
+    """Return the names of the overlay networks of the tasks. All nodes are always on the ingress network."""
+    networks = (each.network for task in tasks for each in task.networks)
+    return {
+        api.name_of(network)
+        for network in filter(None, networks)
+        if (network.driver_state or network.spec.driver_config or api.Driver()).name == "overlay"
+        and not network.spec.ingress
+    }
 
 
 def _reservation(task: api.Task) -> api.Resources:

@@ -30,7 +30,7 @@ from swarmlab.manager.moves import (
     load_promise,
     takes_service_down,
 )
-from swarmlab.manager.orchestrator.slots import has_stopped, is_live
+from swarmlab.manager.orchestrator.slots import age_key, created_at, has_stopped, is_live
 from swarmlab.manager.rebalancer.plan_execution import (
     BEGUN,
     DROPPED,
@@ -44,7 +44,14 @@ from swarmlab.manager.rebalancer.plan_execution import (
 )
 from swarmlab.manager.rebalancer.planner import MoveChecks, VettedPlan
 from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.state import MoveBudget, MoveRecord, PlanRecord, RebalancerState, StateWriter
+from swarmlab.manager.rebalancer.state import (
+    MoveBudget,
+    MoveRecord,
+    PlanRecord,
+    RebalancerState,
+    StateWriter,
+    find_move_of,
+)
 from swarmlab.plugin import Move, MoveRules, Trigger
 from swarmlab.store import Snapshot
 
@@ -332,7 +339,9 @@ class PlanExecutor:
         if found is None:
             return
         service = context.snapshot.service(found.move.service)
-        if event.why:
+        if event.why and str(event.why) == context.state.blocking_reason:
+            yield from self._finish(found, LEFT, event.why)
+        elif event.why:
             yield from self._fail(found, event.why, event.scope, context)
         elif service is None:
             yield from self._finish(found, MOVED, "")
@@ -432,10 +441,29 @@ def find_held_moves(task: api.Task, context: VettingContext) -> list[MoveRecord]
     if service is None or is_being_updated(service):
         return []
     since = context.now - context.state.settings.cooldown
-    last = {each.slot: each for each in context.state.made if each.service == task.service_id}
+    made = [each for each in context.state.made if each.service == task.service_id]
+    # A killed process has not stored which slot Docker has chosen.
+    if load_promise(context.snapshot, task.service_id).edits_placement:
+        unreported = find_move_of(context.snapshot, task)
+        made = [replace(each, slot=task.slot) if each == unreported else each for each in made]
+    last = {each.slot: each for each in made}
     recent = (each for each in last.values() if each.at > since and not each.undone and not each.is_superseded)
     held = [each for each in recent if each.target == task.node_id]
     return held if any(each.slot == task.slot for each in held) else []
+
+
+def find_lost_replicas(context: VettingContext) -> Iterator[api.Task]:
+    """Yield the tasks that may have failed a move, if their replica has not recovered."""
+    view, since = context.snapshot, context.now - context.state.settings.cooldown
+    #: {service: {target: the time of the first move there}}
+    begun: dict[api.ServiceId, dict[api.NodeId, api.Instant]] = {}
+    for move in (move for move in context.state.made if move.at > since):
+        begun.setdefault(move.service, {}).setdefault(move.target, move.at)
+    for service, targets in begun.items():
+        tasks = sorted(view.tasks_of(service), key=age_key)
+        served = {task.slot for task in tasks if is_healthy(view, task)}
+        moved = (task for task in tasks if task.node_id in targets and created_at(task) >= targets[task.node_id])
+        yield from {task.slot: task for task in moved if _has_failed(task) and task.slot not in served}.values()
 
 
 def _find_recoveries(context: VettingContext) -> list[api.Instant]:

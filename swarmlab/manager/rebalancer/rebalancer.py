@@ -25,7 +25,7 @@ from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, LossT
 from swarmlab.manager.orchestrator.slots import has_stopped
 from swarmlab.manager.rebalancer.oscillation import OscillationDetector
 from swarmlab.manager.rebalancer.plan_execution import MOVED, UNDER_WAY
-from swarmlab.manager.rebalancer.plan_executor import PlanExecutor, find_held_moves
+from swarmlab.manager.rebalancer.plan_executor import PlanExecutor, find_held_moves, find_lost_replicas
 from swarmlab.manager.rebalancer.planner import VettedPlan, plan_moves
 from swarmlab.manager.rebalancer.room import MAKE_ROOM, plan_room
 from swarmlab.manager.rebalancer.rules import SlotRules, VettingContext
@@ -244,6 +244,8 @@ class Rebalancer:
             self._triggers.arrivals.losses = NodeLosses(self._continues.losses)
         if self._executor is not None:
             yield from self._executor.abandon(self.state)
+        if self._continues is None:
+            yield from self._check_lost_replicas(now)
         if self.is_automatic:
             if self._continues is None:
                 self._replan = True
@@ -341,6 +343,8 @@ class Rebalancer:
                     pass
         if state_changed:
             yield from self._reload_state(now)
+        if nodes and self.state.failures and any(map(_opens_node, changes)):
+            yield from self._check_lost_replicas(now)
         if nodes:
             yield from self._set_stable_timer()
             for node in self.flapping:
@@ -356,6 +360,11 @@ class Rebalancer:
         if self._executor is not None and (moves or (nodes and busy) or self._executor.execution is not None):
             context = self.vetting_context(Trigger("drift"), now)
             yield from self._run_executor(self._executor.continue_plan(context), now)
+
+    def _check_lost_replicas(self, now: api.Instant) -> Iterator[Effect]:
+        """Bring back the replicas that failed while no rebalancer ran, or while no node could take them."""
+        for task in find_lost_replicas(self.vetting_context(Trigger("drift"), now)):
+            yield from self._check_held_moves(task, now)
 
     def _check_held_moves(self, task: api.Task, now: api.Instant) -> Iterator[Effect]:
         """Fail the earlier move whose slot has lost this task on the target, if its cool-down is not over."""
@@ -654,6 +663,12 @@ def _ended(change: api.Change) -> bool:
     if change.kind == api.ChangeKind.REMOVED:
         return not has_stopped(task)
     return has_stopped(task) and isinstance(old, api.Task) and not has_stopped(old)
+
+
+def _opens_node(change: api.Change) -> bool:
+    """Return whether a node takes tasks after the change, and took none before."""
+    new, old = (isinstance(node, api.Node) and api.node_takes_tasks(node) for node in (change.object, change.old))
+    return new and not old
 
 
 def _update_ended(change: api.Change) -> bool:

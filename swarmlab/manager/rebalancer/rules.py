@@ -8,14 +8,14 @@
 | two writers | a task with a writable mount stops first | `order_of` |
 | work is lost | a job stays | `check_service`, `check_task` |
 | the mover cannot keep the order | the task stays | `check_service` |
-| the mover's writes stop other tasks | the task stays | `check_task` |
+| the mover's writes stop other tasks | the task stays | `check_task`, `check_target` |
 | a failure is repeated | the node takes no further move of the service | `closed_nodes` |
 
 `PlanExecutor` holds the rest: the `delay` and `monitor` of a service, and its running replicas. The budgets, which
 limit the number of moves, are in `state.py` beside the moves that they count.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from difflib import get_close_matches
 from types import MappingProxyType
@@ -26,7 +26,13 @@ import numpy as np
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
 from swarmlab.kubernetes.rules import pod_rules
-from swarmlab.manager.bystanders import find_bystander, find_misplaced_sibling, needs_mark
+from swarmlab.manager.bystanders import (
+    explain_node_write,
+    find_bystander,
+    find_changed_overlay,
+    find_misplaced_sibling,
+    needs_mark,
+)
 from swarmlab.manager.mounts import find_shared_writes, mounts_engine_socket
 from swarmlab.manager.moves import (
     MAX_UNAVAILABLE,
@@ -126,7 +132,7 @@ class SlotRules(MoveRules):
         self._arrived = () if self._is_requested else context.arrived
         self._promises: dict[api.ServiceId, MovePromise] = {}
         #: Caches of what the mover's writes would disturb: those of a node, and all for the move of a service from it.
-        self._node_effects: dict[api.NodeId, api.Reason | None] = {}
+        self._node_effects: dict[api.NodeId, str] = {}
         self._effects: dict[tuple[api.ServiceId, api.NodeId], api.Reason | None] = {}
 
     # --- services
@@ -221,17 +227,28 @@ class SlotRules(MoveRules):
             return api.Reason("policy", text)
         if self.waits_for_image(task, service):
             return UNREADABLE_IMAGE
-        return self._check_writes(owner, node.id) if self.promise_of(service.id).edits_placement else None
+        return self._check_writes(owner, node.id) if self._is_moved_by_docker(service.id) else None
+
+    def _is_moved_by_docker(self, service: api.ServiceId) -> bool:
+        promise = self.promise_of(service)
+        return promise.edits_placement or promise.removes_task
+
+    def _find_bystander(self, node: api.NodeId) -> str:
+        if node not in self._node_effects:
+            self._node_effects[node] = find_bystander(self._snapshot, node)
+        return self._node_effects[node]
 
     def _check_writes(self, service: api.Service, node: api.NodeId) -> api.Reason | None:
         """Return which other task Docker would stop if a task of the service left the node."""
         view, key = self._snapshot, (service.id, node)
         if key not in self._effects:
-            why = find_misplaced_sibling(view, service, node)
-            if why is None and needs_mark(view, service.id, node):
-                if node not in self._node_effects:
-                    self._node_effects[node] = find_bystander(view, node)
-                why = self._node_effects[node]
+            edits = self.promise_of(service.id).edits_placement
+            why = find_misplaced_sibling(view, service, node) if edits else None
+            if why is None and (effect := self._find_bystander(node)):
+                if needs_mark(view, service.id, node):
+                    why = explain_node_write(view, node, effect) if edits else None
+                elif overlay := find_changed_overlay(view, service.id, node, (service.id,)):
+                    why = explain_node_write(view, node, effect, overlay)
             self._effects[key] = why
         return self._effects[key]
 
@@ -255,15 +272,28 @@ class SlotRules(MoveRules):
             return api.Reason("target", "the target has the label {}=never", (self.POLICY,))
         if node.id in self._arrived:
             return api.Reason("target", "the target has just joined or returned")
-        failure = self._failures.get(service, {}).get(node.id)
-        return api.Reason("target", "a move there has failed: {}", (failure,)) if failure else None
+        if failure := self._failures.get(service, {}).get(node.id):
+            return api.Reason("target", "a move there has failed: {}", (failure,))
+        return self._check_arrival(service, node.id)
+
+    def _check_arrival(self, service: api.ServiceId, node: api.NodeId) -> api.Reason | None:
+        """Return which other task Docker would stop if a task of the service came to the node."""
+        effect = self._find_bystander(node) if self._is_moved_by_docker(service) else ""
+        overlay = find_changed_overlay(self._snapshot, service, node) if effect else ""
+        return explain_node_write(self._snapshot, node, effect, overlay) if overlay else None
 
     def closed_nodes(self, nodes: NodeTable) -> "ClosedNodes | None":
         """Return `check_target` as a filter of the strategy's view; None if it refuses no node."""
         labelled = [node.id for node in self._snapshot.nodes() if is_closed(node)]
-        if not (labelled or self._arrived or self._failures):
+        is_docker = any(self._is_moved_by_docker(service.id) for service in self._snapshot.services())
+        fragile = [node.id for node in self._snapshot.nodes() if self._find_bystander(node.id)] if is_docker else []
+        if not (labelled or self._arrived or self._failures or fragile):
             return None
-        return ClosedNodes(nodes, labelled, self._arrived, self._failures)
+
+        def check_arrivals(service: api.ServiceId) -> dict[api.NodeId, api.Reason]:
+            return {node: why for node in fragile if (why := self._check_arrival(service, node))}
+
+        return ClosedNodes(nodes, labelled, self._arrived, self._failures, check_arrivals)
 
     def _ago(self, at: api.Instant) -> str:
         elapsed = api.between(at, self._now)
@@ -279,8 +309,9 @@ class ClosedNodes:
         labelled: Collection[api.NodeId],
         arrived: Collection[api.NodeId],
         failures: Mapping[api.ServiceId, Collection[api.NodeId]],
+        check_arrivals: Callable[[api.ServiceId], Mapping[api.NodeId, api.Reason]],
     ) -> None:
-        self._nodes, self._failures = nodes, failures
+        self._nodes, self._failures, self._check_arrivals = nodes, failures, check_arrivals
         self._for_all = [
             *self._refuse(labelled, f"the label {MoveRules.POLICY}=never", "no-moves"),
             *self._refuse(arrived, "return-wait is not over", "moves"),
@@ -288,7 +319,10 @@ class ClosedNodes:
 
     def __call__(self, group: Group) -> list[Refusals]:
         reason = "a move has failed ('swarmlab rebalance resume' allows another)"
-        return [*self._for_all, *self._refuse(self._failures.get(group.service, ()), reason, "moves")]
+        refusals = [*self._for_all, *self._refuse(self._failures.get(group.service, ()), reason, "moves")]
+        for node, why in self._check_arrivals(group.service).items():
+            refusals += self._refuse((node,), str(why), "moves")
+        return refusals
 
     def _refuse(self, ids: Collection[api.NodeId], reason: str, name: str) -> list[Refusals]:
         places = [place for node in ids if (place := self._nodes.index(node)) is not None]
