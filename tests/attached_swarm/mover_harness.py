@@ -291,6 +291,14 @@ class AttachedHarness:
         """When `act` has something to do."""
         return api.Instant(min(self._read_at, *self._timers.values(), *(at for at, _ in self._requests), self._read_at))
 
+    @property
+    def next_written(self) -> str:
+        """The service or node that the next `act` writes; empty if none."""
+        match self._requests[0] if self._requests else None:
+            case (at, WriteService(key) | MarkNode(key) | UnmarkNode(key)) if at <= self._swarm.now:
+                return key
+        return ""
+
     def act(self) -> bool:
         """Do one thing that is due. Return False if there is none."""
         now = self._swarm.now

@@ -1,4 +1,4 @@
-"""A model of stock SwarmKit: versions, the updater, restarts, the enforcer of constraints, and the choice of nodes.
+"""A model of stock SwarmKit: versions, the updater, restarts, the enforcer, overlay networks, and the choice of nodes.
 
 Jobs are finished, and the updates of global services stand still: both act only when a node changes.
 Its steps have a random order. Containers take time to start and to stop, as their image says.
@@ -112,6 +112,8 @@ class SwarmKitModel:
         self._restarts: Counter[tuple[str, int, str]] = Counter()
         #: The node of each write of one.
         self.written_nodes: list[str] = []
+        #: (node, network) of the overlay networks of tasks. The allocator changes a node for each difference.
+        self._attachments: set[tuple[str, str]] = set()
 
     # --- the API
 
@@ -131,6 +133,7 @@ class SwarmKitModel:
             task |= {"NodeID": node, "Status": {"State": "running"}, "CreatedAt": long_ago}
             self.containers[task["ID"]] = task
         self.fewest[name] = sum(counts)
+        self._attachments = self._find_attachments()
         return name
 
     def create_job(self, name: str, *counts: int, **template: Any) -> str:
@@ -229,6 +232,14 @@ class SwarmKitModel:
                 self._shut_down(task, "global")
                 self._new_task(task["ServiceID"], 0, "running").update(NodeID=node, Status={"State": "assigned"})
 
+    def change_leader(self) -> None:
+        """Let another manager lead. It changes all nodes, and begins the updates again that are not paused."""
+        for name in [name for name in self.updaters if self._state(name) != "paused"]:
+            del self.updaters[name]
+            self.changed.add(name)
+        for node in self.nodes:
+            self.change_node(node)
+
     def remove(self, service: str) -> None:
         """Remove the service and its tasks."""
         del self.services[service]
@@ -304,9 +315,17 @@ class SwarmKitModel:
             return False
         act, what = self.rng.choice(steps)
         act(what)
+        before, self._attachments = self._attachments, self._find_attachments()
+        for node in sorted({node for node, _ in before ^ self._attachments}):
+            self.change_node(node)
         for name in self.services:
             self.fewest[name] = min(self.fewest[name], sum(self.spread(name)))
         return True
+
+    def _find_attachments(self) -> set[tuple[str, str]]:
+        tasks = (task for task in self.tasks.values() if "NetworksAttachments" in task)
+        placed = (task for task in tasks if task["NodeID"] and task["Status"]["State"] not in ENDED)
+        return {(task["NodeID"], each["Target"]) for task in placed for each in task["Spec"]["Networks"]}
 
     def _later_steps(self) -> list[tuple[Any, Any]]:
         steps: list[tuple[Any, Any]] = [(self._end_container, key) for key, at in self._ends.items() if at <= self.now]
@@ -360,6 +379,8 @@ class SwarmKitModel:
         if before is None or (before.spec, before.login) != (service["Spec"], login):
             updater = self.updaters[name] = Updater(copy.deepcopy(service["Spec"]), login, [])
             updater.slots = [each for each in slots.values() if len(each) > 1 or self._is_dirty(updater, each[0])]
+            if self._state(name) == "rollback_started":
+                updater.config = service["Spec"].get("RollbackConfig", updater.config)
             updater.workers = updater.workers or len(updater.slots)
             self.rng.shuffle(updater.slots)
             if updater.slots and not service.get("UpdateStatus"):
@@ -504,6 +525,9 @@ class SwarmKitModel:
             "ID": name, "ServiceID": service, "Slot": slot, "NodeID": "", "Spec": template,
             "DesiredState": desired, "Status": {"State": "pending"}, "CreatedAt": format_time(self.now),
         }  # fmt: skip
+        for key in (each["Target"] for each in template.get("Networks", ())):
+            network = {"ID": key, "Spec": {"Name": key}, "DriverState": {"Name": "overlay"}}
+            self.tasks[name].setdefault("NetworksAttachments", []).append({"Network": network})
         self.logins[name] = self.logins.get(service, "")
         return self.tasks[name]
 

@@ -10,6 +10,7 @@ from swarmlab import api
 from swarmlab.manager.rebalancer.state import encode_failures, resume
 
 NEVER = {"swarmlab.rebalance": "never"}
+OVERLAY = {"Networks": [{"Target": "front"}]}
 
 
 def _reserving(field: str, amount: int) -> Json:
@@ -51,7 +52,8 @@ HAZARDS: dict[Callable[[SwarmKitModel], object], tuple[str, ...]] = {
     _lost_label: ("reject the task of ledger there", "node.labels.disk"),
     _lost_gpu: ("reject the task of trainer there", "generic resource"),
     _new_ports: ("replace the outdated task of agent",),
-    lambda swarm: swarm.create_global("agent", "rollback_paused"): ("task of agent", "'docker service rollback agent'"),
+    lambda swarm: swarm.create_global("agent", "paused"): ("task of agent", "'docker service rollback agent'"),
+    lambda swarm: swarm.create_global("agent", "rollback_paused"): ("'docker service update --force agent'",),
 }
 
 
@@ -101,6 +103,14 @@ def test_bystanders_that_no_write_disturbs_keep_no_task() -> None:
     swarm.create_global("proxy", "paused", Placement={"Constraints": ["node.id==b"]})
     _attach(swarm)
     assert (swarm.spread("site"), _stopped(swarm)) == ((2, 2), ["site"] * 2)
+
+
+def test_the_tasks_that_a_removed_job_has_left_have_their_own_way_out() -> None:
+    swarm = SwarmKitModel("a", "b")
+    swarm.create("site", 4, 0)
+    _finished_jobs(swarm)
+    del swarm.services["backup"]
+    assert "only a new leader forgets them" in _reasons(_attach(swarm))
 
 
 def test_the_source_is_read_again_before_its_mark() -> None:
@@ -174,6 +184,55 @@ def test_an_unforeseen_stop_halts_all_moves(
     later.core.store.commit(resume(later.core.view)[0])
     later.run(60)
     assert swarm.spread("site") == (replicas // 2, replicas // 2)
+
+
+def test_a_halt_ends_the_moves_that_wait_for_their_turn() -> None:
+    swarm = SwarmKitModel("a", "b")
+    for name in ("mail", "wiki", "chat"):
+        swarm.create(name, 2, 0)
+    attached = _attach(swarm, 0)
+    _run_until_marked(swarm, attached)
+    swarm.create_global("agent", Placement={"Constraints": ["node.id==a"]})
+    swarm.services["agent"]["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"] = ["NEXT=1"]
+    attached.refresh()
+    attached.run(60)
+    assert swarm.written_nodes == ["a", "a"]
+    assert sorted(each["outcome"] for each in attached.fields_of("rebalance-move")) == ["left", "left", "moved"]
+
+
+def test_no_overlay_network_comes_to_a_node_whose_check_would_stop_a_task() -> None:
+    swarm = SwarmKitModel("a", "b")
+    swarm.create("site", 0, 4, **OVERLAY)
+    _finished_jobs(swarm)
+    attached = _attach(swarm)
+    assert swarm.stops == []
+    assert "whether a is on the network front, and Docker would reject tasks of ledger" in _reasons(attached)
+    _stay(swarm, "proxy", 1, 0, **OVERLAY)
+    attached.run(400)
+    assert (swarm.spread("site"), _stopped(swarm)) == ((2, 2), ["site"] * 2)
+
+
+def test_the_last_task_of_an_overlay_network_stays_on_such_a_node() -> None:
+    swarm = SwarmKitModel("a", "b")
+    for name in ("mail", "wiki"):
+        swarm.services[swarm.create(name, 1, 0, **OVERLAY)]["Spec"]["UpdateConfig"] = {"Order": "start-first"}
+    _stay(swarm, "ledger", 5, 0, Placement={"Constraints": ["node.labels.disk==ssd"]})
+    attached = _attach(swarm, allow="one-replica")
+    assert _stopped(swarm) in (["mail"], ["wiki"])
+    assert "whether a is on the network front" in _reasons(attached)
+
+
+def test_a_stop_after_the_end_of_the_old_task_is_part_of_the_result() -> None:
+    swarm = SwarmKitModel("a", "b")
+    swarm.images["slow"] = ImageModel(start=5, stop=20)
+    swarm.create("mail", 1, 0, ContainerSpec={"Image": "slow"}, **OVERLAY)
+    swarm.services["mail"]["Spec"]["Labels"]["swarmlab.rebalance.allow"] = "one-replica"
+    _stay(swarm, "fixed", 3, 0)
+    attached = _attach(swarm, 3)
+    _lost_label(swarm)
+    attached.run(60)
+    [plan] = attached.core.rebalance_status().plans
+    assert (plan.state, "a task of ledger on a" in plan.why) == ("stopped", True)
 
 
 def test_the_removal_of_a_killed_instances_mark_is_watched_too() -> None:

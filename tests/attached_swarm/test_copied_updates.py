@@ -121,3 +121,46 @@ def test_an_update_that_a_second_one_has_overwritten_is_reported(image: str) -> 
     assert _images(swarm) == [image] * 5
     assert "a second update has overwritten it" in attached.core.rebalance_status().halted
     assert not has_remains(swarm.services["shop"])
+
+
+@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("second", [{}, {"ForceUpdate": 1}])
+def test_the_last_good_version_outlasts_a_second_write_after_a_kill(second: Json, seed: int) -> None:
+    swarm = _create(seed, "start-first", "rollback")
+    good = copy.deepcopy(_spec(swarm))
+    _deploy_during_a_move(swarm, "bad")
+    swarm.edit("shop", lambda spec: spec["TaskTemplate"].update(second))
+    AttachedHarness(swarm, {"mode": "plan"}).run(120)
+    assert (_spec(swarm), _images(swarm), swarm.fewest["shop"]) == (good, ["good"] * 5, 5)
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+@pytest.mark.parametrize("image", ["bad", "next"])
+def test_a_rollback_before_the_repetition_cancels_the_update(image: str, is_killed: bool) -> None:
+    swarm = _create(0, "start-first", "rollback")
+    good = copy.deepcopy(_spec(swarm))
+    attached = _deploy_during_a_move(swarm, image)
+    _run_until_reverted(swarm, attached)
+    swarm.roll_back("shop")
+    (AttachedHarness(swarm, {"mode": "plan"}) if is_killed else attached).run(120)
+    assert (_spec(swarm), _images(swarm), swarm.fewest["shop"]) == (good, ["good"] * 5, 5)
+
+
+def test_a_wrong_constraint_can_be_rolled_back() -> None:
+    swarm = _create(0, "start-first", "pause")
+    good = copy.deepcopy(_spec(swarm))
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    attached.run(4)
+    swarm.edit("shop", lambda spec: spec["TaskTemplate"]["Placement"]["Constraints"].append("node.labels.dsik==ssd"))
+    attached.run(90)
+    assert (to_owner_spec(swarm.services["shop"]["PreviousSpec"]), swarm.fewest["shop"]) == (good, 5)
+
+
+def test_an_update_that_was_overwritten_after_a_kill_is_reported() -> None:
+    """An earlier release does that when it replaces the temporary spec for rollbacks."""
+    swarm = _create(0, "start-first", "rollback")
+    _run_until_reverted(swarm, _deploy_during_a_move(swarm, "next"))
+    swarm.edit("shop", lambda _: None)
+    attached = AttachedHarness(swarm, {"mode": "plan"})
+    attached.run(30)
+    assert "a second update has overwritten it" in attached.core.rebalance_status().halted

@@ -58,6 +58,19 @@ def test_replicas_come_back_after_a_late_crash(policy: dict[str, object], replic
     assert (status.plans[0].state, status.plans[0].failed) == ("stopped", replicas // 2)
 
 
+@pytest.mark.parametrize("opened", ["a", "c"])
+def test_a_replica_whose_source_is_paused_comes_back_once_a_node_takes_it(opened: str) -> None:
+    swarm = SwarmKitModel("a", "b", "c")
+    swarm.images["late"] = ImageModel(dies_on={"b": 20})
+    swarm.create("shop", 2, 0, 0, ContainerSpec={"Image": "late"}, RestartPolicy={"Condition": "any", "MaxAttempts": 1})
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    for node, availability, seconds in (("c", "pause", 15), ("a", "pause", 60), (opened, "active", 30)):
+        swarm.write_node(node, {**swarm.node_specs[node], "Availability": availability})
+        attached.refresh()
+        attached.run(seconds)
+    assert swarm.spread("shop") == ((2, 0, 0) if opened == "a" else (1, 0, 1))
+
+
 def test_no_service_is_taken_down_while_a_failed_move_keeps_another_down() -> None:
     swarm = SwarmKitModel("a", "b", "c")
     names = [f"member{number}" for number in range(6)]

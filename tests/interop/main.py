@@ -25,6 +25,7 @@ from interop import (
     stock_home_lab,
     stock_leaders,
     stock_moves,
+    stock_search,
     swarmlab_joins,
 )
 from interop.control_plane_stage import control_plane
@@ -32,7 +33,8 @@ from interop.host_logs import with_host_logs
 from interop.steps import Steps
 from kubernetes_plane import find_programs
 
-DOCKER = (engines_join, leader_change, swarmlab_joins, container_ports, stock_moves, stock_leaders, stock_home_lab)
+STOCK = (stock_moves, stock_leaders, stock_home_lab, stock_search)
+DOCKER = (engines_join, leader_change, swarmlab_joins, container_ports, *STOCK)
 KUBERNETES = tuple(
     import_module(f"interop.{path.stem}") for path in sorted(Path(__file__).parent.glob("kubernetes_*.py"))
 )

@@ -10,7 +10,7 @@
 import os
 import signal
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Self
 
 from docker import APIClient
@@ -130,10 +130,11 @@ class StockSwarm:
         rows = self.docker("node", "ls", "--format", "{{.Hostname}} {{.ManagerStatus}}").splitlines()
         return next(row.split()[0] for row in rows if row.endswith(" Leader"))
 
-    def cut_power(self, host: str) -> None:
+    def cut_power(self, host: str, on_cut: Callable[[], None] = lambda: None) -> None:
         """Kill everything on a host, and wait until the managers see that it is down."""
         self._without_power.add(host)
         self.hosts[host].stop_engine(signal.SIGKILL)
+        on_cut()
         until(lambda: host in self.nodes("down").values(), what=f"{host} down")
 
     def return_power(self, host: str) -> None:

@@ -1,0 +1,33 @@
+"""The scenarios of the search on real Engines do no harm in the model; and without any one of the rules, some do."""
+
+import pytest
+from attached_swarm.modelled_scenarios import ModelledScenario
+
+from swarmlab.attached_swarm import copied_updates, promises, side_effects
+from swarmlab.manager import bystanders
+from swarmlab.manager.rebalancer import rebalancer
+
+
+@pytest.mark.search(10)
+def test_no_scenario_does_harm(seed: int) -> None:
+    run = ModelledScenario(seed)
+    assert run.run() == [], "\n".join(run.history.lines)
+
+
+#: {rule: (the harm without it, the first seed that shows this, its function)}. Later seeds are tried, too.
+RULES = {
+    "copied updates": ("a broken deployment", 4, (copied_updates, "to_reverted_spec")),
+    "copied orders": ("a good deployment costs replicas", 28, (promises, "_has_safer_updates")),
+    "overlay networks": ("a bystander restarts", 24, (bystanders, "_to_overlays")),
+    "late failures": ("a replica is lost", 14, (rebalancer, "find_held_moves")),
+    "failures after a kill": ("a replica is lost", 43, (rebalancer, "find_lost_replicas")),
+    "rollbacks are reported": ("a stop is not reported", 57, (side_effects, "is_cut_short")),
+}
+
+
+@pytest.mark.parametrize("rule", RULES)
+def test_without_a_rule_the_search_fails(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    harm, first, function = RULES[rule]
+    monkeypatch.setattr(*function, lambda *_: ())
+    harms = (each for seed in range(first, first + 200) for each in ModelledScenario(seed).run())
+    assert any(each.startswith(harm) for each in harms)
