@@ -4,11 +4,11 @@ import json
 import sys
 from pathlib import Path
 
-from boards import cluster, compare, kubernetes, plugins, rebalancing, scheduler, shadow
+from boards import cluster, compare, kubernetes, plugins, queues, rebalancing, scheduler, shadow
 from panels import to_json
 
 FOLDER = Path(__file__).parent / "dashboards"
-BOARDS = (cluster, scheduler, rebalancing, compare, plugins, shadow, kubernetes)
+BOARDS = (cluster, scheduler, rebalancing, compare, queues, plugins, shadow, kubernetes)
 
 
 def main(words: list[str]) -> int:

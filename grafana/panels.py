@@ -3,6 +3,7 @@
 In a query, `@` stands for the matcher of the selected cluster: `swarmlab_nodes{@,state="ready"}`.
 """
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import Any, Literal, TypeVar
 
@@ -80,8 +81,8 @@ P = TypeVar("P", timeseries.Panel, stat.Panel, heatmap.Panel, table.Panel, barga
 
 
 def query(expr: str, legend: str = "", *, instant: bool = False, as_table: bool = False) -> Dataquery:
-    """Return a query; `@` in `expr` becomes the matcher of the cluster."""
-    dataquery = Dataquery().datasource(SOURCE).expr(expr.replace("@", SCOPE)).legend_format(legend or "__auto")
+    """Return a query; `@` in `expr` becomes the matcher of the cluster, except in `@ end()`."""
+    dataquery = Dataquery().datasource(SOURCE).expr(re.sub(r"@(?! end)", SCOPE, expr)).legend_format(legend or "__auto")
     if as_table:
         dataquery = dataquery.format(PromQueryFormat.TABLE)
     return dataquery.instant() if instant else dataquery.range()
@@ -129,7 +130,7 @@ def steps_by_arm(title: str, about: str, expr: str, soft_max: float = 1) -> time
         .show_points(VisibilityMode.NEVER)
         .max_data_points(_COLUMNS)
         .legend(_legend(LegendDisplayMode.TABLE, "mean", "lastNotNull"))
-        .override_by_regexp(r".* \(baseline\)", [fixed_colour("#8e8e8e")])
+        .override_by_regexp(r".* \(baseline\)(, in %)?", [fixed_colour("#8e8e8e")])
     )
 
 
@@ -325,10 +326,9 @@ def board(uid: str, title: str, about: str, variables: Sequence[QueryVariable | 
         .link(clusters.keep_time(of_cluster).include_vars(of_cluster))
         .with_variable(DatasourceVariable("datasource").label("Data source").type("prometheus"))
     )
-    if of_cluster:
-        dashboard = dashboard.link(
-            DashboardLink("Compare placements").type(DashboardLinkType.LINK).url("/d/swarmlab-compare")
-        )
+    for other, name in {"compare": "Compare placements", "queues": "Compare queues"}.items():
+        if other != uid and (other == "compare" or not of_cluster):
+            dashboard = dashboard.link(DashboardLink(name).type(DashboardLinkType.LINK).url(f"/d/swarmlab-{other}"))
     for variable in variables:
         dashboard = dashboard.with_variable(variable)
     return dashboard

@@ -62,14 +62,16 @@ def empty_nodes(scope: str) -> stat.Panel:
 
 
 def placements(scope: str) -> heatmap.Panel:
-    """Return a heat map for each arm. They share the row of the maximum, and with it one scale of colours."""
+    """Return a heat map for each arm. They share a cell with the maximum, and with it one scale of colours."""
+    highest = f"max(max_over_time(swarmlab_arm_node_tasks{{{scope}}}[$__range] @ end()) >= 0)"
+    is_last_step = "vector(time()) >= max_over_time(vector(time())[$__interval:$__interval] @ end())"
     # The further label puts this row first, and keeps it apart from a node of the same name.
-    most = with_label(with_label(f"max({node_tasks(scope)})", "hostname", "(scale)"), "all", "arms")
+    most = with_label(with_label(f"{highest} and on () {is_last_step}", "hostname", "(max)"), "all", "arms")
     return repeated(
         node_heatmap(
             "Tasks on each node: $arm",
             "A row for each node, time from left to right. An empty node has the colour of 0, and one that is away has "
-            "a gap. The row (scale) is no node: it has the highest value of all arms, so all pictures have one scale. "
+            "a gap. The single cell (max) has the highest value of all arms, so all pictures have one scale. "
             "Of a larger cluster, a sample of 200 nodes is drawn.",
             "short",
             any_of(most, node_tasks(f"{scope},{THIS}")),

@@ -34,10 +34,12 @@ from promql import (
 
 from boards.arms import CHOSEN, ENDED, THIS, arm_variable, empty_nodes, final_node_tasks, node_tasks, placements
 
-_RUN = "run=${run:doublequote}"
-_ARMS = f"{_RUN},{CHOSEN}"
-_POSITIONS = final("swarmlab_arm_position", _ARMS)
-_WAS_LIVE = f'last_over_time(swarmlab_arm_position{{{_RUN},run="live"}}[$__range])'
+RUN = "run=${run:doublequote}"
+ARMS = f"{RUN},{CHOSEN}"
+_POSITIONS = final("swarmlab_arm_position", ARMS)
+_WAS_LIVE = f'last_over_time(swarmlab_arm_position{{{RUN},run="live"}}[$__range])'
+#: Only runs with jobs have this series.
+JOB_SHARES = "swarmlab_experiment_jobs_ratio"
 _INFO = "swarmlab_experiment_info"
 #: Verdicts on a candidate, the worst first.
 _VERDICTS: dict[str, Colour] = {
@@ -59,6 +61,7 @@ _MEASURE_POSITION = "swarmlab_experiment_measure_position"
 _CHANGE = ("Relative change", "Interval from", "Interval to")
 _DIFFERENCE = ("Difference", "Diff. from", "Diff. to")
 _VALUE = ("Candidate", "Cand. from", "Cand. to")
+_WRAPPED = setting("custom.cellOptions", {"type": "auto", "wrapText": True})
 #: {measure that all arms have: its meaning}
 _MEASURES = {
     "imbalance_tasks": "0 is even",
@@ -72,7 +75,7 @@ _MEASURES = {
 
 def create_board() -> Dashboard:
     """Return the dashboard."""
-    variables = [label_variable("run", "Run", "swarmlab_arm_position", "run"), arm_variable(_RUN), _judged_variable()]
+    variables = [label_variable("run", "Run", "swarmlab_arm_position", "run"), arm_variable(RUN), _judged_variable()]
     return (
         board(
             "compare",
@@ -83,12 +86,12 @@ def create_board() -> Dashboard:
         )
         .annotation(annotation("Nodes that leave", _node_events(leave=True), "red"))
         .annotation(annotation("Nodes that come", _node_events(leave=False), "blue"))
-        .with_panel(_verdict())
-        .with_panel(_conditions())
-        .with_panel(_scorecard())
-        .with_panel(empty_nodes(_RUN))
-        .with_panel(placements(_RUN))
-        .with_panel(_all_verdicts())
+        .with_panel(verdict(*_unjudged_sentences()))
+        .with_panel(conditions())
+        .with_panel(scorecard(_unjudged_cells()))
+        .with_panel(empty_nodes(RUN))
+        .with_panel(placements(RUN))
+        .with_panel(all_verdicts())
         .with_row(Row("At the end"))
         .with_panel(repeated(_services(), "arm"))
         .with_panel(
@@ -96,35 +99,30 @@ def create_board() -> Dashboard:
                 node_histogram(
                     "Nodes by their number of tasks: $arm",
                     "How many nodes carry how many tasks. One narrow peak: even load. A peak at 0: empty nodes.",
-                    final_node_tasks(f"{_RUN},{THIS}"),
+                    final_node_tasks(f"{RUN},{THIS}"),
                 ).no_value(ENDED),
                 "arm",
             )
         )
         .with_row(Row("Over time"))
+        .with_panel(repeated(_judged_over_time(), "measure"))
         .with_panel(
-            repeated(
-                _over_time(
-                    "$measure",
-                    "A judged measure; without one, packing. docs/reference/placement-metrics.md defines them.",
-                ),
-                "measure",
+            over_time("imbalance_tasks", "Coefficient of variation of the nodes' tasks: 0 is even.", "Imbalance").unit(
+                "percentunit"
             )
         )
-        .with_panel(
-            _over_time("imbalance_tasks", "Coefficient of variation of the nodes' tasks: 0 is even.", "Imbalance")
-        )
-        .with_panel(_over_time("nodes_empty", "Ready nodes without a task.", "Empty nodes"))
-        .with_panel(_over_time("waiting", "Tasks that wait for a node.", "Tasks without a node"))
-        .with_panel(_over_time("moves", "Tasks moved since the start of the run, or of the leader's term.", "Moves"))
+        .with_panel(over_time("nodes_empty", "Ready nodes without a task.", "Empty nodes"))
+        .with_panel(over_time("waiting", "Tasks that wait for a node.", "Tasks without a node"))
+        .with_panel(over_time("moves", "Tasks moved since the start of the run, or of the leader's term.", "Moves"))
         .with_row(Row("Other runs"))
-        .with_panel(_runs())
+        .with_panel(runs("compare"))
     )
 
 
 def _judged_variable() -> QueryVariable:
-    judged = stored(_MEASURE_POSITION, f'{_RUN},judged="yes"')
-    drawn = f"min by (measure) ({judged} and on (measure) {final('swarmlab_arm_measure', _RUN)})"
+    judged = stored(_MEASURE_POSITION, f'{RUN},judged="yes"')
+    not_zero = f"max_over_time(swarmlab_arm_measure{{{RUN}}}[$__range]) > 0"
+    drawn = f"min by (measure) ({judged} and on (measure) {not_zero})"
     found = first_of(drawn, with_label(ALWAYS, "measure", "packing"))
     return with_all(ordered_variable("measure", "Measure", f"sort({found})", "measure"))
 
@@ -132,7 +130,7 @@ def _judged_variable() -> QueryVariable:
 def _node_events(*, leave: bool) -> str:
     """Return the nodes that were there one step ago and are not now, or the other way round."""
     earlier = " offset $__interval"
-    now, before = node_tasks(_RUN), node_tasks(_RUN, earlier)
+    now, before = node_tasks(RUN), node_tasks(RUN, earlier)
     changed = f"{before} unless {now}" if leave else f"{now} unless {before}"
     return with_label(f"group by (hostname) ({changed}) and on () {now} and on () {before}", "text", "$1", "hostname")
 
@@ -141,23 +139,40 @@ def _by_severity(values: Mapping[str, int]) -> str:
     """Return the sentence of each candidate, the worst first. `values` is {verdict: value of its series}."""
     return any_of(
         *(
-            "group by (summary) (" + stored(_INFO, f'{_ARMS},verdict="{verdict}"') + f") * {values[verdict]}"
+            "group by (summary) (" + stored(_INFO, f'{ARMS},verdict="{verdict}"') + f") * {values[verdict]}"
             for verdict in _VERDICTS
         )
     )
 
 
-def _verdict() -> stat.Panel:
+def _unjudged_sentences() -> list[str]:
+    imbalances = "max by (title) (" + final("swarmlab_arm_measure", f'{ARMS},measure="imbalance_tasks"') + ")"
+    least = f"({imbalances} == scalar(min({imbalances})))"
+    return [
+        sentence(
+            f"{imbalances} and on () count({imbalances}) == 1",
+            "blue",
+            "$1 is the only arm. 'swarmlab ab' and --shadow compare it with another strategy.",
+            "title",
+        ),
+        sentence(f"count({least}) > 1", "blue", "No arm spreads the tasks more evenly than all others at the end."),
+        sentence(least, "blue", "$1 spreads the tasks most evenly at the end.", "title"),
+        sentence(
+            _WAS_LIVE, "yellow", "No live cluster answers at the end of this time range. The graphs show the past."
+        ),
+    ]
+
+
+def verdict(*unjudged: str) -> stat.Panel:
+    """Return the sentences of `ab`; without them, the first of `unjudged` that has a value."""
     coloured = _by_severity({verdict: COLOURS.index(colour) for verdict, colour in _VERDICTS.items()})
     verdicts = with_label(coloured, "text", "$1", "summary")
     # Three sentences of two lines fit.
-    more = f"count({stored(_INFO, _ARMS)}) - 2 > 1"
+    more = f"count({stored(_INFO, ARMS)}) - 2 > 1"
     worst = f"({verdicts} and on (summary) bottomk(2, {_by_severity(_RANKS)}) and on () {more})"
     rest = number_sentence(
         more, "text", "There are $1 more candidates, none worse than these. See 'All verdicts' below."
     )
-    imbalances = "max by (title) (" + final("swarmlab_arm_measure", f'{_ARMS},measure="imbalance_tasks"') + ")"
-    least = f"({imbalances} == scalar(min({imbalances})))"
     return sentences(
         "Verdict",
         "The sentences of 'swarmlab ab', the worst first. Red: worse, or a run failed. Yellow: more seeds are needed. "
@@ -165,17 +180,7 @@ def _verdict() -> stat.Panel:
         first_of(
             any_of(worst, rest),
             verdicts,
-            sentence(
-                f"{imbalances} and on () count({imbalances}) == 1",
-                "blue",
-                "$1 is the only arm. 'swarmlab ab' and --shadow compare it with another strategy.",
-                "title",
-            ),
-            sentence(f"count({least}) > 1", "blue", "No arm spreads the tasks more evenly than all others at the end."),
-            sentence(least, "blue", "$1 spreads the tasks most evenly at the end.", "title"),
-            sentence(
-                _WAS_LIVE, "yellow", "No live cluster answers at the end of this time range. The graphs show the past."
-            ),
+            *unjudged,
             sentence(
                 ALWAYS,
                 "yellow",
@@ -187,12 +192,13 @@ def _verdict() -> stat.Panel:
     )
 
 
-def _conditions() -> stat.Panel:
+def conditions() -> stat.Panel:
+    """Return the panel that says what was run."""
     return sentences(
         "How sure",
         "The confidence of the verdict and of the intervals, and what was run.",
         first_of(
-            sentence(stored(_INFO, _RUN), "text", "$1", "conditions"),
+            sentence(stored(_INFO, RUN), "text", "$1", "conditions"),
             sentence(
                 any_of(_POSITIONS, _WAS_LIVE),
                 "text",
@@ -203,7 +209,8 @@ def _conditions() -> stat.Panel:
     )
 
 
-def _all_verdicts() -> table.Panel:
+def all_verdicts() -> table.Panel:
+    """Return the table of all candidates."""
     ranks = _by_severity(_RANKS)
     cells = any_of(with_label(ranks, "column", "Position"), with_label(ranks, "column", "Verdict"))
     no_verdict = with_label(with_label(ALWAYS, "summary", "Only 'swarmlab ab' gives verdicts."), "column", "Position")
@@ -214,7 +221,7 @@ def _all_verdicts() -> table.Panel:
         "Candidate",
         ["Position", "Verdict"],
     )
-    return _with_verdicts(panel, list(_VERDICTS.items()))
+    return _with_verdicts(panel.height(5), list(_VERDICTS.items())).override_by_name("Candidate", [_WRAPPED])
 
 
 def _with_verdicts(panel: table.Panel, texts: Sequence[tuple[str, Colour]]) -> table.Panel:
@@ -223,7 +230,7 @@ def _with_verdicts(panel: table.Panel, texts: Sequence[tuple[str, Colour]]) -> t
         setting("mappings", [value_texts(dict(enumerate(texts)))]),
         setting("custom.cellOptions", {"type": "color-text"}),
     ]
-    return panel.override_by_name("Verdict", [*coloured, setting("custom.width", 210), setting("custom.align", "left")])
+    return panel.override_by_name("Verdict", [*coloured, setting("custom.width", 230), setting("custom.align", "left")])
 
 
 def _judged_cells() -> str:
@@ -236,17 +243,17 @@ def _judged_cells() -> str:
         return _by_label(expr, "column", "bound", dict(zip(("mean", "low", "high"), names, strict=True)))
 
     def figures(of: str) -> str:
-        return stored("swarmlab_experiment_gate_figure", f'{_RUN},of="{of}"')
+        return stored("swarmlab_experiment_gate_figure", f'{RUN},of="{of}"')
 
-    positions, outcomes = stored(_MEASURE_POSITION, _ARMS), stored("swarmlab_experiment_outcome", _RUN)
-    baseline = f"({outcomes} and on (arm) {stored('swarmlab_arm_position', _RUN)} == 0)"
-    ratios, differences = (stored(f"swarmlab_experiment_difference{end}", _RUN) for end in ("_ratio", ""))
+    positions, outcomes = stored(_MEASURE_POSITION, ARMS), stored("swarmlab_experiment_outcome", RUN)
+    baseline = f"({outcomes} and on (arm) {stored('swarmlab_arm_position', RUN)} == 0)"
+    ratios, differences = (stored(f"swarmlab_experiment_difference{end}", RUN) for end in ("_ratio", ""))
     # From a baseline of 0, there is no relative change.
-    judged = stored(_MEASURE_POSITION, f'{_RUN},judged="yes"')
+    judged = stored(_MEASURE_POSITION, f'{RUN},judged="yes"')
     differs = f"({differences} != 0 and on (arm, measure) {judged} unless on (arm, measure) {ratios})"
     from_zero = f"{differences} and on (arm, measure) {differs}"
     verdicts = (
-        "0 * " + stored(_MEASURE_POSITION, f'{_RUN},judged="{counts}",verdict="{verdict}"') + f" + {value}"
+        "0 * " + stored(_MEASURE_POSITION, f'{RUN},judged="{counts}",verdict="{verdict}"') + f" + {value}"
         for value, (counts, verdict, _, _) in enumerate(_CELLS)
     )
     amounts = any_of(
@@ -257,7 +264,7 @@ def _judged_cells() -> str:
     )
     row = "on (arm, measure, gate)"
     # Shares are in per cent, as in the sentence of the verdict.
-    factors = any_of("0 * " + stored(_MEASURE_POSITION, f'{_RUN},percent="yes"') + " + 100", f"0 * {positions} + 1")
+    factors = any_of("0 * " + stored(_MEASURE_POSITION, f'{RUN},percent="yes"') + " + 100", f"0 * {positions} + 1")
     values = any_of(
         column(positions, "Position"),
         column(any_of(*verdicts), "Verdict"),
@@ -265,17 +272,19 @@ def _judged_cells() -> str:
         bounds(any_of(ratios, figures("share")), *_CHANGE),
     )
     rows = f'label_join({positions}, "row", ": ", "title", "description")'
+    # With the metric in words, the name would not fit in its column.
+    rows = f'label_replace({rows}, "row", "$1", "row", "(.*?), the .*")'
     return f"({values} + {row} group_left (row) 0 * {rows})"
 
 
 def _unjudged_cells() -> str:
     """Return the cells of a run without a verdict: a column for each arm."""
     rows = {name: f"{name} at the end ({meaning})" for name, meaning in _MEASURES.items()}
-    ends = _by_label(final("swarmlab_arm_measure", _ARMS), "row", "measure", rows)
+    ends = _by_label(final("swarmlab_arm_measure", ARMS), "row", "measure", rows)
     # The columns have the order of their first cells.
     first = f"0 * sort(max by (title) ({_POSITIONS})) + on (title) group_left (row) max by (title, row) ({ends}"
     first += f" and on (measure) {with_label(ALWAYS, 'measure', 'moves')})"
-    whole = f"{stored('swarmlab_experiment_outcome', _RUN)} + on (arm) group_left (title) 0 * {_POSITIONS}"
+    whole = f"{stored('swarmlab_experiment_outcome', RUN)} + on (arm) group_left (title) 0 * {_POSITIONS}"
     cells = any_of(first, ends, with_label(whole, "row", "$1 of the whole run", "measure"))
     return with_label(cells, "column", "$1", "title")
 
@@ -287,13 +296,14 @@ def _by_label(expr: str, name: str, source: str, texts: Mapping[str, str]) -> st
     return expr
 
 
-def _scorecard() -> table.Panel:
+def scorecard(unjudged: str) -> table.Panel:
+    """Return the table of the metrics. `unjudged` are its cells in a run without a verdict."""
     panel = matrix(
         "Scorecard",
         "For 'ab': means over all seeds, gates or judged measures first. The relative change is a share of the "
         "baseline, and its true value lies in the interval; from a baseline of 0, a judged measure has a difference. "
         "A gate has the interval that decides it. Otherwise: each arm.",
-        first_of(_judged_cells(), _unjudged_cells()),
+        first_of(_judged_cells(), unjudged),
         "Measure",
         ["Position", "Verdict", "Baseline", *_VALUE, *_CHANGE, *_DIFFERENCE],
     ).height(6)
@@ -307,7 +317,7 @@ def _scorecard() -> table.Panel:
 
 
 def _services() -> table.Panel:
-    own = f"{_RUN},{THIS}"
+    own = f"{RUN},{THIS}"
     services = f"max by (hostname, service) ({final('swarmlab_arm_service_tasks', own)})"
     cells = any_of(
         with_label(final_node_tasks(own), "column", "all tasks"), with_label(services, "column", "$1", "service")
@@ -322,26 +332,47 @@ def _services() -> table.Panel:
     ).no_value(ENDED)
 
 
-def _over_time(measure: str, about: str, title: str = "") -> timeseries.Panel:
-    values = sampled("swarmlab_arm_measure", f'{_ARMS},measure="{measure}"')
-    return steps_by_arm(title or measure, about, f"max by (title) ({values})", 1 if title else 0.01)
+def _by_arm(measure: str) -> str:
+    return "max by (title) (" + sampled("swarmlab_arm_measure", f'{ARMS},measure="{measure}"') + ")"
 
 
-def _runs() -> table.Panel:
+def over_time(measure: str, about: str, title: str) -> timeseries.Panel:
+    """Return the graph of a measure, with a line for each arm."""
+    return steps_by_arm(title, about, _by_arm(measure))
+
+
+def _judged_over_time() -> timeseries.Panel:
+    """Return the graph of the variable `measure`. Shares are in per cent, as in the sentence of the verdict."""
+    is_share = any_of(
+        stored(_MEASURE_POSITION, f'{RUN},measure="$measure",percent="yes"'),
+        sampled("swarmlab_arm_measure", f'{RUN},measure="$measure",measure="packing"'),
+    )
+    values = _by_arm("$measure")
+    shares = with_label(f"{values} and on () {is_share}", "title", "$1, in %", "title")
+    about = "A judged measure that is not always 0, or else packing. docs/reference/placement-metrics.md defines them."
+    panel = steps_by_arm("$measure", about, first_of(shares, values), 0.01)
+    return panel.override_by_regexp(".*, in %", [setting("unit", "percentunit")])
+
+
+def runs(uid: str) -> table.Panel:
+    """Return the table of the runs that the dashboard "compare" or "queues" is for."""
+    with_jobs = stored(JOB_SHARES, 'run!=""')
     live = 'group by (run) (swarmlab_arm_position{run="live"}) * time()'
     ends = {
         "From": any_of(stored("swarmlab_experiment_start_timestamp_seconds", 'run!=""'), f"{live} - 1800"),
         "To": any_of(stored("swarmlab_experiment_end_timestamp_seconds", 'run!=""'), live),
     }
     cells = any_of(*(with_label(f"1000 * max by (run) ({expr})", "column", name) for name, expr in ends.items()))
+    cells += f" {'and' if uid == 'queues' else 'unless'} on (run) {with_jobs}"
     url = (
-        "/d/swarmlab-compare?var-run=${__data.fields.Run:percentencode}"
+        f"/d/swarmlab-{uid}"
+        "?var-run=${__data.fields.Run:percentencode}"
         "&from=${__data.fields.From.numeric}&to=${__data.fields.To.numeric}"
     )
     return (
         matrix(
             "Runs",
-            "All stored runs. A click on a name opens the run with its own time range.",
+            "A click on a name opens the run with its own time range. 'Compare queues' lists the runs with jobs.",
             with_label(cells, "row", "$1", "run"),
             "Run",
             list(ends),

@@ -7,9 +7,10 @@ import os
 import signal
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import Future, ProcessPoolExecutor, as_completed
+from concurrent.futures import Future, ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
 from pathlib import Path
+from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from swarmlab import api
@@ -17,10 +18,17 @@ from swarmlab.experiment.runs import EndlessPreemption, FailedRun, Run, RunResul
 from swarmlab.plugin.circuit_breaker import LimitExceeded
 
 if TYPE_CHECKING:
+    from multiprocessing.sharedctypes import Synchronized
+
     from swarmlab.experiment.players.player import Watcher
 
 A = TypeVar("A")
 R = TypeVar("R")
+
+#: Seconds between two reports of the progress of a pool.
+_POLL = 0.5
+#: In a process of a pool: the sum of the completed shares of all processes' present runs.
+_pool_progress: "Synchronized[float] | None" = None
 
 
 class ProcessPool:
@@ -35,7 +43,8 @@ class ProcessPool:
         # `close` must not stop the processes of other pools.
         self._before = {child.pid for child in multiprocessing.active_children()}
         context = multiprocessing.get_context("fork" if fork else "spawn")
-        self._pool = ProcessPoolExecutor(count, context, initializer=_prepare_process)
+        self._progress = context.Value("d", 0.0)
+        self._pool = ProcessPoolExecutor(count, context, initializer=_prepare_process, initargs=(self._progress,))
 
     def __enter__(self) -> Self:
         return self
@@ -44,15 +53,27 @@ class ProcessPool:
         self.close()
 
     def map_unordered(
-        self, function: Callable[[A], R], arguments: Sequence[A], is_needed: Callable[[A], bool] = lambda _: True
+        self,
+        function: Callable[[A], R],
+        arguments: Sequence[A],
+        is_needed: Callable[[A], bool] = lambda _: True,
+        on_progress: Callable[[float], None] = lambda _: None,
     ) -> Iterator[tuple[A, Future[R]]]:
         """Call the function with each argument, and yield (argument, future) in the order of completion.
 
-        Arguments that are no longer needed are left out.
+        Arguments that are no longer needed are left out. `on_progress` is as for `Backend`.
         If a process is killed, for example for lack of memory, the unfinished futures raise BrokenProcessPool.
         """
         pending = {self._pool.submit(function, argument): argument for argument in arguments}
-        for future in as_completed(pending):
+        completed: SimpleQueue[Future[R]] = SimpleQueue()
+        for future in pending:
+            future.add_done_callback(completed.put)
+        while pending:
+            try:
+                future = completed.get(timeout=_POLL)
+            except Empty:
+                on_progress(self._progress.get_obj().value)  # Without the lock, which a killed process may hold.
+                continue
             argument = pending.pop(future)
             if not is_needed(argument):
                 continue
@@ -69,8 +90,10 @@ class ProcessPool:
         self._pool.shutdown(cancel_futures=True)
 
 
-def _prepare_process() -> None:
+def _prepare_process(progress: "Synchronized[float]") -> None:
     """Ignore Ctrl-C, which a terminal sends to all processes. The parent process handles it, and ends this one."""
+    global _pool_progress
+    _pool_progress = progress
     gc.freeze()  # In a fork, a collection would write to all objects of the parent, and so copy its memory.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
@@ -93,8 +116,8 @@ def reached_limit(result: object) -> bool:
     return isinstance(result, FailedRun) and (result.never_ends or result.status in ("too-slow", "too-large"))
 
 
-def run_job(job: RunJob, watch: "Watcher | None" = None) -> JobResult:
-    """Execute a job in this process. `watch`: as for `simulate`, if the current version runs the job."""
+def run_job(job: RunJob, watch: "Watcher | None" = None, progress: Callable[[float], None] | None = None) -> JobResult:
+    """Execute a job in this process. The rest is as for `simulate`, if the current version runs the job."""
     try:
         if job.python:
             from swarmlab.experiment.versions import simulate_in
@@ -102,7 +125,7 @@ def run_job(job: RunJob, watch: "Watcher | None" = None) -> JobResult:
             return simulate_in(job.python, job.run)
         from swarmlab.experiment.simulate import simulate
 
-        return simulate(job.run, watch=watch)
+        return simulate(job.run, watch=watch, progress=progress)
     except (api.InvalidSpec, api.NotFound, api.Unsupported) as error:
         return FailedRun(error=str(error), hopeless=True)
     except LimitExceeded as error:
@@ -117,8 +140,27 @@ def run_job(job: RunJob, watch: "Watcher | None" = None) -> JobResult:
         return FailedRun(error=api.summarize_exception(error))
 
 
+def _run_in_pool(job: RunJob) -> JobResult:
+    """Execute a job, and count its completed share in the progress of the pool until it ends."""
+    counted = 0.0
+
+    def count(share: float) -> None:
+        nonlocal counted
+        assert _pool_progress is not None, "this is a process of a pool"
+        with _pool_progress.get_lock():
+            _pool_progress.value += share - counted
+        counted = share
+
+    result = run_job(job, progress=count)
+    count(0.0)
+    return result
+
+
 class Backend(ABC, Generic[R]):
     """Executes runs. `R` is the result of a successful one."""
+
+    #: Called now and then with the sum of the completed shares of the unfinished runs, if the backend has it.
+    on_progress: Callable[[float], None] = staticmethod(lambda _: None)
 
     @abstractmethod
     def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, R | FailedRun]]:
@@ -166,7 +208,8 @@ class ProcessPoolBackend(Backend[R]):
 
     def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, R | FailedRun]]:
         ended = set[str]()
-        for job, future in self._processes.map_unordered(self._execute, jobs, lambda job: job.arm not in ended):
+        futures = self._processes.map_unordered(self._execute, jobs, lambda job: job.arm not in ended, self.on_progress)
+        for job, future in futures:
             try:
                 result = future.result()
             except BrokenProcessPool:
@@ -234,4 +277,7 @@ def create_backend(name: str, jobs: int | None) -> Backend[RunResult]:
     if name == "ray":
         return RayBackend(jobs)
     count = jobs or os.cpu_count() or 1
-    return SerialBackend(run_job) if count == 1 else ProcessPoolBackend(run_job, count, advice="; try fewer --jobs")
+    if count > 1:
+        return ProcessPoolBackend(_run_in_pool, count, advice="; try fewer --jobs")
+    backend: Backend[RunResult] = SerialBackend(lambda job: run_job(job, progress=backend.on_progress))
+    return backend

@@ -15,7 +15,7 @@ from swarmlab import api
 from swarmlab.experiment.runs import UserResult
 from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import Host, JobPeriod, JobResult
-from swarmlab.traces import Trace
+from swarmlab.traces import ENDLESS, Trace
 from swarmlab.traces.trace import NO_JOB, amounts, factorize
 
 #: First words of the metrics of batch work.
@@ -192,9 +192,9 @@ def count_waiting(trace: Trace, times: TaskTimes, now: api.Duration) -> int:
 
 
 def job_results(
-    trace: Trace, times: TaskTimes, now: api.Duration
+    trace: Trace, times: TaskTimes, now: api.Duration, nodes: Sequence[str]
 ) -> tuple[tuple[JobResult, ...], tuple[JobPeriod, ...]]:
-    """Return the result of each job that has arrived by `now`, and the periods in which they ran."""
+    """Return the result of each job that has arrived by `now`, and their periods. `nodes` are those of each job."""
     tasks = np.flatnonzero((trace.job != NO_JOB) & (trace.at <= now))
     first = np.flatnonzero(np.diff(trace.job[tasks], prepend=NO_JOB))
     # Jobs are in the order of their arrivals, so these are the first ones.
@@ -209,6 +209,7 @@ def job_results(
     )
     is_running = np.minimum.reduceat(times.since[tasks], first) != NOT_STARTED  # Or it has ended.
     has_ended = (last <= now) & (np.minimum.reduceat(times.ends[tasks], first) != NOT_STARTED)
+    lifetimes = trace.lifetime[tasks]
     results = map(
         JobResult,
         *(map(attrgetter(name), jobs) for name in ("name", "user", "queue", "priority")),
@@ -222,6 +223,10 @@ def job_results(
         restarts.tolist(),
         preemptions.tolist(),
         (lost / 1e9).tolist(),
+        _to_seconds(np.maximum.reduceat(lifetimes, first), np.logical_and.reduceat(lifetimes != ENDLESS, first)),
+        _to_seconds(starts - trace.at[tasks][first], starts != NOT_STARTED),
+        [None if job.recorded_wait is None else job.recorded_wait / 1e9 for job in jobs],
+        nodes,
     )
     latest = np.column_stack((np.arange(len(first)), since, np.where(has_ended, last, now)))[is_running]
     rows = np.concatenate((np.array(times.stopped, np.int64).reshape(-1, 3), latest))

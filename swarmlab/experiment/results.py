@@ -45,6 +45,7 @@ _TABLES: dict[str, Any] = {
 FORMAT = 1
 #: Size in bytes above which the log is compressed.
 LARGE = 1 << 20
+_LONGEST_CELL = 1 << 26
 #: Packages whose version may affect the results.
 PACKAGES = ("swarmlab", "numpy", "msgspec", "ortools")
 
@@ -60,6 +61,7 @@ class Manifest(api.Value, frozen=True, kw_only=True):
     log_sha256: str
     done: float = 1.0
     notes: tuple[str, ...] = ()
+    rejected_jobs: tuple[str, ...] = ()
 
 
 def make_results_directory(directory: Path) -> None:
@@ -85,22 +87,25 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
             log_sha256=outcome.log_sha256,
             done=outcome.done,
             notes=outcome.notes,
+            rejected_jobs=outcome.rejected_jobs,
         )
         # Include default values, for readers without this program.
         manifest_fields = {**msgspec.structs.asdict(manifest), "run": msgspec.structs.asdict(outcome.run)}
         text = msgspec.json.format(msgspec.json.encode(manifest_fields), indent=2)
         (directory / MANIFEST).write_bytes(text + b"\n")
         rows = [(name, repr(value), better_direction(name)) for name, value in sorted(outcome.metrics.items())]
-        _write(directory / METRICS, ("metric", "value", "better"), rows)
+        write_rows(directory / METRICS, ("metric", "value", "better"), rows)
         names = sorted(outcome.series)
         columns = [outcome.at, *(outcome.series[name] for name in names)]
-        _write(directory / SERIES, ("seconds", *names), zip(*(map(repr, column) for column in columns), strict=True))
+        write_rows(
+            directory / SERIES, ("seconds", *names), zip(*(map(repr, column) for column in columns), strict=True)
+        )
         nodes = outcome.heat_nodes or [f"node-{place}" for place in range(len(outcome.heat))]
-        _write(directory / HEAT, ("seconds", *nodes), zip(map(repr, outcome.at), *outcome.heat, strict=True))
+        write_rows(directory / HEAT, ("seconds", *nodes), zip(map(repr, outcome.at), *outcome.heat, strict=True))
         for name, row_type in _TABLES.items():
             (directory / f"{name}.csv").unlink(missing_ok=True)
             if table := getattr(outcome, name):
-                _write(directory / f"{name}.csv", row_type._fields, table)
+                write_rows(directory / f"{name}.csv", row_type._fields, table)
         if log is not None:
             _move_log(log, directory)
     except OSError as error:
@@ -120,10 +125,10 @@ def load(directory: Path) -> RunResult:
         manifest = msgspec.json.decode((directory / MANIFEST).read_bytes(), type=Manifest)
         if manifest.format > FORMAT:
             raise api.InvalidSpec(f"{directory}: results of format {manifest.format}, wanted: {FORMAT} or earlier")
-        metrics = {row[0]: float(row[1]) for row in _read(directory / METRICS)[1:]}
-        (_, *names), *moments = _read(directory / SERIES)
+        metrics = {row[0]: float(row[1]) for row in read_rows(directory / METRICS)[1:]}
+        (_, *names), *moments = read_rows(directory / SERIES)
         at, *series = zip(*moments, strict=True) if moments else ((), *(() for _ in names))
-        (_, *heat_nodes), *counts = _read(directory / HEAT)
+        (_, *heat_nodes), *counts = read_rows(directory / HEAT)
         return RunResult(
             run=manifest.run,
             metrics=metrics,
@@ -134,6 +139,7 @@ def load(directory: Path) -> RunResult:
             # Earlier versions have numbered the columns.
             heat_nodes=tuple(heat_nodes) if (directory / "nodes.csv").exists() else (),
             notes=manifest.notes,
+            rejected_jobs=manifest.rejected_jobs,
             done=manifest.done,
             **{name: _read_table(directory / f"{name}.csv", row_type) for name, row_type in _TABLES.items()},
         )
@@ -145,7 +151,7 @@ def _read_table(path: Path, row_type: Any) -> Any:
     """Return the rows of a file as named tuples; none if it does not exist. An empty time is None."""
     if not path.exists():
         return ()
-    head, *rows = _read(path)
+    head, *rows = read_rows(path)
     names = [name for name in row_type._fields if name in head or name not in row_type._field_defaults]
     columns = [(head.index(name), name.endswith("_seconds")) for name in names]
     cells = [[row[place] or None if is_time else row[place] for place, is_time in columns] for row in rows]
@@ -197,13 +203,20 @@ def _move_log(log: Path, directory: Path) -> None:
         target.unlink()
 
 
-def _write(path: Path, head: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
-    with path.open("w", newline="", encoding="utf-8") as file:
+def write_rows(path: Path, head: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
+    """Write a CSV file. Raises OSError."""
+    with path.open("w", newline="", encoding="utf-8", errors="backslashreplace") as file:
         writer = csv.writer(file, lineterminator="\n")
         writer.writerow(head)
         writer.writerows(rows)
 
 
-def _read(path: Path) -> list[list[str]]:
-    with path.open(newline="", encoding="utf-8") as file:
-        return list(csv.reader(file))
+def read_rows(path: Path) -> list[list[str]]:
+    """Return the rows of a CSV file, its head first. Raises OSError."""
+    # The nodes of a wide job exceed the default limit.
+    limit = csv.field_size_limit(_LONGEST_CELL)
+    try:
+        with path.open(newline="", encoding="utf-8") as file:
+            return list(csv.reader(file))
+    finally:
+        csv.field_size_limit(limit)

@@ -174,6 +174,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     done: float = 1.0
     #: In the order of their arrivals; empty if the workload has no jobs.
     jobs: tuple[JobResult, ...] = ()
+    #: Names of those that fit on no machine, and so never enter the queue.
+    rejected_jobs: tuple[str, ...] = ()
     #: In the order of their starts.
     periods: tuple[JobPeriod, ...] = ()
     #: Sorted by name; empty if no job has a user.

@@ -31,6 +31,7 @@ from swarmlab.experiment.players.admission import find_rejected
 from swarmlab.experiment.players.player import PreparedTrace, Watcher, WorkloadPlayer, create_player
 from swarmlab.experiment.players.trace_objects import node_of, task_spec
 from swarmlab.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD, describe_waiting
+from swarmlab.experiment.recorded_waits import recorded_wait_notes
 from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ClusterSample, RunMetrics
 from swarmlab.experiment.runs import Interrupted, Run, RunResult
@@ -183,7 +184,9 @@ def simulate_trace(
         times = {f"decision_ms_p{share}": percentile(np.array(spans), share / 100) / 1e6 for share in (50, 99)}
         more = {"rejected": int(prepared.rejected.sum()) / int(prepared.arrives.sum()), **times}
         result = metrics.result(decision_log.sha256, more, [*prepared.notes, *_idle_notes(run, player, cluster)], done)
-        return _with_work(replace(result, scene=scene.finish() if scene else None), trace, player, cluster)
+        result = _with_work(replace(result, scene=scene.finish() if scene else None), trace, player, cluster)
+        rejected = [trace.jobs[job].name for job in np.unique(trace.job[prepared.rejected]).tolist() if job != NO_JOB]
+        return replace(result, notes=(*result.notes, *recorded_wait_notes(result)), rejected_jobs=tuple(rejected))
 
     with closing(decision_log):
         watchers = _watchers(watch, scene)
@@ -259,7 +262,7 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
     Tasks without a job may still wait at the end of a run. For these metrics alone, it goes on until they have started.
     """
     run, notes = result.run, list(result.notes)
-    jobs, periods = job_results(trace, player.progress.times, cluster.elapsed)
+    jobs, periods = job_results(trace, player.progress.times, cluster.elapsed, player.progress.job_nodes)
     is_wanted = not run.metrics or any(name.partition("_")[0] in JOB_METRICS for name in run.metrics)
     is_cut = bool(run.horizon) or result.done < 1
     is_long = not is_cut and not trace.jobs and player.progress.unstarted > LONG_QUEUE

@@ -93,6 +93,19 @@ MEASURE = Label("measure", of="measures of docs/reference/placement-metrics.md")
 BOUND = Label("bound", ("low", "mean", "high"))
 VERDICT = Label("verdict", ("better", "worse", "same", "inconclusive", "kept", "failed", "none"))
 GATE = Label("gate", of="gates of `ab`")
+#: {range of the waits of jobs: its longest wait in seconds}
+WAIT_RANGES = {
+    "no wait": 0,
+    "up to 1 min": 60,
+    "1 to 10 min": 600,
+    "10 min to 1 h": 3600,
+    "1 to 6 h": 21_600,
+    "6 h to 1 day": 86_400,
+    "1 to 7 days": 604_800,
+    "over 7 days": float("inf"),
+}
+NEVER_STARTED = "never started"
+WAIT_QUANTILES = {"median": 0.5, "90th percentile": 0.9, "99th percentile": 0.99, "longest": 1.0}
 
 
 def short_cluster_id(cluster_id: str) -> str:
@@ -397,7 +410,8 @@ _DEFINITIONS = {
         ),
         "swarmlab_arm_measure": _series(
             "Present value of `imbalance_tasks`, `packing`, `nodes_used`, `nodes_empty`, `waiting` and `moves`, and of "
-            "the judged measures of `ab`",
+            "the judged measures of `ab`; with jobs also `jobs_waiting`, `jobs_running`, `wait_seconds_mean`, "
+            "`wait_seconds_oldest` and the allocations",
             RUN,
             ARM,
             TITLE,
@@ -447,6 +461,23 @@ _DEFINITIONS = {
             Label("percent", ("yes", "no")),
             GATE,
             unit="",
+            shown_by="run",
+        ),
+        "swarmlab_experiment_wait_seconds": _series(
+            "Waits of the jobs until their first start, in the run and as recorded in its log",
+            RUN,
+            ARM,
+            TITLE,
+            Label("origin", ("simulated", "recorded")),
+            Label("statistic", ("mean", *WAIT_QUANTILES)),
+            shown_by="run",
+        ),
+        "swarmlab_experiment_jobs_ratio": _series(
+            "Share of the jobs in each range of waits",
+            RUN,
+            ARM,
+            TITLE,
+            Label("wait", (*WAIT_RANGES, NEVER_STARTED)),
             shown_by="run",
         ),
         "swarmlab_experiment_start_timestamp_seconds": _series(

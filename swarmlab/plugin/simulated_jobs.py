@@ -60,6 +60,14 @@ class JobResult(NamedTuple):
     preemptions: int
     #: Running time that these stops have added: their cost, and the time since the last checkpoint.
     lost_seconds: float = 0.0
+    #: Its true run time in the workload, without stops and at the speed 1; None if it has no end.
+    run_seconds: float | None = None
+    #: Time from its arrival to its first start; None if it has not started.
+    wait_seconds: float | None = None
+    #: The same on the real machine; None if the log does not have it.
+    recorded_wait_seconds: float | None = None
+    #: Names of its nodes at its latest start, with spaces between them.
+    nodes: str = ""
 
 
 class JobPeriod(NamedTuple):

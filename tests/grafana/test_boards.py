@@ -25,7 +25,7 @@ def test_they_are_what_the_generator_writes() -> None:
         [sys.executable, GRAFANA / "generate.py", "--check"], capture_output=True, text=True, check=False
     )
     assert done.returncode == 0, f"{done.stdout}{done.stderr}run: python grafana/generate.py"
-    assert len(BOARDS) == 7
+    assert len(BOARDS) == 8
 
 
 @each_board
@@ -96,7 +96,7 @@ def test_queries_name_series_and_labels_of_the_catalogue() -> None:
     assert len(used) >= 0.7 * len(CATALOGUE.keys() - rare), f"no board shows {sorted(CATALOGUE.keys() - used)}"
 
 
-@pytest.mark.parametrize("name", sorted(BOARDS.keys() - {"compare"}))
+@pytest.mark.parametrize("name", sorted(BOARDS.keys() - {"compare", "queues"}))
 def test_a_board_of_a_cluster_adds_no_other_cluster(name: str) -> None:
     """Exactly one cluster is selected, and each selector has it."""
     [variable] = [one for one in BOARDS[name]["templating"]["list"] if one["name"] == "cluster"]

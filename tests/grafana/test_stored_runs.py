@@ -90,10 +90,12 @@ def test_ab_on_a_generator_shows_the_values_of_its_json(tmp_path: Path) -> None:
             assert verdict_of(board, "Scorecard", cells) == effect["verdict"] + judged
         assert f"is {rows['packing']['Candidate']:.3g} % instead of" in comparison["summary"]
         spread, binpack = (board.series(f"Tasks on each node: {arm}") for arm in board.options["arm"])
-        assert [row.legend for row in binpack] == ["(scale)", *(f"node-{number}" for number in range(1, 6))]
+        assert [row.legend for row in binpack] == ["(max)", *(f"node-{number}" for number in range(1, 6))]
         # One scale: both pictures have the highest value of all.
         assert spread[0].values == binpack[0].values
-        assert max(spread[0].values.values()) == max(max(row.values.values()) for row in spread[1:] + binpack[1:])
+        assert len(spread[0].values) == 1
+        assert board.last("packing").keys() == {"spread (baseline), in %", "binpack, in %"}
+        assert max(spread[0].values.values()) >= max(max(row.values.values()) for row in spread[1:] + binpack[1:])
 
 
 @needs_prometheus
@@ -158,7 +160,7 @@ def test_gates_come_first_with_the_intervals_that_decide_them(tmp_path: Path) ->
     with compose_prometheus(tmp_path) as server:
         board = open_link(server, link)
         rows = ordered_rows(board, "Scorecard")
-    assert board.options["measure"] == ["packing", "moves"]
+    assert board.options["measure"] == ["packing"], "no task has moved"
     shown = [
         (re.split(r" \(|,", row)[0], verdict_of(board, "Scorecard", cells)) for row, cells in rows if "Verdict" in cells
     ]
@@ -191,12 +193,12 @@ def test_odd_names_of_a_file_a_run_and_a_node(tmp_path: Path) -> None:
     assert json.loads(Path("json").read_text())["plan"]["setting"]["workload"] == file
     [stored] = Path("grafana/runs").iterdir()
     assert stored.name.startswith("日本語-")
-    stored.write_text(stored.read_text().replace('"w4"', '"(scale)"'))
+    stored.write_text(stored.read_text().replace('"w4"', '"(max)"'))
     with compose_prometheus(tmp_path) as server:
         board = OpenBoard.of_link(server, link)
         assert r"on caf\udce9.yml;" in next(iter(board.last("How sure")))
         rows = board.series("Tasks on each node: spread (baseline)")
-    assert [row.last for row in rows if row.legend == "(scale)"] == [4, 0]
+    assert [row.last for row in rows if row.legend == "(max)"] == [4, 0]
 
 
 def test_a_folder_of_a_clone_uses_its_compose_file(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -268,6 +270,48 @@ def test_an_arm_of_an_earlier_version_has_numbered_nodes(tmp_path: Path, monkeyp
     with compose_prometheus(tmp_path) as server:
         board = open_link(server, re.findall(r"http://\S+", result.out)[0])
         assert "node-004" in board.last("Tasks on each node: binpack")
+
+
+@needs_prometheus
+def test_jobs_have_a_board_with_their_waits(tmp_path: Path) -> None:
+    """Job 3 passes job 2 only under `easy`, and job 4 fits nowhere."""
+    Path("jobs.csv").write_text(
+        "job,arrival,lifetime,requested,cpus,recorded_wait\n"
+        "1,0,1000,1000,3,0\n2,100,100,100,4,600\n3,200,300,300,1,300\n4,200,10,10,9,0\n"
+    )
+    words = ("--workload", "jobs.csv", "--cluster", "1x4cpu/16GiB")
+    link = store(*AB, *words, "--baseline-queue", "fcfs", "--candidate-queue", "easy")
+    alone = store("sim", "run", *words, "--queue", "fcfs")
+    with compose_prometheus(tmp_path) as server:
+        assert open_link(server, alone).cells("Scorecard")["wait_seconds_mean"] == {"spread fcfs": 600}
+        board = open_link(server, link)
+        means = {row: cells["mean"] for row, cells in board.cells("Waits").items()}
+        assert means == {"fcfs (baseline)": 600, "easy": 300, "recorded in the log": 300}
+        shares = board.last("Jobs by their wait: easy")
+        assert list(shares.items()) == [("no wait", 0.5), ("10 min to 1 h", 0.25), ("never started", 0.25)]
+        lengths = {line.legend: max(line.values.values()) for line in board.series("Length of the queue")}
+        assert lengths == {"fcfs (baseline)": 2, "easy": 1}
+        assert all(880 < max(line.values.values()) <= 900 for line in board.series("Longest open wait"))
+        assert board.last("Mean wait so far") == {"fcfs (baseline)": 600, "easy": 300}
+        graphs = [title for title, (panel, _) in board.panels.items() if panel["type"] == "timeseries"]
+        assert "Use of cpu" in graphs
+        assert all(any(line.values.values()) for title in graphs for line in board.series(title))
+        assert all(cells["Baseline"] for _, cells in ordered_rows(board, "Scorecard")[:6])
+
+
+def test_a_private_clone_is_opened_to_the_containers_unless_a_file_was_edited(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    grafana_folder.prepare_folder()
+    paths = list(Path("grafana").rglob("*"))
+    for is_edited in (False, True):
+        for path in paths:
+            path.chmod(path.stat().st_mode & 0o700)
+        if is_edited:
+            Path("grafana/prometheus/prometheus.yml").write_text("password: mine")
+        grafana_folder.prepare_folder()
+        assert {bool(path.stat().st_mode & stat.S_IROTH) for path in paths} == {not is_edited}
+        assert ("type: chmod -R go+rX grafana/dashboards" in capsys.readouterr().err) == is_edited
 
 
 def test_an_export_does_not_change_the_run() -> None:

@@ -1,6 +1,8 @@
 """`--grafana`: stores a run where docker-compose.monitoring.yml imports it, and prints the link to its dashboard."""
 
-from collections.abc import Iterable
+import os
+import shlex
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import urlencode
@@ -16,6 +18,7 @@ COMPOSE_FILE = Path("docker-compose.monitoring.yml")
 _FOLDER = Path("grafana")
 RUNS = _FOLDER / "runs"
 DASHBOARD = "http://localhost:3000/d/swarmlab-compare"
+JOB_DASHBOARD = "http://localhost:3000/d/swarmlab-queues"
 #: The Compose file and the files that it mounts, as part of the package.
 _SHIPPED = Path(__file__).with_name("monitoring")
 #: Mode of files: the containers read them as other users.
@@ -55,6 +58,7 @@ def prepare_folder() -> None:
         missing = [path for path in shipped if not path.exists()]
         for path in missing:
             write_lines(path, [shipped[path].decode()], _READABLE)
+        _open_to_containers(home, shipped)
         other = [str(path) for path, data in shipped.items() if path != home / _EDITABLE and path.read_bytes() != data]
     except OSError as error:
         raise api.StateError(f"--grafana: {error.filename}: {error.strerror}") from error
@@ -63,6 +67,32 @@ def prepare_folder() -> None:
     if other:
         note = "differ from those of this version, and stay; delete them to get its files at the next --grafana"
         print_line(f"Note: the files {', '.join(other)} {note}", error=True)
+
+
+def _open_to_containers(home: Path, shipped: Mapping[Path, bytes]) -> None:
+    """Let other users read what Compose mounts, as in a clone with the umask 027. Raises OSError.
+
+    A file with content of the user may hold a password, so then nothing changes, and a note has the command.
+    """
+    mounts = sorted(
+        {home / RUNS, *(path for file in shipped for path in file.parents if path.parent == home / _FOLDER)}
+    )
+    paths = [path for mount in mounts for path in (mount, *mount.rglob("[!.]*")) if not path.is_symlink()]
+    needed = {path: 0o055 if path.is_dir() else 0o044 for path in paths}
+    closed = [path for path, bits in needed.items() if path.stat().st_mode & bits != bits]
+    if not closed:
+        return
+    files = [path for path in paths if path.is_file() and path.suffix != ".om"]
+    is_public = all(path in shipped and path.read_bytes() == shipped[path] for path in files)
+    if is_public and all(path.stat().st_uid == os.geteuid() for path in closed):
+        for path in closed:
+            path.chmod(path.stat().st_mode | needed[path])
+        print_line(
+            f"Note: the files in {home / _FOLDER} that the containers mount are now readable for all", error=True
+        )
+    else:
+        command = shlex.join(["chmod", "-R", "go+rX", *map(str, mounts)])
+        print_line(f"Note: the containers run as other users, and cannot read {closed[0]}; type: {command}", error=True)
 
 
 def store_run(run: "RunSeries") -> None:
@@ -77,7 +107,8 @@ def store_run(run: "RunSeries") -> None:
 def print_link(run: "RunSeries", output: str) -> None:
     """Print the link to a stored run; on standard error if the `output` is for programs."""
     start, end = run.time_range
-    link = f"{DASHBOARD}?{urlencode({'var-run': run.name, 'from': 1000 * start, 'to': 1000 * end})}"
+    dashboard = JOB_DASHBOARD if run.has_jobs else DASHBOARD
+    link = f"{dashboard}?{urlencode({'var-run': run.name, 'from': 1000 * start, 'to': 1000 * end})}"
     for line in (f"Grafana: {link}", f"If it does not run yet: docker compose -f {_find_home() / COMPOSE_FILE} up"):
         print_line(line, error=output not in ("table", "wide"))
 

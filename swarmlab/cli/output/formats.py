@@ -10,6 +10,7 @@ Tables, names and messages show control characters as escapes; JSON and `-o yaml
 import base64
 import json
 import sys
+import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime
@@ -261,14 +262,32 @@ def format_age(nanoseconds: int) -> str:
     return f"{hours // (24 * 365)} years"
 
 
+class ProgressLines:
+    """Prints the progress once a minute on standard error. The time left follows from the speed since the last line."""
+
+    def __init__(self, what: str, clock: Callable[[], float] = time.monotonic) -> None:
+        self._what, self._clock = what, clock
+        self._start = self._last_time = clock()
+        self._last_share = 0.0
+
+    def __call__(self, share: float) -> None:
+        """Set the completed share, from 0 to 1."""
+        now = self._clock()
+        if now - self._last_time >= 60 and share < 1:
+            per_minute = 60 * (share - self._last_share) / (now - self._last_time)
+            left = f", about {max(1, (1 - share) / per_minute):,.0f} min left" if per_minute > 0 else ""
+            print_line(f"{self._what}: {int(100 * share)} % after {(now - self._start) / 60:.0f} min{left}", error=True)
+            self._last_time, self._last_share = now, share
+
+
 @contextmanager
-def progress_bar(what: str, *, quiet: bool = False) -> Iterator[Callable[[float], None] | None]:
+def progress_bar(what: str, *, quiet: bool = False, lines: bool = False) -> Iterator[Callable[[float], None] | None]:
     """Show a progress bar with speed and remaining time, and yield a function that sets its share from 0 to 1.
 
-    Yield None with `quiet`, or if standard error is not a terminal.
+    Yield None with `quiet`. If standard error is not a terminal, yield `ProgressLines` with `lines`, otherwise None.
     """
     if quiet or not sys.stderr.isatty():
-        yield None
+        yield ProgressLines(what) if lines and not quiet else None
         return
     from rich.console import Console
     from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeRemainingColumn

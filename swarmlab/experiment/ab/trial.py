@@ -116,7 +116,7 @@ class Trial:
         *,
         samples: bool = False,
         scene: bool = False,
-        on_result: Callable[[str, RunResult], None] = lambda _arm, _result: None,
+        on_result: Callable[[str, RunResult], None] | None = None,
     ) -> None:
         """Create a trial.
 
@@ -150,17 +150,24 @@ class Trial:
         """
         plan = self.plan
         total = plan.seeds * len(plan.arms)
-        done = 0
+        done, shown = 0, 0.0
+
+        def show_progress(unfinished: float) -> None:
+            nonlocal shown
+            shown = max(shown, (done + unfinished) / total)
+            if progress is not None:
+                progress(shown)
+
+        backend.on_progress = show_progress
         try:
             for count in interim_looks(plan.seeds, early=plan.early):
                 before = self._analyses[-1] if self._analyses else 0
                 for job, result in self._runs.run(range(plan.first_seed + before, plan.first_seed + count), backend):
                     self._check(job.arm, result)
-                    if isinstance(result, RunResult):
+                    if isinstance(result, RunResult) and self._on_result is not None:
                         self._on_result(job.arm, result)
                     done += 1
-                    if progress is not None:
-                        progress(done / total)
+                    show_progress(0.0)
                     if not self._can_compare():
                         break
                 self._analyses.append(count)

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
 from swarmlab.experiment.ab.trial import TrialReport
+from swarmlab.experiment.job_metrics import JOB_METRICS
 from swarmlab.experiment.measures import ADVISORY, describe_metric, metric_info
 from swarmlab.experiment.reports.report_text import describe_conditions
 from swarmlab.experiment.reports.run_series import START, RunSeries, unique_run_name, with_series
@@ -65,7 +66,7 @@ def comparison_series(
                 if not result.heat_nodes:
                     on_note(f"the nodes of {arm.name} have numbers in place of names: it runs an earlier version")
                 samples = with_series(_heat_samples(result), result, {*_MEASURES, *judged})
-            run.add_arm(of[arm.name], position, samples)
+            run.add_arm(of[arm.name], position, samples, result)
             _add_cluster(run, arm.name, samples, result)
     results, end = run.add_writer(), run.last_time
     # The candidates take turns in the scorecard, the worst first.
@@ -142,14 +143,24 @@ class _ScorecardRow(NamedTuple):
 
 
 def _scorecard_rows(comparison: Comparison) -> list[_ScorecardRow]:
-    """Return the rows of a candidate, the reasons of its verdict first. If there are gates, they alone are judged."""
+    """Return the rows of a candidate, the reasons of its verdict first, and those that are 0 in both arms last."""
     gates = [_ScorecardRow(one.effect, True, one.verdict, one.gate.text) for one in comparison.gate_figures]
     gates.sort(key=lambda row: _SEVERITY.index(row.verdict))
     left_out = {*ADVISORY, *(row.effect.metric for row in gates)}
     effects = [effect for effect in comparison.effects if effect.metric not in left_out]
     rows = [_ScorecardRow(effect, effect.counts and not gates, effect.verdict) for effect in effects]
     reason = None if gates else comparison.verdict
-    rows.sort(key=lambda row: (not row.judged, row.verdict != reason, row.verdict not in (BETTER, WORSE)))
+    with_jobs = any(effect.metric == "wait_seconds_mean" for effect in comparison.effects)
+    rows.sort(
+        key=lambda row: (
+            not (row.effect.baseline or row.effect.candidate),
+            not (row.judged and row.verdict == reason),
+            row.effect.metric != "moves",
+            not row.judged,
+            with_jobs and not row.judged and row.effect.metric.partition("_")[0] not in JOB_METRICS,
+            row.verdict not in (BETTER, WORSE),
+        )
+    )
     return gates + rows
 
 

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from swarmlab.component.virtual_time import EPOCH
+from swarmlab.experiment.reports.job_series import wait_metrics, with_job_measures
 from swarmlab.experiment.runs import RunResult
 from swarmlab.metrics.arm_sample import ArmLabels, ArmSample
 from swarmlab.metrics.openmetrics_writer import OpenMetricsWriter
@@ -54,6 +55,7 @@ class RunSeries:
         self._writers: list[OpenMetricsWriter] = []
         #: Seconds that are added to all times.
         self.shift = 0.0
+        self.has_jobs = False
 
     def add_writer(self, writer: OpenMetricsWriter | None = None, **labels: str) -> OpenMetricsWriter:
         """Add the series of a writer, or of a new one, with these labels and those of the run. Return the writer."""
@@ -62,9 +64,16 @@ class RunSeries:
         self._writers.append(writer)
         return writer
 
-    def add_arm(self, labels: ArmLabels, position: int, samples: Mapping[float, ArmSample]) -> None:
+    def add_arm(
+        self, labels: ArmLabels, position: int, samples: Mapping[float, ArmSample], result: RunResult | None
+    ) -> None:
         """Add the series of an arm. `samples` is {seconds since 1970: sample}; only the last has its services."""
         writer, last = self.add_writer(arm=labels.arm), max(samples, default=None)
+        if result is not None and result.jobs and last is not None:
+            self.has_jobs = True
+            used = [name for name, values in result.series.items() if name.startswith("allocation_") and any(values)]
+            samples = with_job_measures(with_series(samples, result, used), result, START)
+            self.add_writer(arm=labels.arm).add_snapshot(last, wait_metrics(labels, result))
         for seconds, sample in samples.items():
             shown = sample if seconds == last else replace(sample, services={})
             writer.add_snapshot(seconds, shown.to_metrics(labels, position))

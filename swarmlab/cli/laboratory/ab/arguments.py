@@ -5,9 +5,26 @@ import argparse
 from swarmlab.cli.exit_codes import Exit, UsageError
 from swarmlab.cli.laboratory.ab.sweeps import parameter_points, swept_workloads
 from swarmlab.cli.laboratory.export_flags import add_grafana, export_labels
-from swarmlab.cli.parser import Parser, add_limits, add_preemption_cost, add_results, count, percentage, positive, span
+from swarmlab.cli.parser import (
+    FORMATS,
+    Parser,
+    add_limits,
+    add_output,
+    add_preemption_cost,
+    count,
+    percentage,
+    positive,
+    span,
+)
 
 BACKENDS = ("local", "ray")
+
+
+class _FormatOrFolder(argparse.Action):
+    """--output names a folder, as for `sim run`, unless its value is a format."""
+
+    def __call__(self, _parser: object, options: argparse.Namespace, value: object, _flag: object = None) -> None:
+        setattr(options, "output" if value in FORMATS else "results", value)
 
 
 def ab_arguments(parser: Parser) -> None:
@@ -94,7 +111,16 @@ def ab_arguments(parser: Parser) -> None:
         "with --openmetrics or --grafana: label of all series; may be repeated",
     )
     parser.switch("--report-only", "end with exit code 0 for any verdict")
-    add_results(parser)
+    parser.add_argument(
+        "--output",
+        action=_FormatOrFolder,
+        default="table",
+        metavar="DIR",
+        help="write the results of each arm and seed to this folder, with a row for each job; a format acts as for -o",
+    )
+    parser.set_defaults(results=None)
+    parser.switch("-q, --quiet", "show no progress")
+    add_output(parser, flag="--format")
     parser.checks.append(_check)
 
 

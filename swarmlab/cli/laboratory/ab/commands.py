@@ -4,6 +4,7 @@ import argparse
 import json
 import sys
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -14,6 +15,7 @@ from swarmlab.cli.exit_codes import Exit, UsageError
 from swarmlab.cli.laboratory.ab.sweeps import SweptWorkload, parameter_points, swept_workloads
 from swarmlab.cli.laboratory.export_flags import export_labels
 from swarmlab.cli.laboratory.grafana_folder import prepare_folder, print_link, store_run
+from swarmlab.cli.laboratory.sim.commands import results_directory
 from swarmlab.cli.output.formats import output_file, plain, print_line, progress_bar, show, show_data, write_file
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import labels, limits_of
@@ -31,6 +33,7 @@ from swarmlab.experiment.ab.comparison import (
 )
 from swarmlab.experiment.ab.sweep import SweepReport, SweepRow, runs_csv
 from swarmlab.experiment.ab.trial import Trial, TrialPlan, TrialReport, worst_verdict
+from swarmlab.experiment.ab.trial_folder import TrialFolder
 from swarmlab.experiment.backends import create_backend
 from swarmlab.experiment.measures import parse_measures
 from swarmlab.experiment.reports.report_text import (
@@ -108,12 +111,16 @@ def ab(options: argparse.Namespace) -> int:
         from swarmlab.cli.laboratory.sim.results import can_draw
 
         can_draw()  # Warns now that the page will have no plots.
-    trials, reports = _run_trials(plans, options)
     names = tuple(workload.name or plan.setting.workload for workload, plan in zip(workloads, plans, strict=True))
+    directory = results_directory(options.results)
+    folder = TrialFolder(directory, names, [arm.name for arm in arms]) if directory else None
+    trials, reports = _run_trials(plans, options, folder)
     verdict = worst_verdict(report.verdict for report in reports)
     sweep = SweepReport(verdict=verdict, workloads=names[: len(reports)], reports=tuple(reports))
     result = sweep if len(plans) > 1 else reports[0]
     try:
+        if folder is not None:
+            folder.finish()
         for name, path in files.items():
             if path is not None:
                 text = runs_csv(sweep.workloads, reports) if name == "csv" else _report_text(name, result, trials)
@@ -149,7 +156,9 @@ def _check_input(setting: Run) -> None:
         open_machines(setting.cluster)
 
 
-def _run_trials(plans: Sequence[TrialPlan], options: argparse.Namespace) -> tuple[list[Trial], list[TrialReport]]:
+def _run_trials(
+    plans: Sequence[TrialPlan], options: argparse.Namespace, folder: TrialFolder | None
+) -> tuple[list[Trial], list[TrialReport]]:
     """Run the plans one after the other, until Ctrl-C."""
     from swarmlab.cli.main import version
 
@@ -157,9 +166,11 @@ def _run_trials(plans: Sequence[TrialPlan], options: argparse.Namespace) -> tupl
     samples, scene = bool(options.grafana or options.openmetrics), bool(options.html) and len(plans) == 1
     backend = create_backend(options.backend or "local", options.jobs)
     try:
-        for plan in plans:
-            trials.append(Trial(plan, versions, samples=samples, scene=scene))
-            with progress_bar(" / ".join(arm.name for arm in plan.arms)[:40], quiet=bool(options.quiet)) as progress:
+        for place, plan in enumerate(plans):
+            store = partial(folder.add, place) if folder else None
+            trials.append(Trial(plan, versions, samples=samples, scene=scene, on_result=store))
+            title = " / ".join(arm.name for arm in plan.arms)[:40]
+            with progress_bar(title, quiet=bool(options.quiet), lines=True) as progress:
                 reports.append(replace(trials[-1].run(backend, progress), command=options.line, version=version()))
             if reports[-1].interrupted:
                 break

@@ -144,7 +144,7 @@ def _simulate(
     for place, run in enumerate(runs):
         watch = export.arms[place].follow if export else None
         title = f"{run.queue or run.strategy} on {run.workload}"[:40]
-        with progress_bar(title, quiet=bool(options.quiet or options.debug)) as progress:
+        with progress_bar(title, quiet=bool(options.quiet or options.debug), lines=True) as progress:
             if options.scenario:
                 with open_host(run) as host:
                     result, summary = simulate_scenario(run, host, log, progress, watch, every_plan=True)
@@ -203,21 +203,27 @@ def format_figure(value: float) -> str:
 
 def _show(outcome: "RunResult", output: str) -> None:
     from swarmlab.experiment.measures import better_direction
+    from swarmlab.experiment.recorded_waits import recorded_metrics
 
-    metrics = dict(sorted(outcome.metrics.items()))
+    metrics, recorded = dict(sorted(outcome.metrics.items())), recorded_metrics(outcome)
     # Without the time series, which are for plots; --output writes them.
     document = {
         "run": outcome.run,
         "metrics": metrics,
+        **({"recorded": recorded} if recorded else {}),
         "log_sha256": outcome.log_sha256,
         "notes": outcome.notes,
         "done": outcome.done,
     }
     if show_data(metrics, document, output):
         return
+    in_log = Column[tuple[str, float]](
+        "RECORDED", lambda metric: format_figure(recorded[metric[0]]) if metric[0] in recorded else ""
+    )
     columns: tuple[Column[tuple[str, float]], ...] = (
         Column("METRIC", lambda metric: metric[0]),
         Column("VALUE", lambda metric: format_figure(metric[1])),
+        *([in_log] if recorded else []),
         Column("BETTER", lambda metric: better_direction(metric[0])),
     )
     show(list(metrics.items()), columns, output=output)

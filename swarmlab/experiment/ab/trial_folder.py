@@ -1,0 +1,85 @@
+"""Stores all runs of a comparison in a directory with these files.
+
+ARM/seed-N/   the result of a run, as `results.save` writes it; with several workloads, below workload-N/
+runs.csv      a row for each successful run: workload, arm, seed, folder
+jobs.csv      the rows of all runs' jobs, each after its workload, arm and seed
+"""
+
+import csv
+import re
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from swarmlab import api
+from swarmlab.experiment.results import load, read_rows, save, write_rows
+from swarmlab.experiment.runs import RunResult
+from swarmlab.plugin import JobResult
+
+RUNS, JOBS = "runs.csv", "jobs.csv"
+_KEYS = ("workload", "arm", "seed")
+#: Most characters of an arm's name in that of its folder.
+_NAME = 60
+
+
+class ArmRun(NamedTuple):
+    """A run of a comparison."""
+
+    workload: str
+    arm: str
+    seed: int
+    result: RunResult
+
+
+class TrialFolder:
+    """Writes each run when it ends, so that the rows of all seeds need not fit in memory."""
+
+    def __init__(self, directory: Path, workloads: Sequence[str], arms: Sequence[str]) -> None:
+        self._directory, self._workloads, self._arms = directory, workloads, arms
+        self._names = [re.sub(r"[^\w=@+-]+", "_", arm)[:_NAME] for arm in arms]
+        if len({name.casefold() for name in self._names}) < len(arms):
+            self._names = [f"{place}-{name}" for place, name in enumerate(self._names)]
+        #: {(place of the workload, place of the arm, seed): folder of the run}
+        self._folders: dict[tuple[int, int, int], Path] = {}
+
+    def add(self, workload: int, arm: str, result: RunResult) -> None:
+        """Write a run on the workload at this place. Raises StateError."""
+        place, seed = self._arms.index(arm), result.run.seed
+        folder = Path(
+            f"workload-{workload + 1}" if len(self._workloads) > 1 else "", self._names[place], f"seed-{seed}"
+        )
+        save(result, self._directory / folder)
+        self._folders[workload, place, seed] = folder
+
+    def finish(self) -> None:
+        """Write the tables of all runs. Raises StateError."""
+        directory, runs = self._directory, sorted(self._folders.items())
+        keys = {folder: (self._workloads[workload], self._arms[arm], seed) for (workload, arm, seed), folder in runs}
+        try:
+            write_rows(directory / RUNS, (*_KEYS, "folder"), [(*key, folder) for folder, key in keys.items()])
+            (directory / JOBS).unlink(missing_ok=True)
+            if with_jobs := [folder for folder in keys if (directory / folder / JOBS).exists()]:
+                rows = (
+                    (*keys[folder], *row) for folder in with_jobs for row in read_rows(directory / folder / JOBS)[1:]
+                )
+                write_rows(directory / JOBS, (*_KEYS, *JobResult._fields), rows)
+        except OSError as error:
+            raise api.StateError(f"{directory}: cannot write the results: {error}") from error
+
+
+def load_runs(directory: str | Path) -> Iterator[ArmRun]:
+    """Yield the runs that `swarmlab ab --output DIR` has written, one at a time, by workload, arm and seed.
+
+    Raises:
+        NotFound: The directory has no comparison.
+        InvalidSpec: A file is damaged, or has a later format.
+    """
+    table = Path(directory, RUNS)
+    if not table.is_file():
+        raise api.NotFound(f"{directory}: no comparison found, wanted: a directory with {RUNS}")
+    try:
+        rows = [(workload, arm, int(seed), folder) for workload, arm, seed, folder in read_rows(table)[1:]]
+    except (OSError, ValueError, csv.Error) as error:
+        raise api.InvalidSpec(f"{table}: cannot read the runs: {error}") from error
+    for workload, arm, seed, folder in rows:
+        yield ArmRun(workload, arm, seed, load(Path(directory, folder)))

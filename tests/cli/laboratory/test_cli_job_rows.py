@@ -1,0 +1,95 @@
+"""The rows of jobs from `ab --output`, the recorded waits, and the progress of long runs."""
+
+import csv
+import json
+from pathlib import Path
+
+import pytest
+from command_line import run_command
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.cli.output.formats import ProgressLines
+from swarmlab.experiment.ab.trial import Trial, TrialPlan
+from swarmlab.experiment.ab.trial_folder import TrialFolder
+from swarmlab.experiment.backends import create_backend
+from swarmlab.experiment.python_run import load_runs, run_workload
+from swarmlab.experiment.results import read_rows
+from swarmlab.experiment.runs import Arm, Run, name_arms
+
+JOBS, CLUSTER = "poisson:rate=1/m,tasks=12,batch=choice:1:3 | jobs:request=2", "3x1cpu/8GiB"
+AB = f"ab --baseline-queue fcfs --candidate-queue easy --seeds 2 --jobs 1 --report-only --cluster {CLUSTER}".split()
+
+
+@pytest.fixture(autouse=True)
+def in_an_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def rows_of(file):
+    return list(csv.DictReader(Path(file).read_text().splitlines()))
+
+
+def test_ab_writes_the_jobs_of_each_arm_and_seed():
+    result = run_command([*AB, "--workload", JOBS, "--output", "out", "--output", "json"])
+    assert json.loads(result.out)["seeds"] == 2
+    runs = list(load_runs("out"))
+    assert [run[:3] for run in runs] == [(JOBS, arm, seed) for arm in ("fcfs", "easy") for seed in (1, 2)]
+    alone = run_workload(JOBS, CLUSTER, queue="easy", seed=2)
+    assert (runs[-1].result.jobs, runs[-1].result.periods) == (alone.jobs, alone.periods)
+    rows = [(row["arm"], int(row["seed"]), row["job"], row["nodes"]) for row in rows_of("out/jobs.csv")]
+    assert rows == [(run.arm, run.seed, job.job, job.nodes) for run in runs for job in run.result.jobs]
+    assert not Path("json").exists()
+    with pytest.raises(api.NotFound, match="no comparison found"):
+        list(load_runs("out/easy"))
+
+
+def test_odd_arms_and_wide_jobs_are_read_back():
+    result = run_workload(JOBS, CLUSTER)
+    result = replace(result, jobs=(result.jobs[0]._replace(nodes="node-1 " * 30_000),))
+    folder = TrialFolder(Path("out"), ["a", "b"], ["../x", "./X"])
+    for workload in (1, 0):
+        for arm in ("../x", "./X"):
+            folder.add(workload, arm, result)
+    folder.finish()
+    assert len(list(Path("out").glob("workload-?/*/seed-0"))) == 4
+    assert [(run.workload, run.result.jobs) for run in load_runs("out")] == [(name, result.jobs) for name in "aabb"]
+
+
+def test_all_files_agree_on_the_node_of_a_job():
+    Path("one.csv").write_text("job,arrival,lifetime,cpus\n1,0,100,1\n")
+    run_command(["sim", "run", "--workload", "one.csv", "--cluster", "9x1cpu/8GiB", "--output", "out"])
+    [job] = rows_of("out/jobs.csv")
+    [node] = json.loads(Path("out/decisions.jsonl").read_text().splitlines()[-1])["nodes"]
+    assert dict(read_rows(Path("out/nodes.csv")))[node] == job["nodes"]
+    assert [name for name, tasks in rows_of("out/heat.csv")[5].items() if tasks == "1"] == [job["nodes"]]
+
+
+def test_the_recorded_wait_stands_beside_the_simulated_one():
+    Path("log.csv").write_text("job,arrival,lifetime,cpus,recorded_wait\n1,0,100,1,500\n2,0,50,1,700\n3,0,9,1,\n")
+    result = run_command(
+        ["sim", "run", "--workload", "log.csv", "--cluster", "1x1cpu/8GiB", "--queue", "fcfs", "--output", "out"]
+    )
+    assert ["wait_seconds_max", "150", "700", "lower"] in map(str.split, result.out.splitlines())
+    assert "is 50 s in this run, and 600 s as recorded in the log, over the 2 of 3 jobs that have both" in result.err
+    rows = [(row["run_seconds"], row["wait_seconds"], row["recorded_wait_seconds"]) for row in rows_of("out/jobs.csv")]
+    assert rows == [("100.0", "0.0", "500.0"), ("50.0", "100.0", "700.0"), ("9.0", "150.0", "")]
+
+
+def test_the_progress_of_a_comparison_grows_within_a_run():
+    arms, shares = name_arms([Arm(strategy="spread"), Arm(strategy="binpack")]), []
+    plan = TrialPlan(arms=arms, setting=Run(workload=JOBS, cluster=CLUSTER, strategy=""), seeds=1)
+    Trial(plan).run(create_backend("local", 1), shares.append)
+    assert any(0 < share < 0.5 for share in shares)
+    assert shares[-1] == 1
+
+
+def test_without_a_terminal_a_line_each_minute_has_the_time_left(capsys):
+    progress = ProgressLines("easy", iter([0, 59, 60, 61, 120, 180]).__next__)
+    for share in (0.4, 0.5, 0.55, 0.6, 0.6):
+        progress(share)
+    assert capsys.readouterr().err.splitlines() == [
+        "easy: 50 % after 1 min, about 1 min left",
+        "easy: 60 % after 2 min, about 4 min left",
+        "easy: 60 % after 3 min",
+    ]
