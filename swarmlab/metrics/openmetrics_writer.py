@@ -75,6 +75,7 @@ def _swarmkit_kind(series: Series) -> str:
     return "summary" if series.kind == "histogram" else series.kind
 
 
+_SampleKey = tuple[str, tuple[tuple[str, str], ...]]
 #: Characters that a label value must escape.
 _ESCAPED = str.maketrans({"\\": r"\\", "\n": r"\n", '"': r"\""})
 
@@ -92,7 +93,9 @@ class OpenMetricsWriter:
         #: Like `shift`, they may change until the text is written.
         self.labels = dict(labels)
         #: {family: {(name, further labels) of a sample: its value at each of `times`, or NaN}}
-        self._series: dict[str, dict[tuple[str, tuple[tuple[str, str], ...]], array[float]]] = {}
+        self._series: dict[str, dict[_SampleKey, array[float]]] = {}
+        #: Cache of {(family, labels of a snapshot): {label values: keys of their samples}}.
+        self._keys: dict[_SampleKey, dict[Labels, list[_SampleKey]]] = {}
         #: {family: its type and help}
         self._families: dict[str, MetricFamily] = {}
         #: Times of the snapshots, without the shift.
@@ -104,10 +107,10 @@ class OpenMetricsWriter:
             self.times.append(seconds)
         place = len(self.times) - 1
         for family in metric_families(snapshot):
-            family_without_values = self._families.setdefault(family.name, family._replace(values={}))
-            series = self._series.setdefault(family_without_values.name, {})
-            for sample in family.samples:
-                key = sample.name, tuple({**labels, **sample.labels}.items())
+            if family.name not in self._families:
+                self._families[family.name] = family._replace(values={})
+            series = self._series.setdefault(family.name, {})
+            for key, number in self._keyed_numbers(family, labels):
                 values = series.get(key)
                 if values is None:
                     values = series[key] = array("d")
@@ -117,7 +120,14 @@ class OpenMetricsWriter:
                     # value.
                     values.extend([_MISSING] * (place - 1) + [0.0])
                 values.extend([_MISSING] * (place - len(values)))
-                values.append(sample.value)
+                values.append(number)
+
+    def _keyed_numbers(self, family: MetricFamily, labels: Mapping[str, str]) -> Iterator[tuple[_SampleKey, float]]:
+        cache = self._keys.setdefault((family.name, tuple(labels.items())), {})
+        for own, value in family.values.items():
+            if own not in cache:
+                cache[own] = [(name, tuple({**labels, **named}.items())) for name, named in family.sample_heads(own)]
+            yield from zip(cache[own], family.numbers(value), strict=True)
 
     def add_last(self, snapshot: MetricsSnapshot, **labels: str) -> None:
         """Add a snapshot with the time of the last one."""

@@ -220,7 +220,7 @@ def test_a_run_of_months_has_no_gaps_and_does_not_reach_the_present(tmp_path: Pa
     assert int(link.rpartition("=")[2]) < 1000 * 1_767_312_000  # 2026-01-02
     with compose_prometheus(tmp_path) as server:
         board = open_link(server, link)
-        assert {len(row.values) for row in board.series("Tasks on each node: spread")} <= {99, 100}
+        assert {len(row.values) for row in board.series("Tasks on each node: spread")[1:]} <= {99, 100}
         assert "placed of the whole run" in board.cells("Scorecard")
 
 

@@ -5,11 +5,12 @@ from html import escape
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from swarmlab import api
 from swarmlab.experiment.ab.comparison import Comparison, MetricChange
 from swarmlab.experiment.ab.sweep import SweepReport
 from swarmlab.experiment.ab.trial import TrialReport
-from swarmlab.experiment.reports import plots
+from swarmlab.experiment.reports import run_charts
+from swarmlab.experiment.reports.chart import ChartGrid
+from swarmlab.experiment.reports.chart_svg import to_svg
 from swarmlab.experiment.reports.gantt import gantt_html
 from swarmlab.experiment.reports.report_text import (
     describe_arm,
@@ -20,10 +21,9 @@ from swarmlab.experiment.reports.report_text import (
     reader_notes,
 )
 from swarmlab.experiment.runs import RunResult
-from swarmlab.page import Scene, page_html
 
 if TYPE_CHECKING:
-    from matplotlib.figure import Figure
+    from swarmlab.page import Scene
 
 #: Number of arms with a Gantt chart.
 _MOST_CHARTS = 4
@@ -65,8 +65,8 @@ summary { cursor: pointer; margin: .75rem 0; }
 """
 
 
-def html_report(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: Scene | str = "") -> str:
-    """Return the page. Without matplotlib, it has no plots.
+def html_report(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: "Scene | str" = "") -> str:
+    """Return the page.
 
     Args:
         report: The comparison.
@@ -86,7 +86,7 @@ def sweep_html(sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, 
     body = [
         f"<h1>{escape(title)}: {_verdict_html(sweep.verdict)}</h1>",
         "<p class=note>The worst verdict counts. Each workload is a comparison with its own confidence.</p>",
-        _missing_plots() or (_plot(plots.plot_sweep(sweep)) if rows else ""),
+        _plot(run_charts.sweep_charts(sweep)),
         f"<div class=table><table><tr><th>metric<th>candidate<th>workload{_FIGURES}{cells}</table></div>",
     ]
     for name, report, runs in zip(sweep.workloads, sweep.reports, outcomes, strict=True):
@@ -98,7 +98,7 @@ def sweep_html(sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, 
 def jobs_html(runs: Mapping[str, RunResult]) -> str:
     """Return a page with the Gantt charts and the waits of {name: run with jobs}."""
     title = f"Jobs of {' and '.join(runs)}"
-    waits = _missing_plots() or _plot(plots.plot_waits({name: [run] for name, run in runs.items()}))
+    waits = _plot(run_charts.wait_chart({name: [run] for name, run in runs.items()}))
     return to_document(title, [f"<h1>{escape(title)}</h1>", gantt_html(runs), "<h2>Waits</h2>", waits])
 
 
@@ -107,16 +107,7 @@ def _title(report: TrialReport) -> str:
     return f"{f'{len(names)} candidates' if len(names) > 3 else ' and '.join(names)} against {report.plan.arms[0].name}"
 
 
-def _missing_plots() -> str:
-    """Return a note if matplotlib is missing."""
-    try:
-        plots.require_matplotlib()
-    except api.Unsupported as error:
-        return f"<p class=note>{escape(str(error))}</p>"
-    return ""
-
-
-def _jobs(outcomes: Mapping[str, Mapping[int, RunResult]], *, drawn: bool) -> list[str]:
+def _jobs(outcomes: Mapping[str, Mapping[int, RunResult]]) -> list[str]:
     """Return the Gantt charts of one seed, and the waits at the seeds that have jobs in all arms."""
     arms = {arm: runs for arm, runs in outcomes.items() if any(run.jobs for run in runs.values())}
     seeds = sorted(
@@ -128,39 +119,36 @@ def _jobs(outcomes: Mapping[str, Mapping[int, RunResult]], *, drawn: bool) -> li
         islice(((arm, runs[seeds[0]]) for arm, runs in arms.items() if runs[seeds[0]].periods), _MOST_CHARTS)
     )
     parts = [f"<h2>Jobs at seed {seeds[0]}</h2>", gantt_html(charted)] if charted else []
-    if drawn:
-        waits = plots.plot_waits({arm: [runs[seed] for seed in seeds] for arm, runs in arms.items()})
-        where = f"{len(seeds)} seeds" if len(seeds) > 1 else f"seed {seeds[0]}"
-        parts += [f"<h2>Waits at {where}</h2>", _plot(waits)]
+    waits = run_charts.wait_chart({arm: [runs[seed] for seed in seeds] for arm, runs in arms.items()})
+    where = f"{len(seeds)} seeds" if len(seeds) > 1 else f"seed {seeds[0]}"
+    parts += [f"<h2>Waits at {where}</h2>", _plot(waits)]
     return parts
 
 
-def _body(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: Scene | str) -> list[str]:
+def _body(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: "Scene | str") -> list[str]:
     heading = f"{escape(_title(report))}: {_verdict_html(report.verdict)}"
     sentences = [escape(comparison.summary) for comparison in report.comparisons]
     one = len(sentences) == 1
-    missing = _missing_plots()
     # Runs of another version may have no series.
     runs = {arm: drawn for arm, found in outcomes.items() if (drawn := [run for run in found.values() if run.at])}
     body = [
         f"<h1>{sentences[0] if one else heading}</h1>",
         *(f"<p>{sentence}</p>" for sentence in sentences if not one),
         _picture(scene),
-        *_jobs(outcomes, drawn=not missing),
+        *_jobs(outcomes),
         f"<h2>{heading}</h2>" if one else "",
         f"<p><code>{escape(describe_conditions(report))}</code></p>",
-        missing,
-        *(_section(report, comparison, outcomes, drawn=not missing) for comparison in report.comparisons),
+        *(_section(report, comparison, outcomes) for comparison in report.comparisons),
     ]
-    if runs and not missing:
+    if runs:
         seed = min(min(found) for found in outcomes.values() if found)
         firsts = {arm: found[0] for arm, found in runs.items()}
         body += [
             "<h2>Over time</h2>",
             "<p class=note>Lines are means over the seeds, bands show minimum and maximum.</p>",
-            _plot(plots.plot_over_time(runs)),
+            _plot(run_charts.over_time_charts(runs)),
             f"<h2>Tasks on each node</h2><p class=note>At seed {seed}. Of large clusters, only some nodes.</p>",
-            _plot(plots.plot_heat_maps(firsts)),
+            _plot(run_charts.heat_charts(firsts)),
         ]
     return [*body, _failures(report), _about(report)]
 
@@ -175,10 +163,12 @@ def to_document(title: str, body: Sequence[str]) -> str:
     )
 
 
-def _picture(scene: Scene | str) -> str:
+def _picture(scene: "Scene | str") -> str:
     """Return the page of the scene, in a frame that keeps its style and script apart from the report."""
     if isinstance(scene, str):
         return f"<p class=note>There is no picture of a run: {escape(scene)}.</p>" if scene else ""
+    from swarmlab.page import page_html  # Reports of jobs can save this import.
+
     # In single quotes, since the scene is full of double ones.
     document = page_html(scene).replace("&", "&amp;").replace("'", "&#39;")
     names = " and ".join(panel.strategy for panel in scene.panels)
@@ -188,9 +178,7 @@ def _picture(scene: Scene | str) -> str:
     )
 
 
-def _section(
-    report: TrialReport, comparison: Comparison, outcomes: Mapping[str, Mapping[int, RunResult]], *, drawn: bool
-) -> str:
+def _section(report: TrialReport, comparison: Comparison, outcomes: Mapping[str, Mapping[int, RunResult]]) -> str:
     baseline = report.plan.arms[0].name
     parts = []
     if len(report.comparisons) > 1:
@@ -204,13 +192,13 @@ def _section(
     parts.append(_table(comparison.judged))
     if comparison.others:
         parts.append(f"<details><summary>Not judged</summary>{_table(comparison.others)}</details>")
-    if comparison.seeds and drawn:
+    if comparison.seeds:
         both = {arm: outcomes[arm] for arm in (baseline, comparison.candidate)}
         parts += [
             "<h3>Changes and their intervals</h3><p class=note>Metrics with * are not judged.</p>",
-            _plot(plots.plot_changes(comparison)),
+            _plot(run_charts.change_chart(comparison)),
             "<h3>Each seed</h3>",
-            _plot(plots.plot_distributions(comparison, both)),
+            _plot(run_charts.seed_charts(comparison, both)),
         ]
     return "\n".join(parts)
 
@@ -226,8 +214,8 @@ def _figures(effect: MetricChange) -> str:
     return "".join(f"<td class=number>{text}" for text in texts) + f"<td>{_verdict_html(effect.verdict)}"
 
 
-def _plot(figure: "Figure") -> str:
-    return f"<div class=plot>{plots.to_svg(figure)}</div>"
+def _plot(grid: ChartGrid) -> str:
+    return f"<div class=plot>{to_svg(grid)}</div>" if grid.charts else ""
 
 
 def _verdict_html(verdict: str) -> str:

@@ -146,7 +146,10 @@ def _scorecard_rows(comparison: Comparison) -> list[_ScorecardRow]:
     """Return the rows of a candidate, the reasons of its verdict first, and those that are 0 in both arms last."""
     gates = [_ScorecardRow(one.effect, True, one.verdict, one.gate.text) for one in comparison.gate_figures]
     gates.sort(key=lambda row: _SEVERITY.index(row.verdict))
-    left_out = {*ADVISORY, *(row.effect.metric for row in gates)}
+    undone = [
+        _ScorecardRow(one, True, comparison.verdict) for one in comparison.effects if one.metric in comparison.undone
+    ]
+    left_out = {*ADVISORY, *comparison.undone, *(row.effect.metric for row in gates)}
     effects = [effect for effect in comparison.effects if effect.metric not in left_out]
     rows = [_ScorecardRow(effect, effect.counts and not gates, effect.verdict) for effect in effects]
     reason = None if gates else comparison.verdict
@@ -161,7 +164,7 @@ def _scorecard_rows(comparison: Comparison) -> list[_ScorecardRow]:
             row.verdict not in (BETTER, WORSE),
         )
     )
-    return gates + rows
+    return undone + gates + rows
 
 
 def _verdict(report: TrialReport, comparison: Comparison) -> tuple[str, str]:

@@ -45,6 +45,7 @@ def test_ab_simulates_each_arm_and_seed_once(words, cluster, picture, monkeypatc
     flags = "--candidate binpack --seeds 2 --jobs 1 --report-only --grafana --html page"
     assert run_command(["ab", *words, *flags.split()]).code == 0
     assert sorted(runs) == [(arm, seed, cluster) for arm in ("binpack", "spread") for seed in (1, 2)]
+    assert "<div class=plot><svg" in Path("page").read_text(), "it needs no matplotlib"
     assert picture in Path("page").read_text()
 
 

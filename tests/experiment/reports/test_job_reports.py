@@ -46,7 +46,6 @@ def test_a_chart_says_what_it_leaves_out(table, monkeypatch):
 
 
 def test_the_page_finds_a_job_in_both_arms_and_keeps_names_as_text(table, tmp_path):
-    pytest.importorskip("matplotlib")
     user = "</script><img src=x onerror=alert(1)><!--$^$"
     jobs, file = table(*(line.format(user=user) for line in JOBS)), tmp_path / "report.html"
     run_command([*QUEUES, "--workload", jobs, "--cluster", "1x4cpu/4GiB", "--seeds", "1", "--html", str(file)])

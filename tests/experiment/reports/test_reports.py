@@ -86,7 +86,6 @@ class _TagCollector(HTMLParser):
 
 def test_html_report_has_no_external_references() -> None:
     """All plots are embedded."""
-    pytest.importorskip("matplotlib")
     trial, report = _trial()
     text = html_report(report, {arm.name: trial.outcomes(arm.name) for arm in report.plan.arms})
     reader = _TagCollector()

@@ -107,10 +107,6 @@ def ab(options: argparse.Namespace) -> int:
     series_file = output_file("--openmetrics", options.openmetrics)
     if options.grafana:
         prepare_folder()
-    if files["html"]:
-        from swarmlab.cli.laboratory.sim.results import can_draw
-
-        can_draw()  # Warns now that the page will have no plots.
     names = tuple(workload.name or plan.setting.workload for workload, plan in zip(workloads, plans, strict=True))
     directory = results_directory(options.results)
     folder = TrialFolder(directory, names, [arm.name for arm in arms]) if directory else None
@@ -305,13 +301,15 @@ def _report_text(name: str, result: TrialReport | SweepReport, trials: Sequence[
         return junit_report(*reports)
     outcomes = [{arm.name: trial.outcomes(arm.name) for arm in trial.plan.arms} for trial in trials]
     from swarmlab.experiment.reports.html_report import html_report, sweep_html
-    from swarmlab.experiment.reports.run_scenes import trial_scene
 
     if isinstance(result, SweepReport):
         return sweep_html(result, outcomes)
     # Jobs have a Gantt chart in place of the scene.
-    has_jobs = any(run.periods for runs in outcomes[0].values() for run in runs.values())
-    return html_report(reports[0], outcomes[0], "" if has_jobs else trial_scene(reports[0], outcomes[0]))
+    if any(run.jobs for runs in outcomes[0].values() for run in runs.values()):
+        return html_report(reports[0], outcomes[0])
+    from swarmlab.experiment.reports.run_scenes import trial_scene
+
+    return html_report(reports[0], outcomes[0], trial_scene(reports[0], outcomes[0]))
 
 
 def _series(report: TrialReport, trial: Trial, options: argparse.Namespace) -> "RunSeries":

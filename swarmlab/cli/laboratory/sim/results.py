@@ -35,7 +35,7 @@ def show(options: argparse.Namespace) -> int:
         return _play(_by_strategy(runs), options)
     # Before the output, so that the plots exist even if its reader closes the pipe early.
     into = Path(options.into) if options.into else paths[0]
-    drawn = _draw(runs, into, options.picture or "png") if can_draw(options.plots) else []
+    drawn = _draw(runs, into, options.picture or "png") if _can_draw(options.plots) else []
     values = [
         {"directory": name, "run": run.run, "metrics": dict(sorted(run.metrics.items())), "notes": run.notes}
         for name, run in runs.items()
@@ -63,7 +63,7 @@ def _play(runs: Mapping[str, "RunResult"], options: argparse.Namespace) -> int:
     return show_page(record_runs(runs), options)
 
 
-def can_draw(wanted: bool | None = None) -> bool:
+def _can_draw(wanted: bool | None) -> bool:
     """Return whether to draw plots. Without matplotlib, the tables are still shown, unless --plots was given."""
     from swarmlab.experiment.reports.plots import require_matplotlib
 
@@ -121,17 +121,18 @@ def _by_strategy(runs: Mapping[str, "RunResult"]) -> Mapping[str, "RunResult"]:
 
 def _draw(runs: Mapping[str, "RunResult"], folder: Path, picture: str) -> list[Path]:
     """Draw plots of all runs together, named after their strategies or else their folders, and return the files."""
-    from swarmlab.experiment.reports import plots
+    from swarmlab.experiment.reports import plots, run_charts
 
     drawn = _by_strategy({name: run for name, run in runs.items() if run.at})
     if not drawn:
         return []
     figures = {
-        "over-time": plots.plot_over_time({name: [run] for name, run in drawn.items()}),
-        "nodes": plots.plot_heat_maps(drawn),
+        "over-time": plots.plot_charts(run_charts.over_time_charts({name: [run] for name, run in drawn.items()})),
+        "nodes": plots.plot_charts(run_charts.heat_charts(drawn)),
     }
     if with_jobs := {name: run for name, run in drawn.items() if run.periods}:
-        figures["waits"] = plots.plot_waits({name: [run] for name, run in with_jobs.items()}, width=4.5)
+        waits = run_charts.wait_chart({name: [run] for name, run in with_jobs.items()}, width=5.5)
+        figures["waits"] = plots.plot_charts(waits)
         figures["gantt"] = plots.plot_gantt(with_jobs)
     found = []
     try:

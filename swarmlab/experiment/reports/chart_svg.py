@@ -1,0 +1,102 @@
+"""Draws charts as an SVG element without external references, for a page that sets `--ink` and `--faint`."""
+
+import struct
+import zlib
+from base64 import b64encode
+from collections.abc import Iterator, Sequence
+from html import escape
+
+import numpy as np
+from numpy.typing import NDArray
+
+from swarmlab.experiment.reports.chart import FAINT, INK, Chart, ChartAxis, ChartGrid, ChartMark
+
+#: Units of an inch, of the width of a character, and of the height of a line of text.
+_INCH, _LETTER, _LINE = 100, 6.6, 16
+_DASHES = {"-": "none", "--": "7 3", "-.": "8 3 2 3", ":": "2 3"}
+#: {style: outline around a point}
+_POINTS = {"o": "m-3 0a3 3 0 1 0 6 0a3 3 0 1 0-6 0", "<": "m-4 0l8-4v8z", ">": "m4 0l-8-4v8z"}
+_THEMED = {INK: "var(--ink)", FAINT: "var(--faint)"}
+
+
+def to_svg(grid: ChartGrid) -> str:
+    """Return the element. All charts have the same margins, so that their axes are aligned."""
+    width, charts = grid.width * _INCH / grid.columns, grid.charts
+    left = 26 + _LETTER * max((len(text) for chart in charts for text in chart.y.ticks.values()), default=0)
+    legends = [_legend(chart, left, width) for chart in charts]
+    height = grid.row_height * _INCH
+    pitch = height + max((lines for _, lines in legends), default=0) * _LINE
+    parts = [f'<svg viewBox="0 0 {grid.width * _INCH:g} {grid.rows * pitch:g}" role="img" font-size="11"']
+    parts.append(' fill="var(--ink)">')
+    for place, (chart, (legend, _)) in enumerate(zip(charts, legends, strict=True)):
+        row, column = divmod(place, grid.columns)
+        parts += [f'<g transform="translate({column * width:g} {row * pitch:g})">', *_chart(chart, left, width, height)]
+        parts.append(f'<g transform="translate(0 {height:g})">{legend}</g></g>')
+    return "".join([*parts, "</svg>"])
+
+
+def _chart(chart: Chart, left: float, width: float, height: float) -> Iterator[str]:
+    longest = _LETTER * max(map(len, chart.x.ticks.values()), default=0)
+    top, right = 26, width - 16
+    is_slanted = longest * len(chart.x.ticks) > right - left
+    bottom = height - 22 - _LINE * bool(chart.x.label) - (longest / 2 if is_slanted else 0)
+    yield _text(min(left, max(0, width - _LETTER * len(chart.title))), top - 8, chart.title, "start")
+    for x, text in zip(_scale(chart.x, list(chart.x.ticks), left, right), chart.x.ticks.values(), strict=True):
+        yield _mark(ChartMark((x, x), (top, bottom), FAINT, width=0.3))
+        yield _text(x, bottom + 14, text, "end", -30) if is_slanted else _text(x, bottom + 14, text)
+    for y, text in zip(_scale(chart.y, list(chart.y.ticks), bottom, top), chart.y.ticks.values(), strict=True):
+        yield _mark(ChartMark((left, right), (y, y), FAINT, width=0.3)) + _text(left - 6, y + 4, text, "end")
+    yield _mark(ChartMark((left, left, right), (top, bottom, bottom), FAINT, width=1))
+    yield _text((left + right) / 2, height - 7, chart.x.label) + _text(12, (top + bottom) / 2, chart.y.label, angle=-90)
+    if chart.image is not None:
+        yield f'<image x="{left:g}" y="{top}" width="{right - left:g}" height="{bottom - top:g}" '
+        yield 'preserveAspectRatio="none" style="image-rendering:pixelated" '
+        yield f'href="data:image/png;base64,{b64encode(_to_png(chart.image)).decode()}"/>'
+    for mark in chart.marks:
+        yield _mark(mark._replace(x=_scale(chart.x, mark.x, left, right), y=_scale(chart.y, mark.y, bottom, top)))
+
+
+def _scale(axis: ChartAxis, values: Sequence[float], first: float, last: float) -> list[float]:
+    factor = (last - first) / (axis.last - axis.first)
+    return [first + (value - axis.first) * factor for value in values]
+
+
+def _mark(mark: ChartMark) -> str:
+    points = [f"{x:.1f} {y:.1f}" for x, y in zip(mark.x, mark.y, strict=True)]
+    colour = _THEMED.get(mark.colour, mark.colour)
+    if mark.style in _POINTS:
+        path = "".join(f"M{point}{_POINTS[mark.style]}" for point in points)
+        return f'<path d="{path}" fill="{colour}"/>'
+    path = f"M{' '.join(points)}" if points else ""
+    if mark.style == "area":
+        return f'<path d="{path}" fill="{colour}" opacity=".15"/>'
+    stroke = f'stroke="{colour}" stroke-width="{mark.width}" stroke-dasharray="{_DASHES[mark.style]}"'
+    return f'<path d="{path}" fill="none" stroke-linejoin="round" {stroke}/>'
+
+
+def _legend(chart: Chart, left: float, width: float) -> tuple[str, int]:
+    """Return the legend of a chart, and the number of its lines."""
+    parts, x, lines = [], width, 0
+    for mark in chart.marks:
+        if mark.label:
+            size = 36 + _LETTER * len(mark.label)
+            if x + size > width:
+                x, lines = left, lines + 1
+            y = (lines - 0.5) * _LINE
+            parts += [_mark(mark._replace(x=(x, x + 20), y=(y, y))), _text(x + 24, y + 4, mark.label, "start")]
+            x += size
+    return "".join(parts), lines
+
+
+def _text(x: float, y: float, text: str, anchor: str = "middle", angle: int = 0) -> str:
+    place = f'transform="translate({x:.1f} {y:.1f}) rotate({angle})" text-anchor="{anchor}"'
+    return f"<text {place}>{escape(text)}</text>" if text else ""
+
+
+def _to_png(image: NDArray[np.uint8]) -> bytes:
+    height, width, _ = image.shape
+    head = struct.pack(">II5B", width, height, 8, 2, 0, 0, 0)  # 8 bits for each of red, green and blue
+    chunks = b"IHDR" + head, b"IDAT" + zlib.compress(b"".join(b"\0" + row.tobytes() for row in image)), b"IEND"
+    return b"\x89PNG\r\n\x1a\n" + b"".join(
+        (len(one) - 4).to_bytes(4) + one + zlib.crc32(one).to_bytes(4) for one in chunks
+    )

@@ -1,0 +1,257 @@
+"""The charts of runs and comparisons."""
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+import numpy as np
+from numpy.typing import ArrayLike, NDArray
+
+from swarmlab import api
+from swarmlab.api.quantities import natural_sort_key
+from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, WORSE, Comparison, MetricChange
+from swarmlab.experiment.ab.sweep import SweepReport
+from swarmlab.experiment.recorded_waits import measured_jobs, paired_waits
+from swarmlab.experiment.reports.chart import (
+    ARMS,
+    FAINT,
+    INK,
+    Chart,
+    ChartAxis,
+    ChartGrid,
+    ChartMark,
+    MarkStyle,
+    number_axis,
+)
+from swarmlab.experiment.runs import RunResult
+
+VERDICTS = {BETTER: "#2a9d57", WORSE: "#d64545", INCONCLUSIVE: "#c98a0c"}
+#: Maximum number of metrics with a chart of their own, of named nodes in a heat map, and of steps of a distribution.
+_METRICS, _NAMED_NODES, _STEPS = 12, 12, 1000
+#: Styles of lines, for print without colours.
+_LINES: tuple[MarkStyle, ...] = ("-", "--", "-.", ":")
+#: {seconds: label on an axis of waits}
+_WAITS = {0: "0", 10: "10 s", 60: "1 min", 600: "10 min", 3600: "1 h", 86_400: "1 d", 864_000: "10 d"}
+#: Colours of a heat map, from no task to the most.
+_HEAT = np.array([(236, 242, 250), (107, 174, 214), (8, 60, 130)])
+
+
+class Panel(api.Value, frozen=True, kw_only=True):
+    """Series that share a pair of axes over time."""
+
+    title: str
+    #: Names of series, or their first words if they end in the name of a resource.
+    series: tuple[str, ...]
+    #: Whether the values are shares, shown in per cent.
+    share: bool = True
+
+
+PANELS = (
+    Panel(title="Allocated", series=("allocation",)),
+    Panel(title="Pending tasks", series=("waiting",), share=False),
+    Panel(title="Fragmentation", series=("fragmentation",)),
+    Panel(title="Imbalance of tasks", series=("imbalance_tasks",), share=False),
+    Panel(title="Moves", series=("moves",), share=False),
+    Panel(title="Mean regret so far", series=("regret",)),
+)
+
+
+def over_time_charts(arms: Mapping[str, Sequence[RunResult]]) -> ChartGrid:
+    """Return the series over virtual time. Each arm has a line for the mean of its runs, and a band for their range."""
+    every_run = [run for runs in arms.values() for run in runs]
+    unit, word = time_scale(every_run[0])
+    time = number_axis(0, max(run.at[-1] for run in every_run) / unit, f"virtual time in {word}")
+    charts = []
+    for panel in PANELS:
+        names = [name for name in _series_of(panel, every_run[0]) if _has_values(arms, [name])]
+        marks: list[ChartMark] = []
+        for place, (arm, runs) in enumerate(arms.items()):
+            for style, name in zip(_LINES, names, strict=False):
+                label = " ".join(filter(None, [arm if len(arms) > 1 else "", _resource(name, panel)]))
+                line = ChartMark((), (), _colour(place if len(arms) > 1 else 1), style, label)
+                marks += _mean_and_band(line, runs, name, unit, 100 if panel.share else 1)
+        if marks:
+            highest = max(max(mark.y) for mark in marks)
+            charts.append(Chart(panel.title, time, number_axis(0, 1.05 * highest, "%" * panel.share), marks))
+    return ChartGrid(charts, 2.0)
+
+
+def _mean_and_band(
+    line: ChartMark, runs: Sequence[RunResult], name: str, unit: float, factor: int
+) -> Iterator[ChartMark]:
+    runs = [run for run in runs if run.series.get(name)]
+    if not runs:
+        return
+    # The sampling times differ between runs, and there is no value after the end of a run.
+    instants = np.linspace(0, max(run.at[-1] for run in runs), 200)
+    values = factor * np.array([np.interp(instants, run.at, run.series[name], right=np.nan) for run in runs])
+    times = (instants / unit).tolist()
+    if len(runs) > 1:
+        outline = np.append(np.nanmin(values, axis=0), np.nanmax(values, axis=0)[::-1])
+        yield ChartMark(times + times[::-1], outline.tolist(), line.colour, "area")
+    yield line._replace(x=times, y=np.nanmean(values, axis=0).tolist())
+
+
+def heat_charts(arms: Mapping[str, RunResult]) -> ChartGrid:
+    """Return the tasks on each node over time, the arms side by side with a common colour scale."""
+    shown = {arm: run for arm, run in arms.items() if run.heat}
+    most = max([1, *(max(map(max, run.heat)) for run in shown.values())])
+
+    def colours(tasks: ArrayLike) -> NDArray[np.uint8]:
+        levels = np.linspace(0, most, len(_HEAT))
+        return np.stack([np.interp(np.asarray(tasks), levels, channel) for channel in _HEAT.T], -1).astype(np.uint8)
+
+    legend = [
+        ChartMark((), (), f"#{colours(tasks).tobytes().hex()}", label=f"{tasks:,}" if tasks else "0 tasks", width=8)
+        for tasks in sorted({0, most // 2, most})
+    ]
+    charts = []
+    for arm, run in shown.items():
+        names = run.heat_nodes or [str(row) for row in range(len(run.heat))]
+        rows = sorted(zip(names, run.heat, strict=True), key=lambda row: natural_sort_key(row[0]))
+        named = range(0, len(rows), math.ceil(len(rows) / _NAMED_NODES))
+        nodes = ChartAxis(len(rows) - 0.5, -0.5, {row: _shorten(rows[row][0], 16) for row in named})
+        unit, word = time_scale(run)
+        time = number_axis(0, run.at[-1] / unit, f"virtual time in {word}")
+        charts.append(Chart(arm, time, nodes, legend, colours([tasks for _, tasks in rows])))
+    height = 1.0 + 0.02 * max((len(run.heat) for run in shown.values()), default=0)
+    return ChartGrid(charts, min(max(height, 2.4), 4.5), min(len(shown), 2) or 1)
+
+
+def change_chart(comparison: Comparison) -> ChartGrid:
+    """Return the change of each metric with its interval, if it has one, in per cent of the baseline."""
+    rows = [effect for effect in comparison.effects if effect.verdict and effect.change is not None]
+    reach = _reach(rows)
+    names = [f"{effect.metric}{'' if effect.counts else ' *'} ({effect.better} is better)" for effect in rows]
+    metrics = ChartAxis(len(rows) - 0.4, -0.6, dict(enumerate(names)))
+    marks = [ChartMark((0, 0), (metrics.first, metrics.last), INK, width=0.8)]
+    for place, effect in enumerate(rows):
+        colour = VERDICTS.get(effect.verdict, FAINT)
+        middle = 100 * (effect.change or 0.0)
+        low, high = (middle if end is None else 100 * end for end in (effect.change_low, effect.change_high))
+        if effect.change_high is None and effect.change_low is not None:
+            high = math.inf
+        if low < reach and high > -reach:
+            marks.append(ChartMark((max(low, -reach), min(high, reach)), (place, place), colour, width=2.2))
+        if abs(middle) <= reach:
+            marks.append(ChartMark([middle], [place], colour, "o"))
+        # Arrows mark values outside the axis.
+        if high > reach:
+            marks.append(ChartMark([reach], [place], colour, ">"))
+        if low < -reach:
+            marks.append(ChartMark([-reach], [place], colour, "<"))
+    changes = number_axis(-1.05 * reach, 1.05 * reach, "change in % of the baseline")
+    return ChartGrid([Chart("", changes, metrics, marks)], 0.9 + 0.22 * len(rows))
+
+
+def seed_charts(comparison: Comparison, arms: Mapping[str, Mapping[int, RunResult]]) -> ChartGrid:
+    """Return the judged metrics of both arms at each seed. Lines connect the two values of a seed."""
+    base, other = arms.values()
+    seeds = [(base[seed].metrics, other[seed].metrics) for seed in base if seed in other]
+    names = [effect.metric for effect in comparison.effects if effect.counts and (effect.baseline or effect.candidate)]
+    charts = []
+    for name in names[:_METRICS] or [effect.metric for effect in comparison.effects][:1]:
+        pairs = [(old[name], new[name]) for old, new in seeds if name in old and name in new]
+        marks = [ChartMark((0, 1), pair, FAINT, width=0.7) for pair in pairs]
+        for place, values in enumerate(zip(*pairs, strict=True)):
+            marks.append(ChartMark([place] * len(values), values, ARMS[place], "o"))
+            marks.append(ChartMark((place - 0.18, place + 0.18), [sum(values) / len(values)] * 2, INK))
+        charts.append(Chart(name, _category_axis(["baseline", "candidate"]), _value_axis(marks), marks))
+    return ChartGrid(charts, 2.3, min(4, len(charts)) or 1)
+
+
+def wait_chart(arms: Mapping[str, Sequence[RunResult]], width: float = 9.0) -> ChartGrid:
+    """Return the cumulative distribution of the waits after the warm-up. Jobs without a start keep it below 100 %."""
+    marks = []
+    for place, (arm, runs) in enumerate(arms.items()):
+        jobs = [job for run in runs for job in measured_jobs(run)]
+        waits = [job.start_seconds - job.arrival_seconds for job in jobs if job.start_seconds is not None]
+        marks.append(ChartMark(*_wait_steps(waits, len(jobs)), _colour(place), _LINES[place % len(_LINES)], arm))
+    if recorded := [wait for run in next(iter(arms.values())) for _, wait in paired_waits(run)]:
+        marks.append(ChartMark(*_wait_steps(recorded, len(recorded)), INK, ":", "recorded"))
+    last = 1.02 * max(math.log1p(10), *(mark.x[-1] for mark in marks))
+    ticks = {math.log1p(seconds): text for seconds, text in _WAITS.items() if math.log1p(seconds) <= last}
+    shares = number_axis(0, 101, "jobs with at most this wait, %")
+    return ChartGrid([Chart("", ChartAxis(0, last, ticks, "wait"), shares, marks)], 2.8, width=width)
+
+
+def _wait_steps(waits: Sequence[float], jobs: int) -> tuple[list[float], list[float]]:
+    """Return the corners of a cumulative distribution: log(1 + wait), and per cent of the jobs."""
+    ordered = np.sort(waits)
+    shown = np.unique(ordered[np.linspace(0, len(waits) - 1, min(len(waits), _STEPS)).round().astype(int)])
+    shares = 100 * np.searchsorted(ordered, shown, side="right") / max(jobs, 1)
+    return [0.0, *np.log1p(shown).repeat(2).tolist()], [0.0, 0.0, *shares.repeat(2).tolist()][:-1]
+
+
+def sweep_charts(sweep: SweepReport) -> ChartGrid:
+    """Return the mean of each judged metric over the workloads, with a line for each arm."""
+    #: {metric: {arm: {place of the workload: value}}}
+    values: dict[str, dict[str, dict[int, float]]] = {}
+    names = [arm.name for arm in sweep.reports[0].plan.arms]
+    for workload, candidate, effect in sweep.rows:
+        for arm, value in ((names[0], effect.baseline), (candidate, effect.candidate)):
+            values.setdefault(effect.metric, {}).setdefault(arm, {})[sweep.workloads.index(workload)] = value
+    charts = []
+    for metric in list(values)[:_METRICS]:
+        marks = []
+        for arm, points in values[metric].items():
+            line = ChartMark(list(points), list(points.values()), _colour(names.index(arm)), label=arm)
+            marks += [line, line._replace(style="o", label="")]
+        charts.append(Chart(metric, _category_axis(sweep.workloads), _value_axis(marks), marks))
+    return ChartGrid(charts, 2.8, min(2, len(charts)) or 1)
+
+
+def _colour(arm: int) -> str:
+    return ARMS[arm % len(ARMS)]
+
+
+def _shorten(name: str, most: int) -> str:
+    return name if len(name) <= most else f"...{name[3 - most :]}"
+
+
+def _category_axis(names: Sequence[str]) -> ChartAxis:
+    return ChartAxis(-0.5, len(names) - 0.5, {place: _shorten(name, 24) for place, name in enumerate(names)})
+
+
+def _value_axis(marks: Sequence[ChartMark]) -> ChartAxis:
+    values = [value for mark in marks for value in mark.y if math.isfinite(value)] or [0.0]
+    margin = 0.05 * (max(values) - min(values))
+    return number_axis(min(values) - margin, max(values) + margin)
+
+
+class _TimeScale(NamedTuple):
+    seconds: float
+    word: str
+
+
+def time_scale(run: RunResult) -> _TimeScale:
+    """Return a suitable time unit for a run."""
+    last = run.at[-1] if run.at else 0.0
+    for seconds, word in ((86_400.0, "days"), (3600.0, "hours"), (60.0, "minutes")):
+        if last >= 3 * seconds:
+            return _TimeScale(seconds, word)
+    return _TimeScale(1.0, "seconds")
+
+
+def _series_of(panel: Panel, run: RunResult) -> list[str]:
+    """Return the panel's series that the run has."""
+    return [name for name in run.series if name in panel.series or name.partition("_")[0] in panel.series]
+
+
+def _has_values(arms: Mapping[str, Sequence[RunResult]], names: Sequence[str]) -> bool:
+    """Return whether any value differs from 0."""
+    return any(any(run.series.get(name, ())) for runs in arms.values() for run in runs for name in names)
+
+
+def _resource(name: str, panel: Panel) -> str:
+    return "" if name in panel.series else name.partition("_")[2]
+
+
+def _reach(rows: Sequence[MetricChange]) -> float:
+    """Return the limit of the axis: it shows most intervals and all judged metrics, but no extreme outliers."""
+    ends = [
+        100 * max(abs(end) for end in (effect.change_low, effect.change_high, effect.change) if end is not None)
+        for effect in rows
+    ]
+    judged = [100 * abs(effect.change or 0.0) for effect in rows if effect.counts]
+    return max(5.0, 1.1 * float(np.quantile(ends, 0.7)), 1.2 * min(max(judged, default=0.0), 200.0)) if ends else 5.0
