@@ -21,7 +21,7 @@ from free_ports import free_port
 from waiting import PATIENCE_SECONDS, wait_until, with_timeout_flag
 
 pytestmark = needs_prometheus
-OF_A_CLUSTER = sorted(BOARDS.keys() - {"compare"})
+OF_A_CLUSTER = sorted(BOARDS.keys() - {"compare", "queues"})
 
 
 class ScrapedProcess:
@@ -265,7 +265,7 @@ def test_an_attached_swarm_is_on_all_boards_without_an_alert(tmp_path: Path) -> 
             swarm.type("service scale --wait web=6")
 
             def all_boards_have_it() -> None:
-                for name in sorted(BOARDS.keys() - {"kubernetes"}):
+                for name in sorted(BOARDS.keys() - {"kubernetes", "queues"}):
                     board = OpenBoard(server, name, start)
                     empty = board.empty_panels()
                     assert empty <= NOT_OF_AN_ATTACHED_SWARM.get(name, set()), name

@@ -123,7 +123,7 @@ def test_every_panel_and_alert_has_data(fleet: ScrapedFleet) -> None:
     def has_data(name: str) -> None:
         assert OpenBoard(server, name, fleet.since).empty_panels() == set(), name
 
-    for name in sorted(BOARDS.keys() - {"kubernetes"}):  # tests/interop/kubernetes_views.py has that one.
+    for name in sorted(BOARDS.keys() - {"kubernetes", "queues"}):  # Those need Kubernetes, and a stored run.
         eventually(partial(has_data, name))
     assert OpenBoard(server, "rebalancing", fleet.since).annotations("Moves")
     check_rules_and_series(server)
