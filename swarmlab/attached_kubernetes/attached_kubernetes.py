@@ -94,6 +94,7 @@ class AttachedKubernetes(AttachedCluster):
     def __init__(self, config: KubernetesConfig, client: KubernetesClient | None = None) -> None:
         super().__init__(config)
         self._given_client = client
+        self._is_single_command = config.failures_dir is not None
         self._identity = f"{socket.gethostname()}_{os.getpid()}_{secrets.token_hex(4)}"
         self._changed = asyncio.Event()
         self._watches = ClusterWatches(self._on_watch)
@@ -155,7 +156,8 @@ class AttachedKubernetes(AttachedCluster):
         if config.acts:
             # Before the first list, which then has all that an earlier holder has written.
             stack.push_async_callback(self._lease.release)
-            self._has_lease = await self._lease.try_acquire()
+            acquire = self._lease.acquire_unless_renewed if self._is_single_command else self._lease.try_acquire
+            self._has_lease = await acquire()
         self._run_until_exit(stack, self._watches.nodes.follow(client), "nodes")
         self._pod_watch = self._group.create_task(self._watches.pods.follow(client), name="pods")
         stack.callback(lambda: self._pod_watch.cancel())
@@ -187,7 +189,7 @@ class AttachedKubernetes(AttachedCluster):
         changes = self._watches.pop_changes()
         self.core.load(changes)
         self._restore_state(stack)
-        if self.config.failures_dir is not None and note is not None:
+        if self._is_single_command and note is not None:
             # A single command shows what the Lease says, since another machine may have begun or ended a halt.
             self.core.store.commit(state_changes(self.core.view, lambda old: _with_note(replace(old, halted=""), note)))
         self.core.begin(changes)

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from attached_kubernetes.move_cases import DISTURBANCES, LONG, moving, released
 from attached_kubernetes.placer_harness import PlacerHarness
+from interop.attach_process import AttachProcess
 from kubernetes_plane import MANIFEST, node, pod
 
 from swarmlab.attached_kubernetes.rights import WRITING
@@ -69,6 +70,8 @@ def test_the_table_has_each_write_and_no_other():
 def test_after_the_removal_new_pods_start_and_nothing_is_left(kubernetes, tmp_path):
     kubernetes.create(node("n1", 16), node("n2", 16))
     kubernetes.kubectl("apply", *(f"--filename={file}" for file in sorted(MANIFEST.parent.glob("*.yml"))))
+    with AttachProcess(kubernetes):
+        kubernetes.wait_for_pods(12, namespace="default")
     environment = kubernetes.environment() | {"SWARMLAB_SOCKET": str(tmp_path / "none.sock")}
     environment["PATH"] = f"{Path(sys.executable).parent}:{environment['PATH']}"
     script = read_section("Remove swarmlab").split("```")[1].partition("\n")[2]

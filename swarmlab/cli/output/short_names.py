@@ -13,7 +13,7 @@ def shorten_names(names: Iterable[str], length: int) -> dict[str, str]:
     families: dict[str, set[str]] = defaultdict(set)
     for name in names:
         families[name[:_FAMILY_LETTERS]].add(name)
-    short = {}
+    short: dict[str, str] = {}
     for family in families.values():
         head = len(commonprefix(list(family))) if len(family) > 1 else 0  # noqa: RUF071 - no paths
         tail = len(commonprefix([name[head:][::-1] for name in family])) if len(family) > 1 else 0  # noqa: RUF071

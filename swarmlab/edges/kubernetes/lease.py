@@ -116,6 +116,15 @@ class LeaderLease:
             )
         return self.is_held
 
+    async def acquire_unless_renewed(self) -> bool:
+        """Take the Lease, also by waiting for that of a dead holder to run out. Return `is_held`."""
+        await self.try_acquire()
+        first = self._seen
+        while not self.is_held and self.error is None and self._seen == first:
+            await asyncio.sleep(self._times.retry)
+            await self.try_acquire()
+        return self.is_held
+
     async def read_holder(self) -> str:
         """Return the identity in the Lease, without a write; '' if it is free or has run out. Raise `KubernetesError`.
 
