@@ -23,7 +23,7 @@ a pod that another instance has restored is not evicted.
 
 **Invariants.** A pod has at most one request under way. A claimed pod passes the gate or returns to the placer.
 Each requested move gets one `MoveEnded`, after the promise of its service is up to date. A failure in the cool-down is
-reported as a further move that has begun and failed. A preemption that a move may have caused halts all moves.
+reported as `NewTaskFailed`. A preemption that a move may have caused halts all moves.
 
 **Limits.** The status of the Deployment does not count the released pod, so it shows one ready pod less during a move.
 A pod that fails between the last event of the watch and the eviction is caught only by a disruption budget.
@@ -68,6 +68,7 @@ from swarmlab.manager.moves import (
     MoveEnded,
     MovesQueued,
     MovesRequested,
+    NewTaskFailed,
     PlanOutdated,
     StopMoves,
     TaskDisturbed,
@@ -439,7 +440,7 @@ class PodMover:
             new = api.TaskId(pod.uid)
             yield move_record(MOVE_FAILED, move, self._view.task(new), None, **{"from": move.source}, why=str(why))
             yield from self._create_event(pod.owner, move, str(why), now)
-            self._reports += MoveBegun(move.task, move, new), MoveEnded(move.task, why, "target")
+            self._reports.append(NewTaskFailed(move, new, why))
 
     def _return_failed_pods(self, now: api.Instant) -> Iterator[Effect]:
         """Begin to move the pods back that have failed in their cool-down."""

@@ -9,6 +9,7 @@ Swarm, `PodMover` on Kubernetes. The rebalancer knows only its name, and the fol
 | on `MovesRequested` | begins each move at once, or accepts it for later | `MovesQueued` |
 | the new task has a node | reports which task it replaces, and where | `MoveBegun` |
 | the new task runs, or never will | reports what has happened | `MoveEnded` |
+| it fails in its cool-down, and its state does not show that | reports it | `NewTaskFailed` |
 | others have made the plan obsolete | requests another | `PlanOutdated` |
 | a write has disturbed another task, or may have | halts all moves | `TaskDisturbed` |
 | on `ReturnRequested` | starts a replica that a failed move has cost on its former node | |
@@ -147,6 +148,14 @@ class MoveEnded(Event, frozen=True):
     requested: api.TaskId
     why: api.Reason | str = ""
     scope: FailureScope = ""
+
+
+class NewTaskFailed(Event, frozen=True):
+    """The task `new` of an ended move has failed in its cool-down, as a pod does that crashes and never ends."""
+
+    move: Move
+    new: api.TaskId
+    why: api.Reason
 
 
 class PlanOutdated(Event, frozen=True):

@@ -41,6 +41,8 @@ def test_the_replica_comes_back_and_the_target_is_avoided(seconds, seed):
     [fields] = harness.process.fields_of("move-failed")
     assert (fields["from"], fields["to"], "has turned unready" in fields["why"]) == ("n1", "n3", True)
     assert not harness.plan().moves
+    [plan] = harness.process.core.rebalance_status().plans
+    assert (plan.state, plan.moved, plan.failed) == ("stopped", 0, 1)
 
 
 def test_a_restart_counts_although_the_pod_is_ready_again():

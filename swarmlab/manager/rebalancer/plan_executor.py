@@ -23,6 +23,7 @@ from swarmlab.manager.moves import (
     MoveBegun,
     MoveEnded,
     MovesRequested,
+    NewTaskFailed,
     ReturnRequested,
     disruptions_allowed,
     is_being_updated,
@@ -387,15 +388,30 @@ class PlanExecutor:
         text = "the new task ended within the cool-down of {}, so a replica was missing: {}"
         cooldown = format_duration(context.state.settings.cooldown)
         why = api.Reason("other", text, (cooldown, task.status.err or task.status.state.name))
-        if all((each.service, each.target) != (task.service_id, task.node_id) for each in context.state.failures):
-            failure = api.FailedMove(at=context.now, service=task.service_id, target=task.node_id, why=str(why))
-            self.state_writer.enqueue(partial(RebalancerState.with_failure, failure=failure))
         # The replicas of the other moves may have had to wait for this task to end.
         for each in held:
             move = Move(each.task, each.target, each.reason, service=each.service, slot=each.slot, source=each.source)
             yield PostEvent(self._mover, ReturnRequested(move))
+        yield from self._correct_result(task.id, task.service_id, task.node_id, why, context)
+
+    def on_new_task_failed(self, event: NewTaskFailed, context: VettingContext) -> Iterator[Effect]:
+        """Fail the move of this task, during its monitor or later."""
+        if monitored := next((each for each in self._monitored if each.new == event.new), None):
+            self._monitored.remove(monitored)
+            yield from self._fail(monitored, event.why, "target", context)
+            yield from self.continue_plan(context)
+        else:
+            yield from self._correct_result(event.new, event.move.service, event.move.to, event.why, context)
+
+    def _correct_result(
+        self, task: api.TaskId, service: api.ServiceId, target: api.NodeId, why: api.Reason, context: VettingContext
+    ) -> Iterator[Effect]:
+        """Store the failure of a move that has counted as made, and correct its plan."""
+        if all((each.service, each.target) != (service, target) for each in context.state.failures):
+            failure = api.FailedMove(at=context.now, service=service, target=target, why=str(why))
+            self.state_writer.enqueue(partial(RebalancerState.with_failure, failure=failure))
         for execution in filter(None, (*self.executions, self.execution)):
-            for place in [place for place, new in execution.new_tasks.items() if new == task.id]:
+            for place in [place for place, new in execution.new_tasks.items() if new == task]:
                 if execution.moves[place].outcome == MOVED:
                     yield _to_result(execution, execution.set_outcome(place, FAILED, why))
                     if execution is not self.execution:

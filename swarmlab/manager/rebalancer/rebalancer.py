@@ -16,6 +16,7 @@ from swarmlab.manager.moves import (
     MoveBegun,
     MoveEnded,
     MovesQueued,
+    NewTaskFailed,
     PlanOutdated,
     TaskDisturbed,
     load_promise,
@@ -232,6 +233,9 @@ class Rebalancer:
             case MoveEnded():
                 context = self.vetting_context(Trigger("drift"), now)
                 return self._run_executor(self.plan_executor.on_ended(event, context), now)
+            case NewTaskFailed():
+                context = self.vetting_context(Trigger("drift"), now)
+                return self._run_executor(self.plan_executor.on_new_task_failed(event, context), now)
             case PlanOutdated():
                 return self._plan_again(now)
             case TaskDisturbed(why):
