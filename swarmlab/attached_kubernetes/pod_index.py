@@ -19,6 +19,7 @@ from swarmlab.attached_kubernetes.released_pods import (
 )
 from swarmlab.kubernetes.objects import Labels, ObjectMeta, Pod
 from swarmlab.plugin import MoveRules
+from swarmlab.plugin.move_rules import NODE_ADDRESS, VOLUMES, split_list
 
 #: (namespace, uid). A pod may name any uid as its owner, but only one of its own namespace counts.
 OwnerKey: TypeAlias = tuple[str, str]
@@ -165,7 +166,20 @@ def _find_objection(pod: Pod) -> str:
             return f"its volume {volume.get('name')} is of the kind {kind}, whose data may not follow it"
     if pod.spec.resource_claims:
         return "it has a resource claim, whose devices may be on its node alone"
-    return _BOUND_BY_SWARMLAB if pod.spec.scheduler_name == SCHEDULER_NAME else ""
+    return _BOUND_BY_SWARMLAB if pod.spec.scheduler_name == SCHEDULER_NAME else _find_tie(pod)
+
+
+def _find_tie(pod: Pod) -> str:
+    """Return an address or a path that a new pod would not have, and that its service does not show."""
+    key, spec = MoveRules.ALLOW, pod.spec
+    allowed = split_list(str(pod.metadata.annotations.get(key, pod.metadata.labels.get(key, ""))))
+    if spec.host_network and NODE_ADDRESS not in allowed:
+        return f"it is on the network of its host; in its pod template, {key}={NODE_ADDRESS} lets it move"
+    lasting = {each.get("name") for each in spec.volumes if "nfs" in each or "hostPath" in each}
+    paths = (each.sub_path_expr for one in spec.all_containers for each in one.volume_mounts if each.name in lasting)
+    if VOLUMES not in allowed and (path := next(filter(None, paths), "")):
+        return f"its subPathExpr {path} may differ in a new pod; in its pod template, {key}={VOLUMES} lets it move"
+    return ""
 
 
 def _find_protection(pod: Pod) -> str:

@@ -194,6 +194,7 @@ class VolumeMount(KubernetesValue, frozen=True, kw_only=True):
 
     name: str = ""
     mount_path: str = ""
+    sub_path_expr: str = ""
     read_only: bool = False
 
 

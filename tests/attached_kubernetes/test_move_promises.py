@@ -258,3 +258,21 @@ def test_a_foreign_annotation_releases_no_pod(text: str) -> None:
     found = msgspec.convert(merge(pod("web", annotations={MOVE: text}), {"metadata": {"uid": "copy"}}), Pod)
     assert not is_released(found)
     assert to_owner_pod(found) is found
+
+
+OWN_FOLDER = {
+    "containers": [
+        {"name": "main", "volumeMounts": [{"name": "data", "mountPath": "/data", "subPathExpr": "$(NODE)"}]}
+    ],
+    "volumes": [{"name": "data", "nfs": {"server": "nas", "path": "/", "readOnly": True}}],
+}
+
+
+@pytest.mark.parametrize(("fields", "word"), [({"hostNetwork": True}, "node-address"), (OWN_FOLDER, "volumes")])
+def test_an_address_or_a_path_of_its_node_keeps_a_pod_without_the_label(fields, word) -> None:
+    for labels in ({}, {"swarmlab.rebalance.allow": word}):
+        harness = uneven(labels=labels, **fields)
+        harness.start()
+        plan = harness.plan()
+        assert len(plan.moves) == len(labels)
+        assert labels or f"swarmlab.rebalance.allow={word}" in plan.kept[0].reason
