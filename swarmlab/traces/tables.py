@@ -25,7 +25,7 @@ from swarmlab.traces.trace import SkippedRows
 #: Number of rows that are searched for the header. There may be a title above it.
 TOP = 10
 #: Number of rows that are read at a time.
-CHUNK = 4096
+CHUNK = 256
 #: Most characters of a cell. The rules of a DaemonSet may name thousands of nodes.
 MAX_CELL = 1 << 24
 #: Bytes that show the form of a table of which only a part is kept.

@@ -30,6 +30,7 @@ from swarmlab.traces.trace import (
     TaskKind,
     Trace,
     TraceMachine,
+    amounts,
     build_trace,
     deduplicate_names,
     factorize,
@@ -119,6 +120,11 @@ def read_tasks(
             "add ?per=node or ?per=job for fewer tasks of each job, or ?thin=0.1 for a part of the jobs"
         )
     rows, kind_of = _expand(number, pieces, count)
+    if (is_limited := (limits > 0) & (job != NO_JOB)).any():
+        # Tasks that exclude each other come largest first, so that a small one does not take the only large node.
+        ranks = _rank_by_size([key[1] for key in kinds])
+        order = np.argsort(np.where(is_limited[rows], ranks[kind_of], 0), kind="stable")
+        rows, kind_of = rows[order], kind_of[order]
     return build_trace(
         path.stem,
         deduplicate_names(
@@ -142,6 +148,12 @@ def read_tasks(
         jobs=jobs,
         job=job[rows],
     )
+
+
+def _rank_by_size(sizes: Sequence[api.Resources]) -> NDArray[np.int64]:
+    """Return 0 for the size with the most generic resources, then CPUs, then memory, 1 for the next, and so on."""
+    keys = [(-memory, -cpus, -sum(others)) for cpus, memory, *others in (amounts(size).values() for size in sizes)]
+    return np.argsort(np.lexsort(np.array(keys).T))
 
 
 def _expand(
@@ -207,10 +219,10 @@ def read_sizes(table: TextTable) -> list[api.Resources]:
     if "node_count" in table:
         nodes = table.numbers("node_count", 1, MOST_TASKS, empty=1, whole=True).astype(np.int64).tolist()
         cpus, gpus, memory = (
-            [amount * number for amount, number in zip(amounts, nodes, strict=True)]
+            [amount * number for amount, number in zip(values, nodes, strict=True)]
             if basis.get(column) == "node"
-            else amounts
-            for column, amounts in (("cpus", cpus), ("gpu", gpus), ("memory", memory))
+            else values
+            for column, values in (("cpus", cpus), ("gpu", gpus), ("memory", memory))
         )
     if basis.get("memory") == "cpu":
         memory = [round(size * nano / 10**9) for size, nano in zip(memory, cpus, strict=True)]

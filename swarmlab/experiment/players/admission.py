@@ -55,19 +55,36 @@ def find_rejected(
     view = empty_view(nodes, (), host, EPOCH)
 
     @cache
-    def fits(kind: int, count: int) -> bool:
-        group = view.register_group(to_group(f"kind:{kind}x{count}", api.Task(spec=specs[kind]), None, count))
-        return bool(view.capacity(group).sum() >= count)
+    def room(kind: int, count: int) -> NDArray[np.int64]:
+        return view.capacity(
+            view.register_group(to_group(f"kind:{kind}x{count}", api.Task(spec=specs[kind]), None, count))
+        )
+
+    @cache
+    def fits(parts: tuple[tuple[int, int], ...]) -> bool:
+        """Return whether there is room for each (kind, number of tasks), and together for those with a limit."""
+        limited = sorted(
+            (part for part in parts if trace.kinds[part[0]].max_replicas), key=lambda part: room(*part).sum()
+        )
+        limit = max(trace.kinds[kind].max_replicas for kind, _ in parts)
+        shared, tasks = np.zeros(len(view.nodes), np.int64), 0
+        for kind, count in limited:
+            shared, tasks = np.minimum(shared + room(kind, count), limit), tasks + count
+            if shared.sum() < tasks:
+                return False
+        return all(room(kind, count).sum() >= count for kind, count in parts)
 
     firsts, afters = job_bounds(trace)
     # The tasks that fit on no machine are known already, and so are the jobs of a single task.
     doubtful = np.flatnonzero(arrives[firsts] & (mask[firsts] | (afters - firsts > 1)))
     names = []
     for job, first, after in zip(doubtful.tolist(), firsts[doubtful].tolist(), afters[doubtful].tolist(), strict=True):
-        if not all(fits(kind, count) for kind, count in Counter(trace.kind[first:after].tolist()).items()):
+        if not fits(tuple(Counter(trace.kind[first:after].tolist()).items())):
             mask[first:after] = True
             names.append(trace.jobs[job].name)
     if names:
         listed = ", ".join(names[:LISTED_IN_NOTE]) + ", ..." * (len(names) > LISTED_IN_NOTE)
         notes.append(f"Jobs left out, since they do not fit on the empty machines: {len(names):,} ({listed})")
+        if any(trace.kinds[kind].max_replicas == 1 for kind in set(trace.kind[mask].tolist()) - set(refused)):
+            notes[-1] += ". Each node of a job needs a machine of its own, unless the log is read with ?per=processor"
     return RejectedTasks(mask, notes)

@@ -65,8 +65,7 @@ def read_pbs(path: Path, settings: TableSettings) -> Trace:
             left_out.add(run.file, run.line, f"job {run.job}: {error}; wanted: its nodes and their resources")
             continue
         shares = nodes if is_per_node else [NodeShare(*map(sum, zip(*nodes, strict=True)))]
-        # The largest first, so that a small task does not take the only large node.
-        rows += [(run, *pair, "1" if shares[1:] else "") for pair in sorted(Counter(shares).items(), reverse=True)]
+        rows += [(run, *pair, "1" if shares[1:] else "") for pair in Counter(shares).items()]
     if not rows:
         first = f"; the first row left out: {left_out.rows[0]}" if left_out.rows else ""
         raise api.InvalidSpec(f"{path}: no job has started, wanted: an accounting log with records S or E{first}")

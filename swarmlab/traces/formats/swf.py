@@ -121,10 +121,13 @@ def _add_columns(table: TextTable) -> int:
     def known(column: str, *others: str) -> Sequence[str]:
         """Return the first known value of each row."""
         cells = table.texts(column)
-        unknown = {cell for cell in set(cells) if cell.startswith("-1")}
+        values = set(cells)
+        unknown = {cell for cell in values if cell.startswith("-1")}
         if not unknown:
             return cells
         instead = known(*others) if others else [""] * len(cells)
+        if unknown == values:
+            return instead
         return [other if cell in unknown else cell for cell, other in zip(cells, instead, strict=True)]
 
     status, ran = table.texts("status"), known("ran")

@@ -106,7 +106,7 @@ def test_sizes_of_a_whole_job_are_divided_among_its_nodes(tmp_path: Path) -> Non
         "0,60,2,64,16,100,DONE\n1,60,2,8,3,1,DONE\n2,60,1,8,0,1,CANCELLED by 7\n"
     )
     one, two, eight = ((generic_amount("gpu", number),) for number in (1, 2, 8))
-    uneven = [(1, 60, 1, Resources(4 * S, GIB, one)), (1, 60, 1, Resources(4 * S, GIB, two))]
+    uneven = [(1, 60, 1, Resources(4 * S, GIB, two)), (1, 60, 1, Resources(4 * S, GIB, one))]
     found = jobs(open_trace(f"{file}?skip=state:cancelled*,failed"))
     assert found == [(0, 60, 2, Resources(32 * S, 100 * GIB, eight)), *uneven]
     # Processors are GPUs for jobs that have any.

@@ -176,7 +176,7 @@ def test_held_requeued_heterogeneous_and_running_jobs(read: Read) -> None:
         "4|RUNNING|70|Unknown|70|Unknown|10:00|1",
     )
     assert times(trace) == {"2": (11, 1, 8), "3": (13, 17, 10), "2-2": (20, 5, 20), "1": (50, 5, 5), "4": (70, 0, 600)}
-    assert sizes(trace)[1:3] == [(2, 0, 0, 1), (4, 0, 0, 1)]
+    assert sizes(trace)[1:3] == [(4, 0, 0, 1), (2, 0, 0, 1)]
     assert all(word in notes(trace) for word in ("requeued", "heterogeneous", "eligible", "still ran", "repeated"))
 
 
