@@ -21,7 +21,7 @@ from swarmlab.traces.distributions import expected_value
 from swarmlab.traces.generators import MAX_TASKS
 from swarmlab.traces.job_columns import cut_at_requests, has_jobs, read_jobs
 from swarmlab.traces.jobs import MOST_TASKS, NODES, JobSplit, split_job
-from swarmlab.traces.log_times import LogTimes, leave_out_unstarted, read_log_times
+from swarmlab.traces.log_times import UNKNOWN, LogTimes, leave_out_unstarted, read_log_times
 from swarmlab.traces.tables import TextTable
 from swarmlab.traces.trace import (
     ENDLESS,
@@ -186,8 +186,11 @@ def _lifetimes(table: TextTable, times: LogTimes) -> NDArray[np.int64]:
     end = np.array(table.read_amounts("end", instant, f"{TIME_WANTED}, or a date"), dtype=np.int64)
     start = at
     if "start" in table:
-        started = np.array(table.read_amounts("start", instant, f"{TIME_WANTED}, or a date"), dtype=np.int64)
-        start = np.where(started == ENDLESS, at, started)
+        cells = table.texts("start")
+        for row in np.flatnonzero(times.started == UNKNOWN).tolist():
+            if not is_endless(cells[row]):
+                table.skip_row(row, f"start is {cells[row]!r}, wanted: {TIME_WANTED}, or a date")
+        start = np.where(times.started == UNKNOWN, at, times.started)
     elif "recorded_wait" in table:
         start = np.maximum(at, times.started)
     elif (
@@ -195,10 +198,14 @@ def _lifetimes(table: TextTable, times: LogTimes) -> NDArray[np.int64]:
     ):
         table.remark("no column start, so lifetimes begin at the arrival and include any wait; start=COLUMN names one")
     if has_lifetime:
+        header = table.headers["lifetime"]
         waited = (end != ENDLESS) & (start > at) & (end >= start)
         if not np.any(waited) or np.mean(lifetime[waited] == (end - at)[waited]) < 0.5:
+            has_ended = (times.started != UNKNOWN) & (end >= start) & (start >= at)
+            lifetime = np.where(has_ended & (lifetime == ENDLESS), end - start, lifetime)
+            if others := np.count_nonzero(has_ended & table.good & (abs(end - start - lifetime) > api.MINUTE)):
+                table.remark(f"rows that run for their {header}, which is not the time from start to end: {others:,}")
             return lifetime
-        header = table.headers["lifetime"]
         table.left_out.note(f"{table.path}: {header} includes the wait, so lifetimes are the times from start to end")
     for row in np.flatnonzero((end != ENDLESS) & (end < start)).tolist():
         table.skip_row(row, f"end is {table.texts('end')[row]!r}, wanted: a time after the start")

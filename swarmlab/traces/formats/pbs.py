@@ -4,6 +4,7 @@ A line is `DATE TIME;TYPE;JOB;NAME=VALUE NAME=VALUE ...`. The type S is the star
 deletion and A an abort. Times in the values are Unix times; the one at the beginning of the line is local.
 """
 
+import io
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -95,7 +96,7 @@ def _read_records(path: Path, left_out: SkippedRows) -> Iterator[tuple[str, PbsR
         # A day without jobs has an empty file.
         files = [file for file in sorted(path.iterdir()) if _DAY.search(plain_name(file)) and file.stat().st_size]
     for file in files:
-        for line, text in enumerate(read_text(file, note=left_out.note).split("\n"), 1):
+        for line, text in enumerate(io.StringIO(read_text(file, note=left_out.note), newline=None), 1):
             record = _RECORD.match(text.strip())
             if record is None:
                 if text.strip():

@@ -86,6 +86,13 @@ def test_a_table_has_holds_and_cancellations(read: Read) -> None:
     assert "rows left out: 4, jobs that have not started" in notes(trace)
 
 
+def test_durations_that_are_missing_or_disagree(read: Read) -> None:
+    trace = read("job,submit,start,end,duration,cpus", "1,1,2,9,,1", "2,1,2,3602,3.600,1", "3,1,soon,9,5,1")
+    assert times(trace) == {"1": (1, 1, 7), "2": (1, 1, 3)}
+    assert "which is not the time from start to end: 1" in notes(trace)
+    assert "start is 'soon'" in notes(trace)
+
+
 def test_a_table_has_what_jobs_held(read: Read) -> None:
     rows = "job,arrival,req_cpus,num_cores_alloc,mem_gb,mem_alloc_gb", "1,0,1,16,2,32"
     assert sizes(read(*rows)) == [(16, 32, 0, 0)]
@@ -291,7 +298,7 @@ def test_pbs_has_a_file_for_each_day(tmp_path: Path) -> None:
     ]
     (tmp_path / "20260104").touch()
     (tmp_path / "20260105.gz").write_bytes(gzip.compress("\n".join(first).encode()))
-    (tmp_path / "20260106").write_text("\n".join(second))
+    (tmp_path / "20260106").write_text("\r".join(second))
     trace = open_trace(str(tmp_path))
     assert times(trace) == {"2": (1, 2, 5), "3[1]": (1, 8, 11), "2-2": (8, 2, 10), "4": (20, 1, 60)}
     assert [row.split(":")[1] for row in trace.about["left_out_rows"]] == ["6", "7", "8"]
