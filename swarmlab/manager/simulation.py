@@ -9,7 +9,7 @@ from typing import Protocol
 
 from swarmlab import api
 from swarmlab.component.virtual_time import EventQueue
-from swarmlab.manager.scheduler import SchedulerColumns
+from swarmlab.manager.scheduler.node_columns import NodeColumns
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Catalog, Host, Strategy, with_default_plugins
 from swarmlab.plugin.validation import require_decisions
@@ -35,7 +35,7 @@ class ObservedCluster(Protocol):
     def current_view(self) -> SchedulerView:
         """Return the view that a scheduler would have now."""
 
-    def placement(self) -> tuple[SchedulerColumns, Snapshot]:
+    def placement(self) -> tuple[NodeColumns, Snapshot]:
         """Return the load of the nodes, and a snapshot with the nodes and services. This calls no plugin."""
 
     def count_waiting(self) -> int:

@@ -23,8 +23,8 @@ from swarmlab.manager.orchestrator.cleanup import ConstraintEnforcer
 from swarmlab.manager.orchestrator.jobs import JobsOrchestrator
 from swarmlab.manager.orchestrator.services import GlobalOrchestrator
 from swarmlab.manager.orchestrator.slots import node_is_lost
-from swarmlab.manager.scheduler import Scheduler, SchedulerColumns
-from swarmlab.manager.scheduler.node_columns import FailureHistory
+from swarmlab.manager.scheduler import Scheduler
+from swarmlab.manager.scheduler.node_columns import FailureHistory, NodeColumns
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.simulated_pods import take_over_pods
 from swarmlab.manager.wiring import ManagerWiring
@@ -216,7 +216,7 @@ class VirtualCluster(VirtualManager):
         """Return the view that the scheduler would use now."""
         return self.scheduler.current_view(self.view, self.heap.now)
 
-    def placement(self) -> tuple[SchedulerColumns, Snapshot]:
+    def placement(self) -> tuple[NodeColumns, Snapshot]:
         """Return the scheduler's columns, and the objects."""
         return self.scheduler.columns, self.view
 

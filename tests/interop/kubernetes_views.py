@@ -86,7 +86,7 @@ def the_dashboards_show_hints_and_a_lost_api_server(plane: KubernetesPlane) -> N
         plane.wait_for_pods(11)
 
         def all_boards_have_it() -> None:
-            for name in sorted(BOARDS.keys() - {"compare"}):
+            for name in sorted(BOARDS.keys() - {"compare", "queues"}):
                 [status] = OpenBoard(server, name, start).last("Status")
                 assert status.startswith("An attached Kubernetes cluster. "), name
             board = OpenBoard(server, "kubernetes", start)

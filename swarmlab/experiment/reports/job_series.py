@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 from msgspec.structs import replace
+from numpy.typing import NDArray
 
 from swarmlab.experiment.recorded_waits import measured_jobs, paired_waits
 from swarmlab.experiment.runs import RunResult
@@ -18,8 +19,8 @@ def with_job_measures(samples: Mapping[float, ArmSample], result: RunResult, sta
     # The times of samples are rounded to milliseconds.
     times = np.array(list(samples)) - start + 0.001
 
-    def count(instants: Sequence[float]) -> "np.typing.NDArray[np.intp]":
-        return np.searchsorted(np.sort(instants), times, side="right")
+    def count(instants: Sequence[float]) -> NDArray[np.intp]:
+        return np.asarray(np.searchsorted(np.sort(instants), times, side="right"), np.intp)
 
     rejected = set(result.rejected_jobs)
     jobs = [job for job in result.jobs if job.job not in rejected]
