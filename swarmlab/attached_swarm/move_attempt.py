@@ -43,7 +43,7 @@ NOTHING_REPLACED = api.Reason("other", "Docker's managers replaced no task")
 RENEWED_LOGIN = api.Reason(
     "policy",
     "its registry login was renewed after its tasks started, so Docker would replace tasks on any node; they can move "
-    "after its next deployment, or after 'docker service update --force'",
+    "after its next deployment, or after 'docker service update --force SERVICE'",
 )
 _SAME_NODE = api.Reason("room", "Docker's managers have placed the new task on the same node")
 #: States of a task that has ended by itself.

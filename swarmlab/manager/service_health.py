@@ -134,6 +134,9 @@ def _task_problems(
     if looping or broken:
         failures = [next(task for task in found if task.status.state in _FAILED) for found in looping or broken]
         failed = failures[0]
+        has_limit = mode is api.Mode.REPLICATED and api.restart_policy(service.spec.task).max_attempts
+        if has_limit and any(all(task.desired_state > api.TaskState.COMPLETE for task in slot) for slot in broken):
+            remedy += f"; its restarts are used up: 'swarmlab service update --force {name}' replaces all of its tasks"
         remedy = f"'{logs_command(failed)}' shows the cause" if is_pod(failed) else remedy
         how = "its tasks fail again and again" if looping else "tasks failed"
         count = "" if mode.is_job else f"{len(running)} of {total} tasks run; "

@@ -205,6 +205,19 @@ def test_a_task_that_dies_before_the_cool_down_ends_fails_its_move(swarm, run, r
     assert ("0 of 2 moves made, 2 failed" in status, "not repeated: web to w2" in status) == (running == STAYED,) * 2
 
 
+def test_a_replica_whose_restarts_are_used_up_returns_once_its_source_takes_tasks(swarm):
+    cluster = crowded(swarm, "--restart-max-attempts 1", "mode=plan", replicas=2)
+    cluster.model("web", "nginx", exit_code=1, run="30s")
+    join(cluster, "10s").type("rebalance apply", "node update --availability pause w1")
+    cluster.pass_time("3m")
+    assert cluster.running("web") == {"w1": 1}
+    assert "'swarmlab service update --force web'" in " ".join(cluster.run("doctor").out.split())
+    cluster.model("web", "nginx")
+    cluster.type("node update --availability active w1")
+    cluster.pass_time("10s")
+    assert cluster.running("web") == {"w1": 2}
+
+
 def test_failed_plans_halt_the_rebalancer(swarm):
     cluster = crowded(swarm)
     cluster.model("web", "nginx", prepare="1h")

@@ -79,6 +79,7 @@ async def test_a_command_that_stops_a_task_fails_and_halts_later_ones(tmp_path: 
         assert (code, "Docker has stopped a task of agent on a" in err) == (1, True)
         code, out, _ = await run(tmp_path, address, "doctor")
         assert (code != 0, "halted: Docker has stopped" in out) == (True, True), out
+        assert "'docker service rollback agent'" in out
         assert (await run(tmp_path, address, "rebalance", "resume"))[0] == 0
         assert (await run(tmp_path, address, "rebalance", "apply"))[0] == 0
 

@@ -10,7 +10,7 @@ from attached_swarm.mover_harness import MoverHarness
 from attached_swarm.swarmkit_model import Json, OutdatedVersionError
 from docker import APIClient
 from docker.errors import APIError, NotFound
-from interop import stock_attach, stock_clients, stock_harm, stock_refusals, stock_rules, stock_stopping
+from interop import stock_attach, stock_clients, stock_harm, stock_refusals, stock_remedies, stock_rules, stock_stopping
 from interop.hosts import PATIENCE_SECONDS, until
 from interop.stock_stage import Stage
 from interop.stock_stage import stage as stage
@@ -267,7 +267,7 @@ CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     move_is_killed_at_each_step,
     *(
         chapter
-        for module in (stock_attach, stock_stopping, stock_rules, stock_refusals, stock_harm)
+        for module in (stock_attach, stock_stopping, stock_rules, stock_refusals, stock_harm, stock_remedies)
         for chapter in module.CHAPTERS
     ),
     stock_clients.services_of_all_clients,

@@ -154,9 +154,7 @@ class StockScenarioRun:
                     self._deploy(service, FIRST)
             self._wait_placed()
             if is_on_two:
-                self._wait_running("slow", 2)
-                self._update("slow", "--env-add", "VERSION=next")
-                self._wait(lambda swarm: any(version_of(each["Spec"]) for each in swarm.running("slow")), "an update")
+                self._update_one_of_two("slow")
             self._set_worker(next_worker, "active")
         for name, count in (("db", 1), ("cache", 1), *((each.name, each.replicas) for each in self.scenario.services)):
             self._wait_running(name, count)
@@ -170,26 +168,21 @@ class StockScenarioRun:
             self._wait_running("ledger", 3)
             self._create("report", "--mode=replicated-job", "--replicas=4", "--max-concurrent=1", *there, IMAGE, "true")
             self._wait(lambda swarm: _count_in_state(swarm, "report", "complete") == 4, "the jobs end")
-        elif kind:
-            self._create_global_update(worker, is_broken=kind == "paused")
+        elif kind == "paused":
+            there = ("--constraint", f"node.hostname=={worker}", "--update-order=start-first", "--restart-delay=1h")
+            self._create("proxy", "--mode=global", *there, *SLEEP)
+            self._wait_running("proxy", 1)
+            self._update("proxy", "--args", "missing")
+            self._wait(lambda swarm: swarm.update_state("proxy") == "paused", "the update of proxy pauses")
+        elif kind == "slow":  # Docker chooses which of two workers keeps the outdated task.
+            apart = ("--constraint", f"node.hostname!={WORKERS[WORKERS.index(worker) - 1]}")
+            self._create("proxy", "--mode=global", *apart, "--update-delay=1h", *SLEEP)
+            self._update_one_of_two("proxy")
 
-    def _create_global_update(self, worker: str, *, is_broken: bool) -> None:
-        """Create a global service on two workers, until Docker happens to begin its update on the other one."""
-        apart = ("--constraint", f"node.hostname!={WORKERS[WORKERS.index(worker) - 1]}")
-
-        def has_begun(swarm: SwarmReading) -> bool:
-            has_new = any(version_of(task["Spec"]) for task in swarm.running("proxy"))
-            return swarm.update_state("proxy") == "paused" if is_broken else has_new
-
-        while True:
-            self._create("proxy", "--mode=global", *apart, "--update-delay=1h", "--restart-delay=1h", *SLEEP)
-            self._wait_running("proxy", 2)
-            self._update("proxy", "--env-add", "VERSION=next", *(("--args", "missing") if is_broken else ()))
-            self._wait(has_begun, "the update of proxy has replaced a task")
-            swarm = self._read()
-            if (worker, "") in [(swarm.host_of(t["NodeID"]), version_of(t["Spec"])) for t in swarm.running("proxy")]:
-                return
-            self._swarm.docker("service", "rm", "proxy")
+    def _update_one_of_two(self, name: str) -> None:
+        self._wait_running(name, 2)
+        self._update(name, "--env-add", "VERSION=next")
+        self._wait(lambda swarm: any(version_of(task["Spec"]) for task in swarm.running(name)), f"a new task of {name}")
 
     def clear(self) -> None:
         """Remove all services, and restore the nodes."""

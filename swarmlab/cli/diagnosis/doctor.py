@@ -15,6 +15,7 @@ from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, is_kube
 from swarmlab.cli.connection.kube_flag import with_kube_flag
 from swarmlab.cli.connection.paths import socket_path
+from swarmlab.cli.diagnosis.docker_remedies import with_docker_commands
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Finding, Level, no_leader_finding, run_checks
 from swarmlab.cli.diagnosis.kubernetes_checks import KUBERNETES_CHECKS
 from swarmlab.cli.exit_codes import Exit, Unreachable
@@ -60,7 +61,7 @@ async def _collect_findings(client: Client, control: Path) -> list[Finding]:
         found = [no_leader_finding(_stopped(status))]
     if "docker" in await _executors(client, status):
         found.append(await _engine(control))
-    return found
+    return [replace(one, remedy=with_docker_commands(one.remedy, status)) for one in found]
 
 
 async def _examined(client: Client, status: api.LabStatus) -> ClusterFacts:

@@ -111,7 +111,8 @@ def _nodes(facts: ClusterFacts) -> CheckResult:
     stopped = [name for name in down if name in facts.stopped]
     remedies = [_restart_hint(stopped)] if stopped else []
     if len(stopped) < len(down):
-        remedies.append("check that the node process runs there and can connect to port 2377 of a manager")
+        program = "Docker" if facts.is_attached else "the node process"
+        remedies.append(f"check that {program} runs there and can connect to port 2377 of a manager")
     remedies.append("'swarmlab node rm' removes a node that will not return")
     text = f"{len(down)} of {len(facts.nodes)} nodes are not ready: {some_names(down)}"
     return [problem(text, "; ".join(remedies))]
@@ -274,7 +275,9 @@ def _copied_engines(facts: ClusterFacts) -> list[Finding]:
 
 
 def _strategy_command(facts: ClusterFacts) -> str:
-    return "swarmlab strategy set" if facts.kubernetes is None else "swarmlab attach --kube --strategy"
+    if facts.kubernetes is not None:
+        return "swarmlab attach --kube --strategy"
+    return "swarmlab attach --strategy" if facts.is_attached else "swarmlab strategy set"
 
 
 def _plugins(facts: ClusterFacts) -> CheckResult:

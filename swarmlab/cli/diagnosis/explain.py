@@ -12,6 +12,7 @@ from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, find_node, find_tasks
 from swarmlab.cli.connection.kube_flag import with_kube_flag
 from swarmlab.cli.diagnosis.arguments import NODES
+from swarmlab.cli.diagnosis.docker_remedies import with_docker_commands
 from swarmlab.cli.diagnosis.move_plans import MOVE_FROM, MOVE_TO, RecordedMovePlan, plan_text, read_plans
 from swarmlab.cli.diagnosis.pod_names import PodNames, read_pod_names
 from swarmlab.cli.exit_codes import UsageError
@@ -33,7 +34,7 @@ async def explain(options: argparse.Namespace) -> None:
     tasks: dict[api.TaskId, api.Task] = {}
     found: list[AnyExplanation] = []
     async with connect(options) as client:
-        services = await client.list_services()
+        services, status = await client.list_services(), await client.status()
         pods = await read_pod_names(client, options, services, options.tasks)
         for word in options.tasks:
             named = await _find_named(client, word, services, pods)
@@ -51,7 +52,7 @@ async def explain(options: argparse.Namespace) -> None:
         limit = NODES if options.nodes is None else options.nodes
         tasks, found = printable_texts(tasks), printable_texts(found)
         text = "\n\n".join(_text(one, tasks, limit, wide=options.output == "wide") for one in found)
-        text = with_kube_flag(text, options.kube)
+        text = with_docker_commands(with_kube_flag(text, options.kube), status)
         print(wrap_text(text, get_terminal_size().columns) if on_terminal() else text)
 
 

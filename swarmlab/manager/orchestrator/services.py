@@ -211,16 +211,17 @@ class ReplicatedOrchestrator(Orchestrator):
             key, context = SlotKey(move.service, move.slot), contexts.get(move.service)
             slot = tasks_at(self._view, key)
             live = [task for task in slot if is_live(task)]
-            if context is None or len(live) != 1 or live[0].status.state == api.TaskState.RUNNING:
+            strays = live or [task for task in sorted(slot, key=age_key)[-1:] if _has_used_restarts(task, move.to)]
+            if context is None or len(strays) != 1 or strays[0].status.state == api.TaskState.RUNNING:
                 continue
-            has_returned = live[0].annotations.labels.get(MOVE_TO) == move.source
+            has_returned = strays[0].annotations.labels.get(MOVE_TO) == move.source
             if not has_returned and api.node_takes_tasks(self._view.node(move.source)):
                 self._returns.append(move)  # The proposal fails if others write to the task first.
                 labels = {MOVE_TO: move.source, MOVE_REASON: "it returns after a failed move"}
                 # It has no restart delay, but waits for a task that may have a process.
                 waits = any(not has_stopped(task) and task.desired_state > api.TaskState.READY for task in slot)
                 new = context.new_task(self._ids, key, api.TaskState.READY if waits else None, labels)
-                stop = api.Update(with_desired_state(live[0], api.TaskState.REMOVE))
+                stop = api.Update(with_desired_state(strays[0], api.TaskState.REMOVE))
                 items.append(ProposalItem(key, (stop, api.Create(new))))
         return items
 
@@ -420,3 +421,11 @@ def _is_dirty(slot: Sequence[api.Task], context: ServiceContext) -> bool:
         return all(context.is_dirty(task) for task in live)
     last = last_serving_task(slot)
     return last is not None and needs_no_task(slot, context) and context.is_dirty(last)
+
+
+def _has_used_restarts(last: api.Task, node: api.NodeId) -> bool:
+    """Return whether the last task of a slot has failed on this node, and a limit of restarts has left it at that."""
+    has_failed = last.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED) and last.node_id == node
+    return (
+        has_failed and last.desired_state == api.TaskState.SHUTDOWN and api.restart_policy(last.spec).max_attempts > 0
+    )
