@@ -187,7 +187,7 @@ class StockScenarioRun:
     def clear(self) -> None:
         """Remove all services, and restore the nodes."""
         self._swarm.docker("service", "rm", *self._first.services)
-        self._wait(lambda swarm: all(task["DesiredState"] == "complete" for task in swarm.tasks), "the tasks are gone")
+        self._wait(lambda swarm: all("JobIteration" in task for task in swarm.tasks), "the tasks are gone")
         if (swarm := self._read()).tasks:  # Engine 20.10 keeps those of a job until another manager leads.
             self._swarm.hosts[swarm.leader].stop_engine()
             self._swarm.hosts[swarm.leader].start_engine()
