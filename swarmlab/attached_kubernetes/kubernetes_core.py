@@ -151,6 +151,11 @@ class KubernetesCore(AttachedCore):
         return super().rebalance_apply(order)
 
     @property
+    def has_open_moves(self) -> bool:
+        """Whether this process has moves to end or to monitor, so that no plan can begin."""
+        return self.is_acting and (self.is_moving or self._rebalancer.plan_executor.is_busy)
+
+    @property
     def strategy(self) -> Strategy:
         """The strategy of pods that do not choose one."""
         return self._host.strategy

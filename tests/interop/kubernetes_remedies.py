@@ -41,7 +41,6 @@ def the_commands_of_doctor_and_of_a_plan_work(plane: KubernetesPlane) -> None:
         output = plane.kubectl(*words) if program == "kubectl" else swarmlab(alone, *words)
         print(f"  {program} {shlex.join(words)}", *(f"    {line}" for line in output.splitlines()[:8]), sep="\n")
     wait_for_counts(plane, "web", 2)
-    assert "was not ready" in swarmlab(alone, "rebalance", "apply", "--kube", fails=True)
     plane.kubelets.release()
     type_remedy(alone, swarmlab(alone, "rebalance", "plan", "--kube"), "rebalance resume")
     swarmlab(alone, "rebalance", "apply", "--kube")

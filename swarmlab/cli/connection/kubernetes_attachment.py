@@ -1,7 +1,8 @@
 """Finds the control socket for a command with --kube: that of a running `attach`, or one for this command alone."""
 
 import argparse
-from collections.abc import AsyncIterator, Iterator
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from pathlib import Path
 
@@ -16,6 +17,8 @@ from swarmlab.cli.output.formats import print_line
 from swarmlab.edges.grpc.client import Client
 from swarmlab.edges.grpc.sockets import is_alive
 from swarmlab.edges.kubernetes import KubernetesError, connect_kubernetes
+
+_POLL_SECONDS = 0.2
 
 
 @asynccontextmanager
@@ -61,6 +64,9 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
                 for name, why in cluster.status.unreadable.items():
                     print_line(f"Warning: the {name} cannot be read, and is skipped: {why}", error=True)
         was_halted = moving is not None and moving.rebalance_status().halted
+        if moving is not None and moving.has_open_moves:
+            print_line("An earlier process has left moves; this one ends them first.", error=True)
+            await _wait_while(lambda: moving.has_open_moves, options.timeout)
         try:
             yield path
         except api.Precondition as error:
@@ -68,6 +74,16 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
         if moving is not None and not was_halted and (halted := moving.rebalance_status().halted):
             remedy = with_kube_flag("'swarmlab rebalance resume' ends that", options.kube)
             raise CommandError(f"the rebalancer is halted: {halted}; {remedy}")
+
+
+async def _wait_while(is_open: Callable[[], bool], limit: api.Duration) -> None:
+    """Wait for the end of earlier moves. A `limit` of 0 is none."""
+    time = asyncio.get_running_loop().time
+    deadline = time() + limit / api.SECOND
+    while is_open():
+        if limit and time() >= deadline:
+            raise CommandError(f"the earlier moves have not ended within {api.format_duration(limit)}")
+        await asyncio.sleep(_POLL_SECONDS)
 
 
 @contextmanager
