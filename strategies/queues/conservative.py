@@ -6,16 +6,14 @@ from swarmlab.plugin import Turn, hookimpl
 @hookimpl
 def swarmlab_schedule(turn: Turn) -> None:
     """Reserve for each job at its arrival. After ends and changes of nodes, each moves up, the oldest first."""
-    total = turn.total
-    # A job has lost its machine, or missed its reservation.
-    is_late = any(job.ran if job.reserved is None else job.reserved < turn.now for job in turn.waiting)
-    for job in turn.waiting:
-        if job.reserved is not None:
-            turn.reserve(job, at=job.reserved)
-    for job in turn.waiting:
-        if job.reserved is None or turn.just_ended or is_late or job.data["total"] != total:
+    waiting, now, total = turn.waiting, turn.now, turn.total
+    # A job has ended, lost its machine, or missed its reservation.
+    moves_up = turn.just_ended or any(job.ran if job.reserved is None else job.reserved < now for job in waiting)
+    turn.renew_reservations()
+    for job in waiting:
+        if moves_up or job.reserved is None or job.data["total"] != total:
             turn.reserve(job)
-        job.data["total"] = total
-    for job in turn.waiting:
-        if job.reserved == turn.now:
+            job.data["total"] = total
+    for job in waiting:
+        if job.reserved == now:
             turn.start(job)

@@ -1,18 +1,23 @@
 """Availability profile: the free amount of each resource over time, as backfilling schedulers keep it."""
 
-from bisect import bisect_left, insort
-from collections.abc import Sequence
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Sequence
+from functools import reduce
+from itertools import accumulate
+from operator import and_, sub
 
 #: Bits of each resource in a packed number, and the highest one of each. Added to a packed number, that bit stays set
 #: exactly as long as its resource is not negative. So one subtraction and one mask compare all resources.
 _BITS = 96
 _SIGN = 1 << (_BITS - 1)
 _SIGNS = _SIGN | _SIGN << _BITS | _SIGN << 2 * _BITS
+#: The bits of the CPUs. They are the highest ones, so a comparison finds a lack of CPUs, which is faster still.
+_CPUS = -1 << 2 * _BITS
 
 
 def pack_units(units: Sequence[int]) -> int:
     """Return the amounts of three resources as one number. Sums of such numbers are those of the amounts."""
-    return units[0] + (units[1] << _BITS) + (units[2] << 2 * _BITS)
+    return (units[0] << 2 * _BITS) + (units[1] << _BITS) + units[2]
 
 
 def mask_of(units: Sequence[int]) -> int:
@@ -26,74 +31,112 @@ class AvailabilityProfile:
     Args:
         now: Time of the first step.
         free: Amount that is free now.
-        releases: Sorted (later time, the negated amount that becomes free then). The profile changes this list.
+        releases: Sorted (later time, the amount that becomes free then).
     """
 
-    __slots__ = ("_changes", "_last_start", "_level", "_lows", "_now", "bottleneck")
+    __slots__ = ("_is_overbooked", "_last_start", "_levels", "_times", "bottleneck")
 
-    def __init__(self, now: int, free: int, releases: list[tuple[int, int]]) -> None:
-        self._now, self._level = now, _SIGNS + free
-        #: Sorted (time, change of the used amount). So at one time, releases come first.
-        self._changes = releases
+    def __init__(self, now: int, free: int, releases: Iterable[tuple[int, int]]) -> None:
+        level = _SIGNS + free
+        steps = {now: level}
+        for at, amount in releases:
+            steps[at] = level = level + amount
+        #: The beginning of each step, and its free amount with `_SIGNS`.
+        self._times, self._levels = [*steps], [*steps.values()]
         #: After this time, the free amounts only grow.
         self._last_start = now
-        #: Cache of (time, level) now and after the start of each booking.
-        self._lows: list[tuple[int, int]] | None = None
+        #: Cache of whether any level is negative.
+        self._is_overbooked: bool | None = None
         #: (duration from now, level) of the step at which `fits_until` has failed last; None after a removal. No longer
         #: booking fits whose amount is not free at that level, which callers can check without a call.
         self.bottleneck: tuple[int, int] | None = None
 
     def add(self, start: int, end: int, amount: int) -> None:
-        """Book the amount for this time."""
-        self._lows = None
-        if start > self._now:
-            insort(self._changes, (start, amount))
-            if start > self._last_start:
-                self._last_start = start
-        else:
-            self._level -= amount
-        insort(self._changes, (end, -amount))
+        """Book the amount for this time, which begins now or later."""
+        times, levels, self._is_overbooked = self._times, self._levels, None
+        if start > self._last_start:
+            self._last_start = start
+        first = bisect_right(times, start) - 1
+        if times[first] != start:
+            first += 1
+            times.insert(first, start)
+            levels.insert(first, levels[first - 1])
+        last = bisect_left(times, end, first)
+        if last == len(times) or times[last] != end:
+            times.insert(last, end)
+            levels.insert(last, levels[last - 1])
+        for step in range(first, last):
+            levels[step] -= amount
+        if levels[last] == levels[last - 1]:
+            del times[last], levels[last]
+        if 0 < first < len(times) and levels[first] == levels[first - 1]:
+            del times[first], levels[first]
+
+    def add_all(self, bookings: Iterable[tuple[int, int, int]]) -> None:
+        """Call `add` for each (start, end, amount), but compute the levels only once."""
+        changes = dict(zip(self._times, map(sub, self._levels, [0, *self._levels]), strict=True))
+        for start, end, amount in bookings:
+            changes[start] = changes.get(start, 0) - amount
+            changes[end] = changes.get(end, 0) + amount
+        self._times = sorted(changes)
+        self._levels = [*accumulate(map(changes.__getitem__, self._times))]
+        self._last_start, self._is_overbooked = self._times[-1], None
+
+    def advance(self, now: int) -> None:
+        """Drop the time before now."""
+        past = bisect_right(self._times, now) - 1
+        del self._times[:past], self._levels[:past]
+        self._times[0], self._last_start, self.bottleneck = now, max(self._last_start, now), None
+        self._is_overbooked = None
 
     def remove(self, start: int, end: int, amount: int) -> None:
         """Remove a booking, or one of the releases with `now` as its start."""
-        self._lows = self.bottleneck = None
-        if start > self._now:
-            del self._changes[bisect_left(self._changes, (start, amount))]
-        else:
-            self._level += amount
-        del self._changes[bisect_left(self._changes, (end, -amount))]
+        self.bottleneck = None
+        self.add(start, end, -amount)
 
     def fits_until(self, end: int, amount: int, mask: int) -> bool:
         """Return whether the amount is free from now until then."""
-        for at, level in self._lows or self._find_lows():
-            if at >= end:
-                break
-            if (level - amount) & mask != mask:
-                self.bottleneck = at - self._now, level
+        times, levels = self._times, self._levels
+        for step in range(bisect_left(times, end if end <= self._last_start else self._last_start + 1)):
+            if (levels[step] - amount) & mask != mask:
+                self.bottleneck = times[step] - times[0], levels[step]
                 return False
         return True
 
-    def earliest(self, duration: int, amount: int, mask: int) -> int | None:
-        """Return the first time from which the amount is free for that long; None if there is none."""
-        level, last_start = self._level - amount, self._last_start
-        start = self._now if level & mask == mask else None
-        for at, change in self._changes:
-            if start is not None and (at > last_start or at - start >= duration):
+    def earliest(self, duration: int, amount: int, mask: int, steps: int | None = None) -> int | None:
+        """Return the first time from which the amount is free for that long; None if there is none.
+
+        `steps`: read only so many. A gap that lasts until their end is long enough.
+        """
+        times, enough_cpus = self._times, (amount | mask) & _CPUS
+        start, end = None, 0
+        for step, level in enumerate(self._levels[:steps]):
+            if start is None:
+                if level >= enough_cpus and (level - amount) & mask == mask:
+                    start = times[step]
+                    if start >= self._last_start:
+                        break
+                    end = start + duration
+            elif times[step] >= end:
                 break
-            level -= change
-            if level & mask != mask:
+            elif level < enough_cpus or (level - amount) & mask != mask:
                 start = None
-            elif start is None:
-                start = at
         return start
 
-    def _find_lows(self) -> list[tuple[int, int]]:
-        level, last_start = self._level, self._last_start
-        lows = self._lows = [(self._now, level)]
-        for at, change in self._changes:
-            if at > last_start:
-                break
-            level -= change
-            if change > 0:
-                lows.append((at, level))
-        return lows
+    def move_up(self, start: int, end: int, amount: int, mask: int) -> int | None:
+        """Move a booking to its earliest time, and return that. None: the profile is overbooked, and nothing moves.
+
+        It equals `remove`, `earliest` and `add`, but reads only the steps before the booking, which mostly stays.
+        """
+        if self._is_overbooked is None:
+            self._is_overbooked = reduce(and_, self._levels, _SIGNS) != _SIGNS
+        if self._is_overbooked:
+            return None
+        earlier = self.earliest(end - start, amount, mask, bisect_left(self._times, start))
+        if earlier is None:
+            return start
+        new_end = earlier + end - start
+        self.remove(max(start, new_end), end, amount)
+        self.add(earlier, min(start, new_end), amount)
+        self._is_overbooked = False
+        return earlier

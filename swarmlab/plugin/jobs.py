@@ -1,7 +1,7 @@
 """Jobs as a queue sees them, and the messages between a queue and the scheduler."""
 
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any, NamedTuple
 
@@ -24,7 +24,8 @@ class ResourceAmounts(NamedTuple):
     gpus: float = 0.0
 
 
-def to_amounts(units: Sequence[int]) -> ResourceAmounts:
+@lru_cache(1 << 12)
+def to_amounts(units: Units) -> ResourceAmounts:
     """Convert `Units`."""
     return ResourceAmounts(units[0] / 10**9, units[1], units[2] / 1000)
 
@@ -220,6 +221,8 @@ class QueuedJob:
     def remaining(self) -> api.Duration:
         """Expected rest of the run. Beyond its estimate, its request counts; beyond that, as long as it is overdue."""
         ran = self._ran if self.started is None else self.ran
+        if not ran:
+            return self._estimate
         whole = self._estimate if self._estimate > ran else self.requested or 0
         if whole > ran:
             return api.Duration(whole - ran)

@@ -82,15 +82,19 @@ class PoolLoop(JobPlacer):
         self._requeue(request.victims)
         turns: list[tuple[api.Instant, list[str], list[str], int]] = []
         began = clock()
-        pause, until = began + TIME_SLICE, min(request.until, NEVER - 1)
+        pause, until, most_idle = began + TIME_SLICE, min(request.until, NEVER - 1), request.most_idle
         while True:
-            if request.most_idle is not None and self._idle_turns >= request.most_idle:
+            if most_idle is not None and self._idle_turns >= most_idle:
                 self._timer = NEVER
-            next_event = min(self._timer, ends[0][0] if ends else NEVER, arrivals[0][0].arrived if arrivals else NEVER)
+            next_event = self._timer
+            if ends and ends[0][0] < next_event:
+                next_event = ends[0][0]
+            if arrivals and arrivals[0][0].arrived < next_event:
+                next_event = arrivals[0][0].arrived
             if next_event > until or began > pause:
                 break
             now = self._now = api.Instant(next_event)
-            if request.most_idle is not None:
+            if most_idle is not None:
                 self._idle_turns = 0 if ends else self._idle_turns + 1
             while ends and ends[0][0] == now:
                 self._end(heappop(ends)[2])

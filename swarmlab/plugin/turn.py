@@ -2,9 +2,9 @@
 
 from bisect import bisect_left, bisect_right, insort
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from operator import attrgetter
-from typing import Any
+from typing import Any, NamedTuple
 
 from swarmlab import api
 from swarmlab.plugin.availability_profile import AvailabilityProfile, pack_units
@@ -29,6 +29,15 @@ MOST_QUICK_TURNS = 10_000
 _END = attrgetter("_end")
 
 
+class KeptProfile(NamedTuple):
+    """The profile at the end of a turn, and all that it follows from."""
+
+    profile: AvailabilityProfile
+    free: Units
+    releases: list[tuple[int, int]]
+    bookings: dict[str, tuple[int, int, int]]
+
+
 class QueueState:
     """Jobs of a queue between its turns.
 
@@ -42,12 +51,14 @@ class QueueState:
         self._takes_only_turn = tuple(arguments) == ("turn",)
         self.times = QueueTimes()
         self._quick_turns = 0
+        #: Cache for a queue that renews its reservations.
+        self.last_profile: KeptProfile | None = None
         #: {name: job}, in the order in which they began to wait or run.
         self.waiting: dict[str, QueuedJob] = {}
         self.running: dict[str, QueuedJob] = {}
-        #: {user: latest ended jobs}, and {user: units of the running ones}
+        #: {user: latest ended jobs}, and {user: units of the running ones} once the queue has read them.
         self.ended: dict[str, deque[QueuedJob]] = {}
-        self.held: dict[str, Units] = {}
+        self._held: dict[str, Units] | None = None
 
     def run_turn(self, update: TurnUpdate, placer: JobPlacer, options: Mapping[str, Any]) -> int | None:
         """Call the queue. Return the time of its timer, if it has set one."""
@@ -74,6 +85,8 @@ class QueueState:
             result = self._function(*[given[name] for name in self._arguments])
         if result is not None:
             raise TypeError(f"swarmlab_schedule returned {type(result).__name__}, wanted: None; call turn.start(job)")
+        if turn._has_renewed and turn._profile is not None and self.times.releases is not None and not update.is_whole:
+            self.last_profile = KeptProfile(turn._profile, turn._free, self.times.releases.copy(), turn._bookings)
         if isinstance(turn, ReportingTurn):
             turn._report()
         return turn._next_turn() if turn._timers or turn._period_end else None
@@ -112,31 +125,42 @@ class QueueState:
 
     def hold(self, job: QueuedJob) -> None:
         """Add a job that runs to what its user holds, and to the expected ends."""
-        held, units, times = self.held.get(job.user, (0, 0, 0)), job._units, self.times
-        self.held[job.user] = held[0] + units[0], held[1] + units[1], held[2] + units[2]
-        job._end = times.now + job.remaining
-        if job.ran >= job._estimate:  # Such an end may move with the time.
-            times.releases = None
-        elif times.releases is not None:
-            insort(times.releases, (job._end, -job._amount))
+        times = self.times
+        if self._held is not None:
+            _add_units(self._held, job, 1)
+        left = job._estimate - job.ran
+        if left <= 0:  # Such an end may move with the time.
+            left, times.releases = job.remaining, None
+        job._end = times.now + left
+        if times.releases is not None:
+            insort(times.releases, (job._end, job._amount))
 
     def release(self, job: QueuedJob) -> None:
         """Undo `hold`."""
-        held, units, releases = self.held[job.user], job._units, self.times.releases
-        self.held[job.user] = held[0] - units[0], held[1] - units[1], held[2] - units[2]
+        releases = self.times.releases
+        if self._held is not None:
+            _add_units(self._held, job, -1)
         if releases is not None:
-            del releases[bisect_left(releases, (job._end, -job._amount))]
+            del releases[bisect_left(releases, (job._end, job._amount))]
+
+    def held_by(self, user: str) -> Units:
+        """Return the units of the running jobs of a user."""
+        if self._held is None:
+            self._held = {}
+            for job in self.running.values():
+                _add_units(self._held, job, 1)
+        return self._held.get(user, (0, 0, 0))
 
     def list_releases(self) -> list[tuple[int, int]]:
-        """Return the expected ends of the running jobs, as a new list for an `AvailabilityProfile`."""
+        """Return the expected ends of the running jobs for an `AvailabilityProfile`."""
         times = self.times
         if times.releases is not None and not (times.releases and times.releases[0][0] <= times.now):
-            return times.releases.copy()
+            return times.releases
         for job in self.running.values():
             job._end = times.now + job.remaining
-        releases = sorted([(job._end, -job._amount) for job in self.running.values()])
+        releases = sorted([(job._end, job._amount) for job in self.running.values()])
         is_moving = any(job.ran >= max(job._estimate, job.requested or 0) for job in self.running.values())
-        times.releases = None if is_moving else releases.copy()
+        times.releases = None if is_moving else releases
         return releases
 
 
@@ -148,8 +172,6 @@ class Turn:
 
     #: Begins the error for a misspelled member; see `summarize_exception`.
     __missing_member__ = "a turn has no"
-    #: Shapes for which the nodes have no room. Only the stop of a job can change that.
-    _misfits: Set[int] = frozenset()
 
     def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
         self._state, self._placer = state, placer
@@ -157,13 +179,16 @@ class Turn:
         #: Jobs that have ended since the last turn.
         self.just_ended = ended
         self._total, self._free = update.total, update.free
+        #: Shapes for which the nodes have no room. Only the stop of a job can change that.
+        self._misfits: set[int] = set()
         #: Exists from the first reservation on.
         self._profile: AvailabilityProfile | None = None
-        #: {name of a job: (start, end)} of the reservations.
-        self._bookings: dict[str, tuple[int, int]] = {}
+        #: {name of a job: (start, end, amount)} of the reservations.
+        self._bookings: dict[str, tuple[int, int, int]] = {}
         #: {name of a job: start of its reservation} of those with a timer, and the first time that `every` asks for.
         self._timers: dict[str, int] = {}
         self._period_end: int | None = None
+        self._has_renewed = False
 
     @property
     def waiting(self) -> list[QueuedJob]:
@@ -191,7 +216,7 @@ class Turn:
 
     def shares(self, user: str) -> ResourceAmounts:
         """Return the share of each resource that the running jobs of a user hold."""
-        held = self._state.held.get(user, (0, 0, 0))
+        held = self._state.held_by(user)
         return ResourceAmounts(*[own / total if total else 0.0 for own, total in zip(held, self._total, strict=True)])
 
     def every(self, duration: int) -> bool:
@@ -239,8 +264,12 @@ class Turn:
         state.hold(job)
         job.started, job.reserved = self.now, None
         if self._profile is not None:
-            self._cancel_reservation(job)
-            self._profile.add(self.now, job._end, job._amount)
+            booking, run = self._bookings.pop(job.name, None), (self.now, job._end, job._amount)
+            if booking != run:
+                if booking is not None:
+                    self._profile.remove(*booking)
+                    self._timers.pop(job.name, None)
+                self._profile.add(*run)
         return True
 
     def reserve(self, job: QueuedJob, at: int | None = None, *, timer: bool = True) -> bool:
@@ -249,23 +278,52 @@ class Turn:
         That begins `at` this time, by default at the earliest one by the estimates of the running jobs and the other
         reservations. With `timer`, the queue has a turn then.
         """
-        if self._state.waiting.get(_name_of(job)) is not job:
+        name = job.name if type(job) is QueuedJob else _name_of(job)
+        if self._state.waiting.get(name) is not job:
             return False
-        if self._profile is None:
-            self._profile = AvailabilityProfile(self.now, pack_units(self._free), self._state.list_releases())
-        else:
-            self._cancel_reservation(job)
-        duration = job.remaining
-        start = self._find_start(job, self._profile) if at is None else max(int(at), self.now)
+        profile, bookings, start = self._profile or self._create_profile(), self._bookings, None
+        duration, booking = job.remaining if job._ran else job._estimate, bookings.get(name)
+        if booking is not None:
+            # A single reservation may have to be checked on the nodes.
+            if at is None and booking[1] - booking[0] == duration and len(bookings) > 1:
+                start = profile.move_up(booking[0], booking[1], job._amount, job._mask)
+                if start == booking[0] and timer and name in self._timers:
+                    bookings[name] = bookings.pop(name)
+                    return True
+            if start is None:
+                profile.remove(*booking)
+            del bookings[name]
+        if start is None:
+            start = self._find_start(job, duration, profile) if at is None else max(int(at), self.now)
+            if start is not None:
+                profile.add(start, start + duration, job._amount)
+        if start is not None and timer and start > self.now:
+            self._timers[name] = start
+        elif booking is not None:
+            self._timers.pop(name, None)
         if start is None:
             job.reserved = None
             return False
         job.reserved = api.Instant(start)
-        self._bookings[job.name] = start, start + duration
-        self._profile.add(start, start + duration, job._amount)
-        if timer and start > self.now:
-            self._timers[job.name] = start
+        bookings[name] = start, start + duration, job._amount
         return True
+
+    def renew_reservations(self) -> None:
+        """Call `reserve(job, at=job.reserved)` for each waiting job whose reservation is from an earlier turn."""
+        now, timers, bookings, renewed = self.now, self._timers, self._bookings, {}
+        for name, job in self._state.waiting.items():
+            start = job.reserved
+            if start is not None and name not in bookings:
+                if start > now:
+                    timers[name] = start
+                else:
+                    start = job.reserved = now
+                renewed[name] = start, start + (job.remaining if job._ran else job._estimate), job._amount
+        self._has_renewed = True
+        if renewed:
+            bookings |= renewed
+            if self._profile is not None or not self._continue_profile():
+                (self._profile or self._create_profile()).add_all(renewed.values())
 
     def preempt(self, job: QueuedJob) -> None:
         """Stop a job. It waits again behind the others, and keeps its progress. One that does not run is ignored."""
@@ -286,8 +344,8 @@ class Turn:
     def _place(self, job: QueuedJob, victims: list[str]) -> bool:
         return self._placer.start(job.name, victims)
 
-    def _find_start(self, job: QueuedJob, profile: AvailabilityProfile) -> int | None:
-        return profile.earliest(job.remaining, job._amount, job._mask)
+    def _find_start(self, job: QueuedJob, duration: int, profile: AvailabilityProfile) -> int | None:
+        return profile.earliest(duration, job._amount, job._mask)
 
     def _find_victims(self, job: QueuedJob, instead_of: Iterable[QueuedJob]) -> list[QueuedJob] | None:
         """Return the jobs that must stop for this one; None if all of them are not enough."""
@@ -307,23 +365,40 @@ class Turn:
         job._ran, job.started = job.ran, None
         self._state.waiting[job.name] = self._state.running.pop(job.name)
 
-    def _cancel_reservation(self, job: QueuedJob) -> None:
-        if self._profile is not None and job.name in self._bookings:
-            self._profile.remove(*self._bookings.pop(job.name), job._amount)
-            self._timers.pop(job.name, None)
+    def _continue_profile(self) -> bool:
+        """Take over the last profile, if only the time and the ends of jobs differ. Return whether that is so."""
+        last, self._state.last_profile = self._state.last_profile, None
+        if last is None or last.bookings != self._bookings:
+            return False
+        ends = [(job._end, job._amount) for job in self.just_ended]
+        if sorted(self._state.list_releases() + ends) != last.releases:
+            return False
+        if pack_units(self._free) != pack_units(last.free) + sum([amount for _, amount in ends]):
+            return False
+        profile = self._profile = last.profile
+        profile.advance(self.now)
+        for end, amount in ends:
+            if end > self.now:
+                profile.remove(self.now, end, amount)
+        return True
+
+    def _create_profile(self) -> AvailabilityProfile:
+        self._profile = AvailabilityProfile(self.now, pack_units(self._free), self._state.list_releases())
+        return self._profile
 
     def _keeps_reservations(self, job: QueuedJob, victims: Sequence[QueuedJob]) -> bool:
         """Return whether the job fits beside the reservations of others, once the victims have stopped."""
         profile = self._profile
         assert profile is not None, "there is a reservation"
-        if not victims and job.name not in self._bookings:
-            return profile.fits_until(self.now + job.remaining, job._amount, job._mask)
+        end, own = self.now + job.remaining, self._bookings.get(job.name)
+        if not victims and (own is None or own == (self.now, end, job._amount)):
+            return profile.fits_until(end, 0 if own else job._amount, job._mask)
         released = [(int(self.now), victim._end, victim._amount) for victim in victims]
-        if job.name in self._bookings:
-            released.append((*self._bookings[job.name], job._amount))
+        if own is not None:
+            released.append(own)
         for booking in released:
             profile.remove(*booking)
-        fits = profile.fits_until(self.now + job.remaining, job._amount, job._mask)
+        fits = profile.fits_until(end, job._amount, job._mask)
         for booking in released:
             profile.add(*booking)
         return fits
@@ -342,7 +417,6 @@ class ClusterTurn(Turn):
         super().__init__(state, update, placer, ended)
         #: The job whose reservation is checked on the nodes.
         self._first = ""
-        self._misfits: set[int] = set()
         #: Shapes that would take its room, each with the start of the reservation. A start or stop clears them.
         self._displacing: set[tuple[int, int]] = set()
         #: {job: the job whose reservation it would delay}
@@ -352,8 +426,8 @@ class ClusterTurn(Turn):
         if self._runs(job) and self._placer.may_preempt(job.name):
             super().preempt(job)
 
-    def _find_start(self, job: QueuedJob, profile: AvailabilityProfile) -> int | None:
-        start = super()._find_start(job, profile)
+    def _find_start(self, job: QueuedJob, duration: int, profile: AvailabilityProfile) -> int | None:
+        start = super()._find_start(job, duration, profile)
         if start is None or self._bookings:
             return start
         running = sorted(self._state.running.values(), key=_END)
@@ -408,6 +482,10 @@ class ReportingTurn(ClusterTurn):
         self._tried[_name_of(job)] = None
         return super().reserve(job, at, timer=timer)
 
+    def renew_reservations(self) -> None:
+        super().renew_reservations()
+        self._tried |= dict.fromkeys(self._bookings)
+
     def _keeps_reservations(self, job: QueuedJob, victims: Sequence[QueuedJob]) -> bool:
         keeps = super()._keeps_reservations(job, victims)
         if not keeps and self._profile is not None:
@@ -418,8 +496,13 @@ class ReportingTurn(ClusterTurn):
     def _report(self) -> None:
         waiting = self._state.waiting
         order = tuple(name for name in {**self._tried, **dict.fromkeys(waiting)} if name in waiting)
-        reservations = {name: start for name, (start, _) in self._bookings.items()}
+        reservations = {name: start for name, (start, _, _) in self._bookings.items()}
         self._placer.report(TurnReport(order=order, reservations=reservations, delays=self._delays))
+
+
+def _add_units(held: dict[str, Units], job: QueuedJob, sign: int) -> None:
+    before, units = held.get(job.user, (0, 0, 0)), job._units
+    held[job.user] = before[0] + sign * units[0], before[1] + sign * units[1], before[2] + sign * units[2]
 
 
 def _name_of(job: object) -> str:

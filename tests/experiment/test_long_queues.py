@@ -7,7 +7,7 @@ import pytest
 
 from swarmlab.experiment.python_run import run_workload
 from swarmlab.manager.scheduler import round as scheduling_round
-from swarmlab.plugin import Host, Scores, Strategy
+from swarmlab.plugin import Host, Scores, Strategy, Turn
 
 HEAD = "job,arrival,lifetime,requested,count,cpus,gpus,max_replicas,priority,user"
 CLUSTER = "4x8cpu/32GiB/gpu=2"
@@ -107,6 +107,33 @@ def test_schedules_are_equal_without_shortcuts(queue, strategy, seed, table, com
 @pytest.mark.parametrize("strategy", ["kube", "lasting", "fgd", "offers", "gpu-clustering", "nilas", "usage-aware"])
 def test_schedules_of_strategies_with_caches_are_equal(queue, strategy, seed, table, compare):
     assert compare(table(HEAD, *random_jobs(random.Random(seed))), CLUSTER, strategy, queue=queue) <= 1
+
+
+@pytest.mark.search(3)
+def test_renewed_reservations_equal_single_ones(seed, table, monkeypatch):
+    rng, reservations = random.Random(seed), []
+
+    def queue(turn):
+        for job in turn.running + turn.waiting:
+            if (turn.now // 10**9 + int(job.name)) % 97 == 0:
+                job.estimate //= 2
+        turn.renew_reservations()
+        for job in turn.waiting:
+            turn.reserve(job)
+            reservations.append(job.reserved)
+            turn.start(job)
+
+    def renew_each(turn):
+        for job in turn.waiting:
+            if job.reserved is not None:
+                turn.reserve(job, at=job.reserved)
+
+    rows = [f"{job},{job * 30},{rng.randint(20, 200)},200,1,{rng.randint(1, 6)},{job % 2},0,0,u" for job in range(50)]
+    run_workload(table(HEAD, *rows), "1x8cpu/8GiB/gpu=2", queue=queue)
+    renewed, reservations = reservations, []
+    monkeypatch.setattr(Turn, "renew_reservations", renew_each)
+    run_workload(table(HEAD, *rows), "1x8cpu/8GiB/gpu=2", queue=queue)
+    assert reservations == renewed
 
 
 @pytest.mark.parametrize("service", ["", "web"])

@@ -28,7 +28,7 @@ from swarmlab.manager.orchestrator.slots import created_at, has_stopped, is_live
 from swarmlab.manager.scheduler.demand import group_key, job_of, occupies_node, reservation_of, to_group
 from swarmlab.manager.scheduler.pending_tasks import OBSERVED, TaskBatch, to_batches
 from swarmlab.manager.scheduler.room import TaskShape, shape_of
-from swarmlab.plugin import declared_run_time, parse_switch
+from swarmlab.plugin import Group, declared_run_time, parse_switch
 from swarmlab.plugin.jobs import JobState
 from swarmlab.store import Snapshot
 
@@ -61,7 +61,8 @@ class JobIndex:
         self.last_needed = ""
         #: Whether a service has had a job.
         self.has_services = False
-        #: {job of a workload: its shape}, and the number of each shape.
+        #: {job of a workload: its groups}, {job of a workload: its shape}, and the number of each shape.
+        self.groups: dict[str, list[Group]] = {}
         self.shapes: dict[str, TaskShape | None] = {}
         self._shape_numbers: dict[TaskShape | None, int] = {None: 0}
         self._changes: dict[str, JobState] = {}
@@ -152,7 +153,7 @@ class JobIndex:
         elif not runs and state.started is not None:
             state = replace(state, started=None, ran=api.Duration(state.ran + now - state.started))
         if first is None:
-            del self.tasks[job], self.states[job], self.shapes[job]
+            del self.tasks[job], self.states[job], self.groups[job], self.shapes[job]
             self._changes.pop(job, None)  # Ends are listed in their order.
             self._changes[job] = replace(state, has_ended=True)
             return
@@ -173,7 +174,7 @@ class JobIndex:
             gpus += count * (1000 * one.generic.get(GPU, 0) + one.devices.get(GPU, 0))
         requested = declared_run_time(first.service_annotations.labels)
         if not first.service_id:
-            groups = (to_group(batch.id, batch.tasks[0], None, len(batch.tasks)) for batch in batches)
+            groups = self.groups[state.name] = [to_group(one.id, one.tasks[0], None, len(one.tasks)) for one in batches]
             shape = self.shapes[state.name] = shape_of(groups)
         number = self._shape_numbers.setdefault(shape, len(self._shape_numbers))
         return replace(state, tasks=tasks, units=(cpus, memory, gpus), shape=number, requested=requested)

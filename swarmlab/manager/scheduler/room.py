@@ -9,7 +9,7 @@ shape is counted once on each branch.
 room. So these tasks stay pending whatever the strategy is. `Host.shortcuts` says whether the call may be left out, too.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from functools import lru_cache
 
 import numpy as np
@@ -20,7 +20,7 @@ from swarmlab.kubernetes.rules import POD_LABEL
 from swarmlab.manager.scheduler.demand import has_cluster_volumes, to_group
 from swarmlab.manager.scheduler.filters import resource_capacity
 from swarmlab.manager.scheduler.node_table import BranchNodeTable
-from swarmlab.plugin import STRATEGY_LABEL, WHOLE, Group
+from swarmlab.plugin import STRATEGY_LABEL, WHOLE, Group, Ints
 
 
 class TaskShape:
@@ -67,38 +67,48 @@ class ShapeRefusals(dict[TaskShape, bool]):
     """
 
     def __init__(self, table: BranchNodeTable, *, is_stateless: bool) -> None:
-        self._table, self._is_stateless = table, is_stateless
-        self._most_cpus, self._most_memory = int(table.cpu_free.max(initial=0)), int(table.memory_free.max(initial=0))
+        self.table, self._is_stateless = table, is_stateless
+        self._most_cpus, self._most_memory = _most(table.cpu_free), _most(table.memory_free)
+        self._rooms: dict[TaskShape, list[tuple[Group, Ints, int]]] = {}
 
     def __missing__(self, shape: TaskShape) -> bool:
         is_refused = self[shape] = (
-            shape.least_cpus > self._most_cpus
-            or shape.least_memory > self._most_memory
-            or self._lacks_room(shape.groups)
+            shape.least_cpus > self._most_cpus or shape.least_memory > self._most_memory or self._lacks_room(shape)
         )
         return is_refused
 
-    def _lacks_room(self, groups: Sequence[Group]) -> bool:
-        capacities = [resource_capacity(group, self._table) for group in groups]
-        lacks = [capacity.sum() < group.count for group, capacity in zip(groups, capacities, strict=True)]
+    def rooms(self, shape: TaskShape) -> list[tuple[Group, Ints, int]]:
+        """Return each group with the capacity of each node, and the tasks that have room beyond its count."""
+        if shape not in self._rooms:
+            rooms = self._rooms[shape] = []
+            for group in shape.groups:
+                capacity = resource_capacity(group, self.table)
+                rooms.append((group, capacity, int(np.add.reduce(capacity)) - group.count))
+        return self._rooms[shape]
+
+    def _lacks_room(self, shape: TaskShape) -> bool:
+        groups, capacities, spare = zip(*self.rooms(shape), strict=True)
         if len(groups) == 1 or not self._is_stateless:
-            return all(lacks)
-        if all(group.max_replicas == 1 for group in groups):  # Each task needs a node of its own.
-            lacks.append(np.any(capacities, axis=0).sum() < sum(group.count for group in groups))
-        return any(lacks)
+            return bool(max(spare) < 0)
+        needs_own_nodes = all(group.max_replicas == 1 for group in groups)
+        nodes = np.count_nonzero(sum(capacities))
+        return bool(min(spare) < 0 or (needs_own_nodes and nodes < sum(group.count for group in groups)))
 
 
-def must_displace(shape: TaskShape, now: BranchNodeTable, reserved: TaskShape, later: BranchNodeTable) -> bool:
+def _most(free: Ints) -> int:
+    return max(free.item(free.argmax()), 0) if len(free) else 0
+
+
+def must_displace(shape: TaskShape, now: ShapeRefusals, reserved: TaskShape, later: ShapeRefusals) -> bool:
     """Return whether `reserved` lacks room on `later` after each placement of `shape` on `now`; False if unknown."""
-    for group in shape.groups:
+    for group, capacity, own_spare in now.rooms(shape):
         if any(amount % WHOLE for amount in group.reservation.devices.values()):
             continue  # The loss depends on the device that the strategy chooses.
-        capacity = resource_capacity(group, now)
-        nodes = np.flatnonzero(capacity)
-        with_one_each = later.with_tasks(replace(group, max_replicas=0), nodes, np.ones(len(nodes), np.int64))
-        for other in reserved.groups:
-            room = resource_capacity(other, later)
-            is_harmless = room - resource_capacity(other, with_one_each) <= room.sum() - other.count
-            if capacity[is_harmless].sum() < group.count:
-                return True
+        for other, room, spare in later.rooms(reserved):
+            # Only on these nodes can one task take more room than the reserved job can spare.
+            nodes = (capacity * (room > spare)).nonzero()[0]
+            if sum(capacity[nodes].tolist()) > own_spare:
+                after = later.table.with_tasks(replace(group, max_replicas=0), nodes, np.ones(len(nodes), np.int64))
+                if capacity @ (room - resource_capacity(other, after) > spare) > own_spare:
+                    return True
     return False

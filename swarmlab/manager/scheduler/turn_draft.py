@@ -17,6 +17,7 @@ from swarmlab.manager.scheduler.room import ShapeRefusals, must_displace
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Group, Host, Placement, Plan, Refusals, StrategyPlan
 from swarmlab.plugin.jobs import ClusterPlacer, TurnReport, spare_victims
+from swarmlab.plugin.shortcuts import PlanShortcuts
 from swarmlab.plugin.validation import InvalidResult
 
 #: Sliding window of the budgets of preemptions, and how often one job may be preempted in it.
@@ -67,14 +68,14 @@ def plan_on_nodes(
 
 def register_groups(job: str, index: JobIndex, view: SchedulerView) -> list[Group]:
     """Return the groups of a job. Their ids differ from those of other jobs of the same service."""
+    if job in index.groups:
+        # Copies, since a view caches the results of plugins for each object.
+        return [view.register_group(replace(group)) for group in index.groups[job]]
     groups = []
     for batch in index.batches(job):
         first = batch.tasks[0]
-        if first.service_id:
-            group = to_group(f"{batch.id}:{job}", first, view.snapshot.service(first.service_id), len(batch.tasks))
-            groups.append(replace(group, job=job))
-        else:
-            groups.append(to_group(batch.id, first, None, len(batch.tasks)))
+        group = to_group(f"{batch.id}:{job}", first, view.snapshot.service(first.service_id), len(batch.tasks))
+        groups.append(replace(group, job=job))
     return list(map(view.register_group, groups))
 
 
@@ -159,7 +160,7 @@ class TurnDraft(ClusterPlacer):
         self._has_refused_shape = self._lacks_room(job, self._without(victims))
         if self._has_refused_shape:
             return False
-        self._check(reserved or None, ending)
+        self._check(reserved or None, () if frozenset(ending) in self._branches else ending)
         service = next(iter(self._index.tasks[job].values())).service_id
         if not service or victims or not can_start(self._index.tasks[job].values()):
             return self._try_start(job, victims, reserved, ending)
@@ -309,16 +310,20 @@ class TurnDraft(ClusterPlacer):
         shape = self._index.shapes.get(job)
         if shape is None or self._shortcuts is None:
             return False
+        return self._refusals_on(view, self._shortcuts)[shape]
+
+    def _refusals_on(self, view: SchedulerView, shortcuts: PlanShortcuts) -> ShapeRefusals:
         if view.branch not in self._refusals:
-            self._refusals[view.branch] = ShapeRefusals(view.table, is_stateless=self._shortcuts.is_stateless)
-        return self._refusals[view.branch][shape]
+            self._refusals[view.branch] = ShapeRefusals(view.table, is_stateless=shortcuts.is_stateless)
+        return self._refusals[view.branch]
 
     def _must_displace(self, job: str, view: SchedulerView, reserved: str, later: SchedulerView) -> bool:
         """Return whether each plan for the job takes the room that `reserved` has on `later`, and may be left out."""
         shape, other = self._index.shapes.get(job), self._index.shapes.get(reserved)
         if shape is None or other is None or self._shortcuts is None or not self._shortcuts.is_stateless:
             return False
-        return must_displace(shape, view.table, other, later.table) and self._fits(reserved, later)
+        now, then = self._refusals_on(view, self._shortcuts), self._refusals_on(later, self._shortcuts)
+        return must_displace(shape, now, other, then) and self._fits(reserved, later)
 
     def _needs_only_room(self, job: str) -> bool:
         """Return whether a plan for the job must succeed unless it lacks room, and may be left out."""
@@ -327,7 +332,7 @@ class TurnDraft(ClusterPlacer):
             return False
         if not (shortcuts.is_stateless and shortcuts.places_in_order):
             return False
-        return not self.view.binding_terms(register_groups(job, self._index, self.view)[0])
+        return not self.view.binding_terms(self._index.groups[job][0])
 
     def _fits(self, job: str, view: SchedulerView) -> bool:
         """Return whether the strategies would place the job."""
