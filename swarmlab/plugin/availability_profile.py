@@ -34,15 +34,14 @@ class AvailabilityProfile:
         releases: Sorted (later time, the amount that becomes free then).
     """
 
-    __slots__ = ("_is_overbooked", "_last_start", "_levels", "_times", "bottleneck")
+    __slots__ = ("_booking", "_is_overbooked", "_last_start", "_levels", "_releases", "_times", "bottleneck")
 
     def __init__(self, now: int, free: int, releases: Iterable[tuple[int, int]]) -> None:
-        level = _SIGNS + free
-        steps = {now: level}
-        for at, amount in releases:
-            steps[at] = level = level + amount
         #: The beginning of each step, and its free amount with `_SIGNS`.
-        self._times, self._levels = [*steps], [*steps.values()]
+        self._times, self._levels = [now], [_SIGNS + free]
+        #: Releases, and at most one later booking, that are not in the steps yet. Most turns of EASY need no steps.
+        self._releases = [*releases]
+        self._booking: tuple[int, int, int] | None = None
         #: After this time, the free amounts only grow.
         self._last_start = now
         #: Cache of whether any level is negative.
@@ -53,6 +52,11 @@ class AvailabilityProfile:
 
     def add(self, start: int, end: int, amount: int) -> None:
         """Book the amount for this time, which begins now or later."""
+        if self._releases:
+            if self._booking is None and start > self._times[0]:
+                self._booking = start, end, amount
+                return
+            self._build_steps()
         times, levels, self._is_overbooked = self._times, self._levels, None
         if start > self._last_start:
             self._last_start = start
@@ -74,6 +78,8 @@ class AvailabilityProfile:
 
     def add_all(self, bookings: Iterable[tuple[int, int, int]]) -> None:
         """Call `add` for each (start, end, amount), but compute the levels only once."""
+        if self._releases:
+            self._build_steps()
         changes = dict(zip(self._times, map(sub, self._levels, [0, *self._levels]), strict=True))
         for start, end, amount in bookings:
             changes[start] = changes.get(start, 0) - amount
@@ -84,6 +90,8 @@ class AvailabilityProfile:
 
     def advance(self, now: int) -> None:
         """Drop the time before now."""
+        if self._releases:
+            self._build_steps()
         past = bisect_right(self._times, now) - 1
         del self._times[:past], self._levels[:past]
         self._times[0], self._last_start, self.bottleneck = now, max(self._last_start, now), None
@@ -101,6 +109,15 @@ class AvailabilityProfile:
             if (levels[step] - amount) & mask != mask:
                 self.bottleneck = times[step] - times[0], levels[step]
                 return False
+        if self._booking is not None and (start := self._booking[0]) < end:
+            level = levels[0] - self._booking[2]
+            for at, released in self._releases:
+                if at > start:
+                    break
+                level += released
+            if (level - amount) & mask != mask:
+                self.bottleneck = start - times[0], level
+                return False
         return True
 
     def earliest(self, duration: int, amount: int, mask: int, steps: int | None = None) -> int | None:
@@ -108,6 +125,15 @@ class AvailabilityProfile:
 
         `steps`: read only so many. A gap that lasts until their end is long enough.
         """
+        if self._booking is not None:
+            self._build_steps()
+        elif self._releases:
+            level = self._levels[0] - amount
+            for at, released in [(self._times[0], 0), *self._releases]:
+                level += released
+                if level & mask == mask:
+                    return at
+            return None
         times, enough_cpus = self._times, (amount | mask) & _CPUS
         start, end = None, 0
         for step, level in enumerate(self._levels[:steps]):
@@ -128,6 +154,8 @@ class AvailabilityProfile:
 
         It equals `remove`, `earliest` and `add`, but reads only the steps before the booking, which mostly stays.
         """
+        if self._releases:
+            self._build_steps()
         if self._is_overbooked is None:
             self._is_overbooked = reduce(and_, self._levels, _SIGNS) != _SIGNS
         if self._is_overbooked:
@@ -140,3 +168,12 @@ class AvailabilityProfile:
         self.add(earlier, min(start, new_end), amount)
         self._is_overbooked = False
         return earlier
+
+    def _build_steps(self) -> None:
+        level, booking = self._levels[0], self._booking
+        steps = {self._times[0]: level}
+        for at, amount in self._releases:
+            steps[at] = level = level + amount
+        self._times, self._levels, self._releases, self._booking = [*steps], [*steps.values()], [], None
+        if booking is not None:
+            self.add(*booking)
