@@ -10,9 +10,12 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.experiment.ab.caveats import RunPairs, find_caveats
+from swarmlab.experiment.ab.comparison import WORSE, ComparisonRules, compare_arms
+from swarmlab.experiment.ab.summary import describe_change
 from swarmlab.experiment.backends import Backend, ProcessPoolBackend, RunJob, SerialBackend
 from swarmlab.experiment.candidate_process import fork_server, open_catalog
-from swarmlab.experiment.measures import Measure
+from swarmlab.experiment.measures import Measure, parse_measures
 from swarmlab.experiment.paired_runs import PairedRuns
 from swarmlab.experiment.runs import NO_COST, Arm, CandidateLimits, FailedRun, Run, RunResult, name_arms
 from swarmlab.plugin.circuit_breaker import LimitExceeded
@@ -24,6 +27,7 @@ from swarmlab.strategy_search.held_out import part_of_workload, secret_seeds
 from swarmlab.strategy_search.judged_run import JudgedRun, run_judged
 from swarmlab.strategy_search.scoring import (
     DEFAULT_METRICS,
+    EQUAL,
     JOB_DEFAULTS,
     CandidateScore,
     default_measures,
@@ -205,6 +209,9 @@ class Judge:
         metrics, new_metrics = ([judged.result.metrics for judged in runs] for runs in (old, new))
         score = score_candidate(self._task.measures or default_measures(metrics), metrics, new_metrics)
         feedback = describe_runs(score.parts, old, new, name_arms([self._task.baseline, self._candidate])[0].name)
+        if score.combined >= EQUAL:
+            score, objections = _check_gain(score, [(pairs[seed][0].result, pairs[seed][1].result) for seed in chosen])
+            feedback = (*objections, *feedback)
         return Evaluation(score=score, feedback=feedback, stage=stage, same_tasks=self._same_tasks)
 
     def _load_baseline(self, seeds: Sequence[int]) -> None:
@@ -217,6 +224,19 @@ class Judge:
     def _create_job(self, arm: str, seed: int) -> RunJob:
         settings = self._task.baseline if arm == _BASELINE else self._candidate
         return RunJob(arm=arm, run=settings.run(self._setting, seed))
+
+
+def _check_gain(score: CandidateScore, pairs: RunPairs) -> tuple[CandidateScore, list[str]]:
+    """Return a score below the baseline's if more work is undone, as `ab` judges that, and what `ab` would object."""
+    metrics = [(one.metrics, other.metrics) for one, other in pairs]
+    rules = ComparisonRules(measures=parse_measures(["unplaced"]))
+    comparison = compare_arms("", metrics, seen=[len(pairs)], planned=len(pairs), rules=rules)
+    if comparison.undone and comparison.verdict == WORSE:
+        effect = next(effect for effect in comparison.effects if effect.metric in comparison.undone)
+        score = replace(score, combined=EQUAL * (1.0 - effect.difference), interval=None)
+        return score, [f"It leaves more work undone, so its gains do not count: {describe_change(effect)}."]
+    caveats = find_caveats(replace(comparison, undone=()), pairs)
+    return score, [f"In spite of the score, {'; '.join(caveats)}."] if caveats else []
 
 
 def _describe_abandoned_jobs(baseline: RunResult, candidate: RunResult) -> str:

@@ -134,3 +134,15 @@ def test_a_queue_gains_nothing_by_jobs_that_it_never_starts(tmp_path):
     found = evaluate_queue(tmp_path, "job.tasks != 3")
     assert (found["status"], found["stage"], found["combined_score"]) == ("refused", 2, None)
     assert "end only under the baseline" in found["feedback"]
+
+
+def test_a_strategy_does_not_win_by_placing_nothing(tmp_path):
+    """An empty cluster has no imbalance."""
+    file = tmp_path / "idle.py"
+    file.write_text(
+        "from swarmlab.plugin import Plan, Strategy\n"
+        "class Idle(Strategy):\n    name = 'idle'\n    def place(self, groups, view):\n        return Plan(())\n"
+    )
+    done = run_command(["evaluate", str(file), *TASK, "--metric", "imbalance_cpu", "-o", "json"])
+    assert json.loads(done.out)["combined_score"] == 0
+    assert "It leaves more work undone, so its gains do not count" in done.out

@@ -1,8 +1,18 @@
 """Error rate and detection rate of complete comparisons, including interim analyses."""
 
-from experiment.synthetic_runs import METRICS, SyntheticBackend, a_plan
+from collections.abc import Iterator, Sequence
+from random import Random
 
-from swarmlab.experiment.ab.trial import Trial
+import pytest
+from experiment.synthetic_runs import METRICS, CachingBackend, SyntheticBackend, a_plan
+from msgspec.structs import replace
+
+from swarmlab.experiment import run_metrics, simulate
+from swarmlab.experiment.ab.comparison import ComparisonRules
+from swarmlab.experiment.ab.trial import Trial, TrialPlan, TrialReport
+from swarmlab.experiment.backends import JobResult, RunJob
+from swarmlab.experiment.measures import parse_measures
+from swarmlab.experiment.runs import Arm, CandidateLimits, Run
 
 
 def test_at_most_five_per_cent_of_equal_arms_get_a_false_alarm() -> None:
@@ -26,3 +36,88 @@ def test_regression_of_five_per_cent_is_found() -> None:
         found += comparison.verdict == "worse" and worsened in comparison.reason
         seeds += report.seeds
     assert found >= 95, found
+
+
+#: Number of simulated workloads, from which each comparison draws its own. So the true effect is known.
+WORKLOADS = 400
+JOBS = Run(
+    workload="poisson:rate=14/h,tasks=30,lifetime=exponential:10m,cpu=choice:1:2:6:12 | jobs:request=2",
+    cluster="1x16cpu/256GiB",
+    strategy="",
+    metrics=("wait",),
+    all_series=False,
+    limits=CandidateLimits(in_process=True),
+)
+DICE = """
+import random
+from swarmlab.plugin import hookimpl
+
+@hookimpl
+def swarmlab_schedule(turn):
+    dice = random.Random(turn.now + {seed})
+    for job in sorted(turn.waiting, key=lambda job: dice.random()):
+        if not turn.start(job):
+            break
+"""
+
+
+class DrawingBackend(CachingBackend):
+    """Each seed runs a workload that is drawn from `WORKLOADS`."""
+
+    def results(self, jobs: Sequence[RunJob]) -> Iterator[tuple[RunJob, JobResult]]:
+        for job in jobs:
+            yield job, self.result(job.run, Random(job.run.seed).randrange(WORKLOADS))
+
+    def result(self, run: Run, workload: int) -> JobResult:
+        [(_, result)] = super().results([RunJob(arm="", run=replace(run, seed=workload))])
+        names = [name for name in result.metrics if name.startswith(("wait_", "slowdown", "completion", "un"))]
+        return replace(result, metrics={name: result.metrics[name] for name in names}, classes=())
+
+    def compare(self, arms: Sequence[Arm], metric: str, seeds: int, *, early: bool) -> list[TrialReport]:
+        """Return 200 comparisons. An empty metric stands for the default ones."""
+        rules = ComparisonRules(measures=parse_measures(metric.split()))
+        plan = TrialPlan(arms=tuple(arms), setting=JOBS, seeds=seeds, rules=rules, early=early)
+        return [Trial(replace(plan, first_seed=100 * number)).run(self) for number in range(200)]
+
+
+@pytest.fixture
+def backend(monkeypatch: pytest.MonkeyPatch) -> DrawingBackend:
+    monkeypatch.setattr(run_metrics, "SAMPLE_COUNT", 1)
+    monkeypatch.setattr(simulate, "STEPS", 1)
+    return DrawingBackend()
+
+
+@pytest.mark.long
+def test_equally_random_queues_are_seldom_told_apart(backend: DrawingBackend, tmp_path) -> None:
+    arms = [Arm(name=name, strategy="spread", queue=str(tmp_path / f"{name}.py")) for name in ("one", "other")]
+    for seed, arm in enumerate(arms):
+        (tmp_path / f"{arm.name}.py").write_text(DICE.format(seed=seed))
+    wrong = {
+        (metric, seeds): sum(
+            one.verdict in ("better", "worse") for one in backend.compare(arms, metric, seeds, early=True)
+        )
+        for metric, seeds in (("", 30), ("wait_seconds_max", 30), ("slowdown_mean", 6))
+    }
+    print("called better or worse, of 200:", wrong)
+    assert max(wrong.values()) <= 14
+
+
+@pytest.mark.long
+def test_intervals_cover_a_skewed_effect(backend: DrawingBackend) -> None:
+    arms = [Arm(name=queue, strategy="spread", queue=queue) for queue in ("fcfs", "easy")]
+    runs = [[backend.result(arm.run(JOBS, 0), workload) for workload in range(WORKLOADS)] for arm in arms]
+    covered = {}
+    for metric, seeds, early in (
+        ("slowdown_mean", 30, True),
+        ("wait_seconds_mean", 30, False),
+        ("wait_seconds_mean", 6, False),
+    ):
+        old, new = (sum(run.metrics[metric] for run in arm) for arm in runs)
+        effects = [report.comparisons[0].judged[0] for report in backend.compare(arms, metric, seeds, early=early)]
+        covered[metric, seeds, early] = sum(
+            (one.change_low is None or one.change_low <= new / old - 1)
+            and (one.change_high is None or new / old - 1 <= one.change_high)
+            for one in effects
+        )
+    print("covered, of 200:", covered)
+    assert min(covered.values()) >= 186
