@@ -6,6 +6,8 @@ from pathlib import Path
 import pytest
 from command_line import run_command
 
+from swarmlab.experiment.runs import Run
+from swarmlab.experiment.simulate import simulate
 from swarmlab.plugin import Host
 from swarmlab.sim import run_scenario
 
@@ -36,6 +38,14 @@ def test_strategy_in_fifteen_lines(tmp_path: Path) -> None:
     file.write_text(sample)
     result = run_scenario(ROOT / "examples/scenarios/rejoin.yml", f"{file}:Roomiest", seed=1)
     assert sum(result.tasks["api"].values()) == 6
+
+
+def test_the_strategy_gives_each_task_of_its_example_an_empty_node(tmp_path: Path) -> None:
+    (file := tmp_path / "roomiest.py").write_text(_python_block("class Roomiest"))
+    [megabytes] = re.findall(r"--name api --replicas 3 --reserve-memory (\d+)M", (ROOT / "README.md").read_text())
+    workload = f"poisson:tasks=3,batch=3,lifetime=endless,cpu=0,memory={megabytes}MiB"
+    result = simulate(Run(workload=workload, cluster="4x4cpu/64GiB", strategy=f"{file}:Roomiest"))
+    assert sorted(tasks[-1] for tasks in result.heat) == [0, 1, 1, 1]
 
 
 def test_tables_name_what_is_shipped() -> None:
