@@ -44,7 +44,7 @@ def test_the_strategy_gives_each_task_of_its_example_an_empty_node(tmp_path: Pat
     (file := tmp_path / "roomiest.py").write_text(_python_block("class Roomiest"))
     [megabytes] = re.findall(r"--name api --replicas 3 --reserve-memory (\d+)M", (ROOT / "README.md").read_text())
     workload = f"poisson:tasks=3,batch=3,lifetime=endless,cpu=0,memory={megabytes}MiB"
-    result = simulate(Run(workload=workload, cluster="4x4cpu/64GiB", strategy=f"{file}:Roomiest"))
+    result = simulate(Run(workload=workload, cluster="4x4cpu/64GiB", strategy=f"{file}:Roomiest", metrics=("tasks",)))
     assert sorted(tasks[-1] for tasks in result.heat) == [0, 1, 1, 1]
 
 

@@ -13,6 +13,8 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.experiment.job_metrics import NOT_STARTED, TaskTimes, kind_sizes, waiting_work
 from swarmlab.experiment.runs import JobClassResult
+from swarmlab.manager.orchestrator.slots import is_live
+from swarmlab.store import Snapshot
 from swarmlab.traces import ENDLESS, Trace
 from swarmlab.traces.trace import factorize
 
@@ -49,6 +51,12 @@ def unfinished_metrics(
     if weights.any():
         metrics["unfinished_work"] = float((weights * left).sum() / (weights * lifetime).sum())
     return metrics
+
+
+def pending_share(view: Snapshot) -> float:
+    """Return `unfinished` for a run without a trace: the share of the live tasks that have no node."""
+    states = [task.status.state for task in view.tasks() if is_live(task)]
+    return sum(state < api.TaskState.ASSIGNED for state in states) / max(len(states), 1)
 
 
 def class_results(

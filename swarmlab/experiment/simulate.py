@@ -26,7 +26,7 @@ from swarmlab.experiment.job_metrics import (
     user_results,
     with_plugin_metrics,
 )
-from swarmlab.experiment.job_outcomes import class_results, unfinished_metrics
+from swarmlab.experiment.job_outcomes import class_results, pending_share, unfinished_metrics
 from swarmlab.experiment.players.admission import find_rejected
 from swarmlab.experiment.players.player import PreparedTrace, Watcher, WorkloadPlayer, create_player
 from swarmlab.experiment.players.trace_objects import node_of, task_spec
@@ -402,5 +402,6 @@ def simulate_scenario(
         raise _with_decision(error, describe_waiting(observed[0][0])) from error
     if run.regret:
         summary = replace(summary, regret=Regret.of(run.regret, host.evaluator.proofs))
-    result = observed[0][1].result(summary.log_sha256, {"unmet": float(len(summary.failures))}, summary.failures)
+    more = {"unmet": float(len(summary.failures)), "unfinished": pending_share(observed[0][0].view)}
+    result = observed[0][1].result(summary.log_sha256, more, summary.failures)
     return replace(result, scene=scene.finish() if scene else None), summary

@@ -85,6 +85,11 @@ class ComparisonRules(api.Value, frozen=True, kw_only=True):
     #: Aim of the baseline, "spread" or "pack". It selects the metrics that decide whether moves are worth their price.
     aim: str = "spread"
 
+    @property
+    def named_metrics(self) -> list[str]:
+        """The metrics that the user has named, also in gates."""
+        return [*(measure.name for measure in self.measures), *(gate.metric for gate in self.gates)]
+
 
 class MetricChange(api.Value, frozen=True, kw_only=True):
     """Change of one metric between the arms."""
@@ -222,14 +227,17 @@ def compare_arms(
         candidates: Number of candidates with this baseline. They share the allowed error.
         identical: Whether the decision logs are equal.
         has_horizon: Whether the runs end at a set time, when any arm may have work left.
+
+    Raises:
+        InvalidSpec: A run lacks a metric that the verdict needs.
     """
     error = (1.0 - rules.confidence) / candidates
-    counted, others, others_without_direction = _classify_metrics(pairs, rules)
+    gated = {find_metric(gate.metric, pairs[0][0]) for gate in rules.gates} if pairs else set[str]()
+    counted, others, others_without_direction = _classify_metrics(pairs, rules, gated)
     effects: list[MetricChange] = []
     for measures in (counted, others):
         effects += _effects(pairs, measures, seen, planned, error, rules.floor)
     effects += [_without_verdict(pairs, metric) for metric in others_without_direction]
-    gated = {find_metric(gate.metric, pairs[0][0]) for gate in rules.gates} if pairs else set[str]()
     effects = [replace(effect, counts=True) if effect.metric in gated else effect for effect in effects]
     if not rules.measures:
         effects = _without_paid_moves(effects, rules.aim)
@@ -238,10 +246,15 @@ def compare_arms(
         _gate_verdict(gates) if gates else _overall_verdict([effect for effect in effects if effect.counts])
     )
     undone = _undone_verdicts(pairs, effects, has_horizon=has_horizon)
+    if pairs and WORSE not in undone.values():
+        for metric in rules.named_metrics:
+            find_metric(metric, [effect.metric for effect in effects])
     wanted = WORSE if WORSE in (verdict, *undone.values()) else INCONCLUSIVE
     if deciding := tuple(metric for metric in undone if undone[metric] == wanted):
         verdict, reason = wanted, f"{'more' if wanted == WORSE else 'perhaps more'} undone work: {', '.join(deciding)}"
         effects = [replace(one, counts=True, verdict=wanted) if one.metric in deciding else one for one in effects]
+        if wanted == WORSE:  # Its gains may come from the work that it left out.
+            effects = [replace(one, verdict=INCONCLUSIVE) if one.verdict == BETTER else one for one in effects]
     return Comparison(
         candidate=name,
         seeds=len(pairs),
@@ -279,7 +292,9 @@ def _undone_verdicts(pairs: MetricPairs, effects: Sequence[MetricChange], *, has
     return verdicts
 
 
-def _classify_metrics(pairs: MetricPairs, rules: ComparisonRules) -> tuple[list[Measure], list[Measure], list[str]]:
+def _classify_metrics(
+    pairs: MetricPairs, rules: ComparisonRules, gated: set[str]
+) -> tuple[list[Measure], list[Measure], list[str]]:
     """Return the metrics that can decide the verdict, the others with a better direction, and the names of the rest."""
     if not pairs:
         return [], [], []
@@ -300,7 +315,7 @@ def _classify_metrics(pairs: MetricPairs, rules: ComparisonRules) -> tuple[list[
         ):
             counted.append(Measure(name, measure.better, measure.floor, counts=True))
         else:
-            (counted if name in UNDONE_WORK else others).append(Measure(name, measure.better, measure.floor))
+            (counted if name in UNDONE_WORK | gated else others).append(Measure(name, measure.better, measure.floor))
     return counted, others, others_without_direction
 
 
@@ -389,7 +404,7 @@ def _gate_results(
     planned: int,
     error: float,
 ) -> list[GateResult]:
-    # A candidate that rejects all jobs has no metrics of jobs.
+    # A candidate that runs nothing lacks some metrics.
     gates = [gate for gate in gates if all(find_metric(gate.metric, one) in other for one, other in pairs)]
     if not gates or not pairs:
         return []

@@ -210,12 +210,9 @@ class Trial:
     def _check(self, arm: str, result: RunResult | FailedRun) -> None:
         """Raise `InvalidSpec` at the first run if a metric does not exist, or if the run fails at every seed."""
         if isinstance(result, RunResult):
-            if result.metrics.get("rejected") == 1.0 and arm != self.plan.arms[0].name:
-                return  # It has no metrics of jobs, and loses by its undone work.
-            for name in (
-                *(each.name for each in self.plan.rules.measures),
-                *(gate.metric for gate in self.plan.rules.gates),
-            ):
+            if result.metrics.get("unfinished") and arm != self.plan.arms[0].name:
+                return  # It may lack a metric because of its undone work; `compare_arms` decides.
+            for name in self.plan.rules.named_metrics:
                 find_metric(name, result.metrics)
         elif result.hopeless:
             raise api.InvalidSpec(result.error)

@@ -101,7 +101,7 @@ def reader_notes(report: TrialReport) -> list[str]:
     """Return the notes that explain the results."""
     plan = report.plan
     found = [
-        f"{comparison.candidate} did less of the work, which can flatter its other metrics and its gates."
+        f"{comparison.candidate} did less work, which can flatter any metric or gate. So its gains are inconclusive."
         for comparison in report.comparisons
         if comparison.undone and comparison.verdict == WORSE
     ]

@@ -12,6 +12,7 @@ from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.ab import commands
 from swarmlab.cli.main import main
 from swarmlab.experiment import run_metrics
+from swarmlab.experiment.measures import better_direction
 from swarmlab.experiment.players import trace_player
 from swarmlab.experiment.runs import CandidateLimits
 
@@ -24,6 +25,7 @@ JOBS = [
 NODES = ["--cluster", "4x4cpu/16GiB"]
 TASKS = [*NODES, "--workload", "poisson:rate=1/s,tasks=12,lifetime=4s,cpu=choice:1:2"]
 SERVICES = [*NODES, "--workload", "poisson:rate=1/s,tasks=8,lifetime=endless,cpu=choice:1:2"]
+SCENARIO = ["--workload", str(Path(__file__).parents[3] / "examples/scenarios/rejoin.yml"), "--warmup", "5s"]
 QUEUE = """
 from swarmlab.plugin import HOUR, MINUTE, SECOND, hookimpl
 
@@ -89,6 +91,7 @@ POLICIES = {
     "reject wide jobs": (_filter(8), UNDONE),
     "reject all jobs": (_filter(0), UNDONE),
     "place nothing": ((STRATEGY.format(places="False"), [*TASKS, "--candidate"]), UNDONE),
+    "place nothing in a scenario": ((STRATEGY.format(places="False"), [*SCENARIO, "--candidate"]), UNDONE),
     "place small tasks": (
         (STRATEGY.format(places="group.reservation.nano_cpus < 2e9"), [*SERVICES, "--candidate"]),
         UNDONE,
@@ -132,7 +135,7 @@ def test_no_metric_and_no_gate_hides_it(compare, policy: str, is_complete: bool)
     rules = [[], ["--metric", "moves", "--floor", "100"], ["--metric", "unfinished:higher"], ["--gate", "moves <= 5"]]
     if is_complete:
         metrics = json.loads(compare(policy, "-o", "json")[1])["runs"][0]["metrics"]
-        rules = [["--metric", f"{name}:{better}"] for name in metrics for better in ("lower", "higher")]
+        rules = [["--metric", f"{name}:{better_direction(name) or 'lower'}"] for name in metrics]
         rules += [["--gate", f"{name} <= +5%"] for name in metrics]
     for flags in rules:
         code, out = compare(policy, *flags)
@@ -149,6 +152,7 @@ def test_each_report_fails_although_the_gate_is_kept(compare, tmp_path: Path) ->
     assert parse(tmp_path / "junit").find(".//testcase[@name='unfinished']/failure") is not None
     [comparison] = json.loads((tmp_path / "json").read_text())["comparisons"]
     assert (comparison["gates"][0]["verdict"], comparison["undone"][0]) == ("kept", "unfinished")
+    assert "better" not in {effect.get("verdict") for effect in comparison["effects"]}
 
 
 def test_work_that_never_ran_is_no_use(compare) -> None:
