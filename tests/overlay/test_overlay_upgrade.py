@@ -77,6 +77,7 @@ def test_a_cluster_in_one_process_has_virtual_addresses_and_leaves_nothing(tmp_p
     with EngineHosts("n1", programs=engine_programs()) as hosts:
         hosts.start_engines("n1")
         host, cluster = hosts["n1"], EngineCluster(hosts)
+        host.docker("run", "--rm", "busybox", "true")  # A new Engine creates a table with its first container.
         before = host.run("ip", "route"), host.run("nft", "list", "tables")
         (host.home / "state").mkdir(mode=0o700)
         flags = ("--workers", "2", "--socket", f"{host.home}/state/swarmlab.sock", "--stack", str(stack))
