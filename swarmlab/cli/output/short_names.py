@@ -1,4 +1,4 @@
-"""Shortens names where they are equal, so that they can still be told apart."""
+"""Shortens names where they are equal, so that they stay distinct."""
 
 from collections import defaultdict
 from collections.abc import Iterable
