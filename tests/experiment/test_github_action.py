@@ -202,7 +202,8 @@ def test_example_fails_bad_strategies(
     Path("mine.py").write_text(STRATEGIES)
     given = yaml.safe_load((ROOT / "examples/ci/github-ab.yml").read_text())["jobs"]["compare"]["steps"][-1]["with"]
     inputs = {f"AB_{name.upper().replace('-', '_')}": text for name, text in given.items() if name != "baseline-ref"}
-    words = step.command({**inputs, "AB_CANDIDATE": candidate, "AB_SEEDS": "6", "AB_ARGUMENTS": "-q"}, tmp_path)
+    seeds = "6" if code else "10"  # To rule out a loss in a skewed tail takes more seeds than to show a large one.
+    words = step.command({**inputs, "AB_CANDIDATE": candidate, "AB_SEEDS": seeds, "AB_ARGUMENTS": "-q"}, tmp_path)
     assert main(words[1 : words.index("--markdown")]) == code
 
 

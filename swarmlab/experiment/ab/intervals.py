@@ -18,7 +18,7 @@ _SEED = 20_260_101
 #: The skewness of few seeds is about half the true one, since they seldom include the tail.
 _SKEWNESS_FACTOR = 2.0
 #: An interval that reaches further than this factor from a ratio has no useful bound.
-_LARGEST_FACTOR = 1000.0
+_LARGEST_FACTOR = 100.0
 
 
 class Interval(api.Value, frozen=True):
