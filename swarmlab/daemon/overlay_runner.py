@@ -48,6 +48,7 @@ class OverlayRunner:
         self.drivers: tuple[str, ...] = ()
         #: Version of the last message with records.
         self._version = 0
+        self._outage_end: asyncio.TimerHandle | None = None
         self._workers: list[ChangeAttachment] = []
         self._changed = asyncio.Event()
 
@@ -156,6 +157,15 @@ class OverlayRunner:
 
     def report_outage(self, why: str) -> None:
         """Report why the containers of this machine may not answer; empty: they do again."""
+        if self._outage_end is not None:
+            self._outage_end.cancel()
+        if why:
+            self._set_outage(why)
+        elif self._facts.outage:
+            # The ends of the containers that have not outlived it must reach the managers first.
+            self._outage_end = asyncio.get_running_loop().call_later(api.WITHDRAWAL_SECONDS, self._set_outage, "")
+
+    def _set_outage(self, why: str) -> None:
         if why != self._facts.outage:
             self._facts = replace(self._facts, outage=why)
             self._notify()

@@ -34,6 +34,7 @@ class OverlayTable:
     A commit costs its own changes. Without an overlay there are no records, and a commit costs nothing.
 
     A removed overlay stays, as `pending_delete`, while its last tasks stop: they need its tunnels and its isolation.
+    Until then, or until the leader changes, each commit searches the tasks.
     """
 
     def __init__(self, view: Snapshot) -> None:
@@ -105,7 +106,7 @@ def _is_still_needed(view: Snapshot, removed: api.Network) -> bool:
         if has_same_id or any(find_overlap(other, subnet) for subnet in subnets):
             return False
     return any(
-        task.status.state is api.TaskState.RUNNING and not _may_be_silent(view.node(task.node_id))
+        task.status.state >= api.TaskState.STARTING and not _may_be_silent(view.node(task.node_id))
         for task in view.tasks()
         if removed.id in held_addresses(task)
     )
@@ -188,7 +189,9 @@ def _task_record(view: Snapshot, task: api.Task | None) -> api.OverlayTask | Non
     if not addresses:
         return None
     is_healthy = not any(one.is_unhealthy for one in container.networks)
-    is_lost = task.status.state is api.TaskState.RUNNING and is_healthy and _may_be_silent(node)
+    # All tasks of a node that is down are to stop, and still serve until they are replaced.
+    is_wanted = should_serve(task) or node.status.state is api.NodeState.DOWN
+    is_lost = task.status.state is api.TaskState.RUNNING and is_wanted and is_healthy and _may_be_silent(node)
     others = [one.network.spec for one in task.networks if one.network and not api.is_own_overlay(one.network)]
     dns = task.spec.container.dns_config if task.spec.container is not None else None
     return api.OverlayTask(

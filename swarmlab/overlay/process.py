@@ -141,7 +141,7 @@ class OverlayProcess:
         self._ends.append(time.monotonic())
         if len(self._ends) == _MANY_ENDS and self._ends[-1] - self._ends[0] < _ENDS_SECONDS:
             errors = {"": f"the overlay process ends again and again, last error: {error}"}
-            self.report = OverlayReport(number=self._number, errors=errors)
+            self.report = msgspec.structs.replace(self.report, number=self._number, errors=errors)
             self._on_report()
 
     def _last_error(self, otherwise: str) -> str:

@@ -280,11 +280,11 @@ def test_the_tasks_of_a_stopped_engine_get_no_connections(cluster):
     host.stop_engine()
     try:
         wait_until(lambda: "its Docker Engine does not answer" in cluster.cli("doctor", check=False), "doctor says so")
-        with no_failures(cluster):
-            pass
     finally:
-        host.start_engine()
-    wait_until(lambda: ended not in cluster.tasks("web"), "its task has ended")
+        with no_failures(cluster):
+            host.start_engine()
+            wait_until(lambda: ended not in cluster.tasks("web"), "its task has ended")
+    wait_until(lambda: "Engine does not answer" not in cluster.cli("doctor", check=False), "the trouble has left")
 
 
 def test_a_leave_loses_no_request(cluster):

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.cli.completion.names import STACK_LABEL
 from swarmlab.cli.compose.networks import default_network
 from swarmlab.cli.compose.service import ALIASES_LABEL, NETWORKS_LABEL
 from swarmlab.cli.compose.stack_file import Stack
@@ -45,6 +46,8 @@ async def connect_services(client: Client, stack: Stack, create: Callable[[api.N
     for name, spec in sorted(specs.items()):
         if name in networks and (keys := ", ".join(_changed_keys(networks[name].spec, spec))):
             remedy = f"a network cannot change, so run 'swarmlab stack rm {stack.name}' and deploy again"
+            if networks[name].spec.annotations.labels.get(STACK_LABEL) != stack.name:
+                remedy = "this stack has not created it, so declare it as external"
             print_line(f"Warning: network {name} exists with other values of {keys}; {remedy}", error=True)
         try:
             present[name] = present.get(name) or await create(spec)

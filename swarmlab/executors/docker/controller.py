@@ -160,10 +160,8 @@ class DockerController:
             if not _is_running(found):
                 self._check_exit((await self._with_reason(found))["State"])
                 return
-            if _health(found) == "unhealthy" and overlays_of(self._task):
-                networks = container_addresses(found, self._task)
-                self._node.on_addresses(self._task.id, tuple(replace(one, is_unhealthy=True) for one in networks))
-                await asyncio.sleep(api.WITHDRAWAL_SECONDS)
+            if overlays_of(self._task):
+                await self._report_health(found)
             await self._check_health(found)
             await self._watch.wait_changed(version, INSPECT_SECONDS[self._watch.is_connected])
 
@@ -308,6 +306,13 @@ class DockerController:
         if code != 0:
             why = ": out of memory" if state.get("OOMKilled") else f": {state['Error']}" if state.get("Error") else ""
             raise api.ExecutorError(f"task: non-zero exit ({code}){why}", exit_code=code)
+
+    async def _report_health(self, inspected: dict[str, Any]) -> None:
+        """Withdraw an unhealthy container from its overlays. One that has recovered during a restart serves again."""
+        is_unhealthy, networks = _health(inspected) == "unhealthy", container_addresses(inspected, self._task)
+        self._node.on_addresses(self._task.id, tuple(replace(one, is_unhealthy=is_unhealthy) for one in networks))
+        if is_unhealthy:
+            await asyncio.sleep(api.WITHDRAWAL_SECONDS)
 
     async def _check_health(self, found: dict[str, Any]) -> None:
         """Stop an unhealthy container, and raise why it is."""
