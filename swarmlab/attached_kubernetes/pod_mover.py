@@ -449,8 +449,7 @@ class PodMover:
                 cooling.return_at = api.after(now, RETURN_BACKOFF)
                 node = find_way_back(self._to_view(self._view, now), pod.uid, cooling.move)
                 move = Move(api.TaskId(pod.uid), node or api.NodeId(""), f"a move to {pod.node} has failed")
-                state = load_state(self._view)
-                is_blocked = state.blocking_reason if pod.is_ready else state.paused
+                is_blocked = pod.is_ready and load_state(self._view).blocking_reason
                 if not is_blocked and self._find_refusal(pod, move, is_return=True) is None:
                     cooling.returns += 1
                     moving = self._add_move(pod, move, now)

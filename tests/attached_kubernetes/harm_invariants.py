@@ -41,7 +41,8 @@ class HarmInvariants:
         self.lost: dict[str, str] = {}
         #: {released pod: the pod that was created for it}, without the moves that were undone.
         self.replacements: dict[str, str] = {}
-        self.releases = 0
+        #: Moves that have begun, and those whose old pod was evicted.
+        self.releases = self.evictions = 0
         self.violations: dict[str, None] = {}
         self._ungated: set[str] = set()
 
@@ -53,6 +54,7 @@ class HarmInvariants:
         before, self.pods[name] = self.pods.get(name), pod
         if is_gone:
             del self.pods[name]
+            self.evictions += bool(target_of(pod)) and name not in self.lost
         if before is None and GATE not in gates_of(pod):
             self._ungated.add(name)
         if app in self.floors:

@@ -105,6 +105,7 @@ class HarmCase:
             self._add(merge(workload, {"spec": {"strategy": {"rollingUpdate": rolling}}}))
         stage.create(budget("shop", maxUnavailable=1))
         self._converge()
+        self.wait_for_replicas("plain", 2)
 
     def _add(self, workload: Json) -> None:
         self._deployments[name_of(workload)], self._seen.floors[name_of(workload)] = workload, 0

@@ -125,6 +125,15 @@ def test_returns_that_a_budget_refuses_do_not_go_on(fault, returns):
     assert len(harness.process.fields_of("move-failed")) <= 1 + returns
 
 
+def test_a_missing_replica_returns_during_a_pause():
+    harness = moved()
+    core = harness.process.core
+    core.store.commit(pause(core.view, "a release")[0])
+    on_pod(replacement, UNREADY)(harness.model)
+    harness.run(60)
+    assert harness.model.serving() == BEFORE
+
+
 def test_the_next_move_does_not_wait_for_the_failed_pod():
     harness = uneven(replicas=6)
     harness.start()

@@ -9,6 +9,8 @@ from attached_kubernetes.harm_search import HarmCase
 from attached_kubernetes.kubernetes_model import Json, name_of
 from attached_kubernetes.move_harness import MoveHarness
 
+_PACKAGE = "swarmlab.attached_kubernetes"
+
 
 class ModelHarmStage:
     """The `HarmStage` of the model."""
@@ -65,3 +67,17 @@ def test_nothing_but_the_moved_pod_changes(seed: int) -> None:
     case = HarmCase(stage, seed)
     assert not case.find_harm(), case.history
     assert stage.invariants.releases
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("rule", "without", "number", "harm"),
+    [
+        ("workload_table.DEFAULT_SPREAD", "unused", 7, "into the zones"),
+        ("hint_reclaimer.HintReclaimer._reclaim", lambda *_: (), 1, "waits beside an empty node"),
+        ("cooling_pods.CoolingPods.add", lambda *_: None, 10, "does not get its replicas"),
+    ],
+)
+def test_the_search_finds_the_harm_of_a_missing_rule(rule, without, number, harm, monkeypatch) -> None:
+    monkeypatch.setattr(f"{_PACKAGE}.{rule}", without)
+    assert harm in " ".join(HarmCase(ModelHarmStage(number), number).find_harm())

@@ -170,8 +170,8 @@ def run_case(plane: KubernetesPlane, seed: int, counts: Counter[str]) -> list[st
         finally:
             stage.kill()
     seen = stage.invariants
-    counts.update(case.history, cases=1, moves=seen.releases)
-    print(f"  seed {seed}: {seen.releases} moves; {', '.join(case.history)}", flush=True)
+    counts.update(case.history, cases=1, begun=seen.releases, moves=seen.evictions)
+    print(f"  seed {seed}: {seen.evictions} of {seen.releases} moves made; {', '.join(case.history)}", flush=True)
     if violations:
         moves = [line for line in stage.log.splitlines() if '"move' in line or "Error" in line]
         print(*(f"    {line}" for line in (*moves[-20:], *map("HARM: {}".format, violations))), sep="\n", flush=True)
@@ -186,7 +186,7 @@ def nothing_but_the_moved_pod_changes(plane: KubernetesPlane) -> None:
     failed = [str(seed) for seed in itertools.chain(given, further) if run_case(plane, seed, counts)]
     print(f"  in all: {', '.join(f'{name} {count}' for name, count in sorted(counts.items()))}")
     assert not failed, f"the search has found harm; SWARMLAB_SEARCH_SEED={','.join(failed)} repeats these cases"
-    assert counts["moves"], "no pod has moved, so the search has shown nothing"
+    assert counts["begun"], "no move has begun, so the search has shown nothing"
 
 
 CHAPTERS = (nothing_but_the_moved_pod_changes,)
