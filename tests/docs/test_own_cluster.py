@@ -335,4 +335,4 @@ async def test_networks() -> None:
         assert "1 overlay on 3 machines; no probe fails" in findings
         with ManualSection("networks.md", "Encryption") as section:
             await section.type_all(m1)
-        await until_containers([m1, w1, w2], 6)
+        await until_containers([m1, w1, w2], 3, "vault")

@@ -303,7 +303,7 @@ def _classify_metrics(
     shared.sort(key=metric_order)
     requested = {find_metric(measure.name, pairs[0][0]): measure for measure in rules.measures}
     moves_differ = any(one.get("moves") != other.get("moves") for one, other in pairs)
-    counted, others, others_without_direction = [], [], []
+    counted, others, others_without_direction = list[Measure](), list[Measure](), list[str]()
     for name in shared:
         measure = requested.get(name) or measure_of(name)
         if name in ADVISORY or measure is None:
