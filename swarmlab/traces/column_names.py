@@ -30,7 +30,7 @@ TASK_NAMES: Mapping[str, Sequence[str]] = {
     "start": ("starttime", "startingtime", "started", "startedat"),
     "end": ("endtime", "ended", "endedat", "finishtime", "finished", "finishedat", "completiontime"),
     "count": ("instances", "instancenum", "numinstances", "workernum", "replicas"),
-    "node_count": ("nodenum", "numnodes", "nnodes", "nodesalloc", "allocnodes", "numnodesalloc", "reqnodes"),
+    "node_count": ("nodenum", "numnodes", "nnodes", "nodesalloc", "allocnodes", "numnodesalloc"),
     "kind": ("name", "jobname", "taskname"),
     "job": ("jobid", "jobnumber"),
     "user": ("username", "userid", "organization"),

@@ -28,10 +28,15 @@ class LogTimes(NamedTuple):
     started: NDArray[np.int64]
 
 
+def arrives_at_start(table: TextTable) -> bool:
+    """Return whether the arrivals are the starts of the log, so that its waits lie before them."""
+    return "start" in table.headers.get("arrival", "").lower()
+
+
 def read_log_times(table: TextTable, submitted: NDArray[np.int64]) -> LogTimes:
     """Read the columns `start`, `recorded_wait` and `eligible`."""
     started = _read_optional(table, "start", parse_instant)
-    if "recorded_wait" in table:
+    if "recorded_wait" in table and not arrives_at_start(table):
         wait = _read_optional(table, "recorded_wait", parse_time)
         started = np.where((started == UNKNOWN) & (wait != UNKNOWN), submitted + wait, started)
     eligible = _read_optional(table, "eligible", parse_instant)
@@ -45,11 +50,14 @@ def leave_out_unstarted(table: TextTable, times: LogTimes, lifetime: NDArray[np.
     lacks_start = (times.started == UNKNOWN) | ((times.started == 0) & (times.submitted > 0))
     lacks_start &= "start" in table and not lacks_start.all()
     unstarted = lacks_start & has_jobs & ((lifetime <= 0) | ("lifetime" not in table))
+    never_ran = lacks_start | (lifetime == 0)
+    if has_jobs and not table.is_public and (lifetime > 0).any():
+        never_ran |= (times.started == UNKNOWN) & (lifetime < 0)
     for column in ("state", "status", "job_state"):
         if column in table:
             states = [cell.lower() for cell in table.peek(column)]
             may_not_have_run = np.array([state.startswith((*_WAITING, *_CANCELLED)) for state in states], np.bool_)
-            unstarted |= may_not_have_run & (lacks_start | (lifetime == 0))
+            unstarted |= may_not_have_run & never_ran
     table.leave_out(unstarted.tolist(), NOT_STARTED)
 
 

@@ -1,6 +1,7 @@
 """Converts tables with a row for each task, for several equal ones, or for a job of many processors, to tasks."""
 
 from collections.abc import Hashable, Sequence
+from operator import add
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,7 @@ from swarmlab.traces.distributions import expected_value
 from swarmlab.traces.generators import MAX_TASKS
 from swarmlab.traces.job_columns import cut_at_requests, has_jobs, read_jobs
 from swarmlab.traces.jobs import MOST_TASKS, NODES, JobSplit, split_job
-from swarmlab.traces.log_times import UNKNOWN, LogTimes, leave_out_unstarted, read_log_times
+from swarmlab.traces.log_times import UNKNOWN, LogTimes, arrives_at_start, leave_out_unstarted, read_log_times
 from swarmlab.traces.tables import TextTable
 from swarmlab.traces.trace import (
     ENDLESS,
@@ -38,6 +39,8 @@ from swarmlab.traces.trace import (
 from swarmlab.traces.unused_columns import note_unused_columns
 
 SIZES = ("cpus", "memory", "generic")
+#: Prefix of a second column of a size, with its own unit: what a job held. A row has a cell in one of the two.
+HELD = "held:"
 TIME_WANTED = "seconds or a duration such as 10m, at most 100 years"
 #: With more names, they are those of single jobs, not of kinds.
 _MOST_NAMES = 1000
@@ -184,17 +187,17 @@ def _lifetimes(table: TextTable, times: LogTimes) -> NDArray[np.int64]:
         return ENDLESS if is_endless(cell) else parse_instant(cell, unit)
 
     end = np.array(table.read_amounts("end", instant, f"{TIME_WANTED}, or a date"), dtype=np.int64)
-    start = at
+    # Without a start, a row runs from its arrival in the trace.
+    start = np.where(times.started == UNKNOWN, times.eligible, times.started)
     if "start" in table:
         cells = table.texts("start")
         for row in np.flatnonzero(times.started == UNKNOWN).tolist():
             if not is_endless(cells[row]):
                 table.skip_row(row, f"start is {cells[row]!r}, wanted: {TIME_WANTED}, or a date")
-        start = np.where(times.started == UNKNOWN, at, times.started)
-    elif "recorded_wait" in table:
-        start = np.maximum(at, times.started)
     elif (
-        "end" in table.headers and table.unused_columns and "start" not in table.headers.get("arrival", "start").lower()
+        {"arrival", "end"} <= table.headers.keys()
+        and (table.unused_columns or "eligible" in table)
+        and not ("recorded_wait" in table or arrives_at_start(table))
     ):
         table.remark("no column start, so lifetimes begin at the arrival and include any wait; start=COLUMN names one")
     if has_lifetime:
@@ -215,9 +218,10 @@ def _lifetimes(table: TextTable, times: LogTimes) -> NDArray[np.int64]:
 def read_sizes(table: TextTable) -> list[api.Resources]:
     """Return the resources of all rows, for all nodes of a job together."""
     gpus = table.read_amounts("gpu", parse_devices, "a number of devices")
-    shared = any(count % 1000 for count in gpus)
+    held_gpus = table.read_amounts(HELD + "gpu", parse_devices, "a number of devices")
+    shared = any(count % 1000 for count in {*gpus, *held_gpus})
     generic = table.read("generic", _generic, "KIND=NUMBER,...", ())
-    for row, (count, others) in enumerate(zip(gpus, generic, strict=True)):
+    for row, (count, others) in enumerate(zip(map(add, gpus, held_gpus), generic, strict=True)):
         if count and others:
             table.skip_row(row, "both gpu and generic are given, wanted: one of them")
     cpus = table.read_amounts("cpus", parse_cpu, "a number of CPUs such as 0.5")
@@ -231,8 +235,13 @@ def read_sizes(table: TextTable) -> list[api.Resources]:
             else values
             for column, values in (("cpus", cpus), ("gpu", gpus), ("memory", memory))
         )
+    gpus = list(map(add, gpus, held_gpus))
+    if HELD + "cpus" in table:
+        cpus = list(map(add, cpus, table.read_amounts(HELD + "cpus", parse_cpu, "a number of CPUs")))
     if basis.get("memory") == "cpu":
         memory = [round(size * nano / 10**9) for size, nano in zip(memory, cpus, strict=True)]
+    if HELD + "memory" in table:
+        memory = list(map(add, memory, table.read_amounts(HELD + "memory", parse_size, "a size")))
     columns = (
         cpus,
         memory,

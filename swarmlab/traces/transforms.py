@@ -59,6 +59,7 @@ def _slice(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
     end = trace.span + 1 if end is None else end
     inside = (trace.at >= start) & (trace.at < end)
     at, lifetime = trace.at - start, trace.lifetime.copy()
+    jobs = list(trace.jobs)
     if settings["running"] == "keep":
         # Assume that each task starts when it arrives.
         left = trace.at + trace.lifetime - start
@@ -66,8 +67,12 @@ def _slice(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
         lifetime = np.where(before & (trace.lifetime != ENDLESS), left, lifetime)
         at = np.maximum(at, 0)
         inside |= before
+        for job in np.unique(trace.job[before & (trace.job != NO_JOB)]).tolist():
+            jobs[job] = replace(jobs[job], recorded_wait=None)  # It belongs to an arrival before the slice.
     machines, events = _events_from(trace, start, end)
-    return with_columns(trace, tasks=inside, at=at[inside], lifetime=lifetime[inside], machines=machines, events=events)
+    return with_columns(
+        trace, tasks=inside, at=at[inside], lifetime=lifetime[inside], jobs=jobs, machines=machines, events=events
+    )
 
 
 def _events_from(trace: Trace, start: int, end: int) -> tuple[Sequence[TraceMachine], Sequence[MachineEvent]]:

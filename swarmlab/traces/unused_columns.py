@@ -47,7 +47,10 @@ _NO_VALUES = EMPTY | {"0", "0.0", "-1", "-1.0", "no", "false", "[]", "(null)"}
 
 
 def note_unused_columns(table: TextTable) -> None:
-    """Add a remark for each of `IGNORED` that the valid rows have in a column that was not read."""
+    """Add a remark for each of `IGNORED` that valid rows have in a column that was not read, and for partitions."""
+    queues = compress(table.peek("queue"), table.good.tolist())
+    if table.headers.get("queue") == "partition" and len(set(queues)) > 1:
+        table.remark("all partitions share all machines; ?skip=partition:NAME leaves one out")
     for setting in IGNORED:
         headers = [
             header

@@ -12,12 +12,12 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.traces.cells import LEAST_BYTES, parse_cpu, parse_devices, parse_instant, parse_size
+from swarmlab.traces.cells import EMPTY, LEAST_BYTES, parse_cpu, parse_devices, parse_instant, parse_size
 from swarmlab.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings, squeeze
 from swarmlab.traces.formats.detection import TraceReader
 from swarmlab.traces.job_columns import JOB_COLUMNS
 from swarmlab.traces.tables import TextTable, has_columns, read_table
-from swarmlab.traces.task_table import SIZES, TIME_WANTED, read_labels, read_sizes, read_tasks
+from swarmlab.traces.task_table import HELD, SIZES, TIME_WANTED, read_labels, read_sizes, read_tasks
 from swarmlab.traces.text_files import find_file, read_text
 from swarmlab.traces.trace import (
     ENDLESS,
@@ -100,17 +100,30 @@ def _use_allocated(table: TextTable) -> None:
     Such a column stays unused if the user has named another, or if it has cells that cannot be read.
     """
     for size, (words, parse) in _SIZE_WORDS.items():
-        for verb in ("alloc(?:ated)?", "req(?:uested)?"):
-            if size in table.settings.columns or (size in table and verb.startswith("req")):
-                break
-            pattern = re.compile(f"(?:num|n)?(?:{verb}(?:{words})|(?:{words}){verb})([kmgt]i?b|)")
-            for column, header in table.unused_columns.items():
-                name = pattern.fullmatch(squeeze(header))
-                if name and _has_amounts(table, column, parse, name[1]):
-                    table.add_column(size, table.texts(column), name[1])
-                    if size in table.headers:
-                        table.remark(f"{header} is used instead of {table.headers[size]}")
-                    break
+        if size in table.settings.columns:
+            continue
+        if size not in table and (request := _find_amounts(table, "req(?:uested)?", words, parse)):
+            table.add_column(size, table.texts(request[0]), request[1])
+        if allocation := _find_amounts(table, "alloc(?:ated)?", words, parse):
+            column, unit = allocation
+            held = table.texts(column)
+            table.add_column(HELD + size, held, unit)
+            rest = [cell * (own.lower() in EMPTY) for cell, own in zip(table.texts(size), held, strict=True)]
+            table.add_column(size, rest, *table.units.get(size, ("", "")))
+            if size in table.headers:
+                table.remark(f"{table.headers[column]} is used instead of {table.headers[size]}, where it has a value")
+    # In Slurm's database, `req_nodes` has names.
+    if "node_count" not in table and (request := _find_amounts(table, "req", "nodes", parse_devices)):
+        table.add_column("node_count", table.texts(request[0]))
+
+
+def _find_amounts(table: TextTable, verb: str, words: str, parse: Callable[[str, str], int]) -> tuple[str, str] | None:
+    """Return the first unused column that has amounts and a header of these patterns, and its unit."""
+    pattern = re.compile(f"(?:num|n)?(?:{verb}(?:{words})|(?:{words}){verb})([kmgt]i?b|)")
+    for column, header in table.unused_columns.items():
+        if (name := pattern.fullmatch(squeeze(header))) and _has_amounts(table, column, parse, name[1]):
+            return column, name[1]
+    return None
 
 
 def _has_amounts(table: TextTable, column: str, parse: Callable[[str, str], int], unit: str) -> bool:

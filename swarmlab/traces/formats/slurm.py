@@ -66,6 +66,8 @@ COMMAND = (
     "--format=JobID,User,Partition,Timelimit,State,Submit,Eligible,Start,End,Elapsed,NNodes,AllocCPUS,ReqMem,AllocTRES"
 )
 _STEP = re.compile(r".*\.(batch|extern|interactive|[0-9]+)")
+#: Cells that only Slurm writes: a step, or memory for each CPU or node.
+_OWN_CELL = re.compile(r"[0-9](\.batch|\.extern|[MGT][cn])\b")
 _PART = re.compile(r"([0-9]+)\+[0-9]+")
 #: States of a run after which the job may run again.
 _INTERRUPTED = ("REQUEUE", "NODE_FAIL", "PREEMPTED", "RESIZING")
@@ -98,8 +100,6 @@ def read_slurm(path: Path, settings: TableSettings) -> Trace:
     add_sizes(table)
     if any(map(to_value, table.texts("priority"))):
         table.remark("Priority is not used: Slurm computes it from the waits and the use of its own schedule")
-    if len(set(compress(table.texts("queue"), table.good.tolist()))) > 1:
-        table.remark("all partitions share all machines; ?skip=partition:NAME leaves one out")
     table.add_column("priority", [""] * len(table))
     trace = read_tasks(path, "slurm", table, job_keys=keys)
     if "arrival" not in table.headers:
@@ -112,7 +112,8 @@ def _is_slurm(start: str) -> bool:
     if is_sacct_json(start):
         return True
     text = "".join(to_table_lines(start.splitlines(keepends=True)))
-    signs = (("alloctres",),) if has_columns(text, ("arrival",), _PLAIN_NAMES) else _SIGNS
+    is_plain = has_columns(text, ("arrival",), _PLAIN_NAMES) and not _OWN_CELL.search(text)
+    signs = (("alloctres",),) if is_plain else _SIGNS
     return any(has_columns(text, ("jobid", *some), _SURE_NAMES) for some in signs)
 
 
@@ -179,11 +180,15 @@ def _leave_out_repeated(table: TextTable) -> None:
     ids, states, starts = table.texts("jobid"), table.texts("state"), table.texts("start")
     columns = ("jobid", "jobidraw", "cluster", "arrival", "array_index", "nodelist")
     jobs = list(zip(*map(table.peek, columns), strict=True))
-    final = {(jobs[row], starts[row]) for row in rows if not states[row].startswith(_INTERRUPTED)}
+    ends, final = table.texts("end"), [row for row in rows if not states[row].startswith(_INTERRUPTED)]
+
+    def differ(times: Sequence[str]) -> bool:
+        pairs = {(jobs[row], times[row]) for row in final if times[row]}
+        return len(pairs) > len(dict(pairs))
+
     # Other programs, and columns that are too narrow, give the jobs of an array one id.
-    if table.headers["jobid"] not in ("jobid", "jobidraw") or len(final) > len({job for job, _ in final}):
+    if table.headers["jobid"] not in ("jobid", "jobidraw") or differ(starts) or differ(ends):
         return
-    ends = table.texts("end")
     last = {(jobs[row], starts[row]): row for row in sorted(rows, key=lambda row: bool(ends[row]))}
     kept = set(last.values())
     table.leave_out([row not in kept and not job.endswith("+") for row, job in enumerate(ids)], "repeated rows")

@@ -64,6 +64,11 @@ def test_rows_of_an_array_are_separate_jobs(header: str, read: Read) -> None:
     assert times(trace) == {"9": (1, 0, 5), "9-2": (1, 0, 5), "9-3": (1, 5, 3)}
 
 
+def test_an_array_whose_jobs_start_together_has_no_repeated_rows(read: Read) -> None:
+    trace = read("JobID|Submit|Start|End|AllocCPUS", "9|1|2|6|2", "9|1|2|7|2")
+    assert times(trace) == {"9": (1, 1, 4), "9-2": (1, 1, 5)}
+
+
 def test_rows_that_may_be_an_array_or_one_job(read: Read) -> None:
     rows = "job,arrival,lifetime,cpus", "9,1,5,2", "9,1,5,2"
     assert list(times(read(*rows))) == ["9"]
@@ -98,6 +103,50 @@ def test_a_table_has_what_jobs_held(read: Read) -> None:
     assert sizes(read(*rows)) == [(16, 32, 0, 0)]
     assert sizes(read(*rows, then="?memory=mem_gb")) == [(16, 2, 0, 0)]
     assert "mem_alloc is not used: memory=COLUMN:UNIT" in notes(read("job,arrival,cpus,mem_alloc", "1,0,1,32"))
+
+
+@pytest.mark.parametrize(
+    ("header", "cells"), [("req_cpus,req_mem_mb,req_gpus", "4,2048,2"), ("cpus_per_node,mem_gb,gpus_per_node", "2,2,1")]
+)
+def test_a_row_without_what_it_held_has_its_request(header: str, cells: str, read: Read) -> None:
+    rows = f"1,0,2,{cells},16,8,4", f"2,0,2,{cells},,NaN,"
+    trace = read(f"job,arrival,req_nodes,{header},alloc_cpus,mem_alloc_gb,alloc_gpus", *rows)
+    assert sizes(trace) == [(8, 4, 2, 1)] * 2 + [(2, 1, 1, 1)] * 2
+
+
+def test_names_of_requested_nodes_and_partitions_only_give_notes(read: Read) -> None:
+    trace = read("job,arrival,cpus,req_nodes,Partition", "1,0,4,,a", "2,0,4,c01,b")
+    assert list(times(trace)) == ["1", "2"]
+    assert "columns not used: req_nodes" in notes(trace)
+    assert "all partitions share all machines" in notes(trace)
+
+
+def test_a_wait_before_the_arrival_shortens_no_job(read: Read) -> None:
+    trace = read("job,start_time,end_time,cpus,wait_time", "1,100,200,4,30", "2,120,130,4,50")
+    assert times(trace) == {"1": (100, None, 100), "2": (120, None, 10)}
+    assert "columns not used: wait_time" in notes(trace)
+
+
+@pytest.mark.parametrize("header", ["job,submit,eligible,end,cpus", "JobID,Submit,Eligible,End,AllocCPUS"])
+def test_without_a_start_a_hold_is_no_running_time(header: str, read: Read) -> None:
+    trace = read(header, "1,1,100,150,4")
+    assert times(trace) == {"1": (100, None, 50)}
+    assert "include any wait" in notes(trace)
+
+
+def test_without_a_start_a_job_that_never_ran_is_not_endless(read: Read) -> None:
+    rows = "1,0,5,4,CANCELLED", "2,0,,4,PENDING", "3,0,,4,CANCELLED", "4,0,,4,RUNNING"
+    assert list(times(read("job,arrival,lifetime,cpus,state", *rows))) == ["1", "4"]
+
+
+@pytest.mark.parametrize("rows", [["1,1,2,9,4,1Gc"], ["1,1,2,9,4,4G", "1.batch,1,2,9,4,"]])
+def test_cells_of_slurm_under_a_plain_header(rows: list[str], read: Read) -> None:
+    assert sizes(read("JobID,SubmitTime,Start,End,AllocCPUS,ReqMem", *rows)) == [(4, 4, 0, 0)]
+
+
+def test_a_recorded_wait_counts_in_one_window(read: Read) -> None:
+    rows = "job,arrival,lifetime,cpus,wait", "1,0,50,4,30", "2,20,5,4,1"
+    assert times(read(*rows, then=" | slice:when=10s-60s,running=keep")) == {"1": (0, None, 40), "2": (10, 1, 5)}
 
 
 def test_recorded_waits_are_saved_and_scaled(read: Read, tmp_path: Path) -> None:
