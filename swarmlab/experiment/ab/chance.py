@@ -12,8 +12,8 @@ from pathlib import Path
 from swarmlab.experiment.runs import Run
 from swarmlab.plugin.loading import GROUP, is_file, load_installed, queue_specs, split_spec
 
-#: Modules and attributes that give random or scrambled numbers.
-_SOURCES = frozenset({"random", "rng", "secrets", "uuid", "urandom", "hashlib", "crc32", "adler32"})
+#: Modules and attributes that give random or scrambled numbers. `random_` has the shipped strategy.
+_SOURCES = frozenset({"random", "random_", "rng", "secrets", "uuid", "urandom", "hashlib", "crc32", "adler32"})
 
 
 def find_chance(run: Run) -> str:

@@ -191,6 +191,11 @@ class Comparison(api.Value, frozen=True, kw_only=True):
             gates=tuple(replace(gate, **ends, figure_low=None, figure_high=None) for gate in self.gates),
         )
 
+    def without_gains(self) -> "Comparison":
+        """Return a copy in which no metric is better, since gains may come from work that was left out."""
+        effects = (replace(one, verdict=INCONCLUSIVE) if one.verdict == BETTER else one for one in self.effects)
+        return replace(self, effects=tuple(effects))
+
     def without_verdicts(self, reason: str) -> "Comparison":
         """Return a copy that is inconclusive, as are its gates and the metrics that differ."""
         return replace(
@@ -253,9 +258,7 @@ def compare_arms(
     if deciding := tuple(metric for metric in undone if undone[metric] == wanted):
         verdict, reason = wanted, f"{'more' if wanted == WORSE else 'perhaps more'} undone work: {', '.join(deciding)}"
         effects = [replace(one, counts=True, verdict=wanted) if one.metric in deciding else one for one in effects]
-        if wanted == WORSE:  # Its gains may come from the work that it left out.
-            effects = [replace(one, verdict=INCONCLUSIVE) if one.verdict == BETTER else one for one in effects]
-    return Comparison(
+    comparison = Comparison(
         candidate=name,
         seeds=len(pairs),
         identical=identical,
@@ -265,6 +268,7 @@ def compare_arms(
         gates=tuple(gates),
         undone=deciding,
     )
+    return comparison.without_gains() if deciding and verdict == WORSE else comparison
 
 
 def _undone_verdicts(pairs: MetricPairs, effects: Sequence[MetricChange], *, has_horizon: bool) -> dict[str, str]:

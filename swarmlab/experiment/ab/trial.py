@@ -287,7 +287,8 @@ class Trial:
             if isinstance(result, FailedRun) and not isinstance(self.results[baseline].get(seed), FailedRun)
         ]
         if any(failure.never_ends for failure in failures):
-            comparison = replace(comparison, verdict=WORSE, reason="it leaves work undone, and preempts jobs for ever")
+            reason = "it leaves work undone, and preempts jobs for ever"
+            comparison = replace(comparison.without_gains(), verdict=WORSE, reason=reason)
         elif not comparison.seeds or (comparison.undone and comparison.verdict == WORSE):
             return None
         elif not comparison.identical and (chance := self._chance(comparison.candidate)):

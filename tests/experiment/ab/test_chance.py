@@ -14,6 +14,7 @@ from swarmlab.experiment.runs import Run
         ("from random import Random", "random in mine.py"),
         ("import numpy as np\ndice = np.random.default_rng(1)", "random in mine.py"),
         ("order = view.rng.shuffle", "rng in mine.py"),
+        ("from swarmlab_strategies.random_ import Random", "random_ in mine.py"),
         ("key = hash(job.name)", "hash in mine.py"),
         ("from dice import order", "crc32 in dice.py"),
         ("import mine  # Nothing is random.", ""),

@@ -298,3 +298,13 @@ def test_a_candidate_does_not_win_by_failing_at_hard_seeds() -> None:
     report = Trial(a_plan(rules=ComparisonRules(measures=parse_measures(["moves"])))).run(SyntheticBackend(change))
     assert report.verdict == "inconclusive"
     assert report.comparisons[0].summary.endswith("it failed at 1 of 30 seeds.")
+
+
+def test_a_candidate_that_never_ends_at_one_seed_has_no_gain_at_the_others() -> None:
+    def change(seed: int, metrics: dict[str, float]) -> dict[str, float] | FailedRun:
+        return FailedRun(error="for ever", never_ends=True) if seed == 15 else {**metrics, "moves": 0.0}
+
+    [comparison] = Trial(replace(a_plan(), early=False)).run(SyntheticBackend(change)).comparisons
+    assert comparison.seeds > 8
+    assert comparison.verdict == "worse"
+    assert "better" not in {effect.verdict for effect in comparison.effects}
