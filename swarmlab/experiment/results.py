@@ -4,11 +4,11 @@ manifest.json        versions, settings of the run, hashes of its input files, n
 metrics.csv          metric, value, better: "lower", "higher" or empty
 series.csv           a row for each sample: seconds, then each series
 heat.csv             a row for each sample: seconds, then the tasks on each node
-nodes.csv            a row for each node: its id in the decision log, and its name
+node_ids.csv         a row for each node: its id in the decision log, and its name
 jobs.csv             a row for each job, if the workload has jobs
 periods.csv          a row for each start of a job
 users.csv            a row for each user, if jobs have users
-classes.csv          a row for each class of jobs, such as those of one size
+job_classes.csv      a row for each class of jobs, such as those of one size
 decisions.jsonl[.gz] decision log, one JSON object per line
 """
 
@@ -18,7 +18,7 @@ import hashlib
 import platform
 import re
 import shutil
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any
@@ -33,14 +33,18 @@ from swarmlab.plugin.loading import is_file
 from swarmlab.traces.sources import path_of
 
 MANIFEST, METRICS, SERIES, HEAT, DECISIONS = "manifest.json", "metrics.csv", "series.csv", "heat.csv", "decisions.jsonl"
-#: {field of `RunResult`, and its file without ".csv": type of a row}
-_TABLES: dict[str, Any] = {
-    "jobs": JobResult,
-    "periods": JobPeriod,
-    "users": UserResult,
-    "nodes": RunNode,
-    "classes": JobClassResult,
-}
+#: Not "nodes.csv": users keep their cluster under that name, also beside the results of earlier versions.
+_NODE_IDS = "node_ids.csv"
+#: (field of `RunResult`, its file, type of a row)
+_TABLES: tuple[tuple[str, str, Any], ...] = (
+    ("jobs", "jobs.csv", JobResult),
+    ("periods", "periods.csv", JobPeriod),
+    ("users", "users.csv", UserResult),
+    ("nodes", _NODE_IDS, RunNode),
+    ("classes", "job_classes.csv", JobClassResult),
+)
+#: {file: the columns that it has in the results of each version}
+RUN_COLUMNS = {file: [name for name in row._fields if name not in row._field_defaults] for _, file, row in _TABLES}
 #: Version of the directory's format. Later versions are rejected.
 FORMAT = 1
 #: Size in bytes above which the log is compressed.
@@ -70,6 +74,21 @@ def make_results_directory(directory: Path) -> None:
         directory.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise api.StateError(f"{directory}: cannot create the directory: {error.strerror}") from error
+
+
+def require_own_tables(directory: Path, columns: Mapping[str, Sequence[str]]) -> None:
+    """Raise StateError if one of these files lacks its columns. It is then the user's, and results would replace it."""
+    for name, wanted in columns.items():
+        path = directory / name
+        try:
+            with path.open(encoding="utf-8-sig", errors="replace") as file:
+                head = file.readline(LARGE)
+        except FileNotFoundError:
+            continue
+        except OSError as error:
+            raise api.StateError(f"{path}: cannot write the results: {error.strerror}") from error
+        if head and not set(wanted) <= set(head.strip().split(",")):
+            raise api.StateError(f"{path} is no result of such a run and would be lost, wanted: another folder")
 
 
 def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
@@ -102,10 +121,10 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
         )
         nodes = outcome.heat_nodes or [f"node-{place}" for place in range(len(outcome.heat))]
         write_rows(directory / HEAT, ("seconds", *nodes), zip(map(repr, outcome.at), *outcome.heat, strict=True))
-        for name, row_type in _TABLES.items():
-            (directory / f"{name}.csv").unlink(missing_ok=True)
+        for name, file, row_type in _TABLES:
+            (directory / file).unlink(missing_ok=True)
             if table := getattr(outcome, name):
-                write_rows(directory / f"{name}.csv", row_type._fields, table)
+                write_rows(directory / file, row_type._fields, table)
         if log is not None:
             _move_log(log, directory)
     except OSError as error:
@@ -129,6 +148,8 @@ def load(directory: Path) -> RunResult:
         (_, *names), *moments = read_rows(directory / SERIES)
         at, *series = zip(*moments, strict=True) if moments else ((), *(() for _ in names))
         (_, *heat_nodes), *counts = read_rows(directory / HEAT)
+        tables = {name: _read_table(directory / file, row_type) for name, file, row_type in _TABLES}
+        tables["jobs"] = tuple(map(_with_wait, tables["jobs"]))
         return RunResult(
             run=manifest.run,
             metrics=metrics,
@@ -137,14 +158,21 @@ def load(directory: Path) -> RunResult:
             at=tuple(map(float, at)),
             heat=tuple(tuple(map(int, row)) for row in list(zip(*counts, strict=True))[1:]),
             # Earlier versions have numbered the columns.
-            heat_nodes=tuple(heat_nodes) if (directory / "nodes.csv").exists() else (),
+            heat_nodes=tuple(heat_nodes) if (directory / _NODE_IDS).exists() else (),
             notes=manifest.notes,
             rejected_jobs=manifest.rejected_jobs,
             done=manifest.done,
-            **{name: _read_table(directory / f"{name}.csv", row_type) for name, row_type in _TABLES.items()},
+            **tables,
         )
     except (OSError, ValueError, IndexError, msgspec.MsgspecError) as error:
         raise api.InvalidSpec(f"{directory}: cannot read the results: {error}") from error
+
+
+def _with_wait(job: JobResult) -> JobResult:
+    """Return the job with its wait, which earlier versions did not write."""
+    if job.wait_seconds is not None or job.start_seconds is None:
+        return job
+    return job._replace(wait_seconds=job.start_seconds - job.arrival_seconds)
 
 
 def _read_table(path: Path, row_type: Any) -> Any:

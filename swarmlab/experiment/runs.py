@@ -111,7 +111,7 @@ class UserResult(NamedTuple):
 
 
 class RunNode(NamedTuple):
-    """A node of a run: a row of `nodes.csv`."""
+    """A node of a run: a row of `node_ids.csv`."""
 
     #: As in the decision log. It depends on the seed, since ties go to the lowest id.
     id: str
@@ -132,7 +132,7 @@ class RunScene(api.Value, frozen=True, kw_only=True):
 
 
 class JobClassResult(NamedTuple):
-    """Result of the jobs that have a size, a user or another property in common: a row of `classes.csv`."""
+    """Result of the jobs that have a size, a user or another property in common: a row of `job_classes.csv`."""
 
     #: Such as "jobs of queue short".
     name: str

@@ -171,7 +171,7 @@ def test_stored_results_are_read_unchanged(tmp_path: Path) -> None:
         "heat.csv",
         "manifest.json",
         "metrics.csv",
-        "nodes.csv",
+        "node_ids.csv",
         "series.csv",
     ]
     manifest = json.loads((tmp_path / "out" / "manifest.json").read_text())

@@ -12,12 +12,14 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.experiment.results import load, read_rows, save, write_rows
+from swarmlab.experiment.results import RUN_COLUMNS, load, read_rows, save, write_rows
 from swarmlab.experiment.runs import RunResult
 from swarmlab.plugin import JobResult
 
 RUNS, JOBS = "runs.csv", "jobs.csv"
 _KEYS = ("workload", "arm", "seed")
+#: As `RUN_COLUMNS`.
+TRIAL_COLUMNS = {RUNS: [*_KEYS, "folder"], JOBS: [*_KEYS, *RUN_COLUMNS[JOBS]]}
 #: Most characters of an arm's name in that of its folder.
 _NAME = 60
 
@@ -56,7 +58,7 @@ class TrialFolder:
         directory, runs = self._directory, sorted(self._folders.items())
         keys = {folder: (self._workloads[workload], self._arms[arm], seed) for (workload, arm, seed), folder in runs}
         try:
-            write_rows(directory / RUNS, (*_KEYS, "folder"), [(*key, folder) for folder, key in keys.items()])
+            write_rows(directory / RUNS, TRIAL_COLUMNS[RUNS], [(*key, folder) for folder, key in keys.items()])
             (directory / JOBS).unlink(missing_ok=True)
             if with_jobs := [folder for folder in keys if (directory / folder / JOBS).exists()]:
                 rows = (

@@ -14,7 +14,7 @@ from swarmlab.experiment.ab.trial import Trial, TrialPlan
 from swarmlab.experiment.ab.trial_folder import TrialFolder
 from swarmlab.experiment.backends import create_backend
 from swarmlab.experiment.python_run import load_runs, run_workload
-from swarmlab.experiment.results import read_rows
+from swarmlab.experiment.results import load, read_rows, write_rows
 from swarmlab.experiment.runs import Arm, Run, name_arms
 
 JOBS, CLUSTER = "poisson:rate=1/m,tasks=12,batch=choice:1:3 | jobs:request=2", "3x1cpu/8GiB"
@@ -44,6 +44,32 @@ def test_ab_writes_the_jobs_of_each_arm_and_seed():
         list(load_runs("out/easy"))
 
 
+@pytest.mark.parametrize(("command", "name"), [(AB, "jobs.csv"), (AB, "runs.csv"), (["sim", "run"], "jobs.csv")])
+def test_results_do_not_replace_a_table_of_the_user(command, name):
+    Path(name).write_text(log := "job,arrival,lifetime,cpus\n1,0,100,1\n")
+    result = run_command([*command, "--cluster", CLUSTER, "--workload", name, "--output", "."])
+    assert f"{name} is no result of such a run" in result.err
+    assert Path(name).read_text() == log
+
+
+def test_a_report_may_go_to_the_new_folder_under_a_free_name():
+    command = [*AB, "--workload", JOBS, "--output", "out", "--csv"]
+    assert "--output writes that file" in run_command([*command, "out/runs.csv"]).err
+    for name in ("out/first.csv", "out/again.csv"):
+        run_command([*command, name])
+        assert len(rows_of(name)) == 4
+
+
+def test_results_beside_the_file_of_the_cluster_and_with_earlier_columns():
+    Path("nodes.csv").write_text(cluster := "name,cpus,memory\na,1,8GiB\n")
+    Path("log.csv").write_text("job,arrival,lifetime,cpus\n1,0,100,1\n2,10,5,1\n")
+    run_command(["sim", "run", "--workload", "log.csv", "--cluster", "nodes.csv", "--output", "."])
+    assert Path("nodes.csv").read_text() == cluster
+    head, *rows = [row[:14] for row in read_rows(Path("jobs.csv"))]
+    write_rows(Path("jobs.csv"), head, rows)
+    assert [job.wait_seconds for job in load(Path()).jobs] == [0, 90]
+
+
 def test_odd_arms_and_wide_jobs_are_read_back():
     result = run_workload(JOBS, CLUSTER)
     result = replace(result, jobs=(result.jobs[0]._replace(nodes="node-1 " * 30_000),))
@@ -61,7 +87,7 @@ def test_all_files_agree_on_the_node_of_a_job():
     run_command(["sim", "run", "--workload", "one.csv", "--cluster", "9x1cpu/8GiB", "--output", "out"])
     [job] = rows_of("out/jobs.csv")
     [node] = json.loads(Path("out/decisions.jsonl").read_text().splitlines()[-1])["nodes"]
-    assert dict(read_rows(Path("out/nodes.csv")))[node] == job["nodes"]
+    assert dict(read_rows(Path("out/node_ids.csv")))[node] == job["nodes"]
     assert [name for name, tasks in rows_of("out/heat.csv")[5].items() if tasks == "1"] == [job["nodes"]]
 
 

@@ -33,7 +33,7 @@ from swarmlab.experiment.ab.comparison import (
 )
 from swarmlab.experiment.ab.sweep import SweepReport, SweepRow, runs_csv
 from swarmlab.experiment.ab.trial import Trial, TrialPlan, TrialReport, worst_verdict
-from swarmlab.experiment.ab.trial_folder import TrialFolder
+from swarmlab.experiment.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
 from swarmlab.experiment.backends import create_backend
 from swarmlab.experiment.measures import parse_measures
 from swarmlab.experiment.reports.report_text import (
@@ -103,12 +103,15 @@ def ab(options: argparse.Namespace) -> int:
     plans = [replace(_plan(options, workload, arms, aim), rebalancing_arms=rebalancing) for workload in workloads]
     for plan in plans[1:]:
         _check_input(plan.setting)
+    directory = results_directory(options.results, TRIAL_COLUMNS)  # First, since reports may go there.
     files = {name: output_file(f"--{name}", getattr(options, name)) for name in FILES}
+    for name, path in files.items():
+        if directory and path and path.name in TRIAL_COLUMNS and path.parent.samefile(directory):
+            raise UsageError(f"--{name} {path}: --output writes that file, wanted: another name", "swarmlab ab")
     series_file = output_file("--openmetrics", options.openmetrics)
     if options.grafana:
         prepare_folder()
     names = tuple(workload.name or plan.setting.workload for workload, plan in zip(workloads, plans, strict=True))
-    directory = results_directory(options.results)
     folder = TrialFolder(directory, names, [arm.name for arm in arms]) if directory else None
     trials, reports = _run_trials(plans, options, folder)
     verdict = worst_verdict(report.verdict for report in reports)

@@ -3,7 +3,7 @@
 import argparse
 import sys
 import time
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -24,10 +24,10 @@ def run(options: argparse.Namespace) -> int:
     log = output_file("--log", options.log)
     _check_flags(options)
     from swarmlab.edges.scratch import scratch_directory
-    from swarmlab.experiment.results import DECISIONS, save
+    from swarmlab.experiment.results import DECISIONS, RUN_COLUMNS, save
 
     runs = _runs(options)
-    export, directory = _export(options, runs), results_directory(options.results)
+    export, directory = _export(options, runs), results_directory(options.results, RUN_COLUMNS)
     start = time.monotonic()
     with scratch_directory() as scratch:
         log = scratch / DECISIONS if directory is not None else log
@@ -120,9 +120,9 @@ def _export(options: argparse.Namespace, runs: Sequence["Run"]) -> MetricsExport
     return MetricsExport(options, name, [" ".join(filter(None, words)) for words in arms])
 
 
-def results_directory(text: str | None) -> Path | None:
-    """Create the folder of --output before a long run, and return it; None without the flag."""
-    from swarmlab.experiment.results import make_results_directory
+def results_directory(text: str | None, columns: Mapping[str, Sequence[str]]) -> Path | None:
+    """Create the folder of --output for these tables before a long run, and return it; None without the flag."""
+    from swarmlab.experiment.results import make_results_directory, require_own_tables
 
     if not text:
         return None
@@ -130,6 +130,7 @@ def results_directory(text: str | None) -> Path | None:
     if directory.exists() and not directory.is_dir():
         raise InvalidInput(f"{directory}: a file, wanted: a folder, which may not exist yet")
     make_results_directory(directory)
+    require_own_tables(directory, columns)
     return directory
 
 
