@@ -320,6 +320,8 @@ def no_move_does_harm(stage: Stage) -> None:
         counts.update(run.counts, scenarios=1)
         run.clear()
     stage.steps.checked(not failed, "\n".join((f"in all: {dict(counts)}", *failed)))
+    # In one scenario, all tasks may have to stay.
+    stage.steps.checked(counts["scenarios"] < 5 or counts["moves"] > 0, f"{counts['moves']} tasks have moved")
 
 
 CHAPTERS: tuple[Callable[[Stage], None], ...] = (no_move_does_harm,)
