@@ -35,6 +35,7 @@ from swarmlab.attached_swarm.spec_edits import (
     read_label,
     to_digest,
     to_owner_spec,
+    to_placement_digest,
     update_state,
 )
 
@@ -64,6 +65,8 @@ def to_reverted_spec(service: Json, tasks: Sequence[Json]) -> Json | None:
     elif (
         update_state(service).startswith("rollback")
         or digests[0] == parts.digest != digests[1]
+        # Two changes of the placement: the first one may have been the mistake.
+        or (digests[0] == digests[1] and to_placement_digest(good) != parts.placement_digest)
         or all(spec.get(key) == good.get(key) for key in ("TaskTemplate", "EndpointSpec"))
     ):
         return None

@@ -582,7 +582,8 @@ class SwarmMover:
         if not moving.is_probed and needs_probe(service, tasks):
             return self._probe(moving, service, tasks, now)
         moving.returns_left -= 1
-        ends = sorted({node for move in moving.failed.values() for node in (move.source, move.to)})
+        ways = ((move.to, self._find_home(move, tasks)) for move in moving.failed.values())
+        ends = sorted({node for way in ways for node in way if node})
         moving.overlay_nodes = tuple(node for node in ends if find_changed_overlay(self._view, moving.id, node))
         return self._write_temporary(moving, service, tasks, spec, to_attempt(spec, tasks, now))
 
@@ -604,12 +605,16 @@ class SwarmMover:
         view, service, count = self._view, self._view.service(move.service), count_live(tasks)
         if service is None or find_misplaced_sibling(view, service, move.to):
             return None
-        if api.node_takes_tasks(view.node(move.source)):
-            return move.source
         failed = {move.to, *(each.target for each in load_state(view).failures if each.service == service.id)}
-        nodes = (node for node in view.nodes() if api.node_takes_tasks(node) and not is_closed(node))
-        fitting = {node.id for node in nodes if not unmet_constraints(constraints_of(service.spec.task), node)}
-        return min(sorted(fitting - failed), key=lambda node: count[node], default=None)
+        for node in sorted(view.nodes(), key=lambda node: (node.id != move.source, count[node.id], node.id)):
+            if (
+                api.node_takes_tasks(node)
+                and (node.id == move.source or not (node.id in failed or is_closed(node)))
+                and not unmet_constraints(constraints_of(service.spec.task), node)
+                and not (find_changed_overlay(view, service.id, node.id) and find_bystander(view, node.id))
+            ):
+                return node.id
+        return None
 
     # --- facts
 

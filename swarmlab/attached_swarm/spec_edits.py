@@ -69,8 +69,9 @@ class TemporaryParts(api.Value, frozen=True):
     closed: tuple[str, ...] = ()
     #: Of the other kinds: `UpdateConfig` before the move.
     before: Json | None = None
-    #: `to_digest` of the tasks before the move. Earlier releases have none.
+    #: `to_digest` and `to_placement_digest` before the move. Earlier releases have neither.
     digest: str = ""
+    placement_digest: str = ""
 
     @property
     def source(self) -> api.NodeId:
@@ -178,6 +179,7 @@ def _to_temporary(
         closed=tuple(sorted(node for node in nodes if node != target and not count[node])),
         before=spec.get("UpdateConfig"),
         digest=to_digest(spec["TaskTemplate"]),
+        placement_digest=to_placement_digest(spec),
     )
     placement["Constraints"] = [*(placement.get("Constraints") or ()), *parts.constraints]
     placement["MaxReplicas"] = parts.max_replicas[0]
@@ -323,6 +325,11 @@ def differs(template: Json, spec: Json) -> bool:
 def to_digest(template: Json) -> str:
     """Return a short text that is equal for two specs of tasks unless one `differs` from the other."""
     return hashlib.sha256(msgspec.json.encode({**template, **_IGNORED}, order="sorted")).hexdigest()[:12]
+
+
+def to_placement_digest(spec: Json) -> str:
+    """Return the same for the other fields of a service that replace tasks: its placement and its ports."""
+    return to_digest({"placement": spec["TaskTemplate"].get("Placement"), "ports": spec.get("EndpointSpec")})
 
 
 def update_state(service: Json) -> str:

@@ -126,7 +126,7 @@ class ModelledScenario:
         self.history.note(str(event))
         if event.kind == "kill" and self._attached is not None:
             self._later(int(event.argument) + 2, partial(self._start, self._attached.state))
-            self._attached = None
+            self._attached, invariants.was_killed = None, True
         elif event.argument in WORKERS:
             invariants.lost.add(event.argument)
             swarm.cut_power(event.argument)

@@ -222,6 +222,17 @@ def test_the_last_task_of_an_overlay_network_stays_on_such_a_node() -> None:
     assert "whether a is on the network front" in _reasons(attached)
 
 
+def test_a_replica_does_not_bring_its_overlay_network_back_to_such_a_node() -> None:
+    swarm = SwarmKitModel("a", "b", "c")
+    swarm.images["late"] = ImageModel(dies_on={"b": 30})
+    swarm.create("mail", 1, 0, 0, ContainerSpec={"Image": "late"}, **OVERLAY)
+    _stay(swarm, "fixed", 3, 0, 2)
+    attached = _attach(swarm, 20, allow="one-replica")
+    _stay(swarm, "ledger", 1, 0, 0, Placement={"Constraints": ["node.labels.disk==ssd"]})
+    attached.run(60)
+    assert (swarm.spread("mail"), _stopped(swarm)) == ((0, 0, 1), ["mail"])
+
+
 def test_a_stop_after_the_end_of_the_old_task_is_part_of_the_result() -> None:
     swarm = SwarmKitModel("a", "b")
     swarm.images["slow"] = ImageModel(start=5, stop=20)

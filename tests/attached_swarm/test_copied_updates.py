@@ -6,7 +6,7 @@ import pytest
 from attached_swarm.mover_harness import AttachedHarness
 from attached_swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
 
-from swarmlab.attached_swarm.copied_updates import find_repeat
+from swarmlab.attached_swarm.copied_updates import find_repeat, to_reverted_spec
 from swarmlab.attached_swarm.spec_edits import find_label, has_remains, to_owner_spec
 
 
@@ -154,6 +154,14 @@ def test_a_wrong_constraint_can_be_rolled_back() -> None:
     swarm.edit("shop", lambda spec: spec["TaskTemplate"]["Placement"]["Constraints"].append("node.labels.dsik==ssd"))
     attached.run(90)
     assert (to_owner_spec(swarm.services["shop"]["PreviousSpec"]), swarm.fewest["shop"]) == (good, 5)
+
+
+def test_a_constraint_that_the_owner_has_corrected_is_not_written_again() -> None:
+    swarm = _create(0, "start-first", "pause")
+    AttachedHarness(swarm, {"mode": "auto"}).run(4)
+    swarm.edit("shop", lambda spec: spec["TaskTemplate"]["Placement"]["Constraints"].append("node.labels.dsik==ssd"))
+    swarm.edit("shop", lambda spec: spec["TaskTemplate"]["Placement"]["Constraints"].pop())
+    assert to_reverted_spec(swarm.services["shop"], swarm.tasks_of("shop")) is None
 
 
 def test_an_update_that_was_overwritten_after_a_kill_is_reported() -> None:

@@ -3,7 +3,8 @@
 import pytest
 from attached_swarm.modelled_scenarios import ModelledScenario
 
-from swarmlab.attached_swarm import copied_updates, promises, side_effects
+from swarmlab.attached_swarm import copied_updates, promises, side_effects, spec_edits
+from swarmlab.attached_swarm.node_marks import NodeMarks
 from swarmlab.manager import bystanders
 from swarmlab.manager.rebalancer import rebalancer
 
@@ -19,6 +20,8 @@ RULES = {
     "copied updates": ("a broken deployment", 4, (copied_updates, "to_reverted_spec")),
     "copied orders": ("a good deployment costs replicas", 28, (promises, "_has_safer_updates")),
     "overlay networks": ("a bystander restarts", 24, (bystanders, "_to_overlays")),
+    "marks are removed": ("bystanders wait", 4, (NodeMarks, "release")),
+    "specs are restored": ("something is left", 14, (spec_edits, "_restore_update")),
     "late failures": ("a replica is lost", 14, (rebalancer, "find_held_moves")),
     "failures after a kill": ("a replica is lost", 43, (rebalancer, "find_lost_replicas")),
     "rollbacks are reported": ("a stop is not reported", 57, (side_effects, "is_cut_short")),
@@ -28,6 +31,6 @@ RULES = {
 @pytest.mark.parametrize("rule", RULES)
 def test_without_a_rule_the_search_fails(rule: str, monkeypatch: pytest.MonkeyPatch) -> None:
     harm, first, function = RULES[rule]
-    monkeypatch.setattr(*function, lambda *_: ())
+    monkeypatch.setattr(*function, lambda *_: {})
     harms = (each for seed in range(first, first + 200) for each in ModelledScenario(seed).run())
     assert any(each.startswith(harm) for each in harms)

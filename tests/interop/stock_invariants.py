@@ -90,7 +90,7 @@ class StockInvariants:
         self.crashed: set[str] = set()
         #: Hosts that were down, also for lack of processor time.
         self.lost: set[str] = set()
-        self.has_new_leader = False
+        self.has_new_leader = self.was_killed = False
         #: {(service, slot): why its old task has stopped early}
         self.early_stops: dict[tuple[str, int], str] = {}
         #: {(node, its labels): swarmlab's reading at which it was first seen paused}
@@ -116,7 +116,8 @@ class StockInvariants:
         for service in self._scenario.services:
             version = self.deployed.get(service.name)
             # A move and an update that stop first lack one replica each.
-            allowed = (service.move_order == "stop-first") + bool(version and service.order == "stop-first")
+            is_moving = service.move_order == "stop-first" and _lacks_moved_replica(service, swarm)
+            allowed = is_moving + bool(version and service.order == "stop-first")
             if self._count_missing(service, swarm) > allowed:
                 self._find_early_stop(service, swarm)
             missing = self._count_missing(service, swarm)
@@ -126,8 +127,7 @@ class StockInvariants:
 
     def _find_early_stop(self, service: MovingService, swarm: SwarmReading) -> None:
         """Store the one replica whose move a rollback has cut short, or a change of its node by somebody else."""
-        others = [each for each in self._scenario.services if each != service and each.has_overlay]
-        changes_nodes = any(each.name in self.deployed or each.fatal_worker or self.lost for each in others)
+        changes_nodes = any(self._changes_nodes(each) for each in self._scenario.services if each != service)
         events = {(each.kind, each.argument) for each in self._scenario.events if each.written == service.name}
         rolls_back = ("deploy", BROKEN) in events and service.failure_action == "rollback"
         served = {task["Slot"] for task in swarm.running(service.name)}
@@ -139,6 +139,10 @@ class StockInvariants:
             elif rolls_back and service.name in self.deployed and task["Spec"]["Placement"].get("Constraints"):
                 self.early_stops[service.name, task["Slot"]] = "early stops by a rollback"
 
+    def _changes_nodes(self, service: MovingService) -> bool:
+        """Return whether its overlay network may reach or leave a node without a move."""
+        return service.has_overlay and bool(service.name in self.deployed or service.fatal_worker or self.lost)
+
     def find_paused(self, swarm: SwarmReading) -> list[str]:
         """Return the services whose owners have yet to roll a broken deployment back."""
         broken = (name for name, version in self.deployed.items() if version == BROKEN)
@@ -146,9 +150,10 @@ class StockInvariants:
 
     def find_unfinished(self, swarm: SwarmReading, *, has_halted: bool) -> Iterator[str]:
         """Yield what must not be in the end."""
-        is_watched = not self.has_new_leader and not any(
-            each.kind == "kill" or each.argument == self._scenario.manager for each in self._scenario.events
-        )
+        is_watched = not (self.has_new_leader or self.was_killed or self._scenario.manager in self.lost)
+        has_failures = self.lost or self.has_new_leader or BROKEN in self.deployed.values()
+        if has_halted and not has_failures and not any(map(self._changes_nodes, self._scenario.services)):
+            yield "swarmlab halts without a cause"
         if self.early_stops and is_watched and not has_halted:
             yield f"a stop is not reported: {self.early_stops}"
         for key, node in swarm.nodes.items():
@@ -176,6 +181,8 @@ class StockInvariants:
         # Docker may take a lost task for a failure of the update, or miss a failure.
         hosts = {swarm.host_of(task.get("NodeID", "")) for task in swarm.tasks_of(name)}
         if (self.has_new_leader or self.lost & hosts) and (version != FIRST or service.fatal_worker):
+            if version == GOOD and not swarm.running(name):
+                yield f"a replica is lost: {name} has none"
             return
         wanted, running = GOOD if version == GOOD else FIRST, swarm.running(name)
         if (seen := version_of(spec["TaskTemplate"])) != wanted:
@@ -191,6 +198,12 @@ class StockInvariants:
         on_lost = (task for task in swarm.tasks_of(service.name) if swarm.host_of(task.get("NodeID", "")) in self.lost)
         slots = {task["Slot"] for task in (*swarm.running(service.name), *on_lost)}
         return service.replicas - len(slots | {slot for name, slot in self.early_stops if name == service.name})
+
+
+def _lacks_moved_replica(service: MovingService, swarm: SwarmReading) -> bool:
+    """Return whether a replica does not run for which a move has created a task."""
+    moved = (task for task in swarm.tasks_of(service.name) if task["Spec"]["Placement"].get("Constraints"))
+    return bool({task["Slot"] for task in moved} - {task["Slot"] for task in swarm.running(service.name)})
 
 
 def _to_settings(spec: Json, ignored_label: str = "") -> str:

@@ -238,6 +238,7 @@ class StockScenarioRun:
         self._history.note(str(event))
         self.counts[event.kind] += 1
         if event.kind == "kill":
+            self._invariants.was_killed = True
             self._kill_swarmlab()
             has_happened.set()
             time.sleep(int(event.argument))
