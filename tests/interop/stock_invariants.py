@@ -3,8 +3,8 @@
 What Docker does by itself is no harm. It replaces the tasks of a lost node. A new leader writes all nodes, and begins
 each update again.
 
-The manual names two cases in which Docker stops the old task of a move before the new one runs. Neither can be
-prevented, so they are counted in `early_stops`, and are a harm only if swarmlab does not halt.
+The manual names two cases in which Docker stops tasks on the source of a move before a new one runs. swarmlab prevents
+neither, so they are counted in `early_stops`, and are a harm only if swarmlab does not halt.
 """
 
 import json
@@ -126,14 +126,15 @@ class StockInvariants:
                 yield f"{cause} costs replicas: {service.name} lacks {missing}, wanted: at most {allowed}"
 
     def _find_early_stop(self, service: MovingService, swarm: SwarmReading) -> None:
-        """Store the one replica whose move a rollback has cut short, or a change of its node by somebody else."""
+        """Store the one replica whose move a rollback has cut short, and those whose node somebody else has changed."""
         changes_nodes = any(self._changes_nodes(each) for each in self._scenario.services if each != service)
         events = {(each.kind, each.argument) for each in self._scenario.events if each.written == service.name}
         rolls_back = ("deploy", BROKEN) in events and service.failure_action == "rollback"
         served = {task["Slot"] for task in swarm.running(service.name)}
         for task in swarm.tasks_of(service.name):
-            if task["Slot"] in served or any(name == service.name for name, _ in self.early_stops):
+            if task["Slot"] in served:
                 continue
+            rolls_back = rolls_back and all(name != service.name for name, _ in self.early_stops)
             if changes_nodes and "no longer meets constraints" in task["Status"].get("Err", ""):
                 self.early_stops[service.name, task["Slot"]] = "early stops by a changed node"
             elif rolls_back and service.name in self.deployed and task["Spec"]["Placement"].get("Constraints"):
