@@ -1,6 +1,6 @@
 """Availability profile: the free amount of each resource over time, as backfilling schedulers keep it."""
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Sequence
 from functools import reduce
 from itertools import accumulate
@@ -55,6 +55,10 @@ class AvailabilityProfile:
         if self._releases:
             if self._booking is None and start > self._times[0]:
                 self._booking = start, end, amount
+                return
+            if start == self._times[0] < end and amount > 0:  # A job that starts now is one more release.
+                self._levels[0] -= amount
+                insort(self._releases, (end, amount))
                 return
             self._build_steps()
         times, levels, self._is_overbooked = self._times, self._levels, None
@@ -129,7 +133,9 @@ class AvailabilityProfile:
             self._build_steps()
         elif self._releases:
             level = self._levels[0] - amount
-            for at, released in [(self._times[0], 0), *self._releases]:
+            if level & mask == mask:
+                return self._times[0]
+            for at, released in self._releases:
                 level += released
                 if level & mask == mask:
                     return at

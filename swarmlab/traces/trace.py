@@ -1,6 +1,8 @@
 """Data model of traces: machines, task kinds, jobs, tasks as columns, and the rows that a reader skipped."""
 
+import itertools
 import re
+from collections import defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Literal, TypeVar
@@ -145,9 +147,8 @@ K = TypeVar("K", bound=Hashable)
 
 def factorize(keys: Iterable[K]) -> tuple[NDArray[np.int32], list[K]]:
     """Return for each key its index in the list of distinct keys, and that list in order of first occurrence."""
-    places: dict[K, int] = {}
-    found = np.fromiter((places.setdefault(key, len(places)) for key in keys), dtype=np.int32)
-    return found, list(places)
+    places: dict[K, int] = defaultdict(itertools.count().__next__)
+    return np.fromiter(map(places.__getitem__, keys), dtype=np.int32), list(places)
 
 
 Named = TypeVar("Named", TaskKind, TraceJob)

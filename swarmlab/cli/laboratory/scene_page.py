@@ -1,17 +1,14 @@
 """`--page` and `--html`: shows a simulated or recorded run in the browser."""
 
 import argparse
-import asyncio
 import os
 import sys
-import webbrowser
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from swarmlab.cli.exit_codes import Exit, UsageError
 from swarmlab.cli.output.formats import print_line, write_file
 from swarmlab.cli.output.table import on_terminal
-from swarmlab.cli.run.process_options import stop_event
 
 if TYPE_CHECKING:
     from swarmlab.page import Scene
@@ -26,6 +23,8 @@ def wants_page(options: argparse.Namespace) -> bool:
 
 def show_page(scene: "Scene", options: argparse.Namespace) -> int:
     """Write the page to a file, or serve it until Ctrl-C."""
+    import asyncio  # Runs without a page can save these imports.
+
     from swarmlab.page import page_html
 
     text = page_html(scene)
@@ -37,6 +36,10 @@ def show_page(scene: "Scene", options: argparse.Namespace) -> int:
 
 
 async def _serve(text: str) -> int:
+    import asyncio
+    import webbrowser
+
+    from swarmlab.cli.run.process_options import stop_event
     from swarmlab.edges.http.page_routes import serve_document
 
     stop = stop_event()

@@ -91,6 +91,10 @@ def locate_trace(path: Path) -> tuple[str, Path]:
     Raises:
         InvalidSpec: No format matches, or several do.
     """
+    # The other formats need slow imports.
+    by_name = ["swf"] if plain_name(path).endswith((".swf", ".gwf")) else []
+    if by_name and path.is_file() and find_reader("swf").file(read_text(path, START)):
+        return "swf", path
     from swarmlab.edges.disk.recording import is_recording
 
     if path.is_dir():
@@ -104,10 +108,7 @@ def locate_trace(path: Path) -> tuple[str, Path]:
         return RECORDING, path
     else:
         start = read_text(path, START)
-        # Trying all formats imports all readers.
-        by_name = ["swf"] if plain_name(path).endswith((".swf", ".gwf")) else []
-        is_log = by_name and find_reader("swf").file(start)
-        found = dict.fromkeys(by_name if is_log else _formats_of(start) or by_name, path)
+        found = dict.fromkeys(_formats_of(start) or by_name, path)
         seen = repr(start.lstrip().partition("\n")[0][:60])
     if len(found) > 1:
         first = next(iter(found))

@@ -4,6 +4,7 @@ import argparse
 import sys
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -23,14 +24,16 @@ def run(options: argparse.Namespace) -> int:
     """Run a workload or a scenario; with --scenario, exit code 1 if an expectation fails."""
     log = output_file("--log", options.log)
     _check_flags(options)
-    from swarmlab.edges.scratch import scratch_directory
     from swarmlab.experiment.results import DECISIONS, RUN_COLUMNS, save
 
     runs = _runs(options)
     export, directory = _export(options, runs), results_directory(options.results, RUN_COLUMNS)
     start = time.monotonic()
-    with scratch_directory() as scratch:
-        log = scratch / DECISIONS if directory is not None else log
+    with ExitStack() as stack:
+        if directory is not None:
+            from swarmlab.edges.scratch import scratch_directory  # A slow import.
+
+            log = stack.enter_context(scratch_directory()) / DECISIONS
         results, summaries = _simulate(runs, log, export, options)
         if export is not None:
             export.write([result.log_sha256 for result in results], None if summaries else results[0])
