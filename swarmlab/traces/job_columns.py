@@ -1,5 +1,6 @@
 """Reads the columns of a table that say which rows are a job, whose it is, and how much time it requests."""
 
+import re
 from collections.abc import Hashable, Sequence
 
 import numpy as np
@@ -18,9 +19,15 @@ REQUEUED = "requeued jobs, each run of which is a job of its own"
 #: Values of `array_index` for a job outside of an array. The large one is Slurm's.
 _NO_INDEX = EMPTY | {"-1", str(2**32 - 2)}
 #: Requested times that are none, as Slurm writes them.
-_UNLIMITED = frozenset({"unlimited", "partition_limit", "invalid"})
+_UNLIMITED = frozenset({"unlimited", "partition_limit", "invalid", str(2**32 - 1), str(2**32 - 2)})
 #: Number of rows that show whether the column `queue` has waits.
 _SAMPLE = 100
+#: If a greater share of the jobs ran far beyond their requests, the unit of the requests is in doubt.
+_MOST_OVERRUNS = 0.05
+#: Names that Slurm gives to steps of a job, and the id of any step.
+_STEP_NAMES = ("batch", "extern", "interactive")
+STEP_ID = re.compile(rf".*\.({'|'.join(_STEP_NAMES)}|[0-9]+)")
+STEPS = "steps of jobs"
 
 
 def has_jobs(table: TextTable) -> bool:
@@ -43,7 +50,7 @@ def read_jobs(
     names = _read_names(table)
     users, queues = table.texts("user"), _read_queues(table, times.submitted)
     priorities = table.numbers("priority", -(2.0**53), empty=0, whole=True).astype(np.int64).tolist()
-    requests = table.read_amounts("requested", _parse_request, "seconds or a duration such as 10m, or nothing")
+    requests = _read_requests(table)
     is_job = np.array([bool(name) and not own for name, own in zip(names, table.texts("service"), strict=True)], bool)
     rows = np.flatnonzero(is_job & table.good)
     numbers, distinct = factorize(
@@ -108,6 +115,40 @@ def _find_keys(table: TextTable, names: Sequence[str], times: LogTimes, rows: li
     return keys
 
 
+def find_steps(table: TextTable, names: Sequence[str]) -> list[bool]:
+    """Return which rows from Slurm are steps, without their ids: only a job has a user and a partition."""
+    owners = [user or queue for user, queue in zip(table.peek("user"), table.peek("queue"), strict=True)]
+    return [not owner for owner in owners] if any(owners) else [name in _STEP_NAMES for name in names]
+
+
+def leave_out_exported_steps(table: TextTable) -> None:
+    """Leave out the steps in a table that was made from the output of `sacct`. Each would count its job again."""
+    if "batch" in table:
+        return  # A written trace has this column, and each of its rows is a task.
+    ids, names = table.peek("job"), table.peek("kind")
+    if any(job[:1].isdecimal() and job.partition(".")[2] in _STEP_NAMES for job in ids):
+        table.leave_out([STEP_ID.fullmatch(job) is not None for job in ids], STEPS)
+    elif "job" not in table and table.headers.get("kind") == "jobname":
+        steps = find_steps(table, names)
+        if any(is_step and name in _STEP_NAMES for is_step, name in zip(steps, names, strict=True)):
+            table.leave_out(steps, STEPS)
+
+
+def check_request_unit(table: TextTable, lifetime: NDArray[np.int64]) -> None:
+    """Add a note if requested times without a unit are too short for seconds. Slurm's `time_limit` is then minutes."""
+    if table.headers.get("requested", "requested") == "requested" or table.units.get("requested") != ("", ""):
+        return
+    header, limit = table.headers["requested"], np.array(_read_requests(table), np.int64)
+    rows = table.good & (limit > 0)
+    if np.count_nonzero(rows & ((lifetime - api.MINUTE) // 2 > limit)) <= _MOST_OVERRUNS * rows.sum():
+        return
+    if squeeze(header) == "timelimit" and any(cell.removesuffix(".0").isdecimal() for cell in table.peek("requested")):
+        table.units["requested"] = "min", ""
+        table.remark(f"{header} is too short for seconds and is read as minutes; ?requested={header}:s changes that")
+    else:
+        table.remark(f"many jobs ran far beyond {header}; if it has no seconds, add ?requested={header}:min or :h")
+
+
 def cut_at_requests(
     table: TextTable, lifetime: NDArray[np.int64], jobs: Sequence[TraceJob], job: NDArray[np.int32]
 ) -> NDArray[np.int64]:
@@ -123,6 +164,10 @@ def cut_at_requests(
         if rows.any():
             table.remark(f"{what}: {len(np.unique(job[rows])):,}")
     return np.where(longer | (running & (limit > 0)), limit, lifetime)
+
+
+def _read_requests(table: TextTable) -> list[int]:
+    return table.read_amounts("requested", _parse_request, "seconds or a duration such as 10m, or nothing")
 
 
 def _parse_request(cell: str, unit: str) -> int:

@@ -20,7 +20,7 @@ from swarmlab.traces.cells import (
 )
 from swarmlab.traces.distributions import expected_value
 from swarmlab.traces.generators import MAX_TASKS
-from swarmlab.traces.job_columns import cut_at_requests, has_jobs, read_jobs
+from swarmlab.traces.job_columns import check_request_unit, cut_at_requests, has_jobs, read_jobs
 from swarmlab.traces.jobs import MOST_TASKS, NODES, JobSplit, split_job
 from swarmlab.traces.log_times import UNKNOWN, LogTimes, arrives_at_start, leave_out_unstarted, read_log_times
 from swarmlab.traces.tables import TextTable
@@ -80,6 +80,7 @@ def read_tasks(
     limits = table.numbers("max_replicas", 0, 10**9, empty=0, whole=True).astype(np.int64)
     constraints_of = table.read("constraints", _parts, "constraints separated by |", ())
     labels_of = table.read("labels", read_labels, "LABEL=VALUE separated by |", ())
+    check_request_unit(table, lifetime)
     jobs, job, at = read_jobs(table, times, job_keys)
     if split == NODES:
         # The nodes of a job are different ones.

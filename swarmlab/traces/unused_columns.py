@@ -37,8 +37,14 @@ IGNORED = (
     IgnoredSetting("place|naccesspolicy", _SHARED, cells="excl|single"),
     IgnoredSetting("deadline", "no job is dropped for being late"),
     IgnoredSetting("diskrequest|p?vmem|mppwidth", "tasks do not reserve these amounts"),
-    IgnoredSetting("walltime(req)?|reqwalltime|reqtime", "requested=COLUMN would read requested times"),
-    IgnoredSetting("nodes|nodect|numhosts", "node_count=COLUMN would read the number of a job's nodes"),
+    IgnoredSetting(
+        "(req(uested)?)?wall(time|clock)(req(uested)?|limit)?(s|sec|seconds|min|minutes|hours)?|reqtime|timelimitraw",
+        "requested=COLUMN would read requested times",
+    ),
+    IgnoredSetting(
+        "nodes(used|requested|allocated)?|(used|requested|allocated)nodes|nodect|n(um)?hosts",
+        "node_count=COLUMN would read the number of a job's nodes",
+    ),
     IgnoredSetting("(req|alloc)mem|mem(req|alloc)", "memory=COLUMN:UNIT would read the memory"),
 )
 #: Requests in PBS, and fields of jobs in Batsim.

@@ -1,6 +1,8 @@
 """Reads workloads of the simulator Batsim: JSON with jobs and the profiles that say how long they run."""
 
 import re
+from collections.abc import Callable, Mapping
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -41,26 +43,55 @@ def read_batsim(path: Path, settings: TableSettings) -> Trace:
     try:
         found = msgspec.json.decode(read_text(path, note=left_out.note), type=dict[str, Any])
         jobs = [(job, found["profiles"][job["profile"]]) for job in found["jobs"]]
+        duration_of = _create_durations(found["profiles"])
+        durations = [duration_of(job["profile"]) for job, _ in jobs]
         columns = {
             "arrival": [str(job["subtime"]) for job, _ in jobs],
             "cpus": [str(job["res"]) for job, _ in jobs],
-            "lifetime": [str(profile.get("delay", job.get("expected_execution_time", ""))) for job, profile in jobs],
+            "lifetime": [
+                str(profile.get("delay", job.get("expected_execution_time", "" if duration is None else duration)))
+                for (job, profile), duration in zip(jobs, durations, strict=True)
+            ],
             "job": [str(job["id"]) for job, _ in jobs],
             "requested": [str(job.get("walltime") or "") for job, _ in jobs],
         }
         others = list(dict.fromkeys(name for job, _ in jobs for name in job if name not in _USED))[:_MOST_FIELDS]
         columns |= {f"jobs.{name}": [str(job.get(name, "")) for job, _ in jobs] for name in others}
         machines = name_machines([(api.Resources(10**9, _MEMORY), {})] * int(found["nb_res"]))
-    except (msgspec.DecodeError, KeyError, TypeError, ValueError) as error:
+    except (
+        msgspec.DecodeError,
+        AttributeError,
+        KeyError,
+        OverflowError,
+        RecursionError,
+        TypeError,
+        ValueError,
+    ) as error:
         raise api.InvalidSpec(f"{path}: {error!r}, wanted: a workload of Batsim") from error
     table = TextTable(path, columns, range(1, len(jobs) + 1), left_out, settings)
     table.is_public = False
     for row, (_, profile) in enumerate(jobs):
         if is_endless(columns["lifetime"][row]):
-            wanted = "delay, or a job with expected_execution_time"
+            wanted = "delay, a sequence of delays, or expected_execution_time"
             table.skip_row(row, f"the profile is {profile.get('type')!r}, wanted: {wanted}")
     split = settings.split or PROCESSORS
     return read_tasks(path, "batsim", table, split=split, job_keys=range(len(table)), machines=machines)
+
+
+def _create_durations(profiles: Mapping[str, Any]) -> Callable[[str], float | None]:
+    """Return a function from a profile's name to its seconds, or to None if only Batsim's platform gives them."""
+
+    @cache
+    def duration_of(name: str) -> float | None:
+        profile = profiles.get(name, {})
+        if isinstance(seconds := profile.get("delay", profile.get("expected_execution_time")), int | float):
+            return float(seconds)
+        parts = [duration_of(part) for part in profile.get("seq", ())]
+        if not parts or None in parts:
+            return None
+        return round(sum(filter(None, parts)) * float(profile.get("repeat", profile.get("nb", 1))), 9)
+
+    return duration_of
 
 
 READERS = {

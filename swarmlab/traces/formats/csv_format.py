@@ -15,7 +15,7 @@ from swarmlab import api
 from swarmlab.traces.cells import EMPTY, LEAST_BYTES, parse_cpu, parse_devices, parse_instant, parse_size
 from swarmlab.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings, squeeze
 from swarmlab.traces.formats.detection import TraceReader
-from swarmlab.traces.job_columns import JOB_COLUMNS
+from swarmlab.traces.job_columns import JOB_COLUMNS, leave_out_exported_steps
 from swarmlab.traces.tables import TextTable, has_columns, read_table
 from swarmlab.traces.task_table import HELD, SIZES, TIME_WANTED, read_labels, read_sizes, read_tasks
 from swarmlab.traces.text_files import find_file, read_text
@@ -46,7 +46,7 @@ CHOICES = tuple(dict.fromkeys((*TASKS, *TASK_NAMES, *MACHINES)))
 _KEYS = ("job", "batch")
 #: {size: its words in headers such as `mem_alloc_gb` and `req_cpus`, and its parser}
 _SIZE_WORDS = {
-    "cpus": ("cpus?|cores", parse_cpu),
+    "cpus": ("cpus?|cores|procs|processors", parse_cpu),
     "memory": ("mem|memory", parse_size),
     "gpu": ("gpus?", parse_devices),
 }
@@ -89,6 +89,7 @@ def read_csv(path: Path, settings: TableSettings) -> Trace:
     machines = _machines(tables["machines.csv"]) if "machines.csv" in tables else []
     events = _events(tables["events.csv"], machines) if "events.csv" in tables else []
     if "tasks.csv" in tables:
+        leave_out_exported_steps(tables["tasks.csv"])
         _use_allocated(tables["tasks.csv"])
         return read_tasks(path, "csv", tables["tasks.csv"], machines=machines, events=events)
     return machine_trace(path.stem, "csv", path, machines, left_out, events)

@@ -19,7 +19,7 @@ from swarmlab.traces.formats.detection import START, TraceReader
 from swarmlab.traces.formats.sacct_json import is_sacct_json, read_sacct_json
 from swarmlab.traces.formats.sacct_text import to_table_lines
 from swarmlab.traces.formats.slurm_resources import add_sizes, to_value
-from swarmlab.traces.job_columns import REQUEUED
+from swarmlab.traces.job_columns import REQUEUED, STEP_ID, STEPS, find_steps
 from swarmlab.traces.jobs import NODES
 from swarmlab.traces.log_times import NOT_STARTED
 from swarmlab.traces.tables import TextTable, has_columns, read_table
@@ -65,7 +65,6 @@ COMMAND = (
     "TZ=UTC sacct -P --allusers --duplicates "
     "--format=JobID,User,Partition,Timelimit,State,Submit,Eligible,Start,End,Elapsed,NNodes,AllocCPUS,ReqMem,AllocTRES"
 )
-_STEP = re.compile(r".*\.(batch|extern|interactive|[0-9]+)")
 #: Cells that only Slurm writes: a step, or memory for each CPU or node.
 _OWN_CELL = re.compile(r"[0-9](\.batch|\.extern|[MGT][cn])\b")
 _PART = re.compile(r"([0-9]+)\+[0-9]+")
@@ -151,9 +150,11 @@ def _leave_out_steps(table: TextTable) -> None:
     ids = table.texts("jobid")
     table.leave_out([job.lower() == table.headers["jobid"] for job in ids], "further headers")
     if not all("." in job for job in ids):
-        table.leave_out(["." in job for job in ids], "steps of jobs")
+        # A narrow column cuts an id off with "+", also before its point.
+        rows = zip(ids, find_steps(table, table.peek("jobname")), strict=True)
+        table.leave_out(["." in job or (is_step and job.endswith("+")) for job, is_step in rows], STEPS)
     elif not all(job.endswith(".0") for job in ids):  # Otherwise a program has written all numbers with a decimal.
-        table.leave_out([_STEP.fullmatch(job) is not None for job in ids], "steps of jobs")
+        table.leave_out([STEP_ID.fullmatch(job) is not None for job in ids], STEPS)
 
 
 def _leave_out_unstarted(table: TextTable) -> None:

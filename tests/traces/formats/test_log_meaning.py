@@ -405,3 +405,57 @@ def test_philly_has_waits_and_different_machines(read: Read) -> None:
     attempt = {"start_time": "2017-10-01 00:01:00", "end_time": "2017-10-01 00:03:00", "detail": detail}
     trace = read(json.dumps([{"jobid": "x", "submitted_time": "2017-10-01", "attempts": [attempt]}]))
     assert (times(trace), sizes(trace)) == ({"x": (0, 60, 120)}, [(0, 0, 2, 1), (0, 0, 1, 1)])
+
+
+# Exports of other programs
+
+
+@pytest.mark.parametrize(
+    ("header", "limit", "then", "lifetime", "note"),
+    [
+        ("time_limit", 120, "", 3600, "is read as minutes"),
+        ("time_limit", 3590, "", 3590, "ran longer"),
+        ("time_limit", 120, "?requested=time_limit:s", 120, "ran longer"),
+        ("requested_time", 2, "", 2, "requested=requested_time:min or :h"),
+        ("wallclock_req", 7200, "", 3600, "requested=COLUMN would read"),
+        ("nodes_used", 2, "", 3600, "node_count=COLUMN would read"),
+    ],
+)
+def test_requests_without_a_unit(header: str, limit: int, then: str, lifetime: int, note: str, read: Read) -> None:
+    trace = read(f"job_id,submit_time,run_time,processors_req,{header}", f"1,0,3600,2,{limit}", then=then)
+    assert times(trace) == {"1": (0, None, lifetime)}
+    assert note in notes(trace)
+
+
+@pytest.mark.parametrize(
+    ("header", "rows", "jobs"),
+    [
+        ("job_id", ["7", "7.batch", "7.0"], 1),
+        ("job_id", ["7", "7.1", "nightly.batch"], 3),
+        ("JobName,User", ["batch,ada", "batch,", "python,"], 1),
+        ("JobName,User", ["batch,ada", "python,"], 2),
+        ("JobName", ["sim", "batch", "extern"], 1),
+        ("JobID,AllocCPUS,Partition", ["12345678_10+,1,main", "12345678_10+,1,", "8,1,"], 2),
+        ("JobID,AllocCPUS,JobName", ["12345678_10+,1,sim", "12345678_10+,1,batch", "8,1,batch"], 2),
+    ],
+)
+def test_steps_do_not_count_their_job_again(header: str, rows: list[str], jobs: int, read: Read) -> None:
+    trace = read(f"{header},Submit,Start,End,cores", *(f"{row},1,2,9,1" for row in rows))
+    assert (len(trace.jobs), "steps of jobs" in notes(trace)) == (jobs, jobs < len(rows))
+
+
+def test_sequences_of_batsim(read: Read) -> None:
+    profiles: dict[str, Any] = {
+        "wait": {"delay": 4},
+        "known": {"expected_execution_time": 5},
+        "old": {"seq": ["wait", "known"], "nb": 2},
+        "new": {"seq": ["old"], "repeat": 3},
+        "compute": {"cpu": 1e9},
+        "mixed": {"seq": ["wait", "compute"]},
+    }
+    jobs = [{"id": name, "subtime": 0, "res": 1, "profile": name} for name in profiles]
+    workload = {"nb_res": 1, "jobs": jobs, "profiles": profiles}
+    assert (read(json.dumps(workload)).lifetime // S).tolist() == [4, 5, 18, 54]
+    profiles["old"]["seq"] = ["new"]
+    with pytest.raises(InvalidSpec, match="wanted: a workload of Batsim"):
+        read(json.dumps(workload))
