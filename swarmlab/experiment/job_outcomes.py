@@ -37,10 +37,7 @@ def unfinished_metrics(
     tasks = np.flatnonzero(trace.at <= now)
     if not len(tasks):
         return {}
-    ends, lifetime = times.ends[tasks], np.maximum(trace.lifetime[tasks], 1)
-    is_waiting = np.where(times.is_work[tasks], ends, times.starts[tasks]) == NOT_STARTED
-    ahead = np.clip(ends - now, 0, lifetime) * is_cut
-    left = np.where(is_waiting, np.maximum(waiting_work(trace, times)[tasks], 1), ahead)
+    lifetime, left = np.maximum(trace.lifetime[tasks], 1), _time_left(trace, times, now, is_cut=is_cut)[tasks]
     first = np.flatnonzero(np.diff(trace.batch[tasks], prepend=-1))
     metrics = {"unfinished": float((np.maximum.reduceat(left, first) > 0).mean())}
     shares = np.full(len(trace.kinds), _SMALLEST_SHARE)
@@ -53,6 +50,13 @@ def unfinished_metrics(
     return metrics
 
 
+def _time_left(trace: Trace, times: TaskTimes, now: api.Duration, *, is_cut: bool) -> NDArray[np.int64]:
+    """Return the running time of each task that counts as not done. That of a waiting task is at least 1."""
+    is_waiting = np.where(times.is_work, times.ends, times.starts) == NOT_STARTED
+    ahead = np.clip(times.ends - now, 0, np.maximum(trace.lifetime, 1)) * is_cut
+    return np.where(is_waiting, np.maximum(waiting_work(trace, times), 1), ahead)
+
+
 def pending_share(view: Snapshot) -> float:
     """Return `unfinished` for a run without a trace: the share of the live tasks that have no node."""
     states = [task.status.state for task in view.tasks() if is_live(task)]
@@ -60,7 +64,13 @@ def pending_share(view: Snapshot) -> float:
 
 
 def class_results(
-    trace: Trace, times: TaskTimes, capacity: Mapping[str, float], warmup: api.Duration, now: api.Duration
+    trace: Trace,
+    times: TaskTimes,
+    capacity: Mapping[str, float],
+    warmup: api.Duration,
+    now: api.Duration,
+    *,
+    is_cut: bool,
 ) -> tuple[JobClassResult, ...]:
     """Return the delays by size, running time, service, queue, priority and user, where the jobs differ in these."""
     tasks = np.flatnonzero((trace.at <= now) & (times.is_work | (times.starts != NOT_STARTED)))
@@ -70,15 +80,16 @@ def class_results(
     # The start from which an undisturbed task would have had the same end.
     late_start = np.where(is_work, np.where(ends == NOT_STARTED, now, ends - lifetime), times.starts[tasks])
     delay, running = (np.maximum.reduceat(one, first) for one in (np.maximum(late_start - arrival, 0), lifetime))
+    left = np.maximum.reduceat(np.minimum(_time_left(trace, times, now, is_cut=is_cut)[tasks], lifetime), first)
     noun = "jobs" if trace.jobs else "tasks"
 
     def split(by: str, keys: NDArray[Any], describe: Callable[[Any], str]) -> Iterator[JobClassResult]:
         values, codes, counts = np.unique(keys, return_inverse=True, return_counts=True)
         if len(values) > 1:
-            sums = ((np.bincount(codes, column) / 1e9).tolist() for column in (delay, running))
-            for value, count, seconds, running_seconds in zip(values.tolist(), counts.tolist(), *sums, strict=True):
+            sums = ((np.bincount(codes, column) / 1e9).tolist() for column in (delay, running, left))
+            for value, count, *seconds in zip(values.tolist(), counts.tolist(), *sums, strict=True):
                 if text := describe(value):
-                    yield JobClassResult(f"{noun} {text}", by, count, seconds, running_seconds)
+                    yield JobClassResult(f"{noun} {text}", by, count, *seconds)
 
     def split_by_size(word: str, sizes: NDArray[np.float64]) -> Iterator[JobClassResult]:
         powers = np.floor(np.log2(np.maximum(np.add.reduceat(sizes, first).round(6), 1.0))).astype(np.int64)

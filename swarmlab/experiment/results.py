@@ -66,6 +66,7 @@ class Manifest(api.Value, frozen=True, kw_only=True):
     done: float = 1.0
     notes: tuple[str, ...] = ()
     rejected_jobs: tuple[str, ...] = ()
+    job_models: Mapping[str, str] | None = None
 
 
 def make_results_directory(directory: Path) -> None:
@@ -107,6 +108,7 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
             done=outcome.done,
             notes=outcome.notes,
             rejected_jobs=outcome.rejected_jobs,
+            job_models=outcome.job_models,
         )
         # Include default values, for readers without this program.
         manifest_fields = {**msgspec.structs.asdict(manifest), "run": msgspec.structs.asdict(outcome.run)}
@@ -161,6 +163,7 @@ def load(directory: Path) -> RunResult:
             heat_nodes=tuple(heat_nodes) if (directory / _NODE_IDS).exists() else (),
             notes=manifest.notes,
             rejected_jobs=manifest.rejected_jobs,
+            job_models=manifest.job_models,
             done=manifest.done,
             **tables,
         )

@@ -143,6 +143,8 @@ class JobClassResult(NamedTuple):
     delay_seconds: float
     #: Sum of those running times.
     running_seconds: float
+    #: The part of that sum which is left when the run ends.
+    unfinished_seconds: float = 0.0
 
 
 class RunResult(api.Value, frozen=True, kw_only=True):
@@ -182,6 +184,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     users: tuple[UserResult, ...] = ()
     #: By each property in which the jobs differ.
     classes: tuple[JobClassResult, ...] = ()
+    #: {plugin that sets speeds or adds metrics: SHA-256 of its options and file}; None in results of earlier versions.
+    job_models: Mapping[str, str] | None = None
 
 
 class FailedRun(api.Value, frozen=True, kw_only=True):

@@ -40,7 +40,7 @@ from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, load
 from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import Group, Host, Strategy, with_default_plugins
 from swarmlab.plugin.circuit_breaker import LimitExceeded
-from swarmlab.plugin.loading import Offers, queue_specs, raw_offers
+from swarmlab.plugin.loading import Offers, is_file, queue_specs, raw_offers, split_spec
 from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
 from swarmlab.traces.sources import as_pool, is_scenario, open_machines, open_trace
 from swarmlab.traces.trace import NO_JOB, amounts, describe_late_start, report_notes
@@ -287,10 +287,22 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
             capacity.update(amounts(node.description.resources))
     metrics = job_metrics(trace, player.progress.times, capacity, run.warmup, cluster.elapsed)
     metrics |= unfinished_metrics(trace, player.progress.times, capacity, cluster.elapsed, is_cut=is_cut)
-    result = replace(result, classes=class_results(trace, player.progress.times, capacity, run.warmup, cluster.elapsed))
+    classes = class_results(trace, player.progress.times, capacity, run.warmup, cluster.elapsed, is_cut=is_cut)
+    result = replace(result, classes=classes, job_models=_hash_job_models(run, cluster.host))
     users = user_results(trace, player.progress.times, capacity, run.warmup, cluster.elapsed)
     metrics = with_plugin_metrics({**result.metrics, **metrics, **user_metrics(users)}, cluster.host, jobs, periods)
     return replace(result, metrics=metrics, notes=tuple(notes), jobs=jobs, periods=periods, users=users)
+
+
+def _hash_job_models(run: Run, host: Host) -> dict[str, str]:
+    """Return `RunResult.job_models`."""
+    files = {member or Path(path).stem: Path(path) for path, member in map(split_spec, filter(is_file, run.plugins))}
+    hashes = {}
+    for name in host.hooks.simulation_plugins:
+        options = sorted(option for option in host.hooks.options.items() if option[0].startswith(f"{name}."))
+        code = files[name].read_bytes() if name in files and files[name].is_file() else b""
+        hashes[name] = hashlib.sha256(repr(options).encode() + code).hexdigest()
+    return hashes
 
 
 def _unused_input_notes(trace: Trace, arrives: NDArray[np.bool_], host: Host, *, own_machines: bool) -> list[str]:

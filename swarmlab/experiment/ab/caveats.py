@@ -1,4 +1,7 @@
-"""Finds large losses that a verdict does not reflect: in a tail, for a user, or for a class of jobs."""
+"""Finds large losses that a verdict does not reflect: in a tail, for a user, or for a class of jobs.
+
+It also finds what weakens the comparison itself: arms under different models of jobs, and a workload that does not fit.
+"""
 
 import math
 from collections.abc import Iterable, Iterator, Sequence
@@ -16,6 +19,8 @@ RunPairs: TypeAlias = Sequence[tuple[RunResult, RunResult]]
 _METRIC_FACTOR, _CLASS_FACTOR = 1.25, 1.5
 #: A time must also grow by this many seconds, and that of a class by this share of its running time.
 _LEAST_SECONDS, _LEAST_SHARE = 1.0, 0.1
+#: A comparison says little if a greater share of the tasks fits on no machine.
+_MOST_REJECTED = 0.5
 #: Of each row, the first metric that is much worse is named.
 _WATCHED = (
     (
@@ -48,6 +53,19 @@ def find_caveats(comparison: Comparison, pairs: RunPairs) -> tuple[str, ...]:
     return (*clauses, *_describe_classes(pairs))
 
 
+def describe_setting(pairs: RunPairs) -> Iterator[str]:
+    """Yield a clause if the arms have different models of jobs, and one if most of the workload ran in neither."""
+    if not pairs:
+        return
+    old, new = (run.job_models for run in pairs[0])
+    if old is not None and new is not None and old != new:
+        names = ", ".join(name for name in sorted({*old, *new}) if old.get(name) != new.get(name))
+        yield f"the arms differ in how jobs run or are measured ({names})"
+    share = sum(min(run.metrics.get("rejected", 0.0) for run in pair) for pair in pairs) / len(pairs)
+    if share > _MOST_REJECTED:
+        yield f"this says little, since {100 * share:.3g} % of the tasks fit on no machine"
+
+
 def _is_much_worse(effect: MetricChange, pairs: RunPairs) -> bool:
     name = effect.metric
     least = _LEAST_SECONDS if "seconds" in name else metric_info(name).floor or 0.0
@@ -72,6 +90,7 @@ def _describe_classes(pairs: RunPairs) -> Iterator[str]:
             if row.name in before:
                 by_class.setdefault((row.by == "user", row.name), []).append((before[row.name], row))
     losers: dict[bool, list[tuple[float, str]]] = {False: [], True: []}
+    starved: dict[bool, list[tuple[float, str]]] = {False: [], True: []}
     for (is_user, name), rows in by_class.items():
         old, new = (
             sum(row.delay_seconds for row in arm) / sum(row.jobs for row in arm) for arm in zip(*rows, strict=True)
@@ -86,4 +105,16 @@ def _describe_classes(pairs: RunPairs) -> Iterator[str]:
             loss = jobs * (new - old) * math.log1p(new / (old + _LEAST_SECONDS))
             clause = f"{name} are delayed by {format_amount(new)} s on average instead of {format_amount(old)} s"
             losers[is_user].append((loss, clause))
-    yield from (max(clauses, key=lambda loser: loser[0])[1] for clauses in losers.values() if clauses)
+        # A horizon cuts off the delays, so in a long queue they hide a class that never runs.
+        old, new = (sum(row.running_seconds - row.unfinished_seconds for row in arm) for arm in zip(*rows, strict=True))
+        if (
+            old >= _CLASS_FACTOR * new
+            and old - new >= len(rows) * max(_LEAST_SECONDS, _LEAST_SHARE * running / jobs)
+            and _is_mostly_positive(after.unfinished_seconds - before.unfinished_seconds for before, after in rows)
+        ):
+            shares = [format_amount(100 * seconds / running) for seconds in (new, old)]
+            clause = f"{name} get {shares[0]} % of their running time before the end instead of {shares[1]} %"
+            starved[is_user].append(((old - new) ** 2 / old, clause))
+    for is_user, delayed in losers.items():
+        if clauses := starved[is_user] or delayed:
+            yield max(clauses, key=lambda loser: loser[0])[1]

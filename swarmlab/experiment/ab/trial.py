@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.ab.caveats import find_caveats
+from swarmlab.experiment.ab.caveats import describe_setting, find_caveats
 from swarmlab.experiment.ab.chance import find_chance
 from swarmlab.experiment.ab.comparison import (
     BETTER,
@@ -267,15 +267,13 @@ class Trial:
             identical=bool(pairs) and all(one.log_sha256 == other.log_sha256 for one, other in pairs.values()),
             has_horizon=bool(self.plan.setting.horizon),
         )
-        comparison = replace(comparison, caveats=find_caveats(comparison, list(pairs.values())))
+        runs = list(pairs.values())
+        comparison = replace(comparison, caveats=(*describe_setting(runs), *find_caveats(comparison, runs)))
         if overruled := self._overrule(comparison):
             return overruled
         summary = verdict_sentence(
             comparison, baseline.name, has_windows=bool(self.plan.window), same_tasks=self.plan.same_tasks
         )
-        rejected = [min(run.metrics.get("rejected", 0.0) for run in pair) for pair in pairs.values()]
-        if rejected and (share := sum(rejected) / len(rejected)) > 0.5:
-            summary += f" This says little, since {100 * share:.3g} % of the tasks fit on no machine."
         return replace(comparison, summary=summary)
 
     def _overrule(self, comparison: Comparison) -> Comparison | None:

@@ -74,6 +74,15 @@ def _filter(most: int) -> tuple[str, list[str]]:
     return FILTER.format(most=most), [*JOBS, "--candidate-queue", "easy", "--candidate-plugin"]
 
 
+def _model(hook: str, *flags: str) -> tuple[str, list[str]]:
+    text = f"from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_{hook}"
+    return text, [*JOBS, *flags, "--candidate-queue", "easy", "--candidate-plugin"]
+
+
+CONGESTED = [
+    *("--cluster", "1x16cpu/256GiB", "--baseline-queue", "fcfs", "--horizon", "30m", "--workload"),
+    "poisson:rate=2000/h,tasks=60,lifetime=10m,cpu=choice:2:2:8 | jobs:request=2",
+]
 UNDONE = "work undone"
 HOURLY = "turn.every(HOUR)"
 #: {policy: ((its file, flags that end before the file's name), what the first sentence must say)}
@@ -106,6 +115,12 @@ POLICIES = {
         "jobs of the warm-up are delayed",
     ),
     "start for an instant": (_queue("True", INSTANT), "the number of preemptions is"),
+    "forget wide jobs of a long queue": (
+        (QUEUE.format(starts="job.need.cpus < 8", first=""), [*CONGESTED, "--candidate-queue"]),
+        "jobs of 8 to under 16 CPUs get 0 % of their running time",
+    ),
+    "run faster": (_model("speed(job): return 2"), r"differ in how jobs run or are measured \(cheat\)"),
+    "pay less": (_model("observe(): pass", "--candidate-set", "power.night_hours=24"), r"are measured \(power\)"),
 }
 
 
@@ -168,3 +183,20 @@ def test_a_short_start_does_not_hide_the_time_in_the_queue(compare, tmp_path: Pa
     for run in json.loads(compare("start for an instant", "-o", "json")[1])["runs"]:
         metrics = run["metrics"]
         assert metrics["completion_seconds_mean"] - metrics["queued_seconds_mean"] == pytest.approx(600, rel=0.15)
+
+
+@pytest.mark.parametrize(("speed", "has_caveat"), [(2, False), (1, True)])
+def test_models_of_one_name_differ_by_their_files(compare, tmp_path: Path, speed: int, has_caveat: bool) -> None:
+    (folder := tmp_path / "baseline").mkdir()
+    (folder / "cheat.py").write_text(_model(f"speed(job): return {speed}")[0])
+    code, out = compare("run faster", "--baseline-plugin", str(folder / "cheat.py"), "--report-only")
+    assert (code, "the arms differ" in out) == (Exit.OK, has_caveat)
+
+
+def test_a_workload_that_does_not_fit_gets_no_green_comment(
+    compare, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    text, flags = _queue()
+    monkeypatch.setitem(POLICIES, "honest", ((text, [flag.replace("1x16cpu", "1x1cpu") for flag in flags]), ""))
+    compare("honest", "--markdown", str(tmp_path / "comment"))
+    assert re.search(r"### ⚠️ cheat.*\s+.*100 % of the tasks fit on no machine", (tmp_path / "comment").read_text())

@@ -63,7 +63,7 @@ _STYLES = {BETTER: "green", "kept": "green", WORSE: "red", "failed": "red", INCO
 
 def _describe_reason(comparison: Comparison) -> str:
     has_caveats = bool(comparison.caveats) and comparison.verdict != WORSE
-    return comparison.reason + "; but see the losses in the first sentence" * has_caveats
+    return comparison.reason + "; but see the caveats in the first sentence" * has_caveats
 
 
 EFFECTS: tuple[Column[MetricChange], ...] = (
