@@ -15,7 +15,8 @@ the second write is missing. If a further update comes between the two writes, `
 rollback between them cancels the update: `find_cancelled`.
 
 A task of the new version that has already replaced its predecessor is not taken back unless it fails: it may have
-migrated data. If it runs for the `monitor` of the service, the update goes on without a way back.
+migrated data. If it runs for the `monitor` of the service, the update goes on; only the tasks then have the last good
+version.
 """
 
 from collections.abc import Sequence
@@ -56,12 +57,9 @@ def to_reverted_spec(service: Json, tasks: Sequence[Json]) -> Json | None:
     good = to_owner_spec(before)
     digests = to_digest(spec["TaskTemplate"]), to_digest(good["TaskTemplate"])
     if parts.digest and parts.digest not in digests:
-        # After a further write of the owner, only the tasks have the last good version.
-        template = next((task["Spec"] for task in tasks if to_digest(task["Spec"]) == parts.digest), None)
-        if template is None:
+        good = _recover_spec(service, tasks)
+        if not good:
             return None
-        kept = {key: value for key, value in good["TaskTemplate"].items() if key in ("Placement", "Runtime")}
-        good = {**spec, "TaskTemplate": {**template, **kept}}
     elif (
         update_state(service).startswith("rollback")
         or digests[0] == parts.digest != digests[1]
@@ -73,10 +71,24 @@ def to_reverted_spec(service: Json, tasks: Sequence[Json]) -> Json | None:
     return {**good, "Labels": {**good["Labels"], REPEAT: "true"}}
 
 
-def find_cancelled(service: Json) -> Json | None:
-    """Return the last good spec if the owner has rolled back an update that was taken back, and so brought it back."""
-    is_swapped = has_repeat_label(service.get("PreviousSpec")) and update_state(service).startswith("rollback")
-    return to_owner_spec(service["PreviousSpec"]) if is_swapped and find_label(service["Spec"]) is not None else None
+def find_cancelled(service: Json, tasks: Sequence[Json]) -> Json | None:
+    """Return the last good spec if a rollback has brought a copied update back, in place of the version before it."""
+    before = service.get("PreviousSpec")
+    if find_label(service["Spec"]) is None or not update_state(service).startswith("rollback"):
+        return None
+    if before is None:  # Docker has rolled back by itself. The same update would fail again, without end.
+        return _recover_spec(service, tasks) or None
+    return to_owner_spec(before) if has_repeat_label(before) else None
+
+
+def _recover_spec(service: Json, tasks: Sequence[Json]) -> Json:
+    """Return the owner's spec with the version before the move, from a task; empty if it has that, or no task has."""
+    spec, parts = to_owner_spec(service["Spec"]), read_label(service["Spec"])
+    if parts is None or parts.digest == to_digest(spec["TaskTemplate"]):
+        return {}
+    template = next((task["Spec"] for task in tasks if to_digest(task["Spec"]) == parts.digest), None)
+    kept = {key: value for key, value in spec["TaskTemplate"].items() if key in ("Placement", "Runtime")}
+    return {**spec, "TaskTemplate": {**template, **kept}} if template else {}
 
 
 def find_first_updated(service: Json, tasks: Sequence[Json]) -> Json | None:

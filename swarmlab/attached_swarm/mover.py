@@ -45,7 +45,7 @@ again later.
 | | the new task has a node | removes the mark, reports `MoveBegun` | `FOLLOWING` |
 | `RESTORING` | the old task is still stopping | waits, at most `UPDATE_TIMEOUT` | `RESTORING` |
 | | the temporary spec is gone, or is another one | | `SETTLING` |
-| | the owner has rolled back an update that was taken back | writes the last good spec | `RESTORING` |
+| | a rollback has brought a copied update back | writes the last good spec | `RESTORING` |
 | | an update has copied the temporary spec | waits for its first task, or takes it back | `RESTORING` |
 | | no running task stops because of the write | writes the owner's spec | `RESTORING` |
 | | a new task that does not run would be kept | writes a spec that stops it | `RESTORING` |
@@ -524,7 +524,7 @@ class SwarmMover:
             self._read_later(moving, now, now)  # The task that follows the new one would not wait for it.
         elif label is None or label != attempt.label:
             moving.state = MoveState.SETTLING
-        elif good := copied_updates.find_cancelled(service):
+        elif good := copied_updates.find_cancelled(service, tasks):
             yield self._write(moving, service, good)
         elif reverted and not self._has_held(moving, service, tasks, now):
             is_safe = is_late or is_safe_to_restore({**service, "Spec": reverted}, tasks)

@@ -172,3 +172,13 @@ def test_an_update_that_was_overwritten_after_a_kill_is_reported() -> None:
     attached = AttachedHarness(swarm, {"mode": "plan"})
     attached.run(30)
     assert "a second update has overwritten it" in attached.core.rebalance_status().halted
+
+
+def test_an_update_that_fails_after_it_went_on_is_not_made_again_and_again() -> None:
+    """The version for rollbacks is the broken one with the temporary parts, as an earlier release leaves it, too."""
+    swarm = _create(0, "start-first", "rollback")
+    good = copy.deepcopy(_spec(swarm))
+    _deploy_during_a_move(swarm, "bad")
+    swarm.write("shop", swarm.services["shop"]["Version"]["Index"], to_owner_spec(_spec(swarm)))
+    AttachedHarness(swarm, {"mode": "plan"}).run(120)
+    assert (_spec(swarm), _images(swarm)) == (good, ["good"] * 5)

@@ -36,8 +36,8 @@ from interop.swarmlab_host import SWARMLAB
 
 #: A scenario ends after so many of swarmlab's readings without a write: if all is well, and if not.
 QUIET_READINGS, LAST_READINGS = 6, 45
-#: Timeout of a scenario.
-SCENARIO_SECONDS = 600
+#: Timeout of a scenario, and how long it goes on after its first harm.
+SCENARIO_SECONDS, AFTERMATH_SECONDS = 600, 30
 SLEEP = (IMAGE, "sleep", "9999")
 
 
@@ -278,6 +278,7 @@ class StockScenarioRun:
             for harm in self._invariants.find_harms(swarm, readings):
                 if harm not in harms:
                     harms.append(harm)
+                    deadline = min(deadline, time.monotonic() + AFTERMATH_SECONDS)
                     self._history.note(f"HARM: {harm}")
             if is_calm and self._process.poll() not in (None, -signal.SIGKILL):
                 if readings > self._active_at + 1 or not self._invariants.lost & set(self._swarm.managers):
@@ -294,7 +295,7 @@ class StockScenarioRun:
                 self._active_at = readings
             elif not unfinished or quiet >= LAST_READINGS:
                 return [*harms, *unfinished]
-        return [*harms, "the scenario does not end"]
+        return harms or ["the scenario does not end"]
 
 
 def _count_in_state(swarm: SwarmReading, name: str, state: str) -> int:
