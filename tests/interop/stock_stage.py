@@ -39,7 +39,8 @@ class Stage(NamedTuple):
         manager = self.swarm.manager
         # The socket of this user is there. So no other cluster is found.
         own = {"XDG_RUNTIME_DIR": str(manager.home), "DOCKER_HOST": docker_host or manager.docker_host}
-        return manager.run(SWARMLAB, *words, env=own, check=check, seconds=PATIENCE_SECONDS)
+        # Single replicas move one after the other.
+        return manager.run(SWARMLAB, *words, env=own, check=check, seconds=4 * PATIENCE_SECONDS)
 
     def wait_plan(self, swarmlab: Callable[..., str], moves: int) -> str:
         """Return a plan with so many moves, as soon as the tasks are old enough."""
