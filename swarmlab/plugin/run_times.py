@@ -1,6 +1,7 @@
 """Run times of tasks: those that the cluster has counted, and those that services declare."""
 
 from collections.abc import Mapping
+from functools import lru_cache
 
 from msgspec import field
 
@@ -61,8 +62,12 @@ def parse_run_time(labels: Mapping[str, str]) -> api.Duration | None:
         InvalidSpec: The value is not a duration above 0.
     """
     text = labels.get(RUN_TIME_LABEL)
-    if text is None:
-        return None
+    return None if text is None else _to_run_time(text)
+
+
+@lru_cache(1024)
+def _to_run_time(text: str) -> api.Duration:
+    """Cached: thousands of jobs request a few times."""
     try:
         duration = parse_duration(text)
     except api.InvalidSpec as error:

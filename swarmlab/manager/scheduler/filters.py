@@ -115,10 +115,21 @@ def capacity(group: Group, table: BranchNodeTable, refused: Sequence[Refusals]) 
 
 
 def resource_capacity(group: Group, table: BranchNodeTable) -> Ints:
-    """Return `capacity` by the built-in filters, for a group without ports, networks, volumes and rules of pods."""
-    if group.count == 1:
+    """Return `capacity` by the built-in filters, for a group without ports, networks, volumes and rules of pods.
+
+    No task on the nodes counts for its limit per node.
+    """
+    room, most = _common_refusals(group, table).capacity, min(group.count, group.max_replicas or group.count)
+    if most > 1:
+        room = room * most
+    elif group.reservation.devices:
         return fits_one(group, table)
-    return np.maximum(capacity(group, table, ()), 0) * _common_refusals(group, table).capacity
+    for need, free, _ in _amounts(group, table, most):
+        room = np.minimum(room, free // need)
+    for family, amount in group.reservation.devices.items():
+        room = np.minimum(room, room_of(table.devices_free(family), amount, most))
+    may_be_overbooked = table.least_cpu < 0 or table.least_memory < 0 or group.reservation.generic
+    return np.maximum(room, 0) if may_be_overbooked else room
 
 
 def unmasked(masks: Sequence[Flags], n: int) -> Flags:
@@ -164,7 +175,7 @@ def _non_empty(refused: Iterable[Refusals]) -> tuple[Refusals, ...]:
 def _task_refusals(group: Group, table: BranchNodeTable) -> list[Refusals]:
     """Return the refusals that depend on the tasks on the nodes."""
     found = [_host_ports(group, table)] if group.host_ports else []
-    if group.max_replicas:
+    if group.max_replicas and table.limited_tasks(group) is not table.base.zeros:
         found.append(_max_replicas(group, table))
     for name, unreached in _unreached(group, table).items() if _OWN_OVERLAY in group.drivers else ():
         mask = np.fromiter((node_id in unreached for node_id in table.ids), np.bool_, len(table))

@@ -47,6 +47,8 @@ class JobIndex:
         #: {job: {id: task}}; of services only the tasks that wait or run.
         self.tasks: dict[str, dict[api.TaskId, api.Task]] = {}
         self.states: dict[str, JobState] = {}
+        #: The jobs whose state has a start.
+        self.running: set[str] = set()
         #: Number of tasks in all jobs that wait.
         self.pending = 0
         #: {job: the nodes whose room is held for its tasks, in the order of its batches}
@@ -96,6 +98,11 @@ class JobIndex:
             self._update(job, now, has_other_tasks=has_other_tasks)
         for job in of_services:
             self._read(job, view, now)
+        for job in (*changed, *of_services):
+            if job in self.states and self.states[job].started is not None:
+                self.running.add(job)
+            else:
+                self.running.discard(job)
 
     def load(self, view: Snapshot, now: api.Instant) -> None:
         """Add the jobs of the services in the store."""

@@ -519,7 +519,12 @@ class NodeColumns:
         for name, service_rows in services.items():
             if name and service_rows:
                 self.services.add_each(name, service_rows, sign)
-        if rows:
+        if len(rows) == 1:
+            # Most commits of a workload have one task, and plain numbers are faster than arrays.
+            self.cpu_used.writable()[rows[0]] += wanted[0][0]
+            self.memory_used.writable()[rows[0]] += wanted[0][1]
+            self.tasks.writable()[rows[0]] += sign * len(service_rows)
+        elif rows:
             each = np.array(wanted, np.int64).repeat(list(map(sub, [*begins[1:], len(rows)], begins)), axis=0)
             at = np.fromiter(rows, np.int64, len(rows))  # Much faster than `np.array` or a list as index.
             np.add.at(self.cpu_used.writable(), at, each[:, 0])

@@ -505,20 +505,20 @@ class BranchNodeTable(NodeTable):
 
         It equals `with_tasks` for each, but copies the columns once: a reservation of a queue removes hundreds.
         """
-        nodes, reservations = zip(*released, strict=True)
-        places = np.array(nodes, np.int64)
-
-        def add(column: Column, amounts: list[int]) -> Column:
-            column = column.copy()
-            np.add.at(column, places, np.array(amounts, column.dtype))
-            return read_only(column)
-
-        generic = dict(self._generic)
-        for kind in {kind: None for one in reservations for kind in one.generic}:
-            generic[kind] = add(self.generic_free(kind), [one.generic.get(kind, 0) for one in reservations])
-        cpu_free = add(self.cpu_free, [one.nano_cpus for one in reservations])
-        memory_free = add(self.memory_free, [one.memory_bytes for one in reservations])
-        tasks = add(self.tasks, [-1] * len(nodes))
+        cpu_free, memory_free, tasks = self.cpu_free.copy(), self.memory_free.copy(), self.tasks.copy()
+        # Single numbers are written much faster through a memory view.
+        cpus, memory, counts = cpu_free.data, memory_free.data, tasks.data
+        changed: dict[str, Ints] = {}
+        for node, reservation in released:
+            cpus[node] += reservation.nano_cpus
+            memory[node] += reservation.memory_bytes
+            counts[node] -= 1
+            for kind, amount in reservation.generic.items():
+                if kind not in changed:
+                    changed[kind] = self.generic_free(kind).copy()
+                changed[kind][node] += amount
+        cpu_free, memory_free, tasks = read_only(cpu_free), read_only(memory_free), read_only(tasks)
+        generic = {**self._generic, **{kind: read_only(column) for kind, column in changed.items()}}
         table = BranchNodeTable(self.base, cpu_free, memory_free, tasks, generic, self._services, self._ports)
         table.least_cpu, table.least_memory = self.least_cpu, self.least_memory
         table.lineage, table.replaced = (api.ServiceId(""), self.lineage), self.replaced

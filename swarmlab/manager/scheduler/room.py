@@ -83,12 +83,17 @@ class ShapeRefusals(dict[TaskShape, bool]):
             rooms = self._rooms[shape] = []
             for group in shape.groups:
                 capacity = resource_capacity(group, self.table)
-                rooms.append((group, capacity, int(np.add.reduce(capacity)) - group.count))
+                # For one task, each node has 0 or 1, and counting is much faster than a sum.
+                room = np.count_nonzero(capacity) if group.count == 1 else np.add.reduce(capacity)
+                rooms.append((group, capacity, int(room) - group.count))
         return self._rooms[shape]
 
     def _lacks_room(self, shape: TaskShape) -> bool:
-        groups, capacities, spare = zip(*self.rooms(shape), strict=True)
-        if len(groups) == 1 or not self._is_stateless:
+        rooms = self.rooms(shape)
+        if len(rooms) == 1:
+            return rooms[0][2] < 0
+        groups, capacities, spare = zip(*rooms, strict=True)
+        if not self._is_stateless:
             return bool(max(spare) < 0)
         needs_own_nodes = all(group.max_replicas == 1 for group in groups)
         nodes = np.count_nonzero(sum(capacities))
@@ -109,6 +114,6 @@ def must_displace(shape: TaskShape, now: ShapeRefusals, reserved: TaskShape, lat
             nodes = (capacity * (room > spare)).nonzero()[0]
             if sum(capacity[nodes].tolist()) > own_spare:
                 after = later.table.with_tasks(replace(group, max_replicas=0), nodes, np.ones(len(nodes), np.int64))
-                if capacity @ (room - resource_capacity(other, after) > spare) > own_spare:
+                if capacity.dot(room - resource_capacity(other, after) > spare) > own_spare:
                     return True
     return False

@@ -103,7 +103,8 @@ def reserved_nodes(plans: Mapping[str, JobPlan], view: SchedulerView) -> list[Re
 
 def tasks_on_nodes(tasks: Iterable[api.Task], view: SchedulerView) -> list[api.TaskId]:
     """Return the ids of the tasks that hold resources in the view."""
-    return [task.id for task in tasks if occupies_node(task) and view.nodes.index(task.node_id) is not None]
+    places = view.table.base.node_rows.index
+    return [task.id for task in tasks if task.node_id in places and occupies_node(task)]
 
 
 class TurnDraft(ClusterPlacer):
@@ -136,6 +137,8 @@ class TurnDraft(ClusterPlacer):
         self._refused: dict[tuple[api.ServiceId, str], bool | None] = {}
         self._shortcuts = host.shortcuts
         self._has_refused_shape = False
+        #: {job: whether affinity terms apply to it}
+        self._has_terms: dict[str, bool] = {}
         #: Caches until the next start or stop: {running jobs: the branch without them}, {branch: its refusals}.
         self._branches: dict[frozenset[str], SchedulerView] = {}
         self._refusals: dict[int, ShapeRefusals] = {}
@@ -160,7 +163,7 @@ class TurnDraft(ClusterPlacer):
         self._has_refused_shape = self._lacks_room(job, self._without(victims))
         if self._has_refused_shape:
             return False
-        self._check(reserved or None, () if frozenset(ending) in self._branches else ending)
+        self._check(reserved or None, ending)
         service = next(iter(self._index.tasks[job].values())).service_id
         if not service or victims or not can_start(self._index.tasks[job].values()):
             return self._try_start(job, victims, reserved, ending)
@@ -172,7 +175,7 @@ class TurnDraft(ClusterPlacer):
 
     def _try_start(self, job: str, victims: list[str], reserved: str, ending: list[str]) -> bool | None:
         view = self._without(victims)
-        later = self._without(dict.fromkeys((*victims, *ending))) if reserved else view
+        later = self._without(dict.fromkeys((*victims, *ending)) if victims else ending) if reserved else view
         self._has_refused_shape = self._must_displace(job, view, reserved, later)
         if self._has_refused_shape:
             return None
@@ -213,17 +216,20 @@ class TurnDraft(ClusterPlacer):
     def _check(self, waiting: str | None, running: Sequence[str]) -> None:
         if waiting is not None and (waiting not in self._index.states or self._runs(waiting)):
             raise InvalidResult(f"starts the job {waiting!r}, wanted: one that waits")
-        if len(set(running)) < len(running) or not all(map(self._runs, running)):
+        if not running:
+            return
+        jobs = set(running)
+        not_stored = (jobs - self._index.running) | jobs.intersection(self.victims)
+        if len(jobs) < len(running) or not_stored.difference(self.starts):
             raise InvalidResult(f"preempts the jobs {running!r}, wanted: different ones that run")
 
     def _check_start(self, job: str | None, victims: Sequence[str]) -> None:
         self._check(job, victims)
-        if not self._is_in_budget(victims):
+        if victims and not self._is_in_budget(victims):
             raise InvalidResult(f"preempts the jobs {victims!r}, wanted: no more than the budgets allow")
 
     def _runs(self, job: str) -> bool:
-        state = self._index.states.get(job)
-        return job in self.starts or (state is not None and state.started is not None and job not in self.victims)
+        return job in self.starts or (job in self._index.running and job not in self.victims)
 
     def _is_stored(self, job: str) -> bool:
         """Return whether a job that runs began before this turn."""
@@ -303,7 +309,7 @@ class TurnDraft(ClusterPlacer):
         return view
 
     def _tasks_of(self, jobs: Iterable[str]) -> list[api.TaskId]:
-        return tasks_on_nodes((task for job in jobs for task in self._index.tasks[job].values()), self._before)
+        return tasks_on_nodes([task for job in jobs for task in self._index.tasks[job].values()], self._before)
 
     def _lacks_room(self, job: str, view: SchedulerView) -> bool:
         """Return whether a plan for the job must fail, and may be left out."""
@@ -332,7 +338,9 @@ class TurnDraft(ClusterPlacer):
             return False
         if not (shortcuts.is_stateless and shortcuts.places_in_order):
             return False
-        return not self.view.binding_terms(self._index.groups[job][0])
+        if job not in self._has_terms:
+            self._has_terms[job] = bool(self.view.binding_terms(self._index.groups[job][0]))
+        return not self._has_terms[job]
 
     def _fits(self, job: str, view: SchedulerView) -> bool:
         """Return whether the strategies would place the job."""
