@@ -332,6 +332,19 @@ def test_a_deployment_names_the_keys_of_networks_that_have_no_effect(stack):
     stack.cluster.cli("stack", "rm", "t")
 
 
+@pytest.mark.long
+def test_a_task_waits_for_the_subnet_of_a_removed_network(stack):
+    flags = ("--constraint", "node.hostname==n2", "--restart-condition", "none", "--stop-grace-period", "8s")
+    for name in ("first", "second"):
+        stack.cluster.cli("network", "create", "--subnet", "172.29.0.0/24", name)
+        stack.cluster.cli(
+            "service", "create", "--wait", "--name", name, "--network", name, *flags, IMAGE, "sleep", "99"
+        )
+        assert len(stack.cluster.tasks(name)) == 1
+        stack.cluster.cli("service", "rm", name)
+        stack.cluster.cli("network", "rm", name)
+
+
 def test_names_outlive_the_node_process_and_a_leave_restores_the_host(stack):
     """This is the last test: n2 and n3 leave."""
     stack.cluster.stop("n2")

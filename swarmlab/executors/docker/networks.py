@@ -201,6 +201,9 @@ class EngineNetworks:
         except EngineApiError as error:
             if error.status == _CONFLICT:  # it exists
                 return
+            if api.is_own_overlay(network) and "overlap" in str(error):
+                # No route of another program has the subnet, so a removed overlay has it until its last task stops.
+                raise api.ExecutorError(f"network {name} waits for its subnet: {error}", temporary=True) from error
             # Another client may be creating it. A container that starts before the network exists would fail.
             is_created = "same bridge name" in str(error)
             for _ in range(CREATE_ROUNDS if is_created else 0):
