@@ -181,6 +181,9 @@ class Turn:
         self._total, self._free = update.total, update.free
         #: Shapes for which the nodes have no room. Only the stop of a job can change that.
         self._misfits: set[int] = set()
+        #: {shape that would take the nodes of the first reservation: the time until that begins}. A start, a stop and
+        #: a change of that reservation clear them.
+        self._displacing: dict[int, int] = {}
         #: Exists from the first reservation on.
         self._profile: AvailabilityProfile | None = None
         #: {name of a job: (start, end, amount)} of the reservations.
@@ -240,6 +243,12 @@ class Turn:
         units, free = job._units, self._free
         if not instead_of:
             if units[0] > free[0] or units[1] > free[1] or units[2] > free[2] or job._shape in self._misfits:
+                return False
+            if (
+                job._shape in self._displacing
+                and job._estimate - job._ran > self._displacing[job._shape]
+                and job.reserved is None
+            ):
                 return False
             bottleneck = self._profile.bottleneck if self._profile is not None else None
             if (
@@ -417,10 +426,15 @@ class ClusterTurn(Turn):
         super().__init__(state, update, placer, ended)
         #: The job whose reservation is checked on the nodes.
         self._first = ""
-        #: Shapes that would take its room, each with the start of the reservation. A start or stop clears them.
-        self._displacing: set[tuple[int, int]] = set()
+        #: The running jobs that end before it begins; None after a change.
+        self._ending: list[str] | None = None
         #: {job: the job whose reservation it would delay}
         self._delays: dict[str, str] = {}
+
+    def reserve(self, job: QueuedJob, at: int | None = None, *, timer: bool = True) -> bool:
+        if _name_of(job) == self._first:
+            self._clear_caches()
+        return super().reserve(job, at, timer=timer)
 
     def preempt(self, job: QueuedJob) -> None:
         if self._runs(job) and self._placer.may_preempt(job.name):
@@ -436,34 +450,39 @@ class ClusterTurn(Turn):
         if count is None:
             return None
         self._first = job.name
-        self._displacing.clear()
+        self._clear_caches()
         return running[count - 1]._end if count > least else start
 
     def _place(self, job: QueuedJob, victims: list[str]) -> bool:
         booking = self._bookings.get(self._first)
         if booking is None or job.name == self._first or self.now + job.remaining <= booking[0]:
             is_placed: bool | None = self._placer.start(job.name, victims)
-        elif not victims and (job._shape, booking[0]) in self._displacing:
+        elif not victims and job._shape in self._displacing:
             return False
         else:
-            ending = [name for name, other in self._state.running.items() if other._end <= booking[0]]
-            is_placed = self._placer.start_beside(job.name, victims, self._first, ending)
+            if self._ending is None:
+                self._ending = [name for name, other in self._state.running.items() if other._end <= booking[0]]
+            is_placed = self._placer.start_beside(job.name, victims, self._first, self._ending)
         if is_placed:
-            self._displacing.clear()
+            self._clear_caches()
             return True
         if is_placed is None:
             self._delays[job.name] = self._first
         if job._shape and not victims and self._placer.has_refused_shape():
             if booking is not None and is_placed is None:
-                self._displacing.add((job._shape, booking[0]))
+                self._displacing[job._shape] = booking[0] - self.now
             else:
                 self._misfits.add(job._shape)
         return False
 
     def _stop(self, job: QueuedJob) -> None:
         self._misfits.clear()
-        self._displacing.clear()
+        self._clear_caches()
         super()._stop(job)
+
+    def _clear_caches(self) -> None:
+        self._displacing.clear()
+        self._ending = None
 
 
 class ReportingTurn(ClusterTurn):
