@@ -167,7 +167,7 @@ def _pair_trouble(pair: _BrokenPair, network: api.Network, port: int) -> Network
         text = f"{blocked} is blocked {between}"
         remedy = f"open {blocked} in both directions, in the firewalls of both machines and between them"
         if is_encrypted:
-            text += f", or port {port} inside WireGuard is"
+            text += f", or port {port} is blocked inside WireGuard"
             remedy += f", and port {port} on their interfaces whose names begin with sww"
         remedy += "; a cluster that is created with 'swarmlab swarm init --data-path-port' uses another port"
         return NetworkTrouble(cause="blocked", nodes=names, text=text, remedy=remedy)
