@@ -78,6 +78,7 @@ def test_a_cluster_in_one_process_has_virtual_addresses_and_leaves_nothing(tmp_p
         hosts.start_engines("n1")
         host, cluster = hosts["n1"], EngineCluster(hosts)
         host.docker("run", "--rm", "busybox", "true")  # A new Engine creates a table with its first container.
+        wait_until(lambda: "linkdown" in host.run("ip", "route"), "the Engine's bridge is idle again")
         before = host.run("ip", "route"), host.run("nft", "list", "tables")
         (host.home / "state").mkdir(mode=0o700)
         flags = ("--workers", "2", "--socket", f"{host.home}/state/swarmlab.sock", "--stack", str(stack))

@@ -21,7 +21,7 @@ export const capitalize = (text) => text.charAt(0).toUpperCase() + text.slice(1)
 export const shorten = (text, length) => (text.length > length ? `${text.slice(0, length - 1)}…` : text);
 
 /**
- * Shorten a name where it equals those that begin alike: at the shared end, at the shared beginning, then in the middle.
+ * Shorten a name where it equals those that begin alike: at the shared end or beginning, then in the middle.
  * @param {string} name
  * @param {string[]} names
  * @param {number} length
