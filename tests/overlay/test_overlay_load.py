@@ -270,7 +270,7 @@ def test_a_udp_flow_follows_its_service(cluster):
 def test_an_unhealthy_task_is_withdrawn_before_it_stops(cluster):
     sick = cluster.tasks("web")[-1]
     with no_failures(cluster):
-        cluster.exec(sick, "rm", "/bin/wget")
+        cluster.exec(sick, "rm", "/bin/sh")  # The health check needs it.
         wait_until(lambda: sick not in cluster.tasks("web"), "it has stopped")
 
 
