@@ -36,6 +36,9 @@ TASK_NAMES: Mapping[str, Sequence[str]] = {
     "user": ("username", "userid", "organization"),
     "queue": ("queuename", "partition"),
     "priority": (),
+    "min_size": ("minworkers",),
+    "max_size": ("maxworkers",),
+    "resize_cost": (),
     "requested": ("requestedtime", "timerequested", "timelimit"),
     "eligible": ("eligibletime", "timeeligible", "eligibleat"),
     "recorded_wait": ("wait", "waited", "waittime", "waitingtime", "queuewait"),
@@ -50,6 +53,7 @@ _UNITS: Mapping[str, Mapping[str, object]] = {
     **dict.fromkeys(
         ("arrival", "lifetime", "start", "end", "at", "requested", "eligible", "recorded_wait"), TIME_UNITS
     ),
+    "resize_cost": TIME_UNITS,
     "memory": BYTE_UNITS,
     "cpus": CPU_UNITS,
     "gpu": CPU_UNITS,

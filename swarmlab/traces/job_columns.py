@@ -4,11 +4,13 @@ import re
 from collections.abc import Hashable, Sequence
 
 import numpy as np
+from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.traces.cells import EMPTY, parse_instant, parse_lifetime
 from swarmlab.traces.column_names import squeeze
+from swarmlab.traces.elastic_jobs import SIZE_COLUMNS, read_size_columns
 from swarmlab.traces.log_times import UNKNOWN, LogTimes
 from swarmlab.traces.tables import TextTable
 from swarmlab.traces.trace import ENDLESS, NO_JOB, TraceJob, factorize
@@ -33,7 +35,11 @@ STEPS = "steps of jobs"
 def has_jobs(table: TextTable) -> bool:
     """Return whether a table has one of `JOB_COLUMNS`, `node_count` or `job_name`, or a setting for jobs."""
     has_setting = table.settings.split is not None or table.settings.join is not None
-    return _has_job_names(table) or has_setting or any(column in table for column in (*JOB_COLUMNS, "node_count"))
+    return (
+        _has_job_names(table)
+        or has_setting
+        or any(column in table for column in (*JOB_COLUMNS, *SIZE_COLUMNS, "node_count"))
+    )
 
 
 def read_jobs(
@@ -50,7 +56,7 @@ def read_jobs(
     names = _read_names(table)
     users, queues = table.texts("user"), _read_queues(table, times.submitted)
     priorities = table.numbers("priority", -(2.0**53), empty=0, whole=True).astype(np.int64).tolist()
-    requests = _read_requests(table)
+    requests, sizes = _read_requests(table), read_size_columns(table)
     is_job = np.array([bool(name) and not own for name, own in zip(names, table.texts("service"), strict=True)], bool)
     rows = np.flatnonzero(is_job & table.good)
     numbers, distinct = factorize(
@@ -72,6 +78,8 @@ def read_jobs(
         )
         for row in firsts
     ]
+    if sizes:
+        jobs = [replace(one, **sizes[row]) for one, row in zip(jobs, firsts, strict=True)]
     return jobs, job, at
 
 

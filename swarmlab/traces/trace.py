@@ -79,6 +79,11 @@ class TraceJob(api.Value, frozen=True, kw_only=True):
     requested: api.Duration = api.Duration(0)
     #: Time from its arrival to its start on the machine that wrote the log; None: unknown. No decision reads it.
     recorded_wait: api.Duration | None = None
+    #: The fewest and the most tasks with which an elastic job can run; 0: it is rigid.
+    min_size: int = 0
+    max_size: int = 0
+    #: Time without progress after each resize.
+    resize_cost: api.Duration = api.Duration(0)
 
 
 def is_service(kind: TaskKind) -> bool:

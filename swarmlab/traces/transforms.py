@@ -22,6 +22,7 @@ from swarmlab.traces.distributions import (
     parse_span,
     share,
 )
+from swarmlab.traces.elastic_jobs import ELASTIC_SETTINGS, make_elastic
 from swarmlab.traces.machines import parse_machines
 from swarmlab.traces.trace import (
     ENDLESS,
@@ -114,6 +115,8 @@ def _scale(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
 
 
 def _scale_wait(job: TraceJob, time: float) -> TraceJob:
+    if job.resize_cost:
+        job = replace(job, resize_cost=api.Duration(min(round(job.resize_cost * time), LONGEST)))
     if not job.recorded_wait:
         return job
     return replace(job, recorded_wait=api.Duration(min(round(job.recorded_wait * time), LONGEST)))
@@ -375,6 +378,7 @@ STEPS: dict[str, TraceTransform] = {
         ),
         _replace_requests,
     ),
+    "elastic": TraceTransform("Let a queue change the number of tasks of jobs", ELASTIC_SETTINGS, make_elastic),
     "machines": TraceTransform(
         "Replace the workload's machines",
         (Setting("shape", parse_machines, None, "as for --cluster: 100x16cpu/64GiB"),),

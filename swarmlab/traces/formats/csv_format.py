@@ -14,6 +14,7 @@ from pathlib import Path
 from swarmlab import api
 from swarmlab.traces.cells import EMPTY, LEAST_BYTES, parse_cpu, parse_devices, parse_instant, parse_size
 from swarmlab.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings, squeeze
+from swarmlab.traces.elastic_jobs import SIZE_COLUMNS
 from swarmlab.traces.formats.detection import TraceReader
 from swarmlab.traces.job_columns import JOB_COLUMNS, leave_out_exported_steps
 from swarmlab.traces.tables import TextTable, has_columns, read_table
@@ -171,6 +172,8 @@ def _tables(trace: Trace) -> dict[str, str]:
     job_columns = list(JOB_COLUMNS) if trace.jobs else []
     if any(job.recorded_wait is not None for job in trace.jobs):
         job_columns.append("recorded_wait")
+    if any(job.max_size for job in trace.jobs):
+        job_columns += SIZE_COLUMNS
     for name, columns, rows in (
         ("tasks.csv", (*TASKS, *job_columns), _task_rows(trace, job_columns)),
         ("machines.csv", MACHINES, _machine_rows(trace)),
@@ -194,6 +197,9 @@ def _job_cells(job: TraceJob, columns: Sequence[str]) -> Sequence[object]:
         "priority": job.priority or "",
         "requested": _seconds(job.requested) if job.requested else "",
         "recorded_wait": "" if job.recorded_wait is None else _seconds(job.recorded_wait),
+        "min_size": job.min_size or "",
+        "max_size": job.max_size or "",
+        "resize_cost": _seconds(job.resize_cost) if job.resize_cost else "",
     }
     return [cells[column] for column in columns]
 

@@ -76,6 +76,9 @@ class _JobJson(api.Value, frozen=True, kw_only=True):
     priority: Annotated[int, Meta(ge=-(2**53), le=2**53)] = 0
     requested: _Time = 0
     recorded_wait: _Time | None = None
+    min_size: _Count = 0
+    max_size: _Count = 0
+    resize_cost: _Time = 0
 
 
 class _TasksJson(api.Value, frozen=True, kw_only=True):

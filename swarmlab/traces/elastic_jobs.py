@@ -1,0 +1,86 @@
+"""Elastic jobs of a trace: their columns in a table, the step `elastic`, and the rules for their sizes."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.traces.cells import parse_lifetime
+from swarmlab.traces.distributions import (
+    PortableRandom,
+    Setting,
+    distribution_parser,
+    parse_positive,
+    parse_span,
+    share,
+)
+from swarmlab.traces.jobs import MOST_TASKS
+from swarmlab.traces.tables import TextTable
+from swarmlab.traces.trace import ENDLESS, Trace, job_bounds, with_note
+
+SIZE_COLUMNS = ("min_size", "max_size", "resize_cost")
+ELASTIC_SETTINGS = (
+    Setting("max", distribution_parser(parse_positive), None, "most tasks, unless a job has more: a distribution"),
+    Setting("min", distribution_parser(parse_positive), "1", "fewest tasks, unless a job has fewer: a distribution"),
+    Setting("cost", parse_span, "0", "time without progress after each resize"),
+    Setting("share", share, "1", "chance of each job to become elastic"),
+)
+
+
+def read_size_columns(table: TextTable) -> list[dict[str, int]]:
+    """Return the values of `SIZE_COLUMNS` for each row; no rows if the table has none of them."""
+    if not any(column in table for column in SIZE_COLUMNS):
+        return []
+    least, most = (table.numbers(name, 1, MOST_TASKS, empty=0, whole=True).tolist() for name in SIZE_COLUMNS[:2])
+    costs = table.read_amounts("resize_cost", parse_lifetime, "seconds or a duration such as 30s, or nothing")
+    return [
+        {"min_size": int(low or bool(high)), "max_size": int(high or (low and MOST_TASKS)), "resize_cost": max(cost, 0)}
+        for low, high, cost in zip(least, most, costs, strict=True)
+    ]
+
+
+def make_elastic(trace: Trace, settings: Mapping[str, Any], rng: PortableRandom) -> Trace:
+    """Give jobs a least and a largest size, which include their own size."""
+    if not trace.jobs:
+        raise api.InvalidSpec("elastic: the workload has no jobs, wanted: a log of jobs, or the step `jobs` before")
+    jobs, rigid = list(trace.jobs), 0
+    least, most = (np.round(settings[name].draw(rng, len(jobs))).clip(1, MOST_TASKS) for name in ("min", "max"))
+    if least.min() > most.max() and settings["min"].name == settings["max"].name == "fixed":
+        raise api.InvalidSpec(f"elastic: min is {least.min():g}, wanted: at most max, which is {most.max():g}")
+    for job, tasks in _with_tasks(trace, np.flatnonzero(rng.uniform(len(jobs)) < settings["share"]).tolist()):
+        if _are_equal_and_end(trace, tasks):
+            low, high = min(int(least[job]), len(tasks)), max(int(most[job]), len(tasks))
+            jobs[job] = replace(jobs[job], min_size=low, max_size=high, resize_cost=settings["cost"])
+        else:
+            rigid += 1
+    trace = replace(trace, jobs=tuple(jobs))
+    note = f"elastic: jobs that stay rigid, since their tasks differ or do not end: {rigid:,}"
+    return with_note(trace, note) if rigid else trace
+
+
+def find_elastic_jobs(trace: Trace) -> dict[int, range]:
+    """Return {elastic job: its tasks}. Raises InvalidSpec if a job cannot have its sizes."""
+    tasks_of = dict(_with_tasks(trace, [number for number, job in enumerate(trace.jobs) if job.max_size]))
+    for number, tasks in tasks_of.items():
+        job = trace.jobs[number]
+        if not 1 <= job.min_size <= len(tasks) <= job.max_size:
+            raise api.InvalidSpec(
+                f"job {job.name} has min_size {job.min_size}, count {len(tasks)} and max_size {job.max_size}, "
+                "wanted: numbers of tasks with 1 <= min_size <= count <= max_size"
+            )
+        if not _are_equal_and_end(trace, tasks):
+            raise api.InvalidSpec(f"the tasks of the elastic job {job.name} differ or do not end, wanted: equal ones")
+    return tasks_of
+
+
+def _with_tasks(trace: Trace, jobs: Sequence[int]) -> Iterator[tuple[int, range]]:
+    if jobs:
+        firsts, afters = job_bounds(trace)
+        yield from ((job, range(firsts.item(job), afters.item(job))) for job in jobs)
+
+
+def _are_equal_and_end(trace: Trace, tasks: range) -> bool:
+    kinds, lifetimes = trace.kind[tasks.start : tasks.stop], trace.lifetime[tasks.start : tasks.stop]
+    return bool(lifetimes[0] != ENDLESS and (kinds == kinds[0]).all() and (lifetimes == lifetimes[0]).all())
