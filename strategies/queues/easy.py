@@ -6,7 +6,7 @@ from swarmlab.plugin import Turn, hookimpl
 @hookimpl
 def swarmlab_schedule(turn: Turn) -> None:
     """Reserve for the first job that does not fit. Later ones start if they do not delay it."""
-    reserved = False
-    for job in turn.waiting:
-        if not turn.start(job) and not reserved:
-            reserved = turn.reserve(job)
+    jobs = iter(turn.waiting)
+    for job in jobs:
+        if not turn.start(job) and turn.reserve(job):
+            turn.start_each(jobs)

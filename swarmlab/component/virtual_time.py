@@ -14,6 +14,7 @@ from swarmlab.api.quantities import parse_duration
 
 #: 2026-01-01T00:00:00Z, so that instants in a log read as dates. No decision depends on it.
 EPOCH = api.Instant(1_767_225_600_000_000_000)
+_ENCODER = msgspec.json.Encoder(order="deterministic")
 
 
 class LogLine(api.Value, frozen=True, kw_only=True):
@@ -26,9 +27,12 @@ class LogLine(api.Value, frozen=True, kw_only=True):
 
     def encode(self) -> bytes:
         """Return the line as JSON with sorted keys, without a newline."""
-        return msgspec.json.encode(
-            {"at": self.at, "component": self.component, "event": self.event, **self.fields}, order="deterministic"
-        )
+        return encode_log_line(self.at, self.component, self.event, self.fields)
+
+
+def encode_log_line(at: api.Duration, component: str, event: str, fields: Mapping[str, Any]) -> bytes:
+    """Return `LogLine.encode` of these values."""
+    return _ENCODER.encode({"at": at, "component": component, "event": event, **fields})
 
 
 class ScheduledEvent:

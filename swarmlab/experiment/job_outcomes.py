@@ -4,7 +4,8 @@ Both cover all that has arrived, also during the warm-up, and also tasks that ar
 together count as one job.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from operator import attrgetter
 from typing import Any
 
 import numpy as np
@@ -95,9 +96,9 @@ def class_results(
         powers = np.floor(np.log2(np.maximum(np.add.reduceat(sizes, first).round(6), 1.0))).astype(np.int64)
         return split("size", powers, lambda n: f"of {f'{2**n:,} to ' * (n > 0)}under {2 ** (n + 1):,} {word}")
 
-    def split_by_name(word: str, names: list[str], rows: NDArray[Any]) -> Iterator[JobClassResult]:
+    def split_by_name(word: str, names: Iterable[object], rows: NDArray[Any]) -> Iterator[JobClassResult]:
         codes, texts = factorize([*names, ""])  # The last entry is that of `NO_JOB`.
-        return split(word, codes[rows[tasks][first]], lambda n: texts[n] and f"of {word} {texts[n]}")
+        return split(word, codes[rows[tasks][first]], lambda n: f"of {word} {texts[n]}" * (texts[n] != ""))
 
     classes: list[JobClassResult] = []
     sizes = kind_sizes(trace, capacity)
@@ -109,5 +110,5 @@ def class_results(
     classes += split("arrival", arrival[first] < warmup, lambda is_early: "of the warm-up" * is_early)
     classes += split_by_name("service", [kind.name * kind.service for kind in trace.kinds], trace.kind)
     for word in ("queue", "priority", "user") if trace.jobs else ():
-        classes += split_by_name(word, [str(getattr(job, word)) for job in trace.jobs], trace.job)
+        classes += split_by_name(word, map(attrgetter(word), trace.jobs), trace.job)
     return tuple(classes)

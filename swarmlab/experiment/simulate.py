@@ -15,7 +15,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.api.quantities import format_duration, parse_duration
 from swarmlab.component import derived_rng
-from swarmlab.component.virtual_time import EPOCH, LogLine
+from swarmlab.component.virtual_time import EPOCH, encode_log_line
 from swarmlab.experiment.candidate_process import open_catalog
 from swarmlab.experiment.job_metrics import (
     JOB_METRICS,
@@ -69,7 +69,7 @@ class DecisionLog:
         if self._is_closed:
             return
         self.counts[event] = self.counts.get(event, 0) + 1
-        line = LogLine(at=at, component=component, event=event, fields=fields).encode() + b"\n"
+        line = encode_log_line(at, component, event, fields) + b"\n"
         self._hash.update(line)
         if self._file is not None:
             self._file.write(line)

@@ -17,7 +17,7 @@ _CPUS = -1 << 2 * _BITS
 
 def pack_units(units: Sequence[int]) -> int:
     """Return the amounts of three resources as one number. Sums of such numbers are those of the amounts."""
-    return (units[0] << 2 * _BITS) + (units[1] << _BITS) + units[2]
+    return (((units[0] << _BITS) + units[1]) << _BITS) + units[2]
 
 
 def mask_of(units: Sequence[int]) -> int:
@@ -132,12 +132,12 @@ class AvailabilityProfile:
         if self._booking is not None:
             self._build_steps()
         elif self._releases:
-            level = self._levels[0] - amount
-            if level & mask == mask:
+            level, enough_cpus = self._levels[0] - amount, mask & _CPUS
+            if level >= enough_cpus and level & mask == mask:
                 return self._times[0]
             for at, released in self._releases:
                 level += released
-                if level & mask == mask:
+                if level >= enough_cpus and level & mask == mask:
                     return at
             return None
         times, enough_cpus = self._times, (amount | mask) & _CPUS

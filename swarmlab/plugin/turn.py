@@ -26,6 +26,7 @@ from swarmlab.plugin.jobs import (
 HISTORY = 100
 #: Limit for timers: so many turns in a row, each less than a millisecond after the last, in which no job has changed.
 MOST_QUICK_TURNS = 10_000
+_LONGEST_TIMER = UNKNOWN_RUN_TIME // 2
 _END = attrgetter("_end")
 
 
@@ -71,9 +72,10 @@ class QueueState:
             self.times.releases = None
         ended = []
         for state in update.jobs:
-            job = self._apply(state)
             if state.has_ended:
-                ended.append(job)
+                ended.append(self._end(state))
+            else:
+                self._apply(state)
         if update.is_whole:
             self._keep_only([state.name for state in update.jobs if not state.has_ended])
         kind = (ReportingTurn if update.is_whole else ClusterTurn) if update.has_nodes else Turn
@@ -91,7 +93,20 @@ class QueueState:
             turn._report()
         return turn._next_turn() if turn._timers or turn._period_end else None
 
-    def _apply(self, state: JobState) -> QueuedJob:
+    def _end(self, state: JobState) -> QueuedJob:
+        """Move a job to the ended ones."""
+        job = self.running.pop(state.name, None)
+        if job is not None:
+            self.release(job)
+        else:
+            job = self.waiting.pop(state.name, None) or QueuedJob(state, self.times)
+        job._apply(state)
+        if job.user not in self.ended:
+            self.ended[job.user] = deque(maxlen=HISTORY)
+        self.ended[job.user].append(job)
+        return job
+
+    def _apply(self, state: JobState) -> None:
         """Update a job. One that still waits or runs keeps its place."""
         name = state.name
         job = self.running.get(name) or self.waiting.get(name)
@@ -101,20 +116,13 @@ class QueueState:
             if job.started is not None:
                 self.release(job)
             job._apply(state)
-        if state.has_ended:
-            if self.running.pop(name, None) is None:
-                self.waiting.pop(name, None)
-            if job.user not in self.ended:
-                self.ended[job.user] = deque(maxlen=HISTORY)
-            self.ended[job.user].append(job)
-        elif state.started is None:
+        if state.started is None:
             self.running.pop(name, None)
             self.waiting[name] = job
         else:
             self.waiting.pop(name, None)
             self.running[name] = job
             self.hold(job)
-        return job
 
     def _keep_only(self, names: Sequence[str]) -> None:
         """Drop all other jobs, and give these this order."""
@@ -128,7 +136,7 @@ class QueueState:
         times = self.times
         if self._held is not None:
             _add_units(self._held, job, 1)
-        left = job._estimate - job.ran
+        left = job._estimate - (job._ran if job.started is None else job.ran)
         if left <= 0:  # Such an end may move with the time.
             left, times.releases = job.remaining, None
         job._end = times.now + left
@@ -179,11 +187,6 @@ class Turn:
         #: Jobs that have ended since the last turn.
         self.just_ended = ended
         self._total, self._free = update.total, update.free
-        #: Shapes for which the nodes have no room. Only the stop of a job can change that.
-        self._misfits: set[int] = set()
-        #: {shape that would take the nodes of the first reservation: the time until that begins}. A start, a stop and
-        #: a change of that reservation clear them.
-        self._displacing: dict[int, int] = {}
         #: Exists from the first reservation on.
         self._profile: AvailabilityProfile | None = None
         #: {name of a job: (start, end, amount)} of the reservations.
@@ -196,7 +199,7 @@ class Turn:
     @property
     def waiting(self) -> list[QueuedJob]:
         """Jobs in the order in which they began to wait."""
-        return list(self._state.waiting.values())
+        return [*self._state.waiting.values()]
 
     @property
     def running(self) -> list[QueuedJob]:
@@ -242,13 +245,9 @@ class Turn:
             return self._runs(job)
         units, free = job._units, self._free
         if not instead_of:
-            if units[0] > free[0] or units[1] > free[1] or units[2] > free[2] or job._shape in self._misfits:
+            if units[0] > free[0] or units[1] > free[1] or units[2] > free[2]:
                 return False
-            if (
-                job._shape in self._displacing
-                and job._estimate - job._ran > self._displacing[job._shape]
-                and job.reserved is None
-            ):
+            if job._shape and self._refuses_shape(job):
                 return False
             bottleneck = self._profile.bottleneck if self._profile is not None else None
             if (
@@ -280,6 +279,12 @@ class Turn:
                     self._timers.pop(job.name, None)
                 self._profile.add(*run)
         return True
+
+    def start_each(self, jobs: Iterable[QueuedJob]) -> None:
+        """Call `start` for each of the jobs, in this order. With a long queue, it is faster than a loop."""
+        for job in jobs:
+            if type(job) is not QueuedJob or job._units[0] <= self._free[0]:
+                self.start(job)
 
     def reserve(self, job: QueuedJob, at: int | None = None, *, timer: bool = True) -> bool:
         """Book resources for a waiting job in this turn, and set `job.reserved`. Return whether it has a reservation.
@@ -342,13 +347,18 @@ class Turn:
 
     def _next_turn(self) -> int | None:
         """Return the time of the first timer. Reservations behind a job of unknown length have none."""
-        found = min(self._timers.values()) if self._timers else self._period_end
-        if found is not None and self._period_end is not None:
-            found = min(found, self._period_end)
-        return found if found is not None and found - self.now < UNKNOWN_RUN_TIME // 2 else None
+        first = self._period_end
+        for start in self._timers.values():
+            if first is None or start < first:
+                first = start
+        return first if first is not None and first - self.now < _LONGEST_TIMER else None
 
     def _runs(self, job: QueuedJob) -> bool:
         return self._state.running.get(_name_of(job)) is job
+
+    def _refuses_shape(self, job: QueuedJob) -> bool:  # noqa: ARG002 - a pool has no shapes
+        """Return whether the start of an equal job has failed, and nothing has changed since."""
+        return False
 
     def _place(self, job: QueuedJob, victims: list[str]) -> bool:
         return self._placer.start(job.name, victims)
@@ -399,7 +409,7 @@ class Turn:
         """Return whether the job fits beside the reservations of others, once the victims have stopped."""
         profile = self._profile
         assert profile is not None, "there is a reservation"
-        end, own = self.now + job.remaining, self._bookings.get(job.name)
+        end, own = self.now + (job.remaining if job._ran else job._estimate), self._bookings.get(job.name)
         if not victims and (own is None or own == (self.now, end, job._amount)):
             return profile.fits_until(end, 0 if own else job._amount, job._mask)
         released = [(int(self.now), victim._end, victim._amount) for victim in victims]
@@ -424,6 +434,11 @@ class ClusterTurn(Turn):
 
     def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
         super().__init__(state, update, placer, ended)
+        #: Shapes for which the nodes have no room. Only the stop of a job can change that.
+        self._misfits: set[int] = set()
+        #: {shape that would take the nodes of the first reservation: the time until that begins}. A start, a stop and
+        #: a change of that reservation clear them.
+        self._displacing: dict[int, int] = {}
         #: The job whose reservation is checked on the nodes.
         self._first = ""
         #: The running jobs that end before it begins; None after a change.
@@ -452,6 +467,12 @@ class ClusterTurn(Turn):
         self._first = job.name
         self._clear_caches()
         return running[count - 1]._end if count > least else start
+
+    def _refuses_shape(self, job: QueuedJob) -> bool:
+        if job._shape in self._misfits:
+            return True
+        gap = self._displacing.get(job._shape)
+        return gap is not None and job._estimate - job._ran > gap and job.reserved is None
 
     def _place(self, job: QueuedJob, victims: list[str]) -> bool:
         booking = self._bookings.get(self._first)
@@ -496,6 +517,10 @@ class ReportingTurn(ClusterTurn):
     def start(self, job: QueuedJob, instead_of: Iterable[QueuedJob] = ()) -> bool:
         self._tried[_name_of(job)] = None
         return super().start(job, instead_of)
+
+    def start_each(self, jobs: Iterable[QueuedJob]) -> None:
+        for job in jobs:
+            self.start(job)
 
     def reserve(self, job: QueuedJob, at: int | None = None, *, timer: bool = True) -> bool:
         self._tried[_name_of(job)] = None

@@ -9,7 +9,9 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 from decimal import Decimal
 from fractions import Fraction
-from itertools import repeat
+
+import numpy as np
+from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.traces.distributions import DAY, parse_span
@@ -36,7 +38,7 @@ CPU_UNITS = {
     **dict.fromkeys(("cores", "cpus", "vcpus"), Fraction(1)),
 }
 _NUMBER = re.compile(r"([0-9]{1,19})(?:\.([0-9]*))?")
-_SECONDS = re.compile(r"[0-9]{1,9}(?:\.[0-9]{1,9})?")
+_SECONDS = re.compile(r"(?:[0-9]{1,9}+(?:\.[0-9]{1,6}+)? )*+")
 _CLOCK = re.compile(r"(?:([0-9]{1,6})(?:-| days?,? \+?))?([0-9]{1,4}):([0-9]{2}):([0-9]{2})(?:\.([0-9]{1,9}))?")
 _DATE = re.compile(r"[0-9]{4}[-/][0-9]{1,2}[-/][0-9]{1,2}([ T].*)?")
 _GERMAN_DATE = re.compile(r"([0-9]{1,2})\.([0-9]{1,2})\.([0-9]{4})(.*)")
@@ -67,13 +69,13 @@ def parse_instant(cell: str, unit: str = "") -> int:
     return parse_time(cell, unit)
 
 
-def parse_seconds(cells: Sequence[str]) -> list[int] | None:
+def parse_seconds(cells: Sequence[str]) -> NDArray[np.int64] | None:
     """Parse a column of plain seconds, much faster than `parse_time`; None if any cell has another form."""
-    if all(map(str.isdecimal, cells)) and max(map(len, cells), default=0) <= 9:
-        return [seconds * 10**9 for seconds in map(int, cells)]
-    if not all(map(_SECONDS.fullmatch, cells)):
+    text = " ".join(cells) + " "
+    if text.count(" ") != len(cells) or not _SECONDS.fullmatch(text):
         return None
-    return [int(whole + part.ljust(9, "0")) for whole, _, part in map(str.partition, cells, repeat("."))]
+    # A float has 15 digits, so the microseconds are exact.
+    return np.rint(np.array(text.split(), np.float64) * 1e6).astype(np.int64) * 1000
 
 
 def is_endless(cell: str) -> bool:

@@ -111,7 +111,7 @@ class TextTable:
         if column not in self._columns:
             return [""] * len(self)
         if column not in self._clean:
-            self._columns[column] = [cell.strip() for cell in self._columns[column]]
+            self._columns[column] = list(map(str.strip, self._columns[column]))
             self._clean.add(column)
         return self._columns[column]
 

@@ -161,6 +161,9 @@ Named = TypeVar("Named", TaskKind, TraceJob)
 
 def deduplicate_names(items: Iterable[Named]) -> list[Named]:
     """Return the kinds or jobs with unique names: the second one called `name` becomes `name-2`."""
+    items = list(items)
+    if len({item.name for item in items}) == len(items):
+        return items
     #: {name in use: the last number that was added to it}
     taken: dict[str, int] = {}
     found = []

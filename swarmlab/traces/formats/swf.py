@@ -20,7 +20,7 @@ from swarmlab.traces.machines import name_machines
 from swarmlab.traces.tables import TextTable, read_table
 from swarmlab.traces.task_table import read_tasks
 from swarmlab.traces.text_files import read_text
-from swarmlab.traces.trace import Trace, TraceMachine
+from swarmlab.traces.trace import SkippedRows, Trace, TraceMachine
 
 COLUMNS = (
     *("job", "submitted", "waited", "ran", "processors", "cpu_time", "memory_used", "processors_requested"),
@@ -50,7 +50,10 @@ def read_swf(path: Path, settings: TableSettings) -> Trace:
     # The Grid Workloads Format has further columns.
     more = [f"column {number}" for number in range(len(COLUMNS) + 1, len(first) + 1)]
     prepare = partial(_to_table_lines, first=line, width=len(first))
-    table = read_table(path, COLUMNS, settings, headless=(*COLUMNS, *more), prepare=prepare)
+    columns = (*COLUMNS, *more)
+    table = _read_plain(path, columns, line, settings) or read_table(
+        path, COLUMNS, settings, headless=columns, prepare=prepare
+    )
     if more:
         table.remark(f"columns not used: the {len(more)} after column {len(COLUMNS)}")
     limits = {name: int(value) for name, value in _HEADER.findall(start)}
@@ -74,6 +77,23 @@ def read_swf(path: Path, settings: TableSettings) -> Trace:
         machines = name_machines([(api.Resources(processors * 10**9, size * processors), {})] * nodes)
         table.left_out.note(f"{path}: machines have {api.format_bytes(size)} for each processor; the log has no sizes")
     return read_tasks(path, "swf", table, split=split, job_keys=range(len(table)), machines=machines)
+
+
+def _read_plain(path: Path, columns: Sequence[str], first: int, settings: TableSettings) -> TextTable | None:
+    """Return the table if all lines from `first` on are whole rows of numbers, several times as fast as otherwise."""
+    if settings.share < 1:
+        return None
+    left_out = SkippedRows()
+    text = read_text(path, note=left_out.note)
+    body = text.split("\n", first - 1)[-1].rstrip()
+    if "\r" in text or body.encode().translate(None, b"0123456789.- \t\n"):
+        return None
+    # The end of each line becomes a cell, which shows whether all rows are whole.
+    cells, step, rows = body.replace("\n", " ; ").split(), len(columns) + 1, body.count("\n") + 1
+    if len(cells) != rows * step - 1 or cells[step - 1 :: step].count(";") != rows - 1:
+        return None
+    texts = {column: cells[place::step] for place, column in enumerate(columns)}
+    return TextTable(path, texts, range(first, first + rows), left_out, settings)
 
 
 def _to_cells(line: str) -> list[str]:
@@ -121,10 +141,10 @@ def _add_columns(table: TextTable) -> int:
     def known(column: str, *others: str) -> Sequence[str]:
         """Return the first known value of each row."""
         cells = table.texts(column)
+        if "-1" not in " ".join(cells):
+            return cells
         values = set(cells)
         unknown = {cell for cell in values if cell.startswith("-1")}
-        if not unknown:
-            return cells
         instead = known(*others) if others else [""] * len(cells)
         if unknown == values:
             return instead
