@@ -237,6 +237,7 @@ def job_results(
 
 
 def _to_seconds(nanoseconds: NDArray[np.int64], is_known: NDArray[np.bool_]) -> list[float | None]:
-    return [
-        value if known else None for value, known in zip((nanoseconds / 1e9).tolist(), is_known.tolist(), strict=True)
-    ]
+    seconds: list[float | None] = (nanoseconds / 1e9).tolist()
+    for row in np.flatnonzero(~is_known).tolist():
+        seconds[row] = None
+    return seconds

@@ -32,7 +32,7 @@ def recorded_wait_notes(result: RunResult) -> list[str]:
     pairs = paired_waits(result)
     if not pairs:
         return []
-    simulated, recorded = map(fmean, zip(*pairs, strict=True))
+    simulated, recorded = fmean([wait for wait, _ in pairs]), fmean([wait for _, wait in pairs])
     jobs = len(measured_jobs(result))
     part = f", over the {len(pairs):,} of {jobs:,} jobs that have both" if len(pairs) < jobs else ""
     return [f"The mean wait is {simulated:,.0f} s in this run, and {recorded:,.0f} s as recorded in the log{part}"]

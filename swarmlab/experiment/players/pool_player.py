@@ -78,6 +78,8 @@ class PoolCluster:
         self.heap = EventQueue(EPOCH)
         self.trace, self.node, self.host = trace, node, host
         self._specs = specs
+        #: No plugin of such a run has a say in where tasks fit, so the samples need not ask them.
+        self._plain_host = Host(host.strategy, catalog=host.registry.catalog)
         #: {job: when it began to wait}, and {job: its end}
         self.waiting: dict[int, api.Instant] = {}
         self.running: dict[int, int] = {}
@@ -108,7 +110,7 @@ class PoolCluster:
     def current_view(self) -> SchedulerView:
         """Return the view that a scheduler would have now, without the pending tasks."""
         columns, snapshot = self.placement()
-        return columns.cluster_view(snapshot, self.heap.now, random.Random(0), self.host)
+        return columns.cluster_view(snapshot, self.heap.now, random.Random(0), self._plain_host)
 
     def count_waiting(self) -> int:
         """Return the number of jobs that wait."""
@@ -138,7 +140,8 @@ class PoolCluster:
 
     def task_id(self, job: int) -> api.TaskId:
         """Return the id that `TracePlayer` gives the present task of a job."""
-        return api.TaskId(f"t{job:09}.{self.preemptions[job]}" if job in self.preemptions else f"t{job:09}")
+        first = "t" + str(job).zfill(9)
+        return api.TaskId(f"{first}.{self.preemptions[job]}" if job in self.preemptions else first)
 
     def _to_task(self, job: int) -> api.Task:
         kind = self.trace.kind.item(job)
@@ -280,11 +283,16 @@ class PoolPlayer:
         """Carry out decisions. Raises InvalidResult if a queue could not have made them."""
         if not isinstance(decisions, PoolDecisions):
             raise InvalidResult(f"gave {type(decisions).__name__}, wanted: decisions")
-        heap = self._cluster.heap
+        heap, next_sample = self._cluster.heap, 0
         for now, victims, starts, span in decisions.turns:
             if not heap.now <= now <= until:
                 raise InvalidResult(f"decides at {now} ns, wanted: from {heap.now} to {until}")
-            self._pass_time(now)
+            if next_sample < now:
+                self._pass_time(now)
+                next_sample = heap.next_due() or NEVER
+            else:
+                self._end_and_arrive(now)
+                heap.now = now
             self._spans.append(span)
             self._cluster.last_change = now
             if victims:
@@ -318,7 +326,8 @@ class PoolPlayer:
         while (arrived := self._arrivals[self._arrived]) <= until:
             cluster.waiting[self._jobs[self._arrived]] = arrived
             self._arrived += 1
-            cluster.last_change = max(cluster.last_change, arrived)
+            if arrived > cluster.last_change:
+                cluster.last_change = arrived
 
     def _release(self, job: int) -> None:
         del self._cluster.running[job]

@@ -137,19 +137,7 @@ def _is_swf(start: str) -> bool:
 
 def _add_columns(table: TextTable) -> int:
     """Add the columns of tasks, leave out rows that are no jobs, and return the largest memory of a processor in KB."""
-
-    def known(column: str, *others: str) -> Sequence[str]:
-        """Return the first known value of each row."""
-        cells = table.texts(column)
-        if "-1" not in " ".join(cells):
-            return cells
-        values = set(cells)
-        unknown = {cell for cell in values if cell.startswith("-1")}
-        instead = known(*others) if others else [""] * len(cells)
-        if unknown == values:
-            return instead
-        return [other if cell in unknown else cell for cell, other in zip(cells, instead, strict=True)]
-
+    known = partial(_first_known, table)
     status, ran = table.texts("status"), known("ran")
     processors = known("processors_requested", "processors")
     table.leave_out([cell in _PARTS for cell in status], "parts of a job that has a line of its own")
@@ -175,6 +163,19 @@ def _add_columns(table: TextTable) -> int:
         if larger := sum(asked != had and _to_number(asked) < _to_number(had) for asked, had in pairs):
             table.remark(f"jobs that had more {what} than they requested, and reserve their request: {larger:,}")
     return math.ceil(max(map(_to_number, set(memory)), default=0))
+
+
+def _first_known(table: TextTable, column: str, *others: str) -> Sequence[str]:
+    """Return the first known value of each row."""
+    cells = table.texts(column)
+    if "-1" not in " ".join(cells):
+        return cells
+    values = set(cells)
+    unknown = {cell for cell in values if cell.startswith("-1")}
+    instead = _first_known(table, *others) if others else [""] * len(cells)
+    if unknown == values:
+        return instead
+    return [other if cell in unknown else cell for cell, other in zip(cells, instead, strict=True)]
 
 
 def _to_number(cell: str) -> float:
