@@ -8,11 +8,12 @@ from swarmlab.plugin import Option, PlacedJob, hookimpl
 
 @hookimpl
 def swarmlab_add_options() -> Sequence[Option]:
-    """Return the options: the labels that it reads, and the speed across racks."""
+    """Return the options: the labels that it reads, and the speeds across racks and at other sizes."""
     return (
         Option("domain", "rack", "label of nodes whose value is the rack"),
         Option("across", 0.5, "speed of a job whose nodes are in several racks"),
         Option("label", "speed", "label of nodes whose value is their speed, such as 2 for a faster kind of GPU"),
+        Option("exponent", 1.0, "an elastic job with k times its tasks is k ** exponent times as fast"),
     )
 
 
@@ -25,4 +26,5 @@ def swarmlab_speed(job: PlacedJob, options: Mapping[str, Any]) -> float:
         known = ", ".join(sorted(job.nodes[0].labels)) or "none"
         raise ValueError(f"speed.domain is {domain!r}, wanted: a label of the nodes; {job.nodes[0].name} has: {known}")
     slowest = min(float(node.labels.get(label, 1)) for node in job.nodes)
-    return slowest * (float(options["speed.across"]) if len(racks) > 1 else 1.0)
+    of_size: float = (job.size / job.count) ** float(options["speed.exponent"])
+    return of_size * slowest * (float(options["speed.across"]) if len(racks) > 1 else 1.0)

@@ -13,6 +13,7 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.experiment.runs import UserResult
+from swarmlab.experiment.size_history import SizeHistory, size_metrics, with_sizes, with_work_left
 from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import Host, JobPeriod, JobResult
 from swarmlab.traces import ENDLESS, Trace
@@ -27,6 +28,8 @@ JOB_METRICS = (
     "wait",
     "queued",
     "preemptions",
+    "resizes",
+    "size",
     "lost",
     "share",
     "unfinished",
@@ -54,8 +57,10 @@ class TaskTimes(NamedTuple):
     #: Time that it ran before its stops, and running time that these have added.
     held: NDArray[np.int64]
     lost: NDArray[np.int64]
-    #: Not a column: (job, start, stop) of each period that a preemption or a loss has ended.
+    #: Not a column: (job, start, stop) of each period that a preemption, a resize or a loss has ended.
     stopped: list[tuple[int, int, int]]
+    #: Not a column: {elastic job: its sizes}
+    sizes: dict[int, SizeHistory]
 
 
 class _WorkTimes(NamedTuple):
@@ -112,9 +117,15 @@ def job_metrics(
         queued = np.maximum.reduceat(idle, work.first) / 1e9
         found |= {"queued_seconds_mean": float(queued.mean()), "queued_seconds_max": float(queued.max())}
         found["preemptions"] = float(np.maximum.reduceat(times.preemptions[tasks], work.first).sum())
+    if times.sizes:
+        found |= size_metrics(times.sizes, tasks) | _pending_metrics(trace, times, warmup, now)
     durations, lost, undone = (
         np.bincount(trace.kind[tasks], weights=column[tasks], minlength=len(trace.kinds))
-        for column in (trace.lifetime, times.lost, waiting_work(trace, times))
+        for column in (
+            with_sizes(trace.lifetime, times.sizes, lambda one: one.used + (one.ahead or one.left * len(one.tasks))),
+            with_sizes(times.lost, times.sizes, lambda one: one.held - one.used),
+            waiting_work(trace, times),
+        )
     )
     for name, sizes in kind_sizes(trace, capacity).items():
         if (used := float(np.dot(durations, sizes))) and makespan:
@@ -125,10 +136,20 @@ def job_metrics(
     return found
 
 
+def _pending_metrics(trace: Trace, times: TaskTimes, warmup: api.Duration, now: api.Duration) -> dict[str, float]:
+    """Return the waits of the tasks of the workload. Those that resizes create never wait, and would hide them."""
+    is_rejected = (trace.job != NO_JOB) & (trace.lifetime != ENDLESS) & ~times.is_work
+    tasks = (trace.at >= warmup) & (trace.at <= now) & ~is_rejected
+    waits = (np.where(times.starts == NOT_STARTED, now, times.starts) - trace.at)[tasks] / 1e9
+    is_waiting = np.where(times.is_work, times.ends, times.starts)[tasks] == NOT_STARTED
+    quantiles = {f"pending_seconds_p{share}": percentile(waits, share / 100) for share in (50, 90, 99)}
+    return {**quantiles, "unplaced": float(is_waiting.mean())}
+
+
 def waiting_work(trace: Trace, times: TaskTimes) -> NDArray[np.int64]:
     """Return the part of its lifetime that each task with an end still has to run if it waits; otherwise 0."""
     done = np.clip(times.held - times.lost, 0, trace.lifetime)
-    return np.where(times.ends == NOT_STARTED, trace.lifetime - done, 0)
+    return np.where(times.ends == NOT_STARTED, with_work_left(trace.lifetime - done, times.sizes), 0)
 
 
 def kind_sizes(trace: Trace, capacity: Mapping[str, float]) -> dict[str, NDArray[np.float64]]:
@@ -147,9 +168,9 @@ def user_results(
     of_job, names = factorize([*(job.user for job in trace.jobs), ""])
     work = _work_times(trace, times, warmup, now)
     of_task = of_job[trace.job[work.tasks]]
-    user, since = of_task[work.first], times.since[work.tasks]
-    running = np.where(since == NOT_STARTED, 0, np.minimum(times.ends[work.tasks], now) - since)
-    held = times.held[work.tasks] + running
+    user = of_task[work.first]
+    running = np.where(times.since == NOT_STARTED, 0, np.minimum(times.ends, now) - times.since)
+    held = with_sizes(times.held + running, times.sizes, lambda one: one.held)[work.tasks]
     share_time = np.zeros(len(names))
     for name, sizes in kind_sizes(trace, capacity).items():
         own = np.bincount(of_task, held * sizes[trace.kind[work.tasks]], len(names))
@@ -210,10 +231,15 @@ def job_results(
     is_running = np.minimum.reduceat(times.since[tasks], first) != NOT_STARTED  # Or it has ended.
     has_ended = (last <= now) & (np.minimum.reduceat(times.ends[tasks], first) != NOT_STARTED)
     lifetimes = trace.lifetime[tasks]
+    counts = np.diff(first, append=len(tasks))
+    resizes, mean_sizes = [0] * len(jobs), np.where(starts == NOT_STARTED, 0.0, counts).tolist()
+    for place, history in times.sizes.items():
+        if place < len(jobs):
+            resizes[place], mean_sizes[place] = history.resizes, round(history.held / max(history.ran, 1), 3)
     results = map(
         JobResult,
         *(map(attrgetter(name), jobs) for name in ("name", "user", "queue", "priority")),
-        np.diff(first, append=len(tasks)).tolist(),
+        counts.tolist(),
         cpus.tolist(),
         gpus.tolist(),
         [job.requested / 1e9 if job.requested else None for job in jobs],
@@ -227,11 +253,17 @@ def job_results(
         _to_seconds(starts - trace.at[tasks][first], starts != NOT_STARTED),
         [None if job.recorded_wait is None else job.recorded_wait / 1e9 for job in jobs],
         nodes,
+        resizes,
+        mean_sizes,
     )
     latest = np.column_stack((np.arange(len(first)), since, np.where(has_ended, last, now)))[is_running]
     rows = np.concatenate((np.array(times.stopped, np.int64).reshape(-1, 3), latest))
     job, start, end = rows[np.lexsort((rows[:, 0], rows[:, 1]))].T
     columns = (cpus[job], gpus[job], start / 1e9, end / 1e9)
+    for row in np.flatnonzero(np.isin(job, list(times.sizes))).tolist():
+        history = times.sizes[job.item(row)]
+        for column in columns[:2]:
+            column[row] = round(column.item(row) * history.sizes[start.item(row)] / len(history.tasks), 9)
     periods = map(JobPeriod, [jobs[place].name for place in job.tolist()], *(column.tolist() for column in columns))
     return tuple(results), tuple(periods)
 

@@ -14,6 +14,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.experiment.job_metrics import NOT_STARTED, TaskTimes, kind_sizes, waiting_work
 from swarmlab.experiment.runs import JobClassResult
+from swarmlab.experiment.size_history import with_work_left
 from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.store import Snapshot
 from swarmlab.traces import ENDLESS, Trace
@@ -54,7 +55,7 @@ def unfinished_metrics(
 def _time_left(trace: Trace, times: TaskTimes, now: api.Duration, *, is_cut: bool) -> NDArray[np.int64]:
     """Return the running time of each task that counts as not done. That of a waiting task is at least 1."""
     is_waiting = np.where(times.is_work, times.ends, times.starts) == NOT_STARTED
-    ahead = np.clip(times.ends - now, 0, np.maximum(trace.lifetime, 1)) * is_cut
+    ahead = with_work_left(np.clip(times.ends - now, 0, np.maximum(trace.lifetime, 1)), times.sizes) * is_cut
     return np.where(is_waiting, np.maximum(waiting_work(trace, times), 1), ahead)
 
 

@@ -9,7 +9,7 @@ from swarmlab import api
 #: Metrics that depend on the machine. They are reported, but never judged.
 ADVISORY = frozenset({"decision_ms_p50", "decision_ms_p99", "run_seconds"})
 #: Metrics that are neither better nor worse if they are higher.
-NEUTRAL = ("tasks", "nodes_used", "placed")
+NEUTRAL = ("tasks", "nodes_used", "placed", "size_mean")
 #: Units in the names of metrics.
 UNITS = frozenset({"seconds", "ms", "bytes"})
 #: Metrics of the price of moves.
@@ -72,6 +72,8 @@ _METRICS: Mapping[str, MetricInfo] = {
     "completion_seconds_p99": MetricInfo("lower", 0.1, False, "the completion time of a job (99th percentile)", " s"),
     "completion": MetricInfo("lower", 0.1),
     "preemptions": MetricInfo("lower", 0.5, False, "the number of preemptions"),
+    "resizes": MetricInfo("lower", 0.5, False, "the number of resizes"),
+    "size_mean": MetricInfo("", text="the mean size of an elastic job"),
     "wait_seconds_mean": MetricInfo("lower", 0.1, False, "the mean wait of a job", " s"),
     "wait_seconds_max": MetricInfo("lower", 0.1, False, "the longest wait of a job", " s"),
     "wait": MetricInfo("lower", 0.1),

@@ -28,6 +28,7 @@ from swarmlab.experiment.job_metrics import (
 )
 from swarmlab.experiment.job_outcomes import class_results, pending_share, unfinished_metrics
 from swarmlab.experiment.players.admission import find_rejected
+from swarmlab.experiment.players.elastic_work import ElasticJobs
 from swarmlab.experiment.players.player import PreparedTrace, Watcher, WorkloadPlayer, create_player
 from swarmlab.experiment.players.trace_objects import node_of, task_spec
 from swarmlab.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD, describe_waiting
@@ -42,6 +43,7 @@ from swarmlab.plugin import Group, Host, Strategy, with_default_plugins
 from swarmlab.plugin.circuit_breaker import LimitExceeded
 from swarmlab.plugin.loading import Offers, is_file, queue_specs, raw_offers, split_spec
 from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
+from swarmlab.traces.elastic_jobs import find_elastic_jobs
 from swarmlab.traces.sources import as_pool, is_scenario, open_machines, open_trace
 from swarmlab.traces.trace import NO_JOB, amounts, describe_late_start, report_notes
 
@@ -239,12 +241,14 @@ def _prepare(
             f"no task of {trace.name} arrives within the run of {run.horizon / 1e9:g} s, wanted: a longer one"
         )
     rejected = find_rejected(trace, specs, arrives, nodes, host)
-    end = _planned_end(run, trace, rejected.mask)
+    elastic = ElasticJobs(trace, tasks, nodes, host) if (tasks := find_elastic_jobs(trace)) else None
+    fastest = replace(trace, lifetime=elastic.shortest_lifetimes(rejected.mask)) if elastic else trace
+    end = _planned_end(run, fastest, rejected.mask)
     _check_times(run, end)
     if late := describe_late_start(trace, run.warmup):
         notes = [*notes, f"{late}, which dilutes the means over time"]
     notes = [*notes, *rejected.notes, *_unused_input_notes(trace, arrives, host, own_machines=own_machines)]
-    return PreparedTrace(trace, specs, machines, nodes, arrives, rejected.mask, end, notes)
+    return PreparedTrace(trace, specs, machines, nodes, arrives, rejected.mask, end, notes, elastic)
 
 
 def _planned_end(run: Run, trace: Trace, rejected: NDArray[np.bool_]) -> api.Duration:
@@ -262,6 +266,7 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
     Tasks without a job may still wait at the end of a run. For these metrics alone, it goes on until they have started.
     """
     run, notes = result.run, list(result.notes)
+    player.progress.close_sizes(cluster.elapsed)
     jobs, periods = job_results(trace, player.progress.times, cluster.elapsed, player.progress.job_nodes)
     is_wanted = not run.metrics or any(name.partition("_")[0] in JOB_METRICS for name in run.metrics)
     is_cut = bool(run.horizon) or result.done < 1
@@ -278,6 +283,10 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
         )
     if player.progress.times.preemptions.any() and not any(run.preemption_cost) and not run.checkpoint:
         notes.append("Preempted jobs lose no time here; --preemption-cost adds some")
+    if any(one.resizes for one in player.progress.times.sizes.values()) and not any(
+        job.resize_cost for job in trace.jobs
+    ):
+        notes.append("Resized jobs lose no time here; the column resize_cost or `| elastic:cost=30s` adds some")
     if player.longest_delay > REPORT_PERIOD and is_wanted:
         late = format_duration(api.Duration(-(-player.longest_delay // api.SECOND) * api.SECOND))
         notes.append(f"Ends were noticed up to {late} late while over {LONG_QUEUE:,} tasks waited{_USE_JOBS}")

@@ -22,6 +22,8 @@ HELD_NODE = "swarmlab.job.held-node"
 STOPPED = "swarmlab.job.stopped"
 #: Instants of the job's latest preemptions, with commas.
 PREEMPTED_AT = "swarmlab.job.preempted-at"
+#: Of the stopped task of an elastic job: how many tasks replace all, and that only a change of size has stopped it.
+NEXT_SIZE, NOT_PREEMPTED = "swarmlab.job.next-size", "swarmlab.job.not-preempted"
 #: Status messages of a pending task whose `err` is its place in the queue, and of a victim.
 QUEUED, PREEMPTED = "waits in the queue", "task was preempted"
 #: Only these places are written. Each start changes all of them, and a queue can be long.

@@ -109,9 +109,10 @@ def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
 
 @hookspec
 def swarmlab_speed(job: PlacedJob, options: Mapping[str, Any]) -> float | None:
-    """Return the speed of a job on its nodes: at 0.5, it needs twice its lifetime; None: 1. Provisional.
+    """Return the speed of a job on its nodes: at 0.5, it needs twice its lifetime; None: no opinion. Provisional.
 
-    Called at each start of a job, only in simulations. The speeds of several plugins are multiplied.
+    Called only in simulations: at each start and resize, and to estimate an elastic job at other sizes. The speeds of
+    several plugins are multiplied. Without any, the speed is `job.size / job.count`.
     """
 
 

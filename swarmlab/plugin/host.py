@@ -383,9 +383,9 @@ class Host:
         return self._samples[1]
 
     def speed(self, job: PlacedJob) -> float:
-        """Return the product of the speeds that the plugins give a simulated job."""
-        found = self._call_hooks(self.hooks.speeds, "swarmlab_speed", validate_speed, job=job)
-        return math.prod(speed for _, speed in found)
+        """Return the product of the speeds that the plugins give a simulated job; without any, it follows the size."""
+        speeds = [speed for _, speed in self._call_hooks(self.hooks.speeds, "swarmlab_speed", validate_speed, job=job)]
+        return math.prod(speeds) if speeds else job.size / job.count
 
     def measure(self, jobs: Sequence[JobResult], periods: Sequence[JobPeriod]) -> list[tuple[str, dict[str, float]]]:
         """Return (plugin, its metrics) for the jobs of a simulation."""

@@ -6,9 +6,12 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from msgspec import field
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin.availability_profile import mask_of, pack_units
+from swarmlab.plugin.job_sizes import SizeEstimates, SizeLimits, to_size
+from swarmlab.plugin.validation import InvalidResult
 
 #: Estimate of a job without a requested time: 100 years.
 UNKNOWN_RUN_TIME = api.Duration(100 * 365 * 24 * api.HOUR)
@@ -53,6 +56,8 @@ class JobState(api.Value, frozen=True, kw_only=True):
     #: Time that it ran before `started`.
     ran: api.Duration = api.Duration(0)
     has_ended: bool = False
+    #: None: it is rigid.
+    size_limits: SizeLimits | None = None
 
 
 class TurnUpdate(api.Value, frozen=True, kw_only=True):
@@ -84,6 +89,31 @@ class JobPlacer(ABC):
     @abstractmethod
     def preempt(self, job: str) -> None:
         """Stop a running job."""
+
+    def speed(self, job: str, size: int) -> float:
+        """Return the speed of an elastic job at a size."""
+        raise InvalidResult(f"reads the speed of job {job!r} at the size {size}, wanted: an elastic job")
+
+    def begin_resize(self, job: str, size: int) -> int:
+        """Let an elastic job wait at this size, and return its shape. If it ran, its next start completes a resize."""
+        raise InvalidResult(f"gives the job {job!r} the size {size}, wanted: an elastic job")
+
+    def cancel_resize(self) -> None:
+        """Undo all from the last `begin_resize` on."""
+        raise InvalidResult("cancels a resize, wanted: one that has begun")
+
+
+def check_resize(job: str, state: JobState | None, size: int) -> None:
+    """Raise InvalidResult unless the job exists, and can have this size."""
+    limits = None if state is None else state.size_limits
+    if limits is None or not limits.least <= size <= limits.most:
+        raise InvalidResult(f"gives the job {job!r} the size {size}, wanted: an elastic job and one of its sizes")
+
+
+def with_size(state: JobState, size: int) -> JobState:
+    """Return an elastic job with another number of its equal tasks."""
+    cpus, memory, gpus = (amount // state.tasks * size for amount in state.units)
+    return replace(state, tasks=size, units=(cpus, memory, gpus))
 
 
 def spare_victims(victims: list[str], has_room: Callable[[list[str]], bool]) -> list[str]:
@@ -138,7 +168,9 @@ class ClusterPlacer(JobPlacer):
 class QueueTimes:
     """The times that all jobs of a queue share."""
 
-    __slots__ = ("now", "releases")
+    __slots__ = ("now", "placer", "releases")
+    #: That of the present turn.
+    placer: JobPlacer
 
     def __init__(self) -> None:
         self.now = api.Instant(0)
@@ -157,6 +189,8 @@ class QueuedJob:
             "_mask",
             "_ran",
             "_shape",
+            "_sizes",
+            "_state",
             "_times",
             "_units",
             "arrived",
@@ -191,7 +225,7 @@ class QueuedJob:
     def _apply(self, state: JobState) -> None:
         if state.requested != self.requested and state.requested and self.requested:
             self._estimate = api.Duration(self._estimate + state.requested - self.requested)
-        self.requested, self.tasks = state.requested, state.tasks
+        self._state, self.requested, self.tasks = state, state.requested, state.tasks
         #: Of all tasks together.
         self.need, self._amount, self._mask = _convert_units(state.units)
         #: Its latest start; None unless it runs.
@@ -227,6 +261,54 @@ class QueuedJob:
         if whole > ran:
             return api.Duration(whole - ran)
         return api.Duration(max(ran - whole, api.SECOND)) if whole else UNKNOWN_RUN_TIME
+
+    @property
+    def size(self) -> int:
+        """Number of its tasks that run: `tasks`, or 0."""
+        return 0 if self.started is None else self.tasks
+
+    @property
+    def min_size(self) -> int:
+        """The fewest tasks with which it can run; `tasks` unless it is elastic."""
+        return self._state.size_limits.least if self._state.size_limits else self.tasks
+
+    @property
+    def max_size(self) -> int:
+        """The most tasks with which it can run; `tasks` unless it is elastic."""
+        return self._state.size_limits.most if self._state.size_limits else self.tasks
+
+    @property
+    def resize_cost(self) -> api.Duration:
+        """Time without progress after each resize."""
+        return self._state.size_limits.resize_cost if self._state.size_limits else api.Duration(0)
+
+    def speed(self, size: int) -> float:
+        """Return its speed at a size, if it had the cluster to itself; 1 unless it is elastic."""
+        speeds = self._size_estimates().speeds
+        if size not in speeds:
+            size = to_size(size, self.name, self.min_size, self.max_size)
+            speeds[size] = self._times.placer.speed(self.name, size) if self._state.size_limits else 1.0
+        return speeds[size]
+
+    def remaining_at(self, size: int) -> api.Duration:
+        """Return `remaining` for another size, without the cost of that resize."""
+        if self._estimate >= UNKNOWN_RUN_TIME:
+            return api.Duration(round(UNKNOWN_RUN_TIME * self.speed(self.min_size) / self.speed(size)))
+        remaining = self.remaining
+        pause = min(self._size_estimates().pause_left(self.ran), remaining)
+        return api.Duration(max(pause + round((remaining - pause) * self.speed(self.tasks) / self.speed(size)), 1))
+
+    def _size_estimates(self) -> SizeEstimates:
+        if not hasattr(self, "_sizes"):  # Rigid jobs save the time to create it.
+            self._sizes = SizeEstimates()
+        return self._sizes
+
+    def _wait_at_size(self, size: int, shape: int) -> None:
+        """Change the size of a waiting job, and its estimate with it."""
+        if self._estimate < UNKNOWN_RUN_TIME:
+            remaining = self.remaining_at(size)
+            self.estimate = self._ran + remaining + self._size_estimates().add_pause(self._ran, self.resize_cost)
+        self._apply(replace(with_size(self._state, size), shape=shape, started=None, ran=self._ran))
 
     def __repr__(self) -> str:
         return f"<job {self.name}>"

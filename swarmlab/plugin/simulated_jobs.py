@@ -9,7 +9,7 @@ from typing import NamedTuple
 from swarmlab import api
 
 #: Limits of a speed, so that the end of a job stays a plausible time.
-SLOWEST, FASTEST = 0.001, 1000.0
+SLOWEST, FASTEST = 1e-6, 1e6
 _METRIC_NAME = re.compile(r"[a-z][a-z0-9_]*")
 
 
@@ -34,6 +34,9 @@ class PlacedJob(api.Value, frozen=True, kw_only=True):
     labels: Mapping[str, str]
     #: Sorted by name.
     nodes: tuple[JobNode, ...]
+    #: Number of its tasks at this start, and in the workload. They differ only for an elastic job.
+    size: int = 1
+    count: int = 1
 
 
 class JobResult(NamedTuple):
@@ -68,13 +71,16 @@ class JobResult(NamedTuple):
     recorded_wait_seconds: float | None = None
     #: Names of its nodes at its latest start, with spaces between them.
     nodes: str = ""
+    #: How often its size changed, and the mean number of its tasks while it ran; 0 if it has not run.
+    resizes: int = 0
+    mean_size: float = 0.0
 
 
 class JobPeriod(NamedTuple):
-    """Time from a start of a job until it ends or stops, or the run ends: a row of `periods.csv`."""
+    """Time from a start of a job until it ends, stops or is resized, or the run ends: a row of `periods.csv`."""
 
     job: str
-    #: Of the whole job.
+    #: Of the whole job, at the size of this period.
     cpus: float
     gpus: float
     start_seconds: float

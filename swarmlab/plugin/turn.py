@@ -6,8 +6,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from operator import attrgetter
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from swarmlab import api
 from swarmlab.plugin.availability_profile import AvailabilityProfile, pack_units
+from swarmlab.plugin.job_sizes import to_size
 from swarmlab.plugin.jobs import (
     UNKNOWN_RUN_TIME,
     ClusterPlacer,
@@ -67,7 +70,7 @@ class QueueState:
         self._quick_turns = self._quick_turns + 1 if is_quick else 0
         if self._quick_turns > MOST_QUICK_TURNS:
             raise ValueError(f"{MOST_QUICK_TURNS:,} timers in a row were less than 1 ms apart; times are nanoseconds")
-        self.times.now = update.now
+        self.times.now, self.times.placer = update.now, placer
         if update.is_whole:
             self.times.releases = None
         ended = []
@@ -234,15 +237,18 @@ class Turn:
         self._period_end = min(end, self._period_end or end)
         return not rest
 
-    def start(self, job: QueuedJob, instead_of: Iterable[QueuedJob] = ()) -> bool:
+    def start(self, job: QueuedJob, instead_of: Iterable[QueuedJob] = (), size: int | None = None) -> bool:
         """Have the strategy place all tasks of a job. Return whether it runs now.
 
         It does not start if it has no room, or if by its estimate it would delay the reservation of another job. If it
         needs their room, jobs of `instead_of` are preempted in this order, and those that it does not need are spared.
+        An elastic job starts with `size` tasks.
         """
         # With a long queue, nearly all calls are refused. So the first checks are the cheapest ones.
         if type(job) is not QueuedJob or job.started is not None:
             return self._runs(job)
+        if size is not None:
+            return self._start_at_size(job, size, instead_of)
         units, free = job._units, self._free
         if not instead_of:
             if units[0] > free[0] or units[1] > free[1] or units[2] > free[2]:
@@ -344,6 +350,46 @@ class Turn:
         if self._runs(job):
             self._placer.preempt(job.name)
             self._stop(job)
+
+    def resize(self, job: QueuedJob, size: int) -> bool:
+        """Let a job run with `size` tasks. Return whether it does; otherwise nothing has changed.
+
+        The strategy places all its tasks again, under the rules of `start`. A job that waits starts, and 0 preempts.
+        """
+        if size == 0:
+            self.preempt(job)
+            return not self._runs(job)
+        return self._start_at_size(job, size, ())
+
+    def _start_at_size(self, job: QueuedJob, size: int, instead_of: Iterable[QueuedJob]) -> bool:
+        state, runs = self._state, self._runs(job)
+        size = to_size(size, job.name, job.min_size, job.max_size)
+        if size == job.tasks or not (runs or state.waiting.get(job.name) is job):
+            return self.start(job, instead_of)
+        spare = zip(job._units, self._free, strict=True)
+        if not instead_of and any(units // job.tasks * (size - job.size) > free for units, free in spare):
+            return False
+        sizes, running = job._size_estimates(), state.running.copy()
+        before = replace(job._state, started=job.started, ran=job._ran), job._estimate, sizes.paused, self._free
+        shape = self._placer.begin_resize(job.name, size)
+        if runs:
+            self._stop(job)
+        job._wait_at_size(size, shape)
+        has_started = self.start(job, instead_of)
+        if runs:
+            state.running = running  # The job keeps its place.
+        if not has_started:
+            self._placer.cancel_resize()
+            old, job._estimate, sizes.paused, self._free = before
+            job._apply(old)
+            if runs:
+                self._undo_stop(job)
+        return has_started
+
+    def _undo_stop(self, job: QueuedJob) -> None:
+        self._state.hold(self._state.waiting.pop(job.name))
+        if self._profile is not None:
+            self._profile.add(self.now, job._end, job._amount)
 
     def _next_turn(self) -> int | None:
         """Return the time of the first timer. Reservations behind a job of unknown length have none."""
@@ -501,6 +547,10 @@ class ClusterTurn(Turn):
         self._clear_caches()
         super()._stop(job)
 
+    def _undo_stop(self, job: QueuedJob) -> None:
+        self._clear_caches()
+        super()._undo_stop(job)
+
     def _clear_caches(self) -> None:
         self._displacing.clear()
         self._ending = None
@@ -514,9 +564,9 @@ class ReportingTurn(ClusterTurn):
         #: The jobs that were tried, as an ordered set.
         self._tried: dict[str, None] = {}
 
-    def start(self, job: QueuedJob, instead_of: Iterable[QueuedJob] = ()) -> bool:
+    def start(self, job: QueuedJob, instead_of: Iterable[QueuedJob] = (), size: int | None = None) -> bool:
         self._tried[_name_of(job)] = None
-        return super().start(job, instead_of)
+        return super().start(job, instead_of, size)
 
     def start_each(self, jobs: Iterable[QueuedJob]) -> None:
         for job in jobs:

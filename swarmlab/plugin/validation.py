@@ -190,7 +190,7 @@ def validate_gang(given: object, _: int, __: str) -> str:
 def validate_speed(given: Any, _: int, __: str) -> float:
     """Return the speed of a job."""
     if not is_speed(given):
-        raise InvalidResult(f"gave {given!r:.60}, wanted a number from {SLOWEST:g} to {FASTEST:g}")
+        raise InvalidResult(f"gave {given!r:.60}, wanted a number from {SLOWEST:f} to {FASTEST:,.0f}")
     return float(given)
 
 

@@ -153,7 +153,7 @@ def test_the_bill_has_the_price_of_each_hour(table):
 @pytest.mark.parametrize(
     ("hook", "result", "words"),
     [
-        ("speed(job)", "0", "gave 0, wanted a number from 0.001 to 1000"),
+        ("speed(job)", "0", "gave 0, wanted a number from 0.000001 to 1,000,000"),
         ("speed(job)", "float('nan')", "gave nan"),
         ("speed(job)", "'fast'", "gave 'fast'"),
         ("metrics(jobs)", "3", "wanted dict"),

@@ -375,6 +375,15 @@ class RemotePlacer(ClusterPlacer):
     def preempt(self, job: str) -> None:
         self._server.call(self._number, "preempt", (job,), None)
 
+    def speed(self, job: str, size: int) -> float:
+        return float(self._server.call(self._number, "speed", (job, size), float))
+
+    def begin_resize(self, job: str, size: int) -> int:
+        return int(self._server.call(self._number, "begin_resize", (job, size), int))
+
+    def cancel_resize(self) -> None:
+        self._server.call(self._number, "cancel_resize", (), None)
+
     def count_ends(self, job: str, running: list[str], least: int) -> int | None:
         found: int | None = self._server.call(self._number, "count_ends", (job, running, least), int | None)
         return found

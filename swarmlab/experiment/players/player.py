@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import NamedTuple, Protocol
 
 import numpy as np
@@ -9,6 +10,8 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.component import Component, Effect, Event, Propose, TimerFired
+from swarmlab.experiment.players.elastic_player import ElasticTracePlayer
+from swarmlab.experiment.players.elastic_work import ElasticJobs
 from swarmlab.experiment.players.pool_player import PoolCluster, PoolPlayer, is_pool_run
 from swarmlab.experiment.players.trace_player import TracePlayer
 from swarmlab.experiment.players.work_progress import WorkProgress
@@ -61,6 +64,7 @@ class PreparedTrace(NamedTuple):
     #: Planned duration of the run.
     end: api.Duration
     notes: Sequence[str]
+    elastic: ElasticJobs | None = None
 
 
 def create_player(
@@ -77,7 +81,7 @@ def create_player(
     `spans` gets the real nanoseconds of each decision. `watchers` need commits, which a pool does not have.
     """
     trace, nodes = prepared.trace, prepared.nodes
-    if not watchers and is_pool_run(run, trace, prepared.machines, host):
+    if not watchers and not prepared.elastic and is_pool_run(run, trace, prepared.machines, host):
         pool = PoolCluster(trace, prepared.specs, nodes[0], host)
         metrics = measure(pool)
         return pool, PoolPlayer(run, pool, prepared.rejected, metrics, on_record, spans), metrics
@@ -93,7 +97,8 @@ def create_player(
     cluster.subscribe(metrics.on_commit)
     for watch in watchers:
         watch(cluster, prepared.end)
-    player = TracePlayer(
+    create = TracePlayer if prepared.elastic is None else partial(ElasticTracePlayer, prepared.elastic)
+    player = create(
         trace,
         prepared.specs,
         cluster,

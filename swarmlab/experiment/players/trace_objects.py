@@ -1,7 +1,7 @@
 """Converts the machines, task kinds and jobs of a trace to objects of the store."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -38,19 +38,27 @@ def node_of(machine: TraceMachine, node_id: api.NodeId, state: api.NodeState = a
     )
 
 
-def placed_job(job: TraceJob, tasks: Sequence[api.Task], view: Snapshot) -> PlacedJob:
-    """Return a job as the hook `swarmlab_speed` sees it. Its tasks are on nodes."""
+def placed_job(job: TraceJob, tasks: Sequence[api.Task], view: Snapshot, count: int) -> PlacedJob:
+    """Return a job as the hook `swarmlab_speed` sees it. Its tasks are on nodes. `count`: as in the workload."""
     nodes = [
         JobNode(name=node.description.hostname, labels=node.spec.annotations.labels, tasks=count)
         for node_id, count in Counter(task.node_id for task in tasks).items()
         if (node := view.node(node_id)) is not None and node.description is not None
     ]
+    labels = {key: value for task in tasks for key, value in task.service_annotations.labels.items()}
+    return to_placed_job(job, labels, nodes, count)
+
+
+def to_placed_job(job: TraceJob, labels: Mapping[str, str], nodes: Sequence[JobNode], count: int) -> PlacedJob:
+    """Return a job on these nodes."""
     return PlacedJob(
         name=job.name,
         user=job.user,
         queue=job.queue,
         priority=job.priority,
-        labels={key: value for task in tasks for key, value in task.service_annotations.labels.items()},
+        labels=labels,
+        size=sum(node.tasks for node in nodes),
+        count=count,
         nodes=tuple(sorted(nodes, key=lambda node: node.name)),
     )
 
@@ -100,9 +108,13 @@ def pending_task(kind: TaskKind, spec: api.TaskSpec, job: TraceJob | None) -> ap
     if job is None:
         return task
     own = {JOB_LABEL: job.name, USER_LABEL: job.user, QUEUE_LABEL: job.queue, PRIORITY_LABEL: str(job.priority)}
-    labels = {**kind.labels, RUN_TIME_LABEL: format_duration(job.requested)} if job.requested else kind.labels
     return replace(
         task,
         annotations=api.Annotations(labels=own),
-        service_annotations=api.Annotations(name=kind.name, labels=labels),
+        service_annotations=api.Annotations(name=kind.name, labels=job_labels(kind, job)),
     )
+
+
+def job_labels(kind: TaskKind, job: TraceJob) -> Mapping[str, str]:
+    """Return the labels that strategies and plugins see on the tasks of a job."""
+    return {**kind.labels, RUN_TIME_LABEL: format_duration(job.requested)} if job.requested else kind.labels

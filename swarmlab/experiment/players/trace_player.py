@@ -2,7 +2,7 @@
 
 import heapq
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
 import numpy as np
@@ -279,9 +279,12 @@ class TracePlayer:
             if self._starting[job] == len(self._job_tasks[job]):
                 del self._starting[job]
                 self.progress.job_nodes[job] = self._node_names(job)
-                speed = self._speed(job) if self._control_plane.host.hooks.speeds else 1.0
-                for name in self._job_tasks[job]:
-                    self._begin_lifetime(name, speed)
+                self._begin_job(job)
+
+    def _begin_job(self, job: int) -> None:
+        speed = self._speed(job, len(self._job_tasks[job])) if self._control_plane.host.hooks.speeds else 1.0
+        for name in self._job_tasks[job]:
+            self._begin_lifetime(name, speed)
 
     def _node_names(self, job: int) -> str:
         view = self._control_plane.view
@@ -289,10 +292,10 @@ class TracePlayer:
         names = [api.node_name(node) for node in map(view.node, nodes) if node is not None]
         return " ".join(sorted(names, key=natural_sort_key))
 
-    def _speed(self, job: int) -> float:
+    def _speed(self, job: int, count: int) -> float:
         view = self._control_plane.view
         tasks = [task for name in self._job_tasks[job] if (task := view.task(name)) is not None]
-        return self._control_plane.host.speed(placed_job(self._trace.jobs[job], tasks, view))
+        return self._control_plane.host.speed(placed_job(self._trace.jobs[job], tasks, view, count))
 
     def _begin_lifetime(self, name: api.TaskId, speed: float = 1.0) -> None:
         lifetime = self.progress.start(_number(name), self._elapsed, speed)
@@ -343,7 +346,7 @@ class TracePlayer:
 
     def _create_again(self, lost: Sequence[api.Task], *, is_preemption: bool = False) -> None:
         """Create lost tasks again, with the others of their jobs. No orchestrator does this without a service."""
-        view, now = self._control_plane.view, self._elapsed
+        view = self._control_plane.view
         names = dict.fromkeys(task.id for task in lost if view.task(task.id) is not None)
         for job in dict.fromkeys(map(self._job_of, names)):
             self._starting.pop(job, None)
@@ -351,19 +354,24 @@ class TracePlayer:
             self._on_restarts(sum(task is not None and task.status.state is _RUNNING for task in others))
             names |= self._job_tasks.get(job, {})
             if job != NO_JOB:
-                self.progress.stop(
-                    list(map(_number, self._job_tasks[job])), self._cut_at.pop(job, now), is_preemption=is_preemption
-                )
+                self._stop_job(job, is_preemption=is_preemption)
+        self._control_plane.commit(api.Changes.each(self._replace_tasks(names)))
+
+    def _stop_job(self, job: int, *, is_preemption: bool) -> None:
+        tasks = list(map(_number, self._job_tasks[job]))
+        self.progress.stop(tasks, self._cut_at.pop(job, self._elapsed), is_preemption=is_preemption)
+
+    def _replace_tasks(self, names: Iterable[api.TaskId]) -> list[api.Action]:
         actions: list[api.Action] = []
         for old in names:
             if self._job_of(old) == NO_JOB:
-                self.progress.stop([_number(old)], now, is_preemption=False)
+                self.progress.stop([_number(old)], self._elapsed, is_preemption=False)
             self._end_of.pop(old, None)
             base, _, turn = old.partition(".")
             name = api.TaskId(f"{base}.{int(turn or 0) + 1}")
             self._forget(old)
             actions += [api.Delete(api.Task, old), *self._create([name])]
-        self._control_plane.commit(api.Changes.each(actions))
+        return actions
 
     # --- machines
 

@@ -30,7 +30,9 @@ class WorkProgress:
         unknown = np.full(len(trace), NOT_STARTED, np.int64)
         restarts, preemptions = np.zeros((2, len(trace)), np.int32)
         held, lost = np.zeros((2, len(trace)), np.int64)
-        self.times = TaskTimes(is_work, unknown, unknown.copy(), restarts, preemptions, unknown.copy(), held, lost, [])
+        self.times = TaskTimes(
+            is_work, unknown, unknown.copy(), restarts, preemptions, unknown.copy(), held, lost, [], {}
+        )
         #: Number of tasks with `is_work` that do not run yet or again.
         self.unstarted = int(is_work.sum())
         #: Names of the nodes of each job at its latest start, with spaces between them.
@@ -39,7 +41,7 @@ class WorkProgress:
         self._remaining = trace.lifetime.copy()
         #: {running task: its speed}, unless that is 1.
         self._speeds: dict[int, float] = {}
-        #: {task: the part of its remaining lifetime that is the cost of preemptions}. No speed changes it.
+        #: {task: the part of its remaining lifetime that is the cost of preemptions and resizes}. No speed changes it.
         self._pauses: dict[int, int] = {}
         #: {job: the time that its stops have added so far}
         self._costs: dict[int, int] = {}
@@ -62,12 +64,35 @@ class WorkProgress:
         """Record that a task runs from now on. Return the time until its end, or `ENDLESS`."""
         lifetime = self._remaining.item(task)
         if speed != 1.0 and lifetime != ENDLESS:
-            pause = self._pauses.get(task, 0)
-            self._speeds[task], lifetime = speed, pause + round((lifetime - pause) / speed)
+            self._speeds[task], lifetime = speed, self.duration(task, speed)
             check_time_limit(lifetime, f"job {self._trace.jobs[self._trace.job[task]].name} at the speed {speed:g}")
         self.times.since[task] = now
         self.record_run(task, now, lifetime)
         return lifetime
+
+    def duration(self, task: int, speed: float) -> int:
+        """Return the time that a waiting task with an end needs at this speed."""
+        lifetime, pause = self._remaining.item(task), self._pauses.get(task, 0)
+        return lifetime if speed == 1.0 else pause + round((lifetime - pause) / speed)
+
+    def add_pause(self, tasks: Sequence[int], pause: int) -> None:
+        """Add a time without progress to the next start of waiting tasks with an end."""
+        for task in tasks:
+            check_time_limit(self._remaining.item(task) + pause, "a job with the cost of its resizes")
+            self._pauses[task] = self._pauses.get(task, 0) + pause
+            self._remaining[task] += pause
+            self.times.lost[task] += pause
+
+    def close_sizes(self, now: int) -> None:
+        """Complete the histories of the elastic jobs at the end of the run."""
+        for history in self.times.sizes.values():
+            task = history.tasks[0]
+            since, end, pause = self.times.since.item(task), self.times.ends.item(task), self._pauses.get(task, 0)
+            history.left = self._remaining.item(task) - pause
+            if since != NOT_STARTED:
+                ran, ahead = min(end, now) - since, max(end - max(now, since + pause), 0)
+                history.add_period(since, ran, max(ran - pause, 0))
+                history.left, history.ahead = round(ahead * self._speeds.get(task, 1)), ahead * history.sizes[since]
 
     def record_run(self, task: int, now: int, lifetime: int) -> None:
         """Record the start and the end of a task that runs for this time from now on."""
@@ -78,19 +103,21 @@ class WorkProgress:
             times.ends[task] = now + lifetime
             self.unstarted -= 1
 
-    def stop(self, tasks: Sequence[int], now: int, *, is_preemption: bool) -> None:
-        """Record that the open tasks of one job, or a task without a job, wait again after a preemption or a loss."""
+    def stop(self, tasks: Sequence[int], now: int, *, is_preemption: bool, is_resize: bool = False) -> None:
+        """Record that the open tasks of one job, or a task without a job, stop for a preemption, a resize or a loss."""
         times, cost = self.times, self._preemption_cost[len(tasks) > 1] if is_preemption else 0
         job, since = self._trace.job.item(tasks[0]), times.since.item(tasks[0])
         # The tasks of a job start together.
         ran = 0 if since == NOT_STARTED else now - since
-        unsaved = ran % self._checkpoint if self._checkpoint and job != NO_JOB else 0
+        unsaved = ran % self._checkpoint if self._checkpoint and job != NO_JOB and not is_resize else 0
+        if job in times.sizes:
+            times.sizes[job].add_period(since, ran, max(ran - unsaved - self._pauses.get(tasks[0], 0), 0))
         if job != NO_JOB:
             self._costs[job] = self._costs.get(job, 0) + cost + unsaved
             if ran:
                 times.stopped.append((job, since, now))
         for task in tasks:
-            (times.preemptions if is_preemption else times.restarts)[task] += 1
+            (times.preemptions if is_preemption else times.restarts)[task] += not is_resize
             rest, speed = self._remaining.item(task), self._speeds.pop(task, None)
             if rest != ENDLESS:
                 pause, kept = self._pauses.pop(task, 0), ran - unsaved

@@ -29,6 +29,7 @@ from swarmlab.manager.scheduler.demand import group_key, job_of, occupies_node, 
 from swarmlab.manager.scheduler.pending_tasks import OBSERVED, TaskBatch, to_batches
 from swarmlab.manager.scheduler.room import TaskShape, shape_of
 from swarmlab.plugin import Group, declared_run_time, parse_switch
+from swarmlab.plugin.job_sizes import SizeModel
 from swarmlab.plugin.jobs import JobState
 from swarmlab.store import Snapshot
 
@@ -61,6 +62,9 @@ class JobIndex:
         self.preemptions: set[tuple[int, str]] = set()
         #: The running job whose end has last made room for a waiting one. The next search tries it first.
         self.last_needed = ""
+        #: Only a simulation has elastic jobs. These are the ones that wait or run.
+        self.size_model: SizeModel | None = None
+        self.elastic: set[str] = set()
         #: Whether a service has had a job.
         self.has_services = False
         #: {job of a workload: its groups}, {job of a workload: its shape}, and the number of each shape.
@@ -118,6 +122,12 @@ class JobIndex:
             same.append(task)
         return to_batches(groups)
 
+    def plan_at_size(self, job: str, size: int) -> int:
+        """Give the group of an elastic job this size before it has the tasks. Return the number of its shape."""
+        groups = self.groups[job] = [replace(self.groups[job][0], count=size)]
+        shape = self.shapes[job] = shape_of(groups)
+        return self._shape_numbers.setdefault(shape, len(self._shape_numbers))
+
     def repeat(self, job: str) -> None:
         """List a job as changed, because a decision about it was not carried out."""
         if job in self.states:
@@ -151,6 +161,9 @@ class JobIndex:
             assert first is not None, "a job begins with its tasks"
             labels = first.annotations.labels
             state = _to_state(job, labels, int(labels.get(PRIORITY_LABEL, 0)), first.meta.created_at or now)
+            if self.size_model is not None and (limits := self.size_model.limits(job)):
+                state = replace(state, size_limits=limits)
+                self.elastic.add(job)
         else:
             state = old
             self.pending -= old.tasks if old.started is None else 0
@@ -161,6 +174,7 @@ class JobIndex:
             state = replace(state, started=None, ran=api.Duration(state.ran + now - state.started))
         if first is None:
             del self.tasks[job], self.states[job], self.groups[job], self.shapes[job]
+            self.elastic.discard(job)
             self._changes.pop(job, None)  # Ends are listed in their order.
             self._changes[job] = replace(state, has_ended=True)
             return

@@ -16,6 +16,8 @@ from swarmlab.component import Record
 from swarmlab.kubernetes.store_labels import is_kubernetes
 from swarmlab.manager.job_labels import (
     HELD_NODE,
+    NEXT_SIZE,
+    NOT_PREEMPTED,
     PREEMPTED,
     PREEMPTED_AT,
     STARTED,
@@ -102,7 +104,7 @@ class JobQueue:
         if self.is_due:
             return
         now, timer, self.next_turn = scheduling_round.view.now, self.next_turn, None
-        if index.pending or held:
+        if index.elastic or index.pending or held:
             is_timer = timer is not None and 0 <= now - timer <= _MOST_DELAY
             self._run_turn(scheduling_round, held, at or (timer if timer is not None and is_timer else now))
 
@@ -205,7 +207,7 @@ class JobQueue:
             timers.append(min(ends, default=None))
         self.next_turn = min((api.Instant(at) for at in timers if at is not None and now < at < NEVER), default=None)
         starts = {job: found for job, found in draft.starts.items() if found is not held.get(job)}
-        self._carry_out(scheduling_round, starts, draft.victims)
+        self._carry_out(scheduling_round, starts, draft)
         if is_live:
             nodes = {job: tuple(found.nodes(view)) for job, found in starts.items()}
             self.last_turn = TurnRecord(at=now, starts=nodes, victims=draft.victims)
@@ -256,27 +258,42 @@ class JobQueue:
                 draft.start(job, [])
         return draft
 
-    def _carry_out(
-        self, scheduling_round: SchedulingRound, starts: Mapping[str, JobPlan], victims: Mapping[str, str]
-    ) -> None:
-        index, view = self.index, scheduling_round.view
+    def _carry_out(self, scheduling_round: SchedulingRound, starts: Mapping[str, JobPlan], draft: TurnDraft) -> None:
+        index, view, victims = self.index, scheduling_round.view, draft.victims
         changes = _TaskChanges(index, view.now)
         for job, by in victims.items():
             fields = {"job": job, "tasks": len(index.tasks[job])}
             if index.has_services:
                 fields["by"] = by or "the queue"
                 changes.stop(job, f"preempted by {fields['by']}", is_preemption=True)
+            elif job in draft.resized and job in starts:
+                self._return_to_client(scheduling_round, job, draft.sizes[job], is_preemption=False)
+                scheduling_round.records.append(Record("resized", {**fields, "size": draft.sizes[job]}))
+                continue
             else:
-                scheduling_round.actions.append(tuple(map(_stop_for_client, index.tasks[job].values())))
-                index.stopping |= dict.fromkeys(index.tasks[job], job)
-                self._awaits_client = True
+                self._return_to_client(scheduling_round, job, draft.sizes.get(job), is_preemption=True)
             scheduling_round.records.append(Record("preempted", fields))
+        for job, size in draft.sizes.items():
+            if job not in victims and size != len(index.tasks[job]):
+                self._return_to_client(scheduling_round, job, size, is_preemption=False)
         for job, found in starts.items():
             if self._awaits_client:
                 index.held[job] = found.nodes(view)
             elif job in victims or not self._assign_if_free(job, found, scheduling_round):
                 changes.hold(job, found.nodes(view))
         scheduling_round.add_together(changes.steps())
+
+    def _return_to_client(
+        self, scheduling_round: SchedulingRound, job: str, size: int | None, *, is_preemption: bool
+    ) -> None:
+        """Stop the tasks of a job of a workload. Its client creates them again, or `size` tasks in their place."""
+        tasks: Iterable[api.Task] = self.index.tasks[job].values()
+        if size is not None:
+            labels = {NEXT_SIZE: str(size), NOT_PREEMPTED: "" if is_preemption else "true"}
+            tasks = [_with_labels(task, labels) for task in tasks]
+        scheduling_round.actions.append(tuple(map(_stop_for_client, tasks)))
+        self.index.stopping |= dict.fromkeys(self.index.tasks[job], job)
+        self._awaits_client = True
 
 
 class _TaskChanges:

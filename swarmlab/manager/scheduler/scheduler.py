@@ -30,6 +30,7 @@ from swarmlab.plugin import (
     by_label,
     choices_of,
 )
+from swarmlab.plugin.job_sizes import SizeModel
 from swarmlab.store import BecameLeader, Committed, Snapshot
 
 #: {state of a circuit breaker: its event}
@@ -195,6 +196,14 @@ class Scheduler:
         """Time of the last timer that the queue has set."""
         return None if self._queue is None else self._queue.next_turn
 
+    def use_sizes(self, model: SizeModel) -> None:
+        """Let the queue of a simulation resize the elastic jobs that arrive from now on."""
+        if self._queue is not None:
+            self._queue.index.size_model = model
+
+    def _has_elastic_jobs(self) -> bool:
+        return self._queue is not None and bool(self._queue.index.elastic)
+
     def count_pending(self) -> Counter[api.ReasonCode]:
         """Return the number of tasks without a node by the reason of the last decision."""
         return self._pending_tasks.count_codes()
@@ -327,7 +336,7 @@ class Scheduler:
 
     def _schedule_round(self, now: api.Instant) -> Sequence[Effect]:
         """Set the timer of the next round, if one is needed."""
-        if not self._dirty or self._proposals.is_busy or not len(self._pending_tasks):
+        if not self._dirty or self._proposals.is_busy or not (len(self._pending_tasks) or self._has_elastic_jobs()):
             return ()
         if self._debounce <= 0:
             return self._round(now)
@@ -345,7 +354,7 @@ class Scheduler:
                 self._on_round(now, tuple(batch.id for batch in self._pending_tasks.for_round().unassigned), None)
             return ()
         self._dirty = False
-        if not len(self._pending_tasks):
+        if not len(self._pending_tasks) and not self._has_elastic_jobs():
             if self._queue is not None:
                 self._queue.next_turn = None  # It has no turn while no job waits.
             return ()

@@ -16,7 +16,7 @@ from swarmlab.manager.scheduler.job_index import JobIndex
 from swarmlab.manager.scheduler.room import ShapeRefusals, must_displace
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Group, Host, Placement, Plan, Refusals, StrategyPlan
-from swarmlab.plugin.jobs import ClusterPlacer, TurnReport, spare_victims
+from swarmlab.plugin.jobs import ClusterPlacer, TurnReport, check_resize, spare_victims
 from swarmlab.plugin.shortcuts import PlanShortcuts
 from swarmlab.plugin.validation import InvalidResult
 
@@ -131,6 +131,11 @@ class TurnDraft(ClusterPlacer):
         self.victims: dict[str, str] = {}
         #: Jobs that did not get victims because of the budgets; "" for a preemption without a job.
         self.over_budget: set[str] = set()
+        #: {elastic job: the size that this turn has given it}, and the victims that have stopped for that.
+        self.sizes: dict[str, int] = {}
+        self.resized: set[str] = set()
+        #: The job of the last `begin_resize`, and its size, the starts, the victims and the view before that.
+        self._before_resize: tuple[str, int, dict[str, JobPlan], dict[str, str], SchedulerView] | None = None
         self.last_report: TurnReport | None = None
         #: {(service, reserved job): result} of the starts without victims that have failed since the last change. The
         #: other jobs of a service are equal, and there may be thousands.
@@ -209,6 +214,30 @@ class TurnDraft(ClusterPlacer):
         self._check_start(None, [job])
         self.view = self._without([job])
         self._stop([job], "")
+
+    def speed(self, job: str, size: int) -> float:
+        model = self._index.size_model
+        return super().speed(job, size) if model is None else model.speed(job, size)
+
+    def begin_resize(self, job: str, size: int) -> int:
+        check_resize(job, self._index.states.get(job), size)
+        self._before_resize = job, self._index.groups[job][0].count, self.starts.copy(), self.victims.copy(), self.view
+        if self._runs(job):
+            if self._is_stored(job):
+                self.resized.add(job)
+            self.preempt(job)
+        self.sizes[job] = size
+        return self._index.plan_at_size(job, size)
+
+    def cancel_resize(self) -> None:
+        if self._before_resize is None:
+            super().cancel_resize()
+            return
+        job, size, self.starts, self.victims, self.view = self._before_resize
+        self.sizes[job] = size
+        self._index.plan_at_size(job, size)
+        self.resized.intersection_update(self.victims)
+        self._stop([], "")
 
     def report(self, report: TurnReport) -> None:
         self.last_report = report

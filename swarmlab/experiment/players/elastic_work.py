@@ -1,0 +1,114 @@
+"""Elastic jobs during a run: their sizes, their speeds, and the cost of their resizes. Both players use it."""
+
+from collections.abc import Mapping, Sequence
+
+import numpy as np
+from numpy.typing import NDArray
+
+from swarmlab import api
+from swarmlab.component.virtual_time import EPOCH
+from swarmlab.experiment.players.trace_objects import job_labels, task_spec, to_placed_job
+from swarmlab.experiment.players.work_progress import WorkProgress
+from swarmlab.experiment.repacking import empty_view
+from swarmlab.experiment.size_history import SizeHistory
+from swarmlab.manager.scheduler.demand import to_group
+from swarmlab.plugin import Host, JobNode
+from swarmlab.plugin.job_sizes import SizeLimits, SizeModel
+from swarmlab.plugin.validation import InvalidResult
+from swarmlab.traces import Trace
+from swarmlab.traces.jobs import MOST_TASKS
+
+
+class ElasticJobs(SizeModel):
+    """Limits and speeds of the elastic jobs of a trace. `tasks` has the tasks of each in the trace."""
+
+    def __init__(self, trace: Trace, tasks: Mapping[int, range], nodes: Sequence[api.Node], host: Host) -> None:
+        self.trace, self.tasks, self._nodes, self._host = trace, tasks, nodes, host
+        self._numbers = {trace.jobs[job].name: job for job in tasks}
+        self._empty = empty_view(nodes, (), host, EPOCH)
+        #: Cache: {kind: each node that has room for it, filled with its tasks}
+        self._full_nodes: dict[int, list[JobNode]] = {}
+
+    def limits(self, job: str) -> SizeLimits | None:
+        if job not in self._numbers:
+            return None
+        own = self.trace.jobs[self._numbers[job]]
+        return SizeLimits(own.min_size, own.max_size, own.resize_cost)
+
+    def speed(self, job: str, size: int) -> float:
+        limits = self.limits(job)
+        if limits is None or not limits.least <= size <= limits.most:
+            raise InvalidResult(f"gives the job {job!r} the size {size}, wanted: an elastic job and one of its sizes")
+        number = self._numbers[job]
+        return self.speed_when_alone(number, self.tasks[number], size)
+
+    def speed_when_alone(self, job: int, tasks: range, size: int) -> float:
+        """Return the speed of any job that fills the empty nodes in their order. The last one takes all other tasks."""
+        if not self._host.hooks.speeds:
+            return size / len(tasks)
+        own, kind = self.trace.jobs[job], self.trace.kind.item(tasks[0])
+        full_nodes, nodes, left = self._fill_nodes(kind), [], size
+        for node in full_nodes:
+            if left <= node.tasks or node is full_nodes[-1]:
+                nodes.append(JobNode(name=node.name, labels=node.labels, tasks=left))
+                break
+            nodes.append(node)
+            left -= node.tasks
+        return self._host.speed(to_placed_job(own, job_labels(self.trace.kinds[kind], own), nodes, len(tasks)))
+
+    def _fill_nodes(self, kind: int) -> list[JobNode]:
+        if kind not in self._full_nodes:
+            view, task = self._empty, api.Task(spec=task_spec(self.trace.kinds[kind]))
+            capacity = view.capacity(view.register_group(to_group(f"kind:{kind}", task, None, MOST_TASKS)))
+            room = dict(zip(view.nodes.ids, capacity.tolist(), strict=True))
+            self._full_nodes[kind] = [
+                JobNode(name=api.node_name(node), labels=node.spec.annotations.labels, tasks=room[node.id])
+                for node in self._nodes
+                if room[node.id]
+            ]
+        return self._full_nodes[kind]
+
+    def shortest_lifetimes(self, rejected: NDArray[np.bool_]) -> NDArray[np.int64]:
+        """Return the lifetime of each task, at the largest size of its job if that is faster."""
+        lifetimes = self.trace.lifetime.copy()
+        for job, tasks in self.tasks.items():
+            if not rejected[tasks[0]]:
+                room = sum(node.tasks for node in self._fill_nodes(self.trace.kind.item(tasks[0])))
+                speed = room and self.speed_when_alone(job, tasks, min(self.trace.jobs[job].max_size, room))
+                lifetimes[tasks.start : tasks.stop] = max(int(lifetimes[tasks[0]] / max(speed, 1)), 1)
+        return lifetimes
+
+
+class ElasticProgress:
+    """Records the sizes of elastic jobs. At any size, their tasks in the trace have the progress."""
+
+    def __init__(self, jobs: ElasticJobs, progress: WorkProgress) -> None:
+        self._jobs, self._progress, self._histories = jobs, progress, progress.times.sizes
+        self._histories |= {job: SizeHistory(tasks) for job, tasks in jobs.tasks.items()}
+        #: {job: the time that it had run at its latest resize}
+        self._resized_after: dict[int, int] = {}
+
+    def stop_for_resize(self, job: int, now: int) -> None:
+        """Record that a job saves its progress, to go on at once at another size or on other nodes."""
+        self._progress.stop(self._jobs.tasks[job], now, is_preemption=False, is_resize=True)
+        self._add_resize(job)
+
+    def prepare_start(self, job: int, size: int) -> None:
+        """Add the cost of a resize if the job has last run at another size. So a preemption does not avoid it."""
+        sizes = self._histories[job].sizes
+        if sizes and size != next(reversed(sizes.values())):
+            self._add_resize(job)
+
+    def start(self, job: int, now: int, size: int, speed: float) -> int:
+        """Record that a job runs from now on. Return the time until its end."""
+        self.prepare_start(job, size)
+        self._histories[job].sizes[now] = size
+        return max(self._progress.start(task, now, speed) for task in self._jobs.tasks[job])
+
+    def _add_resize(self, job: int) -> None:
+        tasks = self._jobs.tasks[job]
+        ran = self._progress.times.held.item(tasks[0])
+        if ran != self._resized_after.get(job, 0):
+            self._resized_after[job] = ran
+            self._histories[job].resizes += 1
+            self._progress.add_pause(tasks, self._jobs.trace.jobs[job].resize_cost)
