@@ -2,6 +2,8 @@
 
 from swarmlab.plugin import Turn, hookimpl
 
+needs_room = True
+
 
 @hookimpl
 def swarmlab_schedule(turn: Turn) -> None:

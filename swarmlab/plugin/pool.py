@@ -1,5 +1,6 @@
 """Event loop of jobs that share one pool of resources. In the process of the queue, one call has many turns."""
 
+from bisect import bisect_left, insort
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from heapq import heapify, heappop, heappush
@@ -52,10 +53,13 @@ class PoolLoop(JobPlacer):
     Args:
         run_turn: The queue.
         clock: Returns real nanoseconds. No decision depends on it.
+        needs_room: Leave out the turns in which the free CPUs are not enough for any waiting job.
     """
 
-    def __init__(self, run_turn: TurnFunction, clock: Callable[[], int]) -> None:
-        self._run_turn, self._clock = run_turn, clock
+    def __init__(self, run_turn: TurnFunction, clock: Callable[[], int], *, needs_room: bool = False) -> None:
+        self._run_turn, self._clock, self._needs_room = run_turn, clock, needs_room
+        #: The CPUs of each waiting job, sorted.
+        self._waiting: list[int] = []
         self._now = api.Instant(0)
         self._timer: int = NEVER
         self._idle_turns = self._arrived = 0
@@ -77,7 +81,8 @@ class PoolLoop(JobPlacer):
     def advance(self, request: PoolRequest, options: Mapping[str, Any]) -> PoolDecisions:
         """Handle events until `request.until`, a turn with preemptions, or the end of `TIME_SLICE`."""
         self._total = total = request.total
-        arrivals, ends, jobs, running, clock = self._arrivals, self._ends, self._jobs, self._running, self._clock
+        arrivals, ends, jobs, clock = self._arrivals, self._ends, self._jobs, self._clock
+        waiting, needs_room = self._waiting, self._needs_room
         arrivals.extend(request.arrivals)
         self._requeue(request.victims)
         turns: list[tuple[api.Instant, list[str], list[str], int]] = []
@@ -103,8 +108,9 @@ class PoolLoop(JobPlacer):
                 self._changes[state.name] = state
                 jobs[state.name] = state, self._arrived, lifetime
                 self._arrived += 1
+                insort(waiting, state.units[0])
             self._timer = NEVER
-            if len(jobs) == len(running):
+            if not waiting or (needs_room and waiting[0] > total[0] - self._used[0]):
                 continue
             used, changes, self._changes = self._used, self._changes, {}
             free = total[0] - used[0], total[1] - used[1], total[2] - used[2]
@@ -136,6 +142,7 @@ class PoolLoop(JobPlacer):
             state, place, lifetime = self._jobs[name]
             end = self._running[name] = self._now + lifetime, place, name
             heappush(self._ends, end)
+            del self._waiting[bisect_left(self._waiting, state.units[0])]
             if name in self._changes:
                 self._changes[name] = replace(state, started=self._now)
         self._starts.clear()
@@ -149,6 +156,7 @@ class PoolLoop(JobPlacer):
             ran = state.ran + lifetime - (self._running.pop(name)[0] - self._now)
             self._changes[name] = state = replace(state, requested=requested, ran=ran)
             self._jobs[name] = state, place, remaining
+            insort(self._waiting, state.units[0])
         self._ends[:] = self._running.values()
         heapify(self._ends)
         self._victims.clear()

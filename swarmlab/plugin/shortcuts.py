@@ -39,6 +39,11 @@ def is_stateless_plugin(plugin: object) -> bool:
     return getattr(plugin, "is_stateless", False) is True
 
 
+def queue_needs_room(hooks: HookImplementations) -> bool:
+    """Return whether the queue declares that a turn has no effect unless a waiting job has room."""
+    return getattr(hooks.plugins[hooks.queues[0].plugin], "needs_room", False) is True
+
+
 def find_shortcuts(cls: type[Strategy], hooks: HookImplementations) -> PlanShortcuts | None:
     """Return the shortcuts; None if even a plan for a job without room may have an effect."""
 

@@ -50,7 +50,7 @@ from swarmlab.plugin.loading import (
 )
 from swarmlab.plugin.pool import PoolLoop
 from swarmlab.plugin.registry import create_strategy
-from swarmlab.plugin.shortcuts import is_stateless, is_stateless_plugin, places_in_order
+from swarmlab.plugin.shortcuts import is_stateless, is_stateless_plugin, places_in_order, queue_needs_room
 from swarmlab.plugin.validation import check_type, constructor_parameters
 from swarmlab.process.message_socket import MessageSocket, connect_owner
 
@@ -196,7 +196,7 @@ class PluginServer(PluginConnection):
         own = {hook: getattr(hooks, field)[0] for field, hook in _HOOKS.items() if getattr(hooks, field)}
         self._plugins[number] = dict(own)
         if hooks.queues:
-            loop = PoolLoop(hooks.queues[0].function, time.perf_counter_ns)
+            loop = PoolLoop(hooks.queues[0].function, time.perf_counter_ns, needs_room=queue_needs_room(hooks))
             self._plugins[number][ADVANCE_POOL] = HookFunction(name, loop.advance, ("request", "options"))
         return LoadedPlugin(
             name=name,

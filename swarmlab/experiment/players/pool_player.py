@@ -30,6 +30,7 @@ from swarmlab.plugin.hook_implementations import HookFunction
 from swarmlab.plugin.jobs import JobState, Units
 from swarmlab.plugin.loading import DEFAULT_PLUGINS
 from swarmlab.plugin.pool import NEVER, TIME_SLICE, PoolDecisions, PoolLoop, PoolRequest
+from swarmlab.plugin.shortcuts import queue_needs_room
 from swarmlab.plugin.validation import InvalidResult
 from swarmlab.store import EMPTY, Snapshot, apply
 from swarmlab.traces import ENDLESS, Trace, TraceMachine
@@ -203,8 +204,9 @@ class PoolPlayer:
         self._queue = queue = cluster.host.hooks.queues[0]
         remote = getattr(queue.function, "advance_pool", None)
         is_local = remote is None or run.limits.confined or run.limits.decision < 50 * TIME_SLICE
+        loop = PoolLoop(queue.function, time.perf_counter_ns, needs_room=queue_needs_room(cluster.host.hooks))
         self._advance: Callable[[PoolRequest, Mapping[str, Any]], PoolDecisions] = (
-            PoolLoop(queue.function, time.perf_counter_ns).advance if is_local or remote is None else remote
+            loop.advance if is_local or remote is None else remote
         )
 
     @property

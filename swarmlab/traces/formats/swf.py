@@ -17,7 +17,7 @@ from swarmlab.traces.column_names import TableSettings
 from swarmlab.traces.formats.detection import TraceReader
 from swarmlab.traces.jobs import NODES, PROCESSORS, WHOLE, JobSplit
 from swarmlab.traces.machines import name_machines
-from swarmlab.traces.tables import TextTable, read_table
+from swarmlab.traces.tables import CHUNK, TextTable, read_table
 from swarmlab.traces.task_table import read_tasks
 from swarmlab.traces.text_files import read_text
 from swarmlab.traces.trace import SkippedRows, Trace, TraceMachine
@@ -88,12 +88,22 @@ def _read_plain(path: Path, columns: Sequence[str], first: int, settings: TableS
     body = text.split("\n", first - 1)[-1].rstrip()
     if "\r" in text or body.encode().translate(None, b"0123456789.- \t\n"):
         return None
-    # The end of each line becomes a cell, which shows whether all rows are whole.
-    cells, step, rows = body.replace("\n", " ; ").split(), len(columns) + 1, body.count("\n") + 1
-    if len(cells) != rows * step - 1 or cells[step - 1 :: step].count(";") != rows - 1:
-        return None
-    texts = {column: cells[place::step] for place, column in enumerate(columns)}
-    return TextTable(path, texts, range(first, first + rows), left_out, settings)
+    lines, step = body.split("\n"), len(columns) + 1
+    texts: dict[str, list[str]] = {column: [] for column in columns}
+    for start in range(0, len(lines), CHUNK):
+        rows = lines[start : start + CHUNK]
+        # The end of each line becomes a cell, which shows whether all rows are whole.
+        cells = " ; ".join(rows).split()
+        if len(cells) != len(rows) * step - 1 or cells[step - 1 :: step].count(";") != len(rows) - 1:
+            return None
+        for place, column in enumerate(texts.values()):
+            column += _share_equal(cells[place::step])
+    return TextTable(path, texts, range(first, first + len(lines)), left_out, settings)
+
+
+def _share_equal(cells: list[str]) -> list[str]:
+    """Return the cells, as one object if all are equal. In most logs, half of the columns are -1 throughout."""
+    return cells[:1] * len(cells) if cells[0] == cells[-1] and cells.count(cells[0]) == len(cells) else cells
 
 
 def _to_cells(line: str) -> list[str]:
