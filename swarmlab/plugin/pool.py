@@ -77,6 +77,9 @@ class PoolLoop(JobPlacer):
         #: Decisions of the present turn, as ordered sets.
         self._starts: dict[str, None] = {}
         self._victims: dict[str, None] = {}
+        #: Whether jobs may be elastic, and {job: the size that the present turn has given it}.
+        self._has_sizes = False
+        self.sizes: dict[str, int] = {}
 
     def advance(self, request: PoolRequest, options: Mapping[str, Any]) -> PoolDecisions:
         """Handle events until `request.until`, a turn with preemptions, or the end of `TIME_SLICE`."""
@@ -110,7 +113,8 @@ class PoolLoop(JobPlacer):
                 self._arrived += 1
                 insort(waiting, state.units[0])
             self._timer = NEVER
-            if not waiting or (needs_room and waiting[0] > total[0] - self._used[0]):
+            is_idle = not waiting or (needs_room and waiting[0] > total[0] - self._used[0])
+            if is_idle and not (self._has_sizes and self._has_elastic_job()):
                 continue
             used, changes, self._changes = self._used, self._changes, {}
             free = total[0] - used[0], total[1] - used[1], total[2] - used[2]
@@ -120,14 +124,17 @@ class PoolLoop(JobPlacer):
             )
             if timer is not None and now < timer < NEVER:
                 self._timer = timer
-            if self._starts or self._victims:
+            if self._starts or self._victims or self.sizes:
                 self._idle_turns = 0 if self._starts else self._idle_turns
                 turns.append((now, [*self._victims], [*self._starts], clock() - began))
-                if self._victims:
+                if self._victims or self._has_sizes:
                     break
                 self._commit_starts()
         is_done = next_event > until
         return PoolDecisions(turns=turns, now=self._now, is_done=is_done, has_timer=self._timer != NEVER)
+
+    def _has_elastic_job(self) -> bool:
+        return any(state.size_limits for state, _, _ in self._jobs.values())
 
     def _end(self, name: str) -> None:
         state, _, lifetime = self._jobs.pop(name)

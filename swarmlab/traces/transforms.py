@@ -108,7 +108,7 @@ def _scale(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
         trace,
         at=np.round(trace.at * arrivals).astype(np.int64),
         lifetime=lifetime.astype(np.int64),
-        kinds=[replace(kind, resources=_scale_resources(kind.resources, size)) for kind in trace.kinds],
+        kinds=[replace(kind, resources=scale_resources(kind.resources, size)) for kind in trace.kinds],
         events=[replace(event, at=api.Duration(round(event.at * arrivals))) for event in trace.events],
         jobs=[_with_request(_scale_wait(job, time), job.requested * lives) for job in trace.jobs],
     )
@@ -192,7 +192,7 @@ def _to_jobs(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
     return with_columns(trace, job=job, jobs=(*trace.jobs, *jobs), lifetime=lifetime)
 
 
-def _scale_resources(resources: api.Resources, size: float) -> api.Resources:
+def scale_resources(resources: api.Resources, size: float) -> api.Resources:
     """Multiply CPU, memory and countable resources by `size`. An amount above 0 stays above 0."""
 
     def scaled(amount: int) -> int:

@@ -93,16 +93,12 @@ class ElasticProgress:
         self._progress.stop(self._jobs.tasks[job], now, is_preemption=False, is_resize=True)
         self._add_resize(job)
 
-    def prepare_start(self, job: int, size: int) -> None:
-        """Add the cost of a resize if the job has last run at another size. So a preemption does not avoid it."""
-        sizes = self._histories[job].sizes
-        if sizes and size != next(reversed(sizes.values())):
-            self._add_resize(job)
-
     def start(self, job: int, now: int, size: int, speed: float) -> int:
         """Record that a job runs from now on. Return the time until its end."""
-        self.prepare_start(job, size)
-        self._histories[job].sizes[now] = size
+        sizes = self._histories[job].sizes
+        if sizes and size != next(reversed(sizes.values())):
+            self._add_resize(job)  # A preemption in between does not avoid the cost.
+        sizes[now] = size
         return max(self._progress.start(task, now, speed) for task in self._jobs.tasks[job])
 
     def _add_resize(self, job: int) -> None:

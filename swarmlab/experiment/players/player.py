@@ -11,6 +11,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.component import Component, Effect, Event, Propose, TimerFired
 from swarmlab.experiment.players.elastic_player import ElasticTracePlayer
+from swarmlab.experiment.players.elastic_pool import ElasticPoolCluster, ElasticPoolPlayer
 from swarmlab.experiment.players.elastic_work import ElasticJobs
 from swarmlab.experiment.players.pool_player import PoolCluster, PoolPlayer, is_pool_run
 from swarmlab.experiment.players.trace_player import TracePlayer
@@ -81,10 +82,11 @@ def create_player(
     `spans` gets the real nanoseconds of each decision. `watchers` need commits, which a pool does not have.
     """
     trace, nodes = prepared.trace, prepared.nodes
-    if not watchers and not prepared.elastic and is_pool_run(run, trace, prepared.machines, host):
-        pool = PoolCluster(trace, prepared.specs, nodes[0], host)
+    if not watchers and is_pool_run(run, trace, prepared.machines, host):
+        pool = (PoolCluster if prepared.elastic is None else ElasticPoolCluster)(trace, prepared.specs, nodes[0], host)
         metrics = measure(pool)
-        return pool, PoolPlayer(run, pool, prepared.rejected, metrics, on_record, spans), metrics
+        play = PoolPlayer if prepared.elastic is None else partial(ElasticPoolPlayer, prepared.elastic)
+        return pool, play(run, pool, prepared.rejected, metrics, on_record, spans), metrics
     cluster = found_virtual_cluster(
         run.decision_seed,
         host,

@@ -46,6 +46,7 @@ def is_pool_run(run: Run, trace: Trace, machines: Sequence[TraceMachine], host: 
     """Return whether only the queue and the free amounts of one machine decide when the jobs run."""
     hooks, strategy = host.hooks, type(host.strategy)
     functions = [one for some in hooks if isinstance(some, tuple) for one in some if isinstance(one, HookFunction)]
+    speeds = hooks.speeds if hooks.speeds and any(job.max_size for job in trace.jobs) else ()
     return (
         len(machines) == len(hooks.queues) == 1
         and len(trace.jobs) == len(trace)
@@ -53,7 +54,7 @@ def is_pool_run(run: Run, trace: Trace, machines: Sequence[TraceMachine], host: 
         and not (trace.events or run.regret or (trace.lifetime == ENDLESS).any())
         and not any(kind.constraints or kind.labels or kind.service for kind in trace.kinds)
         and all(map(_to_units, [machines[0].resources, *(kind.resources for kind in trace.kinds)]))
-        and all(one in (*hooks.queues, *hooks.metrics) or one.plugin in DEFAULT_PLUGINS for one in functions)
+        and all(one in (*hooks.queues, *speeds, *hooks.metrics) or one.plugin in DEFAULT_PLUGINS for one in functions)
         and strategy.name in POOL_STRATEGIES
         and strategy.__module__.startswith("swarmlab_strategies.")
         and host.registry.rebalance_strategy is None
@@ -84,8 +85,10 @@ class PoolCluster:
         #: {job: when it began to wait}, and {job: its end}
         self.waiting: dict[int, api.Instant] = {}
         self.running: dict[int, int] = {}
-        #: {job: its preemptions}, if it has had any.
-        self.preemptions: dict[int, int] = {}
+        #: {job: how often it got new tasks, after a preemption or for another size}, unless that is 0.
+        self.renewals: dict[int, int] = {}
+        #: Number of tasks of each job. Only an elastic one can have several.
+        self.sizes = [1] * len(trace)
         #: Time of the last arrival, start, preemption or end.
         self.last_change = self.heap.start
         self._snapshot = apply(EMPTY, api.Changes.atomic(api.Create(node)).groups, EPOCH, 1).snapshot
@@ -123,14 +126,18 @@ class PoolCluster:
 
     def placement(self) -> tuple[SchedulerColumns, Snapshot]:
         """Return the load of the node, and a snapshot with the node and the running tasks."""
-        ended = [job for job in self._stored if job not in self.running]
+        ended = [
+            job
+            for job, task in self._stored.items()
+            if job not in self.running or (job in self.renewals and task != self.task_id(job))
+        ]
         actions: list[api.Action] = [api.Delete(api.Task, self._stored.pop(job)) for job in ended]
         for job in self.running:
             if job not in self._stored:
-                held = self.trace.kinds[self.trace.kind.item(job)].resources.generic
-                task = replace(
-                    self._to_task(job), node_id=self.node.id, status=_RUNNING, assigned_generic_resources=held
-                )
+                task = self._to_task(job)
+                needs = task.spec.resources and task.spec.resources.reservations
+                held = needs.generic if needs else ()
+                task = replace(task, node_id=self.node.id, status=_RUNNING, assigned_generic_resources=held)
                 actions.append(api.Create(task))
                 self._stored[job] = task.id
         if actions:
@@ -142,7 +149,7 @@ class PoolCluster:
     def task_id(self, job: int) -> api.TaskId:
         """Return the id that `TracePlayer` gives the present task of a job."""
         first = "t" + str(job).zfill(9)
-        return api.TaskId(f"{first}.{self.preemptions[job]}" if job in self.preemptions else first)
+        return api.TaskId(f"{first}.{self.renewals[job]}" if job in self.renewals else first)
 
     def _to_task(self, job: int) -> api.Task:
         kind = self.trace.kind.item(job)
@@ -180,11 +187,14 @@ class PoolPlayer:
         trace, description = cluster.trace, cluster.node.description
         self._cluster, self._metrics, self._on_record, self._spans = cluster, metrics, on_record, spans
         self.progress = WorkProgress(trace, rejected, run.preemption_cost, run.checkpoint)
+        #: Records the start of a job, and returns the time until its end.
+        self._begin_job: Callable[[int, int], int] = self.progress.start
         total = _to_units(description.resources) if description and description.resources else None
         assert total is not None, "`is_pool_run` has checked the machine"
         self._total = self._free = total
-        self._units = [_to_units(kind.resources) or total for kind in trace.kinds]
+        units = [_to_units(kind.resources) or total for kind in trace.kinds]
         self._kinds: list[int] = trace.kind.tolist()
+        self._units = [units[kind] for kind in self._kinds]
         self._numbers = {job.name: number for number, job in enumerate(trace.jobs)}
         #: The jobs that can start, their arrivals, and how many of them were sent and have arrived.
         self._jobs: list[int] = np.flatnonzero(~rejected).tolist()
@@ -274,7 +284,7 @@ class PoolPlayer:
                 queue=job.queue,
                 priority=job.priority,
                 tasks=1,
-                units=self._units[self._kinds[number]],
+                units=self._units[number],
                 requested=job.requested or None,
                 arrived=arrived,
             )
@@ -297,10 +307,13 @@ class PoolPlayer:
                 heap.now = now
             self._spans.append(span)
             self._cluster.last_change = now
-            if victims:
-                self._preempt(victims, now)
-            for name in starts:
-                self._start(name, now)
+            self._carry_out(now, victims, starts)
+
+    def _carry_out(self, now: api.Instant, victims: list[str], starts: list[str]) -> None:
+        if victims:
+            self._preempt(victims, now)
+        for name in starts:
+            self._start(name, now)
 
     def _pass_time(self, until: api.Instant, *, inclusive: bool = False) -> None:
         """Handle the ends and arrivals until then, and the samples before it; if `inclusive`, also those at it."""
@@ -315,7 +328,7 @@ class PoolPlayer:
             self._update_metrics()
 
     def _update_metrics(self) -> None:
-        self._metrics.count_placements(self._placements, len(self._cluster.waiting))
+        self._metrics.count_placements(self._placements, self._cluster.count_waiting())
         self._placements = []
 
     def _end_and_arrive(self, until: api.Instant) -> None:
@@ -333,7 +346,7 @@ class PoolPlayer:
 
     def _release(self, job: int) -> None:
         del self._cluster.running[job]
-        free, units = self._free, self._units[self._kinds[job]]
+        free, units = self._free, self._units[job]
         self._free = free[0] + units[0], free[1] + units[1], free[2] + units[2]
 
     def _start(self, name: str, now: api.Instant) -> None:
@@ -341,29 +354,29 @@ class PoolPlayer:
         since = cluster.waiting.pop(job, None)
         if since is None:
             raise InvalidResult(f"starts the job {name!r}, wanted: one that waits")
-        kind = self._kinds[job]
-        free, units = self._free, self._units[kind]
+        kind, size = self._kinds[job], cluster.sizes[job]
+        free, units = self._free, self._units[job]
         self._free = free = free[0] - units[0], free[1] - units[1], free[2] - units[2]
         if free[0] < 0 or free[1] < 0 or free[2] < 0:
             raise InvalidResult(f"starts the job {name!r}, wanted: one that has room")
         elapsed = api.Duration(now - cluster.heap.start)
-        end = cluster.running[job] = now + self.progress.start(job, elapsed)
+        end = cluster.running[job] = now + self._begin_job(job, elapsed)
         self.progress.job_nodes[job] = self._node_name
         heappush(self._ends, (end, job))
         self._placements.append((since, now))
         fields = {
             "group": f"one-off:{cluster.task_id(job)}",
             "job": name,
-            "nodes": {cluster.node.id: 1},
+            "nodes": {cluster.node.id: size},
             "pending": 0,
             "service": cluster.trace.kinds[kind].name,
             "strategy": self._strategy,
-            "tasks": 1,
+            "tasks": size,
         }
         self._on_record(elapsed, "scheduler", "placed", fields)
 
     def _preempt(self, victims: Sequence[str], now: api.Instant) -> None:
-        cluster, progress, elapsed = self._cluster, self.progress, self._cluster.elapsed
+        cluster, progress = self._cluster, self.progress
         self._preemptions += 1
         trace_player.check_preemptions(self._preemptions, cluster.host)
         for name in victims:
@@ -372,9 +385,13 @@ class PoolPlayer:
                 raise InvalidResult(f"preempts the job {name!r}, wanted: one that runs")
             self._release(job)
             cluster.waiting[job] = now
-            cluster.preemptions[job] = cluster.preemptions.get(job, 0) + 1
-            progress.stop([job], elapsed, is_preemption=True)
+            cluster.renewals[job] = cluster.renewals.get(job, 0) + 1
+            self._stop_job(job, name)
             self._victims.append((name, progress.requested(job) or None, progress.remaining(job)))
-            self._on_record(elapsed, "scheduler", "preempted", {"job": name, "tasks": 1})
         self._ends = [(end, job) for job, end in cluster.running.items()]
         heapify(self._ends)
+
+    def _stop_job(self, job: int, name: str) -> None:
+        elapsed = self._cluster.elapsed
+        self.progress.stop([job], elapsed, is_preemption=True)
+        self._on_record(elapsed, "scheduler", "preempted", {"job": name, "tasks": self._cluster.sizes[job]})

@@ -64,16 +64,12 @@ class WorkProgress:
         """Record that a task runs from now on. Return the time until its end, or `ENDLESS`."""
         lifetime = self._remaining.item(task)
         if speed != 1.0 and lifetime != ENDLESS:
-            self._speeds[task], lifetime = speed, self.duration(task, speed)
+            pause = self._pauses.get(task, 0)
+            self._speeds[task], lifetime = speed, pause + round((lifetime - pause) / speed)
             check_time_limit(lifetime, f"job {self._trace.jobs[self._trace.job[task]].name} at the speed {speed:g}")
         self.times.since[task] = now
         self.record_run(task, now, lifetime)
         return lifetime
-
-    def duration(self, task: int, speed: float) -> int:
-        """Return the time that a waiting task with an end needs at this speed."""
-        lifetime, pause = self._remaining.item(task), self._pauses.get(task, 0)
-        return lifetime if speed == 1.0 else pause + round((lifetime - pause) / speed)
 
     def add_pause(self, tasks: Sequence[int], pause: int) -> None:
         """Add a time without progress to the next start of waiting tasks with an end."""
