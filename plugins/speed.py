@@ -25,6 +25,7 @@ def swarmlab_speed(job: PlacedJob, options: Mapping[str, Any]) -> float:
     if racks == {None} and domain != "rack":
         known = ", ".join(sorted(job.nodes[0].labels)) or "none"
         raise ValueError(f"speed.domain is {domain!r}, wanted: a label of the nodes; {job.nodes[0].name} has: {known}")
-    slowest = min(float(node.labels.get(label, 1)) for node in job.nodes)
+    own = f"{label}.{job.labels['model']}" if "model" in job.labels else label
+    slowest = min(float(node.labels.get(own) or node.labels.get(label, 1)) for node in job.nodes)
     of_size: float = (job.size / job.count) ** float(options["speed.exponent"])
     return of_size * slowest * (float(options["speed.across"]) if len(racks) > 1 else 1.0)

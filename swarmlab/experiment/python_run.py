@@ -76,7 +76,7 @@ def _to_plugin(given: type | QueueFunction) -> object:
     if isinstance(given, type) and "swarmlab_schedule" in hooks_of(given):
         return given
     function = given().swarmlab_schedule if isinstance(given, type) else given
-    return SimpleNamespace(swarmlab_schedule=hookimpl(lambda turn: function(turn)))
+    return SimpleNamespace(swarmlab_schedule=hookimpl(lambda turn: function(turn)), is_simulation_only=True)
 
 
 def _to_class(given: type[Strategy] | ScoreFunction) -> type[Strategy]:

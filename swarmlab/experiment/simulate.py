@@ -41,6 +41,7 @@ from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, load
 from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import Group, Host, Strategy, with_default_plugins
 from swarmlab.plugin.circuit_breaker import LimitExceeded
+from swarmlab.plugin.jobs import RunFacts
 from swarmlab.plugin.loading import Offers, is_file, queue_specs, raw_offers, split_spec
 from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
 from swarmlab.traces.elastic_jobs import find_elastic_jobs
@@ -165,6 +166,8 @@ def simulate_trace(
     `notes` become part of the result. `on_sample` is called with each sample of the cluster.
     """
     prepared = _prepare(run, trace, machines, host, notes)
+    date = trace.about.get("date")
+    host.run_facts = RunFacts(run.decision_seed, EPOCH, EPOCH if date is None else api.Instant(api.seconds(date)))
     scene = _scene_observer(run, of_scenario=False) if run.scene and not trace.jobs else None
     decision_log, spans = DecisionLog(log), list[int]()
     # With a long queue, most of the work comes after the planned end.
@@ -265,7 +268,7 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
 
     Tasks without a job may still wait at the end of a run. For these metrics alone, it goes on until they have started.
     """
-    run, notes = result.run, list(result.notes)
+    run, notes = result.run, [*result.notes, *cluster.host.notes]
     player.progress.close_sizes(cluster.elapsed)
     jobs, periods = job_results(trace, player.progress.times, cluster.elapsed, player.progress.job_nodes)
     is_wanted = not run.metrics or any(name.partition("_")[0] in JOB_METRICS for name in run.metrics)

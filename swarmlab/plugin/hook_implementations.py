@@ -127,11 +127,17 @@ class HookImplementations(NamedTuple):
         return list(dict.fromkeys(hook.plugin for hook in (*self.speeds, *self.metrics)))
 
 
-def _to_queue(hook: HookFunction) -> HookFunction:
+def is_simulation_only(plugin: object) -> bool:
+    """Return whether a plugin declares that it needs what a live cluster cannot do."""
+    return getattr(plugin, "is_simulation_only", False) is True
+
+
+def _to_queue(hook: HookFunction, plugin: object) -> HookFunction:
     """Return a function with the jobs of one cluster. One that stands for another process has them there."""
     if hook.arguments == QUEUE_ARGUMENTS:
         return hook
-    return HookFunction(hook.plugin, QueueState(hook.function, hook.arguments).run_turn, QUEUE_ARGUMENTS)
+    state = QueueState(hook.function, hook.arguments, is_simulation_only=is_simulation_only(plugin))
+    return HookFunction(hook.plugin, state.run_turn, QUEUE_ARGUMENTS)
 
 
 def collect_hook_implementations(plugins: Mapping[str, Any], parameters: Mapping[str, Any]) -> HookImplementations:
@@ -174,7 +180,7 @@ def collect_hook_implementations(plugins: Mapping[str, Any], parameters: Mapping
         functions("swarmlab_limit"),
         functions("swarmlab_gang"),
         dict(parameters),
-        tuple(map(_to_queue, functions("swarmlab_schedule"))),
+        tuple(_to_queue(hook, plugins[hook.plugin]) for hook in functions("swarmlab_schedule")),
         speeds=functions("swarmlab_speed"),
         metrics=functions("swarmlab_metrics"),
     )

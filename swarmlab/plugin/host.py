@@ -27,8 +27,13 @@ from swarmlab.plugin.decisions import (
     Trigger,
 )
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hook_implementations import HookFunction, HookImplementations, collect_hook_implementations
-from swarmlab.plugin.jobs import JobPlacer, TurnUpdate
+from swarmlab.plugin.hook_implementations import (
+    HookFunction,
+    HookImplementations,
+    collect_hook_implementations,
+    is_simulation_only,
+)
+from swarmlab.plugin.jobs import JobPlacer, RunFacts, TurnUpdate
 from swarmlab.plugin.listing import list_plugins, list_strategies
 from swarmlab.plugin.loading import (
     Catalog,
@@ -53,6 +58,7 @@ from swarmlab.plugin.run_times import RunTimeHistory
 from swarmlab.plugin.shortcuts import PlanShortcuts, find_shortcuts
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult, PlacedJob
 from swarmlab.plugin.strategy import Strategy
+from swarmlab.plugin.turn import MOST_QUICK_TURNS
 from swarmlab.plugin.validation import (
     InvalidResult,
     check_type,
@@ -79,6 +85,8 @@ _U = TypeVar("_U")
 LIMITS = FaultPolicy()
 #: Default number of jobs that the queue of a cluster may preempt in ten minutes.
 PREEMPTION_BUDGET = 100
+#: Most notes of a queue, and most characters of one.
+MOST_NOTES, LONGEST_NOTE = 100, 2000
 
 
 class StrategyPlan(NamedTuple):
@@ -105,6 +113,10 @@ class Host:
     preset_run_times: RunTimeHistory | None = None
     #: Number of jobs of services that its queue may preempt in ten minutes.
     preemption_budget: int = PREEMPTION_BUDGET
+    #: Seed and calendar for its queue.
+    run_facts: RunFacts = RunFacts()
+    #: The first `Plan.retry_at` since the scheduler has cleared it.
+    retry_at: api.Instant | None = None
 
     def __init__(
         self,
@@ -129,6 +141,10 @@ class Host:
         _check_simulation_plugins(hooks, is_live=watch is not None)
         self.evaluator = yardstick or NO_EVALUATION
         self.fallback = fallback
+        #: Texts of `Turn.note`.
+        self.notes: list[str] = []
+        #: Number of plans in a row that have requested a round within a millisecond.
+        self._quick_retries = 0
         #: Usage samples, and when they were read.
         self._samples: tuple[api.Instant, Samples | None] | None = None
         for point, why in catalog.broken.items():
@@ -354,6 +370,14 @@ class Host:
         timeout = self.caller.limits.decision
         return self.caller.call(call, queue.plugin, "swarmlab_schedule", None, timeout=timeout, arguments=arguments)
 
+    def add_note(self, text: str) -> None:
+        """Store a note of the queue, once and as one line. Raises InvalidResult if there are too many."""
+        line = "".join(letter if letter.isprintable() else " " for letter in text[:LONGEST_NOTE])
+        if line not in self.notes:
+            if len(self.notes) == MOST_NOTES:
+                raise InvalidResult(f"gives {MOST_NOTES + 1} different notes, wanted: at most {MOST_NOTES}")
+            self.notes.append(line)
+
     def score(self, group: Group, view: ClusterView) -> tuple[Scores, ...]:
         """Return the scores of the group's strategy, then those of each plugin."""
         strategy, scorers = self.registry.select(group).strategy, self.registry.hooks.scorers
@@ -494,12 +518,21 @@ class Host:
         """Return the strategy's validated plan; None if it fails."""
         return self._call_strategy(
             strategy,
-            lambda: _place_batches(strategy, groups, view),
+            lambda: self._keep_retry(_place_batches(strategy, groups, view), view),
             "place",
             None,
             timeout=self.caller.timeout_of(strategy),
             arguments=arguments,
         )
+
+    def _keep_retry(self, plan: Plan, view: ClusterView) -> Plan:
+        """Store the plan's request for a round, and return the plan. Raises InvalidResult if time nearly stands."""
+        if plan.retry_at is not None:
+            self._quick_retries = self._quick_retries + 1 if plan.retry_at - view.now < api.MILLISECOND else 0
+            if self._quick_retries > MOST_QUICK_TURNS:
+                raise InvalidResult(f"retry_at was less than 1 ms ahead {MOST_QUICK_TURNS:,} times; it is nanoseconds")
+            self.retry_at = api.Instant(int(min(plan.retry_at, self.retry_at or plan.retry_at)))
+        return plan
 
     def think(self, groups: Sequence[Group], view: ClusterView) -> DeferredGroups:
         """Return the groups that their strategies plan in the background; none if a strategy fails."""
@@ -566,14 +599,15 @@ def _place_batches(strategy: Strategy, groups: Sequence[Group], view: ClusterVie
         groups = batches[0] if batches else groups
         return validate_plan(strategy.place(groups, view), groups, view)
     placements: list[Placement] = []
-    unplaced = None
+    unplaced, retries = None, []
     for batch in batches:
         # If one pod of a group has no node, the next one has none either.
         if batch is not unplaced:
             plan = validate_plan(strategy.place(batch, view), batch, view)
             placements += plan.placements
+            retries.append(plan.retry_at)
             view, unplaced = view.after(plan), None if any(each.total for each in plan.placements) else batch
-    return Plan(tuple(placements))
+    return Plan(tuple(placements), retry_at=min(filter(None, retries), default=None))
 
 
 def _call_hook(hook: HookFunction, arguments: Mapping[str, Any], check: Callable[[Any, int, str], _T]) -> _T | None:
@@ -590,7 +624,11 @@ def _check_timer(result: object, _: int, __: str) -> int:
 
 
 def _check_simulation_plugins(hooks: HookImplementations, *, is_live: bool) -> None:
-    """Raise PluginError if speeds or metrics come from a queue, which they judge, or would have no effect."""
+    """Raise PluginError if a live cluster cannot run a plugin, or speeds or metrics come from the judged queue."""
+    for name, plugin in hooks.plugins.items() if is_live else ():
+        if is_simulation_only(plugin):
+            why = "needs what a live cluster cannot do (is_simulation_only)"
+            raise api.PluginError(name, "", f"{why}, wanted: with `sim run` or `ab`")
     for name in hooks.simulation_plugins:
         if is_live:
             raise api.PluginError(name, "", "gives speeds or metrics of simulated jobs, wanted: with `sim run` or `ab`")

@@ -10,9 +10,14 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin.availability_profile import mask_of, pack_units
+from swarmlab.plugin.decisions import Flags, Ints
 from swarmlab.plugin.job_sizes import SizeEstimates, SizeLimits, to_size
+from swarmlab.plugin.nodes import NodeTable
+from swarmlab.plugin.run_times import RUN_TIME_LABEL
 from swarmlab.plugin.validation import InvalidResult
 
+#: Name of the generic resource, or of the family of devices, that queues count as GPUs.
+GPU = "gpu"
 #: Estimate of a job without a requested time: 100 years.
 UNKNOWN_RUN_TIME = api.Duration(100 * 365 * 24 * api.HOUR)
 #: Nano-CPUs, bytes of memory and thousandths of GPUs. Sums of them have no rounding errors.
@@ -46,6 +51,7 @@ class JobState(api.Value, frozen=True, kw_only=True):
     user: str = ""
     queue: str = ""
     priority: int = 0
+    labels: Mapping[str, str] | None = None
     tasks: int = 0
     units: Units = (0, 0, 0)
     #: Jobs with the same number need the same room on the same nodes; 0: unknown.
@@ -75,6 +81,27 @@ class TurnUpdate(api.Value, frozen=True, kw_only=True):
     has_nodes: bool = False
 
 
+class RunFacts(NamedTuple):
+    """Seed and calendar of a run. A live cluster has the defaults."""
+
+    seed: int = 0
+    #: Its beginning, and the same by the calendar of its log.
+    start: api.Instant = api.Instant(0)
+    log_start: api.Instant = api.Instant(0)
+
+
+class TaskDemand(api.Value, frozen=True, eq=False):
+    """Equal tasks of a job."""
+
+    count: int
+    #: Of one task.
+    units: Units
+    #: Most tasks of the job on one node.
+    most: int
+    #: The ready nodes that suit their constraints.
+    allowed: Flags
+
+
 class JobPlacer(ABC):
     """Port of a turn to the scheduler, which checks each request and collects the decisions."""
 
@@ -89,6 +116,33 @@ class JobPlacer(ABC):
     @abstractmethod
     def preempt(self, job: str) -> None:
         """Stop a running job."""
+
+    @abstractmethod
+    def run_facts(self) -> RunFacts: ...
+
+    @abstractmethod
+    def add_note(self, text: str) -> None:
+        """Show a sentence to the user."""
+
+    @abstractmethod
+    def node_table(self) -> NodeTable:
+        """Return the nodes after the decisions so far."""
+
+    @abstractmethod
+    def free_units(self) -> tuple[int, Ints]:
+        """Return a version that changes with the nodes but not with tasks, and a column of free units for each node."""
+
+    @abstractmethod
+    def held_units(self, jobs: list[str]) -> list[Ints]:
+        """Return the nodes of each running job as ascending rows: the index, then the units that it holds there."""
+
+    @abstractmethod
+    def demands(self, job: str) -> list[TaskDemand]:
+        """Return what the tasks of a job need."""
+
+    @abstractmethod
+    def limit_nodes(self, job: str, mask: Flags | None) -> None:
+        """Place this job only on the nodes of a mask that is not empty, until the next call. None: on any."""
 
     def speed(self, job: str, size: int) -> float:
         """Return the speed of an elastic job at a size."""
@@ -166,13 +220,14 @@ class ClusterPlacer(JobPlacer):
 
 
 class QueueTimes:
-    """The times that all jobs of a queue share."""
+    """The times that all jobs of a queue share, and the function that returns the nodes of one."""
 
-    __slots__ = ("now", "placer", "releases")
+    __slots__ = ("nodes_of", "now", "placer", "releases")
     #: That of the present turn.
     placer: JobPlacer
 
-    def __init__(self) -> None:
+    def __init__(self, nodes_of: Callable[["QueuedJob"], Ints]) -> None:
+        self.nodes_of = nodes_of
         self.now = api.Instant(0)
         #: Cache of the expected ends of the running jobs, as `AvailabilityProfile` takes them; None if it is outdated.
         self.releases: list[tuple[int, int]] | None = None
@@ -261,6 +316,16 @@ class QueuedJob:
         if whole > ran:
             return api.Duration(whole - ran)
         return api.Duration(max(ran - whole, api.SECOND)) if whole else UNKNOWN_RUN_TIME
+
+    @property
+    def labels(self) -> dict[str, str]:
+        """Labels of its first task in the workload, or of its service; without the one that `requested` shows."""
+        return {key: value for key, value in (self._state.labels or {}).items() if key != RUN_TIME_LABEL}
+
+    @property
+    def nodes(self) -> Ints:
+        """Ascending indexes into `Turn.nodes`: where it runs, or what is reserved for it in this turn."""
+        return self._times.nodes_of(self)
 
     @property
     def size(self) -> int:

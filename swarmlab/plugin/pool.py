@@ -6,10 +6,14 @@ from collections.abc import Callable, Mapping, Sequence
 from heapq import heapify, heappop, heappush
 from typing import Any
 
+import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin.jobs import JobPlacer, JobState, TurnUpdate, Units, spare_victims
+from swarmlab.plugin.decisions import Flags, Ints, read_only
+from swarmlab.plugin.jobs import JobPlacer, JobState, RunFacts, TaskDemand, TurnUpdate, Units, spare_victims
+from swarmlab.plugin.nodes import NodeTable
+from swarmlab.plugin.pool_nodes import PoolNodeTable
 from swarmlab.plugin.validation import InvalidResult
 
 #: The function `QueueState.run_turn` of a queue.
@@ -24,6 +28,9 @@ class PoolRequest(api.Value, frozen=True, kw_only=True):
     """Input of a call of `PoolLoop.advance`."""
 
     total: Units
+    #: The node without tasks, at the beginning of the run.
+    node: NodeTable
+    facts: RunFacts
     #: Time of the last event that may be handled. All arrivals until then are in this request or in earlier ones.
     until: api.Instant
     #: (job, its lifetime), in the order of their arrivals.
@@ -45,6 +52,8 @@ class PoolDecisions(api.Value, frozen=True, kw_only=True):
     is_done: bool
     #: Whether the queue has a later timer.
     has_timer: bool
+    #: New texts of `Turn.note`.
+    notes: Sequence[str] = ()
 
 
 class PoolLoop(JobPlacer):
@@ -84,6 +93,7 @@ class PoolLoop(JobPlacer):
     def advance(self, request: PoolRequest, options: Mapping[str, Any]) -> PoolDecisions:
         """Handle events until `request.until`, a turn with preemptions, or the end of `TIME_SLICE`."""
         self._total = total = request.total
+        self._request, self._notes = request, list[str]()
         arrivals, ends, jobs, clock = self._arrivals, self._ends, self._jobs, self._clock
         waiting, needs_room = self._waiting, self._needs_room
         arrivals.extend(request.arrivals)
@@ -131,7 +141,9 @@ class PoolLoop(JobPlacer):
                     break
                 self._commit_starts()
         is_done = next_event > until
-        return PoolDecisions(turns=turns, now=self._now, is_done=is_done, has_timer=self._timer != NEVER)
+        return PoolDecisions(
+            turns=turns, now=self._now, is_done=is_done, has_timer=self._timer != NEVER, notes=self._notes
+        )
 
     def _has_elastic_job(self) -> bool:
         return any(state.size_limits for state, _, _ in self._jobs.values())
@@ -196,6 +208,28 @@ class PoolLoop(JobPlacer):
             del self._starts[job]
         else:
             self._victims[job] = None
+
+    def run_facts(self) -> RunFacts:
+        return self._request.facts
+
+    def add_note(self, text: str) -> None:
+        self._notes.append(text)
+
+    def node_table(self) -> NodeTable:
+        tasks = len(self._running) - len(self._victims) + len(self._starts)
+        return PoolNodeTable(self._request.node, api.between(self._request.facts.start, self._now), self._used, tasks)
+
+    def free_units(self) -> tuple[int, Ints]:
+        return 0, np.subtract(self._total, self._used).reshape(3, 1)
+
+    def held_units(self, jobs: list[str]) -> list[Ints]:
+        return [np.array([(0, *self._jobs[job][0].units)]) for job in jobs]
+
+    def demands(self, job: str) -> list[TaskDemand]:
+        return [TaskDemand(1, self._jobs[job][0].units, 1, read_only(np.ones(1, np.bool_)))]
+
+    def limit_nodes(self, job: str, mask: Flags | None) -> None:
+        """Do nothing: a mask that is not empty has the only node."""
 
     def _used_after(self, job: str, victims: Sequence[str]) -> Units | None:
         """Return the used amounts once the job has replaced the victims; None if they are too large."""

@@ -1,15 +1,19 @@
 """Turn of a queue: it decides which jobs start and stop now. It runs in the process of the queue."""
 
+import random
 from bisect import bisect_left, bisect_right, insort
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from datetime import UTC, datetime, timedelta
 from operator import attrgetter
 from typing import Any, NamedTuple
 
+import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin.availability_profile import AvailabilityProfile, pack_units
+from swarmlab.plugin.decisions import Ints
 from swarmlab.plugin.job_sizes import to_size
 from swarmlab.plugin.jobs import (
     UNKNOWN_RUN_TIME,
@@ -19,17 +23,23 @@ from swarmlab.plugin.jobs import (
     QueuedJob,
     QueueTimes,
     ResourceAmounts,
+    RunFacts,
     TurnReport,
     TurnUpdate,
     Units,
     to_amounts,
 )
+from swarmlab.plugin.nodes import NodeTable
+from swarmlab.plugin.queue_nodes import NodeChoice, QueueNodes
 
 #: Number of ended jobs that are kept of each user.
 HISTORY = 100
 #: Limit for timers: so many turns in a row, each less than a millisecond after the last, in which no job has changed.
 MOST_QUICK_TURNS = 10_000
 _LONGEST_TIMER = UNKNOWN_RUN_TIME // 2
+#: An instant in 1970 is a duration by mistake.
+_YEAR = 365 * 24 * api.HOUR
+_MIXED = "a turn has both reserve_nodes and reserve or renew_reservations, wanted: one kind of reservations"
 _END = attrgetter("_end")
 
 
@@ -48,12 +58,20 @@ class QueueState:
     Args:
         function: The implementation of `swarmlab_schedule`.
         arguments: Names of the arguments that it takes.
+        is_simulation_only: The declaration of its plugin.
     """
 
-    def __init__(self, function: Callable[..., Any], arguments: Sequence[str]) -> None:
+    def __init__(
+        self, function: Callable[..., Any], arguments: Sequence[str], *, is_simulation_only: bool = False
+    ) -> None:
+        self._is_simulation_only = is_simulation_only
         self._function, self._arguments = function, arguments
         self._takes_only_turn = tuple(arguments) == ("turn",)
-        self.times = QueueTimes()
+        self.times = QueueTimes(lambda job: self.nodes.nodes_of(job))
+        self.data: dict[Any, Any] = {}
+        self._nodes: QueueNodes | None = None
+        self._facts: RunFacts | None = None
+        self._rng: random.Random | None = None
         self._quick_turns = 0
         #: Cache for a queue that renews its reservations.
         self.last_profile: KeptProfile | None = None
@@ -72,7 +90,9 @@ class QueueState:
             raise ValueError(f"{MOST_QUICK_TURNS:,} timers in a row were less than 1 ms apart; times are nanoseconds")
         self.times.now, self.times.placer = update.now, placer
         if update.is_whole:
-            self.times.releases = None
+            self.times.releases = self._nodes = None
+        elif self._nodes is not None:
+            self._nodes.begin_turn(update.now, placer)
         ended = []
         for state in update.jobs:
             if state.has_ended:
@@ -95,6 +115,29 @@ class QueueState:
         if isinstance(turn, ReportingTurn):
             turn._report()
         return turn._next_turn() if turn._timers or turn._period_end else None
+
+    @property
+    def nodes(self) -> QueueNodes:
+        """The nodes in the present turn."""
+        if self._nodes is None:
+            self._nodes = QueueNodes(self.waiting, self.running, self.list_releases)
+            self._nodes.begin_turn(self.times.now, self.times.placer)
+        return self._nodes
+
+    @property
+    def facts(self) -> RunFacts:
+        self._facts = self._facts or self.times.placer.run_facts()
+        return self._facts
+
+    @property
+    def rng(self) -> random.Random:
+        self._rng = self._rng or random.Random(f"queue {self.facts.seed}")
+        return self._rng
+
+    def require_simulation(self, call: str) -> None:
+        """Raise ValueError unless the plugin has the declaration for which a live cluster refuses it at the start."""
+        if not self._is_simulation_only:
+            raise ValueError(f"{call} works only in simulations, wanted: `is_simulation_only = True` in the queue")
 
     def _end(self, state: JobState) -> QueuedJob:
         """Move a job to the ended ones."""
@@ -139,6 +182,8 @@ class QueueState:
         times = self.times
         if self._held is not None:
             _add_units(self._held, job, 1)
+        if self._nodes is not None:
+            self._nodes.on_change(job.name)
         left = job._estimate - (job._ran if job.started is None else job.ran)
         if left <= 0:  # Such an end may move with the time.
             left, times.releases = job.remaining, None
@@ -151,6 +196,8 @@ class QueueState:
         releases = self.times.releases
         if self._held is not None:
             _add_units(self._held, job, -1)
+        if self._nodes is not None:
+            self._nodes.on_change(job.name)
         if releases is not None:
             del releases[bisect_left(releases, (job._end, job._amount))]
 
@@ -183,6 +230,8 @@ class Turn:
 
     #: Begins the error for a misspelled member; see `summarize_exception`.
     __missing_member__ = "a turn has no"
+    #: Whether a start must keep off reserved nodes.
+    _holds_nodes = False
 
     def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
         self._state, self._placer = state, placer
@@ -194,7 +243,7 @@ class Turn:
         self._profile: AvailabilityProfile | None = None
         #: {name of a job: (start, end, amount)} of the reservations.
         self._bookings: dict[str, tuple[int, int, int]] = {}
-        #: {name of a job: start of its reservation} of those with a timer, and the first time that `every` asks for.
+        #: {name of a job: start of its reservation} of those with a timer, and the first time of `every` and `at`.
         self._timers: dict[str, int] = {}
         self._period_end: int | None = None
         self._has_renewed = False
@@ -219,6 +268,38 @@ class Turn:
         """Part of `total` that no task holds now."""
         return to_amounts(self._free)
 
+    @property
+    def nodes(self) -> NodeTable:
+        """The table of the strategies, after the decisions so far. It is valid until the end of the turn."""
+        return self._state.nodes.table()
+
+    @property
+    def data(self) -> dict[Any, Any]:
+        """Values of the queue, which stay between the turns of a run."""
+        return self._state.data
+
+    @property
+    def rng(self) -> random.Random:
+        """Random generator of the queue, which follows from the seed of the run."""
+        return self._state.rng
+
+    @property
+    def date(self) -> datetime:
+        """`now` by the calendar of the log, if that has one; in UTC."""
+        facts = self._state.facts
+        return datetime.fromtimestamp(0, UTC) + timedelta(
+            microseconds=(self.now - facts.start + facts.log_start) // 1000
+        )
+
+    def note(self, text: str) -> None:
+        """Add a sentence to the notes of the run, or to the events of a live cluster. It is shown once."""
+        self._placer.add_note(str(text))
+
+    def room(self, job: QueuedJob) -> Ints:
+        """Return how many tasks of the job each node could take now. Unequal tasks count as the largest one."""
+        nodes = self._state.nodes
+        return nodes.room(nodes.demand_of(self._check_present(job)).largest, nodes.open_nodes(job, None))
+
     def ended(self, user: str) -> list[QueuedJob]:
         """Return the last 100 ended jobs of a user, the latest last."""
         return list(self._state.ended.get(user, ()))
@@ -237,8 +318,23 @@ class Turn:
         self._period_end = min(end, self._period_end or end)
         return not rest
 
-    def start(self, job: QueuedJob, instead_of: Iterable[QueuedJob] = (), size: int | None = None) -> bool:
-        """Have the strategy place all tasks of a job. Return whether it runs now.
+    def at(self, instant: float) -> bool:
+        """Return whether this instant has come. If not, set a timer for it."""
+        if 0 < instant < _YEAR < self.now // 2:
+            raise ValueError(f"at({instant!r}), wanted: an instant, such as turn.now + 60 * SECOND")
+        end = int(min(instant, self.now + _LONGEST_TIMER))
+        if end > self.now:
+            self._period_end = min(end, self._period_end or end)
+        return end <= self.now
+
+    def start(
+        self,
+        job: QueuedJob,
+        instead_of: Iterable[QueuedJob] = (),
+        size: int | None = None,
+        on: NodeChoice | None = None,
+    ) -> bool:
+        """Have the strategy place all tasks of a job, `on` some of these nodes. Return whether it runs now.
 
         It does not start if it has no room, or if by its estimate it would delay the reservation of another job. If it
         needs their room, jobs of `instead_of` are preempted in this order, and those that it does not need are spared.
@@ -248,7 +344,7 @@ class Turn:
         if type(job) is not QueuedJob or job.started is not None:
             return self._runs(job)
         if size is not None:
-            return self._start_at_size(job, size, instead_of)
+            return self._start_at_size(job, size, instead_of, on)
         units, free = job._units, self._free
         if not instead_of:
             if units[0] > free[0] or units[1] > free[1] or units[2] > free[2]:
@@ -265,6 +361,8 @@ class Turn:
                 return False
         if self._state.waiting.get(job.name) is not job:
             return False
+        if on is not None or self._holds_nodes:
+            return self._start_on(job, instead_of, on)
         victims = self._find_victims(job, instead_of) if instead_of else ()
         if victims is None or (self._profile is not None and not self._keeps_reservations(job, victims)):
             return False
@@ -328,6 +426,44 @@ class Turn:
         bookings[name] = start, start + duration, job._amount
         return True
 
+    def reserve_nodes(
+        self,
+        job: QueuedJob,
+        on: NodeChoice | None = None,
+        *,
+        within: float | None = None,
+        resolution: int = 1,
+        timer: bool = True,
+    ) -> bool:
+        """Hold whole nodes for a waiting job in this turn, and set `job.reserved` and `job.nodes`.
+
+        The reservation begins when the nodes have room by the estimates, and no other job holds them.
+
+        Args:
+            job: The job.
+            on: The nodes that it may get. Of those that allow the earliest start, it gets the first ones.
+            within: Longest time until the start.
+            resolution: The beginning and the end of the hold are rounded down to multiples of this duration.
+            timer: The queue has a turn at the start.
+
+        Returns:
+            Whether it has a reservation.
+        """
+        if self._profile is not None:
+            raise ValueError(_MIXED)
+        if not resolution >= 1:
+            raise ValueError(f"resolution={resolution!r}, wanted: nanoseconds, at least 1")
+        if self._state.waiting.get(_name_of(job)) is not job:
+            return False
+        start = self._state.nodes.reserve(job, on, within, int(resolution))
+        self._holds_nodes, self._state.last_profile = True, None
+        job.reserved = None if start is None else api.Instant(start)
+        if start is not None and timer and start > self.now:
+            self._timers[job.name] = start
+        else:
+            self._timers.pop(job.name, None)
+        return start is not None
+
     def renew_reservations(self) -> None:
         """Call `reserve(job, at=job.reserved)` for each waiting job whose reservation is from an earlier turn."""
         now, timers, bookings, renewed = self.now, self._timers, self._bookings, {}
@@ -359,13 +495,13 @@ class Turn:
         if size == 0:
             self.preempt(job)
             return not self._runs(job)
-        return self._start_at_size(job, size, ())
+        return self._start_at_size(job, size, (), None)
 
-    def _start_at_size(self, job: QueuedJob, size: int, instead_of: Iterable[QueuedJob]) -> bool:
+    def _start_at_size(self, job: QueuedJob, size: int, instead_of: Iterable[QueuedJob], on: NodeChoice | None) -> bool:
         state, runs = self._state, self._runs(job)
         size = to_size(size, job.name, job.min_size, job.max_size)
         if size == job.tasks or not (runs or state.waiting.get(job.name) is job):
-            return self.start(job, instead_of)
+            return self.start(job, instead_of, on=on)
         spare = zip(job._units, self._free, strict=True)
         if not instead_of and any(units // job.tasks * (size - job.size) > free for units, free in spare):
             return False
@@ -375,9 +511,10 @@ class Turn:
         if runs:
             self._stop(job)
         job._wait_at_size(size, shape)
-        has_started = self.start(job, instead_of)
+        has_started = self.start(job, instead_of, on=on)
         if runs:
-            state.running = running  # The job keeps its place.
+            state.running.clear()
+            state.running.update(running)  # The job keeps its place.
         if not has_started:
             self._placer.cancel_resize()
             old, job._estimate, sizes.paused, self._free = before
@@ -401,6 +538,29 @@ class Turn:
 
     def _runs(self, job: QueuedJob) -> bool:
         return self._state.running.get(_name_of(job)) is job
+
+    def _check_present(self, job: QueuedJob) -> QueuedJob:
+        if self._state.waiting.get(_name_of(job)) is not job and not self._runs(job):
+            raise ValueError(f"job {job.name} is not in the queue, wanted: one of turn.waiting or turn.running")
+        return job
+
+    def _start_on(self, job: QueuedJob, instead_of: Iterable[QueuedJob], on: NodeChoice | None) -> bool:
+        """Start a job while the placer has only the chosen nodes that are not reserved."""
+        nodes, holds_nodes = self._state.nodes, self._holds_nodes
+        mask, demand = nodes.open_nodes(job, on), nodes.demand_of(job).smallest
+        assert mask is not None, "nodes are chosen or reserved"
+        if not (mask.any() if instead_of else np.add.reduce(nodes.room(demand, mask)) >= demand.count):
+            return False
+        self._placer.limit_nodes(job.name, mask)
+        self._holds_nodes = False
+        try:
+            has_started = Turn.start(self, job, instead_of)
+        finally:
+            self._holds_nodes = holds_nodes
+            self._placer.limit_nodes(job.name, None)
+        if has_started:
+            self._timers.pop(job.name, None)
+        return has_started
 
     def _refuses_shape(self, job: QueuedJob) -> bool:  # noqa: ARG002 - a pool has no shapes
         """Return whether the start of an equal job has failed, and nothing has changed since."""
@@ -448,6 +608,8 @@ class Turn:
         return True
 
     def _create_profile(self) -> AvailabilityProfile:
+        if self._holds_nodes:
+            raise ValueError(_MIXED)
         self._profile = AvailabilityProfile(self.now, pack_units(self._free), self._state.list_releases())
         return self._profile
 
@@ -564,9 +726,15 @@ class ReportingTurn(ClusterTurn):
         #: The jobs that were tried, as an ordered set.
         self._tried: dict[str, None] = {}
 
-    def start(self, job: QueuedJob, instead_of: Iterable[QueuedJob] = (), size: int | None = None) -> bool:
+    def start(
+        self,
+        job: QueuedJob,
+        instead_of: Iterable[QueuedJob] = (),
+        size: int | None = None,
+        on: NodeChoice | None = None,
+    ) -> bool:
         self._tried[_name_of(job)] = None
-        return super().start(job, instead_of, size)
+        return super().start(job, instead_of, size, on)
 
     def start_each(self, jobs: Iterable[QueuedJob]) -> None:
         for job in jobs:
@@ -587,10 +755,18 @@ class ReportingTurn(ClusterTurn):
             self._delays[job.name] = next((name for name in self._bookings if name != job.name), "")
         return keeps
 
+    def _start_on(self, job: QueuedJob, instead_of: Iterable[QueuedJob], on: NodeChoice | None) -> bool:
+        has_started = super()._start_on(job, instead_of, on)
+        if not has_started and (holder := self._state.nodes.find_holder(job, on)):
+            self._delays[job.name] = holder
+        return has_started
+
     def _report(self) -> None:
         waiting = self._state.waiting
         order = tuple(name for name in {**self._tried, **dict.fromkeys(waiting)} if name in waiting)
         reservations = {name: start for name, (start, _, _) in self._bookings.items()}
+        if self._holds_nodes:
+            reservations = {name: job.reserved for name, job in waiting.items() if job.reserved and len(job.nodes)}
         self._placer.report(TurnReport(order=order, reservations=reservations, delays=self._delays))
 
 

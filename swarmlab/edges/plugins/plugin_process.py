@@ -419,7 +419,9 @@ class _ProcessConnection(PluginConnection):
             self._objects.pop(number, None)
         target, name = self._objects[call.target], call.name
         if isinstance(target, JobPlacer):
-            return getattr(target, name)(*self.decode(call.arguments, types_of(members_of(ClusterPlacer)[name][0])[0]))
+            types, result = types_of(members_of(ClusterPlacer)[name][0])
+            answer = getattr(target, name)(*self.decode(call.arguments, types))
+            return self._register(answer) if result is NodeTable else answer
         if name in BRANCHES:
             return self._register(target.after(self.same(*self.decode(call.arguments, (BRANCHES[name],)))))
         if name == "rng":
@@ -526,7 +528,13 @@ def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: Loade
         functions["swarmlab_schedule"].advance_pool = hook(ADVANCE_POOL, ())  # type: ignore[attr-defined]
     if described.options:
         functions["swarmlab_add_options"] = hookimpl(lambda: described.options)
-    return SimpleNamespace(**functions, api=described.api, is_stateless=described.is_stateless, __file__=remote.spec)
+    return SimpleNamespace(
+        **functions,
+        api=described.api,
+        is_stateless=described.is_stateless,
+        is_simulation_only=described.is_simulation_only,
+        __file__=remote.spec,
+    )
 
 
 def _to_limits(found: Any) -> Any:

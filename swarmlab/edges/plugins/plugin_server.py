@@ -37,8 +37,8 @@ from swarmlab.edges.plugins.plugin_wire import (
     types_of,
 )
 from swarmlab.plugin import API, Catalog, ClusterView, NodeTable, Option, Strategy
-from swarmlab.plugin.hook_implementations import HookFunction, collect_hook_implementations
-from swarmlab.plugin.jobs import ClusterPlacer, JobPlacer, TurnReport
+from swarmlab.plugin.hook_implementations import HookFunction, collect_hook_implementations, is_simulation_only
+from swarmlab.plugin.jobs import ClusterPlacer, JobPlacer
 from swarmlab.plugin.loading import (
     is_file,
     is_strategy,
@@ -204,6 +204,7 @@ class PluginServer(PluginConnection):
             hooks={hook: function.arguments for hook, function in own.items()},
             options=tuple(Option(option.partition(".")[2], value) for option, value in hooks.options.items()),
             is_stateless=is_stateless_plugin(plugin),
+            is_simulation_only=is_simulation_only(plugin),
             source=used.get(spec, b""),
         )
 
@@ -359,49 +360,22 @@ class RemoteView(_ViewMembers):  # type: ignore[misc]
         return RemoteView(self._server, self._server.call(self.number, name, (change,), int), self._shared)
 
 
-class RemotePlacer(ClusterPlacer):
+def _placer_method(name: str, function: Callable[..., Any]) -> Callable[..., Any]:
+    return lambda self, *arguments: self._server.call(self._number, name, arguments, types_of(function)[1])
+
+
+_PlacerMembers: Any = type(
+    "_PlacerMembers",
+    (ClusterPlacer,),
+    {name: _placer_method(name, function) for name, (function, _) in members_of(ClusterPlacer).items()},
+)
+
+
+class RemotePlacer(_PlacerMembers):  # type: ignore[misc]
     """The placer of a turn, which is in the manager."""
 
     def __init__(self, server: PluginServer, number: int) -> None:
         self._server, self._number = server, number
-
-    def find_victims(self, job: str, candidates: list[str]) -> list[str] | None:
-        found: list[str] | None = self._server.call(self._number, "find_victims", (job, candidates), list[str] | None)
-        return found
-
-    def start(self, job: str, victims: list[str]) -> bool:
-        return bool(self._server.call(self._number, "start", (job, victims), bool))
-
-    def preempt(self, job: str) -> None:
-        self._server.call(self._number, "preempt", (job,), None)
-
-    def speed(self, job: str, size: int) -> float:
-        return float(self._server.call(self._number, "speed", (job, size), float))
-
-    def begin_resize(self, job: str, size: int) -> int:
-        return int(self._server.call(self._number, "begin_resize", (job, size), int))
-
-    def cancel_resize(self) -> None:
-        self._server.call(self._number, "cancel_resize", (), None)
-
-    def count_ends(self, job: str, running: list[str], least: int) -> int | None:
-        found: int | None = self._server.call(self._number, "count_ends", (job, running, least), int | None)
-        return found
-
-    def start_beside(self, job: str, victims: list[str], reserved: str, ending: list[str]) -> bool | None:
-        found: bool | None = self._server.call(
-            self._number, "start_beside", (job, victims, reserved, ending), bool | None
-        )
-        return found
-
-    def has_refused_shape(self) -> bool:
-        return bool(self._server.call(self._number, "has_refused_shape", (), bool))
-
-    def may_preempt(self, job: str) -> bool:
-        return bool(self._server.call(self._number, "may_preempt", (job,), bool))
-
-    def report(self, report: TurnReport) -> None:
-        self._server.call(self._number, "report", (report,), None)
 
 
 def default_memory() -> int:

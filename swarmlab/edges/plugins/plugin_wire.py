@@ -97,6 +97,7 @@ class LoadedPlugin(api.Value, frozen=True, kw_only=True):
     hooks: Mapping[str, tuple[str, ...]]
     options: tuple[Option, ...] = ()
     is_stateless: bool = False
+    is_simulation_only: bool = False
     source: bytes = b""
 
 

@@ -22,12 +22,11 @@ from swarmlab.experiment.players.work_progress import WorkProgress
 from swarmlab.experiment.run_metrics import RunMetrics
 from swarmlab.experiment.runs import Run
 from swarmlab.manager.scheduler import SchedulerColumns
-from swarmlab.manager.scheduler.job_index import GPU
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.virtual_cluster import Recorder
 from swarmlab.plugin import Host
 from swarmlab.plugin.hook_implementations import HookFunction
-from swarmlab.plugin.jobs import JobState, Units
+from swarmlab.plugin.jobs import GPU, JobState, Units
 from swarmlab.plugin.loading import DEFAULT_PLUGINS
 from swarmlab.plugin.pool import NEVER, TIME_SLICE, PoolDecisions, PoolLoop, PoolRequest
 from swarmlab.plugin.shortcuts import queue_needs_room
@@ -210,6 +209,7 @@ class PoolPlayer:
         #: (when the job began to wait, its start) since the last update of the metrics.
         self._placements: list[tuple[int, int]] = []
         self._node_name = api.node_name(cluster.node)
+        self._empty_node = cluster.current_view().nodes
         self._strategy = cluster.host.strategy.name
         self._queue = queue = cluster.host.hooks.queues[0]
         remote = getattr(queue.function, "advance_pool", None)
@@ -256,7 +256,13 @@ class PoolPlayer:
         host, arrivals = self._cluster.host, self._pop_arrivals(until)
         while True:
             request = PoolRequest(
-                total=self._total, until=until, arrivals=arrivals, victims=self._victims, most_idle=most_idle
+                total=self._total,
+                node=self._empty_node,
+                facts=host.run_facts,
+                until=until,
+                arrivals=arrivals,
+                victims=self._victims,
+                most_idle=most_idle,
             )
             arrivals, self._victims = [], []
             decisions = host.caller.call(
@@ -295,6 +301,8 @@ class PoolPlayer:
         """Carry out decisions. Raises InvalidResult if a queue could not have made them."""
         if not isinstance(decisions, PoolDecisions):
             raise InvalidResult(f"gave {type(decisions).__name__}, wanted: decisions")
+        for text in decisions.notes:
+            self._cluster.host.add_note(text)
         heap, next_sample = self._cluster.heap, 0
         for now, victims, starts, span in decisions.turns:
             if not heap.now <= now <= until:

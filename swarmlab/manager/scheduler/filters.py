@@ -167,6 +167,11 @@ def _common_refusals(group: Group, table: BranchNodeTable) -> CommonRefusals:
     return table.base.cached(("refusals", group.drivers, group.constraints, group.platforms), compute)
 
 
+def allowed_nodes(group: Group, table: BranchNodeTable) -> Flags:
+    """Return the ready nodes that suit the constraints, platforms and drivers of the group."""
+    return read_only(_common_refusals(group, table).suitable)
+
+
 def _non_empty(refused: Iterable[Refusals]) -> tuple[Refusals, ...]:
     """Return the refusals that refuse at least one node."""
     return tuple(refusal for refusal in refused if np.count_nonzero(refusal.mask))

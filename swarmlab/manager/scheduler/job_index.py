@@ -26,6 +26,7 @@ from swarmlab.manager.job_labels import (
 )
 from swarmlab.manager.orchestrator.slots import created_at, has_stopped, is_live
 from swarmlab.manager.scheduler.demand import group_key, job_of, occupies_node, reservation_of, to_group
+from swarmlab.manager.scheduler.node_units import to_units
 from swarmlab.manager.scheduler.pending_tasks import OBSERVED, TaskBatch, to_batches
 from swarmlab.manager.scheduler.room import TaskShape, shape_of
 from swarmlab.plugin import Group, declared_run_time, parse_switch
@@ -33,8 +34,6 @@ from swarmlab.plugin.job_sizes import SizeModel
 from swarmlab.plugin.jobs import JobState
 from swarmlab.store import Snapshot
 
-#: Name of the generic resource, or of the family of devices, that queues count as GPUs.
-GPU = "gpu"
 #: Most ends of jobs of services that are kept until the next turn.
 MOST_ENDS = 10_000
 #: Most waiting jobs of one service in a turn. They are equal, and a turn holds up the manager.
@@ -188,17 +187,18 @@ class JobIndex:
         tasks = cpus = memory = gpus = 0
         batches, shape = self.batches(state.name), None
         for batch in batches:
-            one, count = reservation_of(batch.tasks[0].spec), len(batch.tasks)
+            one, count = to_units(reservation_of(batch.tasks[0].spec)), len(batch.tasks)
             tasks += count
-            cpus += count * one.nano_cpus
-            memory += count * one.memory_bytes
-            gpus += count * (1000 * one.generic.get(GPU, 0) + one.devices.get(GPU, 0))
+            cpus += count * one[0]
+            memory += count * one[1]
+            gpus += count * one[2]
         requested = declared_run_time(first.service_annotations.labels)
         if not first.service_id:
             groups = self.groups[state.name] = [to_group(one.id, one.tasks[0], None, len(one.tasks)) for one in batches]
             shape = self.shapes[state.name] = shape_of(groups)
         number = self._shape_numbers.setdefault(shape, len(self._shape_numbers))
-        return replace(state, tasks=tasks, units=(cpus, memory, gpus), shape=number, requested=requested)
+        labels = first.service_annotations.labels
+        return replace(state, labels=labels, tasks=tasks, units=(cpus, memory, gpus), shape=number, requested=requested)
 
     # --- jobs of services
 

@@ -8,7 +8,6 @@ round checks whether the held room is free, and then assigns the tasks. Meanwhil
 import random
 from collections.abc import Collection, Iterable, Mapping
 
-import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
@@ -26,7 +25,8 @@ from swarmlab.manager.job_labels import (
     successor_labels,
 )
 from swarmlab.manager.orchestrator.slots import node_is_lost
-from swarmlab.manager.scheduler.job_index import GPU, JobIndex
+from swarmlab.manager.scheduler.job_index import JobIndex
+from swarmlab.manager.scheduler.node_units import free_units, sum_units, total_units
 from swarmlab.manager.scheduler.pending_tasks import PendingTasks, TaskBatch
 from swarmlab.manager.scheduler.queue_places import describe_places
 from swarmlab.manager.scheduler.round import SchedulingRound
@@ -42,8 +42,8 @@ from swarmlab.manager.scheduler.turn_draft import (
     why_no_room,
 )
 from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.plugin import Host, NodeTable
-from swarmlab.plugin.jobs import TurnUpdate, Units
+from swarmlab.plugin import Host
+from swarmlab.plugin.jobs import TurnUpdate
 from swarmlab.plugin.pool import NEVER
 
 #: A turn has the time of its timer, so that `every` holds, unless the timer is later than this.
@@ -184,13 +184,14 @@ class JobQueue:
         had_faults = caller.has_faults
         budget = (0 if had_faults else host.preemption_budget) if is_live else None
         draft = TurnDraft(view, host, index, held, budget)
-        total, free = _sum_resources(draft.view.nodes)
+        table, known_notes = draft.view.table, len(host.notes)
+        total = table.base.cached("total units", lambda: sum_units(total_units(table), table))
         jobs = index.pop_changes()
         misfits = self._find_misfits(draft.view, view) if is_live else {}
         update = TurnUpdate(
             now=now,
             total=total,
-            free=free,
+            free=sum_units(free_units(table), table),
             jobs=tuple(job for job in jobs if job.has_ended or job.name not in misfits) if misfits else jobs,
             is_whole=is_live,
             has_nodes=is_live or len(view.nodes) > 1,
@@ -209,6 +210,7 @@ class JobQueue:
         starts = {job: found for job, found in draft.starts.items() if found is not held.get(job)}
         self._carry_out(scheduling_round, starts, draft)
         if is_live:
+            scheduling_round.records += [Record("queue-note", {"text": text}) for text in host.notes[known_notes:]]
             nodes = {job: tuple(found.nodes(view)) for job, found in starts.items()}
             self.last_turn = TurnRecord(at=now, starts=nodes, victims=draft.victims)
             self.is_due = bool(starts or draft.victims)
@@ -365,15 +367,3 @@ def _with_labels(task: api.Task, labels: Mapping[str, str]) -> api.Task:
     """Return the task with these labels. An empty value removes one."""
     merged = {key: value for key, value in {**task.annotations.labels, **labels}.items() if value}
     return replace(task, annotations=replace(task.annotations, labels=merged))
-
-
-def _sum_resources(nodes: NodeTable) -> tuple[Units, Units]:
-    """Return the total and the free units of the nodes that accept tasks."""
-    gpus = np.zeros((2, len(nodes)), np.int64)
-    if GPU in nodes.generic_kinds:
-        gpus += 1000 * np.array([nodes.generic_total(GPU), nodes.generic_free(GPU)])
-    if GPU in nodes.device_families:
-        gpus += np.array([nodes.family_total(GPU), nodes.devices_free(GPU).clip(0).sum(axis=0)])
-    columns = np.array([nodes.cpu_total, nodes.memory_total, gpus[0], nodes.cpu_free, nodes.memory_free, gpus[1]])
-    sums = (np.maximum(columns, 0) @ nodes.ready).tolist()
-    return tuple(sums[:3]), tuple(sums[3:])

@@ -31,6 +31,7 @@ from swarmlab.plugin import (
     choices_of,
 )
 from swarmlab.plugin.job_sizes import SizeModel
+from swarmlab.plugin.pool import NEVER
 from swarmlab.store import BecameLeader, Committed, Snapshot
 
 #: {state of a circuit breaker: its event}
@@ -55,7 +56,7 @@ TICK = "tick"
 _PENDING, _REMOVED = api.TaskState.PENDING, api.ChangeKind.REMOVED  # Compared for every task of every commit.
 #: Timer that checks whether the plan evaluation has finished.
 EVALUATION_TICK = "judged"
-#: Timer of the queue.
+#: Timer of the queue, and of `Plan.retry_at`.
 QUEUE_TICK = "queue"
 
 
@@ -117,6 +118,8 @@ class Scheduler:
         self._decision_history = DecisionHistory() if self._explains else None
         self._backlog = None if self._explains else Backlog()
         self._view: Snapshot | None = None
+        #: Time of the last timer that the queue or a strategy has set.
+        self.next_turn: api.Instant | None = None
         #: A change may have helped a pending task.
         self._dirty = False
         #: The strategy is still planning some groups; the timer starts the round that collects them.
@@ -190,11 +193,6 @@ class Scheduler:
     def columns(self) -> NodeColumns:
         """Columns of the nodes and their load, as of the last commit. Read only."""
         return self._columns
-
-    @property
-    def next_turn(self) -> api.Instant | None:
-        """Time of the last timer that the queue has set."""
-        return None if self._queue is None else self._queue.next_turn
 
     def use_sizes(self, model: SizeModel) -> None:
         """Let the queue of a simulation resize the elastic jobs that arrive from now on."""
@@ -355,6 +353,7 @@ class Scheduler:
             return ()
         self._dirty = False
         if not len(self._pending_tasks) and not self._has_elastic_jobs():
+            self.next_turn = None
             if self._queue is not None:
                 self._queue.next_turn = None  # It has no turn while no job waits.
             return ()
@@ -381,16 +380,19 @@ class Scheduler:
         return effects
 
     def _decide(self, scheduling_round: SchedulingRound) -> Sequence[Effect]:
-        """Decide about all pending tasks: jobs last, if there is a queue. Return the change of its timer."""
-        queue = self._queue
+        """Decide about all pending tasks: jobs last, if there is a queue. Return the change of `QUEUE_TICK`."""
+        queue, had_timer = self._queue, self.next_turn is not None
+        self._host.retry_at = None
         if queue is None:
             scheduling_round.decide(self._pending_tasks, backlog=self._backlog)
-            return ()
-        queue.decide(scheduling_round, self._pending_tasks)
-        self._dirty |= queue.is_due
-        if queue.next_turn is None:
-            return [CancelTimer(QUEUE_TICK)]
-        return [SetTimer(QUEUE_TICK, max(queue.next_turn, api.after(scheduling_round.view.now, self._debounce)))]
+        else:
+            queue.decide(scheduling_round, self._pending_tasks)
+            self._dirty |= queue.is_due
+        first = min(self._host.retry_at or NEVER, (queue.next_turn if queue else None) or NEVER)
+        self.next_turn = first if first < NEVER else None
+        if self.next_turn is None:
+            return [CancelTimer(QUEUE_TICK)] if queue or had_timer else ()
+        return [SetTimer(QUEUE_TICK, max(self.next_turn, api.after(scheduling_round.view.now, self._debounce)))]
 
     def _usage_records(self, view: SchedulerView) -> Sequence[Effect]:
         """Return records of the nodes whose usage is no longer known, or known again."""

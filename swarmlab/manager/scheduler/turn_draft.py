@@ -9,14 +9,15 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.job_labels import preemption_times
-from swarmlab.manager.scheduler.demand import occupies_node, to_group
-from swarmlab.manager.scheduler.filters import count_shortages, pending_reason
+from swarmlab.manager.scheduler.demand import occupies_node, reservation_of, to_group
+from swarmlab.manager.scheduler.filters import allowed_nodes, count_shortages, pending_reason
 from swarmlab.manager.scheduler.gangs import plan_with_gangs
 from swarmlab.manager.scheduler.job_index import JobIndex
+from swarmlab.manager.scheduler.node_units import free_units, to_held_units, to_units
 from swarmlab.manager.scheduler.room import ShapeRefusals, must_displace
 from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.plugin import Group, Host, Placement, Plan, Refusals, StrategyPlan
-from swarmlab.plugin.jobs import ClusterPlacer, TurnReport, check_resize, spare_victims
+from swarmlab.plugin import Flags, Group, Host, Ints, NodeTable, Placement, Plan, Refusals, Reservation, StrategyPlan
+from swarmlab.plugin.jobs import ClusterPlacer, RunFacts, TaskDemand, TurnReport, check_resize, spare_victims
 from swarmlab.plugin.shortcuts import PlanShortcuts
 from swarmlab.plugin.validation import InvalidResult
 
@@ -147,6 +148,8 @@ class TurnDraft(ClusterPlacer):
         #: Caches until the next start or stop: {running jobs: the branch without them}, {branch: its refusals}.
         self._branches: dict[frozenset[str], SchedulerView] = {}
         self._refusals: dict[int, ShapeRefusals] = {}
+        #: {job: the nodes that the queue has not chosen for it}
+        self._closed: dict[str, Refusals] = {}
 
     def find_victims(self, job: str, candidates: list[str]) -> list[str] | None:
         self._check(job, candidates)
@@ -170,7 +173,7 @@ class TurnDraft(ClusterPlacer):
             return False
         self._check(reserved or None, ending)
         service = next(iter(self._index.tasks[job].values())).service_id
-        if not service or victims or not can_start(self._index.tasks[job].values()):
+        if not service or victims or self._closed or not can_start(self._index.tasks[job].values()):
             return self._try_start(job, victims, reserved, ending)
         if (service, reserved) not in self._refused:
             if (result := self._try_start(job, victims, reserved, ending)) is True:
@@ -241,6 +244,49 @@ class TurnDraft(ClusterPlacer):
 
     def report(self, report: TurnReport) -> None:
         self.last_report = report
+
+    def run_facts(self) -> RunFacts:
+        return self._host.run_facts
+
+    def add_note(self, text: str) -> None:
+        self._host.add_note(text)
+
+    def node_table(self) -> NodeTable:
+        return self.view.nodes
+
+    def free_units(self) -> tuple[int, Ints]:
+        table = self.view.table
+        return table.base.cached("version of the nodes", lambda: self.view.version), free_units(table)
+
+    def held_units(self, jobs: list[str]) -> list[Ints]:
+        return [to_held_units(self._locate_tasks(job)) for job in jobs]
+
+    def demands(self, job: str) -> list[TaskDemand]:
+        groups, table = register_groups(job, self._index, self.view), self.view.table
+        tasks = sum(group.count for group in groups)
+        return [
+            TaskDemand(
+                group.count,
+                to_units(group.reservation),
+                min(group.max_replicas or tasks, tasks),
+                allowed_nodes(group, table),
+            )
+            for group in groups
+        ]
+
+    def limit_nodes(self, job: str, mask: Flags | None) -> None:
+        if mask is not None and (mask.dtype != np.bool_ or mask.shape != (len(self.view.nodes),)):
+            raise InvalidResult(f"chooses nodes with {mask.shape} of {mask.dtype}, wanted: a boolean for each node")
+        self._closed = {} if mask is None else {job: Refusals(~mask, "not chosen by the queue", plugin="queue")}
+
+    def _locate_tasks(self, job: str) -> Iterable[tuple[int, Reservation]]:
+        """Return the index of the node, and the reservation, of each task of a running job."""
+        places = self._before.table.base.node_rows.index
+        if job in self.starts:
+            reservations = [group.reservation for group in self.starts[job].groups for _ in range(group.count)]
+            return zip([places[node] for node in self.starts[job].nodes(self._before)], reservations, strict=True)
+        tasks = [task for task in self._index.tasks[job].values() if task.node_id in places and occupies_node(task)]
+        return [(places[task.node_id], reservation_of(task.spec)) for task in tasks]
 
     def _check(self, waiting: str | None, running: Sequence[str]) -> None:
         if waiting is not None and (waiting not in self._index.states or self._runs(waiting)):
@@ -365,7 +411,7 @@ class TurnDraft(ClusterPlacer):
         shape, shortcuts = self._index.shapes.get(job), self._shortcuts
         if shape is None or shortcuts is None or shortcuts.has_filters or len(shape.groups) > 1:
             return False
-        if not (shortcuts.is_stateless and shortcuts.places_in_order):
+        if not (shortcuts.is_stateless and shortcuts.places_in_order) or job in self._closed:
             return False
         if job not in self._has_terms:
             self._has_terms[job] = bool(self.view.binding_terms(self._index.groups[job][0]))
@@ -380,7 +426,11 @@ class TurnDraft(ClusterPlacer):
         if self._lacks_room(job, view) or not can_start(self._index.tasks[job].values()):
             return None
         groups = register_groups(job, self._index, view)
-        found = JobPlan(groups, plan_with_gangs(groups, view, self._host).parts)
+        if job in self._closed:
+            with view.refusing([self._closed[job]]) as narrowed:
+                found = JobPlan(groups, plan_with_gangs(groups, narrowed, self._host).parts)
+        else:
+            found = JobPlan(groups, plan_with_gangs(groups, view, self._host).parts)
         return found if found.plan.placements else None
 
 

@@ -452,7 +452,8 @@ class SchedulerView(ClusterView):
         """Yield a new branch on which these nodes take no task. Its branches are not valid after the context."""
         root = self._root
         before = root.closed_nodes, root.has_filters
-        self.close_nodes(lambda _: refusals)
+        outer = root.closed_nodes
+        self.close_nodes(lambda group: [*outer(group), *refusals] if outer else refusals)
         try:
             yield self.without_tasks(())
         finally:

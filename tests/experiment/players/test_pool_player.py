@@ -141,6 +141,32 @@ def test_a_random_queue_in_its_process_decides_as_on_the_whole_cluster(seed, tmp
     assert_equal_to_whole(run, whole_runs)
 
 
+#: Its choices depend on all that it reads of the nodes.
+NODE_QUEUE = """
+import random
+from swarmlab.plugin import MINUTE, hookimpl
+
+@hookimpl
+def swarmlab_schedule(turn):
+    for job in turn.waiting[:4]:
+        n = turn.nodes
+        seen = n[0], n.hostnames, n.index(n.ids[0]), n.ready, n.suspect, n.tasks, n.tasks_of(""), n.label("node.role")
+        seen += n.domain("node.id"), n.generic_kinds, n.family_free("gpu"), *map(n.usage, ("cpu", "memory", "gpu", "x"))
+        seen += turn.room(job), job.labels, job.reserved, turn.date, [one.nodes for one in turn.running]
+        rng = random.Random(f"{seen} {turn.rng.random()}")
+        victims = turn.running if rng.random() < 0.1 else ()
+        turn.start(job, victims, on=[rng.random() < 0.8]) or turn.reserve_nodes(job)
+    turn.note(f"{len(turn.running)} run")
+    turn.at(turn.now + rng.randrange(1, 9) * MINUTE)
+"""
+
+
+@pytest.mark.search(1)
+def test_a_queue_sees_the_same_node_as_on_the_whole_cluster(seed, tmp_path, whole_runs):
+    workload, queue = write_jobs(tmp_path, random.Random(seed)), write_queue(tmp_path, NODE_QUEUE)
+    assert_equal_to_whole(Run(workload=workload, cluster=POOL, strategy="spread", queue=queue, seed=seed), whole_runs)
+
+
 @pytest.mark.search(4)
 @pytest.mark.parametrize(("nodes", "count"), [(1, 1), (2, 2)], ids=["pool", "nodes"])
 def test_no_queue_overbooks_a_node_or_loses_a_job(seed, nodes, count, tmp_path, monkeypatch):

@@ -327,3 +327,22 @@ def test_no_job_is_lost_or_runs_in_part_whatever_fails(seed, tmp_path):
     for name in cluster.services:
         assert sorted({task.slot for task in cluster.tasks(name)}) == list(range(sizes[name]))
     assert not [task for task in cluster.sim.view.tasks() if task.status.state <= api.TaskState.RUNNING]
+
+
+def test_a_live_queue_chooses_and_reserves_nodes(tmp_path):
+    lines = "on = turn.nodes.label('node.hostname') == job.labels['swarmlab.user']", "turn.note('hello')"
+    lines += ("turn.at(job.arrived + 5 * SECOND) and (turn.start(job, on=on) or turn.reserve_nodes(job, on))",)
+    cluster = JobCluster(a_queue(tmp_path, "for job in turn.waiting:", *(f"    {line}" for line in lines)), 2, 2)
+    for name, cpus, runtime in (("first", 1, "1m"), ("whole", 2, "1m"), ("long", 1, "1h")):
+        for node in ("w1", "w2"):
+            cluster.submit(f"{name}-{node}", 50, cpus, runtime=runtime, user=node)
+    cluster.run(10)
+    assert cluster.reason("whole-w2").startswith("second in the queue; expected at 00:01:06 UTC")
+    assert cluster.reason("long-w2").endswith("the room is reserved for whole-w2.0")
+    cluster.run(100)
+    assert [cluster.starts[f"{name}-w2"][0] for name in ("first", "whole", "long")] == pytest.approx(
+        [6, 56, 106], abs=2
+    )
+    for name in cluster.services:
+        assert api.node_name(cluster.sim.view.node(cluster.tasks(name)[0].node_id)) == name[-2:]
+    assert cluster.host.notes == ["hello"]
