@@ -154,9 +154,9 @@ class NodeReservations:
         return start, gap_of[nodes[: room[nodes].cumsum().searchsorted(demand.count) + 1]]
 
     def add(self, job: str, gaps: Ints, begin: int, end: int) -> None:
-        """Hold the nodes of these gaps for this time, as far as it lies in all of them, and at least for an instant."""
+        """Hold the nodes of these gaps for this time, as far as it lies in all of them."""
         begin = max(begin, *self._begins[gaps].tolist())
-        end, nodes = max(end, begin + 1), self._nodes[gaps]
+        nodes = self._nodes[gaps]
         self.bookings[job] = NodeBooking(begin, end, nodes)
         self._nodes = np.concatenate((self._nodes, nodes))
         self._begins = np.concatenate((self._begins, [end] * len(gaps)))

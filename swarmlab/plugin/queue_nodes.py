@@ -118,7 +118,8 @@ class QueueNodes:
         if earliest is None or (within is not None and earliest[0] - self._now > within):
             return None
         start, gaps = earliest
-        reservations.add(job.name, gaps, start - start % resolution, (start + duration) // resolution * resolution)
+        end = (start + duration) // resolution * resolution
+        reservations.add(job.name, gaps, start - start % resolution, end if end > start else start + duration)
         return start
 
     def _count_nodes(self) -> int:

@@ -444,6 +444,7 @@ class Turn:
             on: The nodes that it may get. Of those that allow the earliest start, it gets the first ones.
             within: Longest time until the start.
             resolution: The beginning and the end of the hold are rounded down to multiples of this duration.
+                An end that would then lie before the start stays.
             timer: The queue has a turn at the start.
 
         Returns:

@@ -147,6 +147,8 @@ class TracePlayer:
             if not self._step(until):
                 self._control_plane.heap.run_until(until)
                 return
+            if timer is not None and self.last_task_change >= timer:  # The tasks that it has placed must yet begin.
+                self._last_change = max(self._last_change, self.last_task_change)
             self._idle_turns += is_idle and self._control_plane.heap.now == timer
 
     def _step(self, until: api.Instant) -> bool:
