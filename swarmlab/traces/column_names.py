@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.traces.cells import BYTE_UNITS, CPU_UNITS, TIME_UNITS
+from swarmlab.traces.cells import BYTE_UNITS, CPU_UNITS, TIME_UNITS, parse_instant
 from swarmlab.traces.distributions import share, suggest_names
 from swarmlab.traces.jobs import JobSplit, parse_split
 
@@ -43,6 +43,12 @@ TASK_NAMES: Mapping[str, Sequence[str]] = {
     "eligible": ("eligibletime", "timeeligible", "eligibleat"),
     "recorded_wait": ("wait", "waited", "waittime", "waitingtime", "queuewait"),
     "array_index": ("arraytaskid", "idarraytask", "arraytask", "arrayidx", "jobarrayindex"),
+    "array": ("arrayjobid", "idarrayjob", "arrayid"),
+    "throttle": ("arraymaxtasks", "arraytaskthrottle"),
+    "account": ("project",),
+    "qos": ("idqos", "qosraw"),
+    "dependencies": ("dependency", "depend", "dependson", "deps", "parents", "predecessors"),
+    **dict.fromkeys(("cancel_after", "held_for", "nice", "exclusive", "features", "gpu_kind"), ()),
     **_COMMON,
 }
 MACHINE_NAMES: Mapping[str, Sequence[str]] = {
@@ -53,7 +59,7 @@ _UNITS: Mapping[str, Mapping[str, object]] = {
     **dict.fromkeys(
         ("arrival", "lifetime", "start", "end", "at", "requested", "eligible", "recorded_wait"), TIME_UNITS
     ),
-    "resize_cost": TIME_UNITS,
+    **dict.fromkeys(("resize_cost", "cancel_after", "held_for"), TIME_UNITS),
     "memory": BYTE_UNITS,
     "cpus": CPU_UNITS,
     "gpu": CPU_UNITS,
@@ -89,6 +95,10 @@ class TableSettings(NamedTuple):
     share: float = 1.0
     #: Whether rows with the same job and arrival are one job; None: unless the table shows that they are an array.
     join: bool | None = None
+    #: Instant at which the log begins in the middle; 0: it does not; None: as its job numbers suggest.
+    begin: int | None = None
+    #: Whether jobs that were cancelled while they waited stay in the trace.
+    keeps_cancelled: bool = False
 
 
 NO_SETTINGS = TableSettings()
@@ -173,7 +183,7 @@ def parse_settings(text: str, names: Sequence[str]) -> TableSettings:
     """
     columns: dict[str, ChosenColumn] = {}
     skip: list[tuple[str, Sequence[str]]] = []
-    split, part_read, join = None, 1.0, None
+    split, part_read, join, begin, keeps_cancelled = None, 1.0, None, None, False
     for part in filter(None, text.split("&")):
         name, sign, value = (word.strip() for word in part.partition("="))
         if name == "per":
@@ -187,13 +197,19 @@ def parse_settings(text: str, names: Sequence[str]) -> TableSettings:
             if value not in ("yes", "no"):
                 raise api.InvalidSpec(f"{part}, wanted: join=yes or join=no")
             join = value == "yes"
+        elif name == "begin":
+            begin = _parse_beginning(value)
+        elif name == "cancelled":
+            if value not in ("keep", "drop"):
+                raise api.InvalidSpec(f"{part}, wanted: cancelled=keep or cancelled=drop")
+            keeps_cancelled = value == "keep"
         elif name == "skip":
             header, colon, patterns = value.partition(":")
             if not header or not colon:
                 raise api.InvalidSpec(f"{part!r}, wanted: skip=COLUMN:VALUE,VALUE; * stands for any text")
             skip.append((header, [pattern.strip().lower() for pattern in patterns.split(",")]))
         elif name not in names:
-            known = [*names, "skip", "per", "thin", *(["join"] if names else [])]
+            known = [*names, "skip", "per", "thin", *(["join"] if names else []), "begin", "cancelled"]
             raise api.InvalidSpec(f"unknown column {name!r}{suggest_names(name, known)}, wanted: {', '.join(known)}")
         elif not sign or not value:
             raise api.InvalidSpec(
@@ -201,7 +217,14 @@ def parse_settings(text: str, names: Sequence[str]) -> TableSettings:
             )
         else:
             columns[name] = _parse_column(name, value)
-    return TableSettings(text, columns, skip, split, part_read, join)
+    return TableSettings(text, columns, skip, split, part_read, join, begin, keeps_cancelled)
+
+
+def _parse_beginning(text: str) -> int:
+    try:
+        return 0 if text == "no" else parse_instant(text)
+    except (ValueError, api.InvalidSpec) as error:
+        raise api.InvalidSpec(f"begin={text}, wanted: a time of the log such as 2026-03-01T08:00:00, or no") from error
 
 
 def _parse_column(name: str, text: str) -> ChosenColumn:

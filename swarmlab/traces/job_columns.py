@@ -10,7 +10,9 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.traces.cells import EMPTY, parse_instant, parse_lifetime
 from swarmlab.traces.column_names import squeeze
+from swarmlab.traces.detail_columns import DETAIL_COLUMNS, DetailColumns
 from swarmlab.traces.elastic_jobs import SIZE_COLUMNS, read_size_columns
+from swarmlab.traces.log_beginning import mark_earlier_jobs
 from swarmlab.traces.log_times import UNKNOWN, LogTimes
 from swarmlab.traces.tables import TextTable
 from swarmlab.traces.trace import ENDLESS, NO_JOB, TraceJob, factorize
@@ -35,15 +37,18 @@ STEPS = "steps of jobs"
 def has_jobs(table: TextTable) -> bool:
     """Return whether a table has one of `JOB_COLUMNS`, `node_count` or `job_name`, or a setting for jobs."""
     has_setting = table.settings.split is not None or table.settings.join is not None
+    has_setting |= table.settings.keeps_cancelled or bool(table.settings.begin)
     return (
         _has_job_names(table)
         or has_setting
-        or any(column in table for column in (*JOB_COLUMNS, *SIZE_COLUMNS, "node_count"))
+        or any(
+            column in table for column in (*JOB_COLUMNS, *SIZE_COLUMNS, "node_count", "dependencies", "cancel_after")
+        )
     )
 
 
 def read_jobs(
-    table: TextTable, times: LogTimes, keys: Sequence[Hashable] | None
+    table: TextTable, times: LogTimes, lifetime: NDArray[np.int64], keys: Sequence[Hashable] | None
 ) -> tuple[list[TraceJob], NDArray[np.int32], NDArray[np.int64]]:
     """Return the jobs of a table, and for each row the index of its job or `NO_JOB`, and its arrival.
 
@@ -57,6 +62,7 @@ def read_jobs(
     users, queues = table.texts("user"), _read_queues(table, times.submitted)
     priorities = table.numbers("priority", -(2.0**53), empty=0, whole=True).astype(np.int64).tolist()
     requests, sizes = _read_requests(table), read_size_columns(table)
+    details = DetailColumns(table) if any(column in table for column in DETAIL_COLUMNS) else None
     is_job = np.array([bool(name) and not own for name, own in zip(names, table.texts("service"), strict=True)], bool)
     rows = np.flatnonzero(is_job & table.good)
     numbers, distinct = factorize(
@@ -80,7 +86,22 @@ def read_jobs(
     ]
     if sizes:
         jobs = [replace(one, **sizes[row]) for one, row in zip(jobs, firsts, strict=True)]
+    if jobs and (details is not None or table.settings.begin or "jobid" in table):
+        own = LogTimes(times.submitted[firsts], arrivals.copy(), times.started[firsts])
+        if details is not None:
+            details.add_to(jobs, firsts, own, lifetime[firsts], is_log=keys is not None)
+        mark_earlier_jobs(table, jobs, firsts, own, lifetime[firsts])
+        jobs = list(map(_with_earlier_arrival, jobs, (arrivals - own.eligible).tolist()))
+        at[rows] = own.eligible[numbers]
     return jobs, job, at
+
+
+def _with_earlier_arrival(job: TraceJob, by: int) -> TraceJob:
+    """Return a job whose recorded start and cancellation stay at their instants."""
+    if not by:
+        return job
+    wait = None if job.recorded_wait is None else job.recorded_wait + by
+    return replace(job, recorded_wait=wait, cancel_after=job.cancel_after and max(job.cancel_after + by, 1))
 
 
 def _has_job_names(table: TextTable) -> bool:
@@ -91,11 +112,16 @@ def _read_names(table: TextTable) -> Sequence[str]:
     """Return the name of each row's job. Job 3 of the array 900 is `900_3`."""
     names = table.texts("job")
     if "job" not in table:
-        given = table.texts("kind" if _has_job_names(table) else "batch")
+        # Dependencies name the rows that they mean.
+        ids = [column for column in ("id", "task_id", "task", "kind") if column in table and "dependencies" in table]
+        given = table.texts(ids[0] if ids else "kind" if _has_job_names(table) else "batch")
         names = [name or str(number) for number, name in enumerate(given, 1)]
     if "array_index" not in table or table.settings.join:
         return names
     indices = [cell.removesuffix(".0") for cell in table.texts("array_index")]
+    if "array" not in table:
+        pairs = zip(names, indices, strict=True)
+        table.add_column("array", [name.removesuffix(f"_{at}") * (at.lower() not in _NO_INDEX) for name, at in pairs])
     return [
         name if not name or index.lower() in _NO_INDEX or name.endswith(f"_{index}") else f"{name}_{index}"
         for name, index in zip(names, indices, strict=True)

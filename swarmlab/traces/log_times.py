@@ -13,6 +13,8 @@ from swarmlab.traces.tables import TextTable
 
 #: Value of a time that a row does not have.
 UNKNOWN = -1
+#: Later times are dates.
+LATEST_START = api.Duration(365 * 24 * api.HOUR)
 NOT_STARTED = "jobs that have not started"
 #: Beginnings of the states of jobs that still wait, and of those that may have ended while they waited.
 _WAITING, _CANCELLED = ("pending", "queued", "waiting", "held"), ("cancel", "deleted", "revoked")
@@ -58,7 +60,32 @@ def leave_out_unstarted(table: TextTable, times: LogTimes, lifetime: NDArray[np.
             states = [cell.lower() for cell in table.peek(column)]
             may_not_have_run = np.array([state.startswith((*_WAITING, *_CANCELLED)) for state in states], np.bool_)
             unstarted |= may_not_have_run & never_ran
+    if "cancel_after" in table:
+        unstarted &= ~(np.array(list(map(bool, table.peek("cancel_after")))) & (lifetime > 0))
     table.leave_out(unstarted.tolist(), NOT_STARTED)
+
+
+def keep_cancelled(table: TextTable, times: LogTimes, lifetime: NDArray[np.int64]) -> NDArray[np.int64]:
+    """Give `cancel_after` to the rows that have an end but no start. Return the lifetimes, with a guess for these."""
+    waited = _read_optional(table, "end", parse_instant) - times.eligible
+    rows = table.good & (times.started == UNKNOWN) & (waited > 0) & ("start" in table or "recorded_wait" in table)
+    if "eligible" in table.headers:
+        rows &= _read_optional(table, "eligible", parse_instant) != UNKNOWN
+    cells = zip(rows.tolist(), waited.tolist(), table.texts("cancel_after"), strict=True)
+    unit, _ = table.units.get("cancel_after", ("", ""))
+    table.add_column("cancel_after", [f"{time}ns" if is_kept else own for is_kept, time, own in cells], unit)
+    table.remark(
+        f"jobs that were cancelled while they waited: {np.count_nonzero(rows):,}; "
+        "one that starts earlier here runs as long as it had waited, at most for its requested time"
+    )
+    return np.where(rows, waited, lifetime)
+
+
+def set_first_submission(table: TextTable) -> None:
+    """Let the trace count from the first submission, even if that job was held or is left out later."""
+    times = _read_optional(table, "arrival", parse_instant)[table.good]
+    if len(dates := times[times >= LATEST_START]):
+        table.about["first_submission"] = int(dates.min())
 
 
 def note_unscheduled(table: TextTable, rows: NDArray[np.bool_]) -> None:

@@ -15,6 +15,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.traces.dependencies import join_jobs
 from swarmlab.traces.distributions import PortableRandom, read_settings, suggest_names
 from swarmlab.traces.generators import GENERATORS
 from swarmlab.traces.machines import parse_machines
@@ -263,6 +264,6 @@ def _join(one: Trace, other: Trace) -> Trace:
         machines=host.machines,
         events=host.events,
         about={**other.about, **one.about, **merge_reports((one.about, other.about))},
-        jobs=(*one.jobs, *other.jobs),
+        jobs=join_jobs([one.jobs, other.jobs]),
         job=np.concatenate([one.job, np.where(other.job == NO_JOB, other.job, other.job + len(one.jobs))]),
     )

@@ -71,6 +71,8 @@ class TextTable:
         self.settings = settings
         self.units: dict[str, tuple[str, str]] = {}
         self.is_public = True
+        #: Entries for `Trace.about`.
+        self.about: dict[str, Any] = {}
         #: {column: its header in the file}
         self.headers = dict(zip(columns, headers or columns, strict=True))
         self._used: set[str] = set()

@@ -22,7 +22,14 @@ from swarmlab.traces.distributions import expected_value
 from swarmlab.traces.generators import MAX_TASKS
 from swarmlab.traces.job_columns import check_request_unit, cut_at_requests, has_jobs, read_jobs
 from swarmlab.traces.jobs import MOST_TASKS, NODES, JobSplit, split_job
-from swarmlab.traces.log_times import UNKNOWN, LogTimes, arrives_at_start, leave_out_unstarted, read_log_times
+from swarmlab.traces.log_times import (
+    UNKNOWN,
+    LogTimes,
+    arrives_at_start,
+    keep_cancelled,
+    leave_out_unstarted,
+    read_log_times,
+)
 from swarmlab.traces.tables import TextTable
 from swarmlab.traces.trace import (
     ENDLESS,
@@ -69,6 +76,8 @@ def read_tasks(
     at = table.read_times("arrival", parse_instant, TIME_WANTED)
     times = read_log_times(table, at)
     lifetime = _lifetimes(table, times)
+    if table.settings.keeps_cancelled:
+        lifetime = keep_cancelled(table, times, lifetime)
     leave_out_unstarted(table, times, lifetime, has_jobs=has_jobs(table))
     split = split or table.settings.split or NODES
     count = table.numbers("count", 1, 10**6, empty=1, whole=True).astype(np.int64)
@@ -81,14 +90,14 @@ def read_tasks(
     constraints_of = table.read("constraints", _parts, "constraints separated by |", ())
     labels_of = table.read("labels", read_labels, "LABEL=VALUE separated by |", ())
     check_request_unit(table, lifetime)
-    jobs, job, at = read_jobs(table, times, job_keys)
+    jobs, job, at = read_jobs(table, times, lifetime, job_keys)
     if split == NODES:
         # The nodes of a job are different ones.
         limits[(limits == 0) & (np.array(nodes) > 1) & (job != NO_JOB)] = 1
     columns = [table.texts("service"), names, sizes, nodes, constraints_of, limits.tolist(), labels_of]
     batches = table.texts("batch")
     lifetime = cut_at_requests(table, lifetime, jobs, job)
-    if held := np.count_nonzero((times.eligible > times.submitted) & table.good):
+    if held := np.count_nonzero((np.minimum(at, times.eligible) > times.submitted) & table.good):
         table.remark(f"rows that arrive when they became eligible, after a hold, a dependency or a requeue: {held:,}")
     note_unused_columns(table)
     table.report()
@@ -148,7 +157,7 @@ def read_tasks(
         batch[rows],
         machines=machines,
         events=events,
-        about={"format": form, "file": str(path), **table.left_out.about()},
+        about={"format": form, "file": str(path), **table.about, **table.left_out.about()},
         jobs=jobs,
         job=job[rows],
     )

@@ -13,6 +13,7 @@ from msgspec.structs import asdict, replace
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.api.job_details import NO_DETAILS, JobDetails
 from swarmlab.api.quantities import format_duration
 
 #: Lifetime of a task that does not end.
@@ -84,6 +85,11 @@ class TraceJob(api.Value, frozen=True, kw_only=True):
     max_size: int = 0
     #: Time without progress after each resize.
     resize_cost: api.Duration = api.Duration(0)
+    details: JobDetails = NO_DETAILS
+    #: Time from its arrival until it is cancelled, unless it has started; 0: never. No queue sees it.
+    cancel_after: api.Duration = api.Duration(0)
+    #: Time from its arrival until it may enter the queue.
+    held_for: api.Duration = api.Duration(0)
 
 
 def is_service(kind: TaskKind) -> bool:
@@ -109,6 +115,7 @@ class Trace(Struct, eq=False):
     #: Sorted by time.
     events: tuple[MachineEvent, ...] = ()
     #: Source, seed and skipped rows, as plain values. None becomes an empty one.
+    #: "date" is the Unix time of the start, and "begin" the second at which a log begins in the middle.
     about: dict[str, Any] = field(default_factory=dict)
     #: In the order of their arrivals. Each is one batch.
     jobs: tuple[TraceJob, ...] = ()
@@ -306,6 +313,16 @@ def report_notes(about: Mapping[str, Any]) -> list[str]:
 def with_note(trace: Trace, text: str) -> Trace:
     """Return a copy of the trace with a further remark."""
     return replace(trace, about={**trace.about, "notes": [*trace.about.get("notes", ()), text]})
+
+
+def with_later_start(about: Mapping[str, Any], nanoseconds: int) -> dict[str, Any]:
+    """Return `Trace.about` for a trace whose time 0 is so much later."""
+    moved = dict(about)
+    if isinstance(about.get("date"), int | float):
+        moved["date"] += nanoseconds // api.SECOND
+    if isinstance(about.get("begin"), int | float):
+        moved["begin"] = max(moved["begin"] - nanoseconds / api.SECOND, 0.0)
+    return moved
 
 
 def describe_late_start(trace: Trace, warmup: int = 0) -> str:

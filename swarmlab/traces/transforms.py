@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.traces.dependencies import join_jobs
 from swarmlab.traces.distributions import (
     PortableRandom,
     RandomLaw,
@@ -23,6 +24,7 @@ from swarmlab.traces.distributions import (
     share,
 )
 from swarmlab.traces.elastic_jobs import ELASTIC_SETTINGS, make_elastic
+from swarmlab.traces.job_groups import ARRAY_SETTINGS, WORKFLOW_SETTINGS, make_arrays, make_workflows
 from swarmlab.traces.machines import parse_machines
 from swarmlab.traces.trace import (
     ENDLESS,
@@ -37,6 +39,7 @@ from swarmlab.traces.trace import (
     is_service,
     job_bounds,
     with_columns,
+    with_later_start,
     with_note,
 )
 
@@ -69,10 +72,18 @@ def _slice(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
         at = np.maximum(at, 0)
         inside |= before
         for job in np.unique(trace.job[before & (trace.job != NO_JOB)]).tolist():
-            jobs[job] = replace(jobs[job], recorded_wait=None)  # It belongs to an arrival before the slice.
+            # These times count from an arrival before the slice.
+            jobs[job] = replace(jobs[job], recorded_wait=None, held_for=0, cancel_after=0)
     machines, events = _events_from(trace, start, end)
     return with_columns(
-        trace, tasks=inside, at=at[inside], lifetime=lifetime[inside], jobs=jobs, machines=machines, events=events
+        trace,
+        tasks=inside,
+        at=at[inside],
+        lifetime=lifetime[inside],
+        jobs=jobs,
+        machines=machines,
+        events=events,
+        about=with_later_start(trace.about, start),
     )
 
 
@@ -115,8 +126,12 @@ def _scale(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
 
 
 def _scale_wait(job: TraceJob, time: float) -> TraceJob:
-    if job.resize_cost:
-        job = replace(job, resize_cost=api.Duration(min(round(job.resize_cost * time), LONGEST)))
+    for name in ("resize_cost", "cancel_after", "held_for"):
+        if duration := getattr(job, name):
+            job = replace(job, **{name: min(max(round(duration * time), 1), LONGEST)})
+    if job.details.needs:
+        needs = tuple(replace(need, delay=min(round(need.delay * time), LONGEST)) for need in job.details.needs)
+        job = replace(job, details=replace(job.details, needs=needs))
     if not job.recorded_wait:
         return job
     return replace(job, recorded_wait=api.Duration(min(round(job.recorded_wait * time), LONGEST)))
@@ -187,9 +202,22 @@ def _to_jobs(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
         )
         for place in range(size)
     ]
+    if accounts := settings["accounts"]:
+        owners = users if settings["users"] else rng.integers(accounts, size).tolist()
+        jobs = [_with_details(one, account=f"account-{n % accounts + 1}") for one, n in zip(jobs, owners, strict=True)]
+    if settings["qos"]:
+        classes = rng.integers(settings["qos"], size).tolist()
+        jobs = [_with_details(one, qos=f"qos-{n + 1}") for one, n in zip(jobs, classes, strict=True)]
+    if settings["cancel-after"]:
+        waits = draw_lifetimes(settings["cancel-after"], rng, size).tolist()
+        jobs = [replace(one, cancel_after=max(wait, 0)) for one, wait in zip(jobs, waits, strict=True)]
     job, lifetime = trace.job.copy(), trace.lifetime.copy()
     job[tasks], lifetime[tasks] = number + len(trace.jobs), lifetimes[number]
     return with_columns(trace, job=job, jobs=(*trace.jobs, *jobs), lifetime=lifetime)
+
+
+def _with_details(job: TraceJob, **changes: str) -> TraceJob:
+    return replace(job, details=replace(job.details, **changes))
 
 
 def scale_resources(resources: api.Resources, size: float) -> api.Resources:
@@ -230,7 +258,8 @@ def _inflate(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
     if settings["within"]:
         late = np.round(rng.uniform(int(batch.max(initial=-1)) + 1) * settings["within"] / api.MICROSECOND)
         at = at + np.where(number > 0, late[batch].astype(np.int64) * api.MICROSECOND, 0)
-    return with_columns(trace, tasks=tasks, at=at, batch=batch)
+    job = np.where(trace.job[tasks] == NO_JOB, NO_JOB, trace.job[tasks] + number * len(trace.jobs)).astype(np.int32)
+    return with_columns(trace, tasks=tasks, at=at, batch=batch, job=job, jobs=join_jobs([trace.jobs] * len(copies)))
 
 
 def _jitter(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
@@ -366,9 +395,14 @@ STEPS: dict[str, TraceTransform] = {
             Setting(
                 "request", distribution_parser(factor), "", "requested time / lifetime, at least 1: a distribution"
             ),
+            Setting("accounts", count, "0", "number of accounts, among which the users are divided; 0: none"),
+            Setting("qos", count, "0", "number of classes of service, drawn for each job; 0: none"),
+            Setting("cancel-after", parse_lifetime, "", "wait after which a job is cancelled: a distribution"),
         ),
         _to_jobs,
     ),
+    "workflows": TraceTransform("Join consecutive jobs by random dependencies", WORKFLOW_SETTINGS, make_workflows),
+    "arrays": TraceTransform("Join consecutive jobs to arrays", ARRAY_SETTINGS, make_arrays),
     "requests": TraceTransform(
         "Replace the requested times of jobs",
         (

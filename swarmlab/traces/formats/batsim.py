@@ -10,7 +10,7 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.traces.cells import is_endless
-from swarmlab.traces.column_names import TableSettings
+from swarmlab.traces.column_names import TASK_NAMES, TableSettings
 from swarmlab.traces.formats.detection import TraceReader
 from swarmlab.traces.jobs import NODES, PROCESSORS
 from swarmlab.traces.machines import name_machines
@@ -70,6 +70,8 @@ def read_batsim(path: Path, settings: TableSettings) -> Trace:
         raise api.InvalidSpec(f"{path}: {error!r}, wanted: a workload of Batsim") from error
     table = TextTable(path, columns, range(1, len(jobs) + 1), left_out, settings)
     table.is_public = False
+    for column in ("account", "qos", "dependencies"):
+        table.use_columns(**{column: f"jobs.{name}" for name in (*TASK_NAMES[column], column) if name in others})
     for row, (_, profile) in enumerate(jobs):
         if is_endless(columns["lifetime"][row]):
             wanted = "delay, a sequence of delays, or expected_execution_time"

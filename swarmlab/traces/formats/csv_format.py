@@ -14,6 +14,7 @@ from pathlib import Path
 from swarmlab import api
 from swarmlab.traces.cells import EMPTY, LEAST_BYTES, parse_cpu, parse_devices, parse_instant, parse_size
 from swarmlab.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings, squeeze
+from swarmlab.traces.detail_columns import DETAIL_COLUMNS, detail_cells
 from swarmlab.traces.elastic_jobs import SIZE_COLUMNS
 from swarmlab.traces.formats.detection import TraceReader
 from swarmlab.traces.job_columns import JOB_COLUMNS, leave_out_exported_steps
@@ -174,6 +175,7 @@ def _tables(trace: Trace) -> dict[str, str]:
         job_columns.append("recorded_wait")
     if any(job.max_size for job in trace.jobs):
         job_columns += SIZE_COLUMNS
+    job_columns += sorted({column for job in trace.jobs for column in detail_cells(job)}, key=DETAIL_COLUMNS.index)
     for name, columns, rows in (
         ("tasks.csv", (*TASKS, *job_columns), _task_rows(trace, job_columns)),
         ("machines.csv", MACHINES, _machine_rows(trace)),
@@ -200,8 +202,9 @@ def _job_cells(job: TraceJob, columns: Sequence[str]) -> Sequence[object]:
         "min_size": job.min_size or "",
         "max_size": job.max_size or "",
         "resize_cost": _seconds(job.resize_cost) if job.resize_cost else "",
+        **detail_cells(job),
     }
-    return [cells[column] for column in columns]
+    return [cells.get(column, "") for column in columns]
 
 
 def _task_rows(trace: Trace, job_columns: Sequence[str]) -> Iterable[Sequence[object]]:

@@ -11,9 +11,10 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.traces.column_names import TableSettings, parse_settings
-from swarmlab.traces.distributions import DAY, PortableRandom
+from swarmlab.traces.distributions import PortableRandom
+from swarmlab.traces.log_times import LATEST_START
 from swarmlab.traces.text_files import plain_name, read_text
-from swarmlab.traces.trace import Trace, with_columns
+from swarmlab.traces.trace import Trace, with_columns, with_later_start
 
 #: {format: module of its reader}. The module has the reader in `READERS`, and is imported when a file needs it.
 FORMATS = {
@@ -42,8 +43,6 @@ FORMATS = {
 RECORDING = "recording"
 #: Users' own tables, whose columns have many names. The other formats come first.
 GENERAL = "csv"
-#: A source whose first task arrives later counts from another start, such as 1970.
-LATEST_START = api.Duration(365 * DAY)
 #: Endings of data files.
 _DATA = (".csv", ".txt", ".json", ".jsonl", ".tsv", ".parquet", ".xlsx", ".swf")
 #: Number of files in a folder that are opened to find its format.
@@ -155,6 +154,12 @@ def read_file(path: Path, name: str, settings: str, rng: PortableRandom) -> Trac
     parsed = parse_settings(settings, reader.columns or ())
     if parsed.join is not None and name != GENERAL:
         raise api.InvalidSpec(f"{name}:{path}?{settings}: {name} has no setting join; only {GENERAL} has it")
+    for setting, is_given, formats in (
+        ("begin", parsed.begin is not None, (GENERAL, "slurm", "swf", "pbs")),
+        ("cancelled", parsed.keeps_cancelled, (GENERAL, "slurm", "swf")),
+    ):
+        if is_given and name not in formats:
+            raise api.InvalidSpec(f"{path}?{settings}: {name} has no setting {setting}; {', '.join(formats)} have it")
     found = reader.read(path, parsed, rng)
     return _count_from_start(_check_content(found, path, name))
 
@@ -189,11 +194,13 @@ def _count_from_start(trace: Trace) -> Trace:
     """Return the trace with times since its first arrival, if they count from a start that is years before it."""
     times = trace.at if len(trace) else np.array([event.at for event in trace.events], dtype=np.int64)
     start = int(times.min(initial=0 if not len(times) else times[0]))
+    start = min(start, trace.about.pop("first_submission", start))
     if start < LATEST_START:
         return trace
     found = with_columns(
         trace,
         at=trace.at - start,
+        about=with_later_start({"date": 0, **trace.about}, start),
         events=[replace(event, at=api.Duration(max(event.at - start, 0))) for event in trace.events],
     )
     first = np.datetime64(start // api.SECOND, "s")

@@ -11,6 +11,8 @@ import numpy as np
 from msgspec import Meta, field
 
 from swarmlab import api
+from swarmlab.api.job_details import NO_DETAILS, JobDetails
+from swarmlab.traces.dependencies import check_cycles
 from swarmlab.traces.formats.detection import TraceReader
 from swarmlab.traces.text_files import read_text
 from swarmlab.traces.trace import (
@@ -26,6 +28,9 @@ from swarmlab.traces.trace import (
 )
 
 VERSION = 1
+#: Version of a trace whose jobs have further fields. Earlier releases would drop those, so they must refuse it.
+_LATER_VERSION = 2
+_FIRST_FIELDS = frozenset({"name", "user", "queue", "priority", "requested", "recorded_wait"})
 #: With sorted keys, a long list of events comes before the name of the format.
 _START = re.compile(r'"swarmlab-trace"|"events"\s*:\s*\[\s*\{\s*"at"\s*:[^}]*"event"\s*:')
 
@@ -79,6 +84,9 @@ class _JobJson(api.Value, frozen=True, kw_only=True):
     min_size: _Count = 0
     max_size: _Count = 0
     resize_cost: _Time = 0
+    details: JobDetails = NO_DETAILS
+    cancel_after: _Time = 0
+    held_for: _Time = 0
 
 
 class _TasksJson(api.Value, frozen=True, kw_only=True):
@@ -112,8 +120,8 @@ def read_json(path: Path) -> Trace:
         found = _decode(read_text(path))
     except msgspec.DecodeError as error:
         raise api.InvalidSpec(f"{path}: not a trace in JSON: {error}") from error
-    if found.version != VERSION:
-        raise api.InvalidSpec(f"{path}: version is {found.version}, wanted: {VERSION}")
+    if found.version not in (VERSION, _LATER_VERSION):
+        raise api.InvalidSpec(f"{path}: version is {found.version}, wanted: {VERSION} or {_LATER_VERSION}")
     tasks = found.tasks
     lengths = {name: len(column) for name, column in msgspec.structs.asdict(tasks).items() if column is not None}
     if len(set(lengths.values())) > 1:
@@ -128,6 +136,8 @@ def read_json(path: Path) -> Trace:
     unknown = next((event.machine for event in found.events if event.machine not in places), None)
     if unknown is not None:
         raise api.InvalidSpec(f"{path}: an event has the machine {unknown!r}, wanted: one of `machines`")
+    jobs = msgspec.convert(found.jobs, tuple[TraceJob, ...], from_attributes=True)
+    check_cycles(jobs, path)
     return build_trace(
         found.name,
         msgspec.convert(found.kinds, tuple[TaskKind, ...], from_attributes=True),
@@ -146,7 +156,7 @@ def read_json(path: Path) -> Trace:
             for event in found.events
         ],
         about=found.about,
-        jobs=msgspec.convert(found.jobs, tuple[TraceJob, ...], from_attributes=True),
+        jobs=jobs,
         job=None if tasks.job is None else np.array(tasks.job, dtype=np.int32),
     )
 
@@ -189,9 +199,11 @@ def _with_whole_numbers(value: Any) -> Any:
 
 def write_json(trace: Trace, path: Path) -> None:
     """Write a trace as JSON, with gzip if the name ends in .gz. Equal traces give equal bytes."""
+    later = [one for one in msgspec.structs.fields(_JobJson) if one.name not in _FIRST_FIELDS]
+    is_later = any(getattr(job, one.name) != one.default for one in later for job in trace.jobs)
     found = _TraceJson(
         format="swarmlab-trace",
-        version=VERSION,
+        version=_LATER_VERSION if is_later else VERSION,
         name=trace.name,
         about=trace.about,
         machines=tuple(_MachineJson(**_fields(machine)) for machine in trace.machines),

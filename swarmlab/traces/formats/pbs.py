@@ -29,6 +29,7 @@ _SIZE = re.compile(r"([0-9.]+)([kmgtp]?)([bw]?)")
 _DAY = re.compile("[0-9]{8}")
 #: Attributes that `_to_nodes` reads, or whose outcome it reads.
 _SIZES = re.compile(r"exec_(host|vnode|gpus)|resource_list\.(p?mem|ncpus|ngpus|nodect|(need)?nodes|select)")
+_ACCOUNTS = ("account", "project")
 #: Most attributes that become columns. Real logs have about fifty.
 _MOST_ATTRIBUTES = 500
 
@@ -81,6 +82,9 @@ def read_pbs(path: Path, settings: TableSettings) -> Trace:
     times = zip(table.texts("ctime"), table.texts("qtime"), table.texts("start"), strict=True)
     table.add_column("arrival", [created or queued or started for created, queued, started in times])
     table.add_column("job", [run.job.partition(".")[0] for run in of_row])
+    table.add_column("array", [run.job.partition("[")[0] * ("[" in run.job) for run in of_row])
+    table.use_columns(dependencies="depend", throttle="max_run_subjobs")
+    table.add_column("account", [own or other for own, other in zip(*map(table.texts, _ACCOUNTS), strict=True)])
     table.add_column("count", list(map(str, counts)))
     table.add_column("max_replicas", limits)
     for column, amounts in zip(("gpu", "cpus", "memory"), zip(*sizes, strict=True), strict=True):

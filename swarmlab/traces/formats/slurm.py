@@ -19,9 +19,10 @@ from swarmlab.traces.formats.detection import START, TraceReader
 from swarmlab.traces.formats.sacct_json import is_sacct_json, read_sacct_json
 from swarmlab.traces.formats.sacct_text import to_table_lines
 from swarmlab.traces.formats.slurm_resources import add_sizes, to_value
+from swarmlab.traces.formats.submit_line import add_options
 from swarmlab.traces.job_columns import REQUEUED, STEP_ID, STEPS, find_steps
 from swarmlab.traces.jobs import NODES
-from swarmlab.traces.log_times import NOT_STARTED
+from swarmlab.traces.log_times import NOT_STARTED, set_first_submission
 from swarmlab.traces.tables import TextTable, has_columns, read_table
 from swarmlab.traces.task_table import read_tasks
 from swarmlab.traces.text_files import read_text
@@ -52,6 +53,7 @@ FIELDS: Mapping[str, Sequence[str]] = {
     "state": ("jobstate",),
     "nodelist": (),
     "array_index": ("arraytaskid",),
+    **{name: TASK_NAMES[name] for name in ("array", "throttle", "qos", "dependencies")},
     "het_job_id": ("packjobid",),
     # Not the placement constraints of a table of tasks.
     "features": ("constraints",),
@@ -91,12 +93,14 @@ def read_slurm(path: Path, settings: TableSettings) -> Trace:
         if column in table:
             table.add_column(column, list(map(to_value, table.texts(column))))
     _leave_out_steps(table)
+    set_first_submission(table)
     _leave_out_unstarted(table)
     _leave_out_repeated(table)
     table.skip_chosen()
     keys = _add_jobs(table)
     _add_run_times(table)
     add_sizes(table)
+    add_options(table)
     if any(map(to_value, table.texts("priority"))):
         table.remark("Priority is not used: Slurm computes it from the waits and the use of its own schedule")
     table.add_column("priority", [""] * len(table))
@@ -172,7 +176,12 @@ def _leave_out_unstarted(table: TextTable) -> None:
 
     first = "start" if "start" in table else "arrival"
     columns = (first, "end", "elapsed", "state", "alloctres", "nodelist", "alloccpus")
-    table.leave_out([not has_started(*row) for row in zip(*map(table.texts, columns), strict=True)], NOT_STARTED)
+    started = [has_started(*row) for row in zip(*map(table.texts, columns), strict=True)]
+    if table.settings.keeps_cancelled and "start" in table:
+        # `read_tasks` sorts them into cancelled and waiting ones.
+        table.add_column("start", [cell * has for cell, has in zip(table.texts("start"), started, strict=True)])
+    else:
+        table.leave_out([not has for has in started], NOT_STARTED)
 
 
 def _leave_out_repeated(table: TextTable) -> None:

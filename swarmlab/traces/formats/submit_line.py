@@ -1,0 +1,89 @@
+"""Reads the options of Slurm's jobs from the column `SubmitLine`, and from the other columns that show them."""
+
+import re
+from collections.abc import Mapping, Sequence
+from functools import lru_cache
+
+from swarmlab.traces.tables import TextTable
+
+_SHORT = {"d": "dependency", "a": "array", "p": "partition", "C": "constraint", "G": "gpus"}
+_LONG = (*_SHORT.values(), "nice", "exclusive", "gres", "gpus-per-node", "gpus-per-task", "wrap")
+#: Options that the next word does not belong to.
+_SWITCH = re.compile(
+    r"-[HOQWEIKXZklsuv]+|--(parsable|hold|exclusive|nice|(no-)?requeue|wait|quiet|verbose|contiguous|overcommit|pty|x11"
+    r"|oversubscribe|no-kill|no-shell|spread-job|use-min-nodes|get-user-env|ignore-pbs|reboot|propagate|label|unbuffered)"
+)
+_CONDITIONS = re.compile(r"((after(ok|any|notok|corr|burstbuffer)?(:[0-9_*]+(\+[0-9]{1,7})?)+|singleton)([,?]|$))+")
+_GPU_KIND = re.compile(r"gpu:([^:=,]*[^:=,0-9][^:=,]*)")
+
+
+def add_options(table: TextTable) -> None:
+    """Add those of `DETAIL_COLUMNS` that the log has values for."""
+
+    def add(column: str, cells: Sequence[str]) -> None:
+        if any(cells):
+            table.add_column(column, [own or cell for own, cell in zip(table.texts(column), cells, strict=True)])
+
+    lines = table.texts("submitline")
+    options = list(map(_read_options, lines))
+    for column in _read_options(""):
+        add(column, [own[column] for own in options])
+    add("array", [job.partition("_")[0] * ("_" in job) for job in table.texts("jobid")])
+    # AllocTRES has the kind that a job got, even if any would have done.
+    columns = ("reqtres",) if "reqtres" in table else ("reqgres", "alloctres")
+    for column in columns:
+        cells = zip(table.peek(column), options, strict=True)
+        add("gpu_kind", ["" if own["gpu_kind"] else _find_gpu_kind(cell) for cell, own in cells])
+    if "gpu_kind" in table:
+        table.add_column("gpu_kind", [kind.strip("*") for kind in table.texts("gpu_kind")])
+    add("queues", [cell * ("," in cell) for cell in table.peek("queue")])
+
+
+@lru_cache(1 << 10)
+def _read_options(line: str) -> Mapping[str, str]:
+    """Return {column: cell}. The kind of GPU is "*" if the line requests GPUs of any kind."""
+    options = _split_options(line)
+    needs, nice = options.get("dependency", ""), options.get("nice", "0") or "100"
+    if re.fullmatch("[0-9][0-9_,]*", needs):
+        needs = "afterany:" + needs.replace(",", ":")
+    throttle = options.get("array", "").partition("%")[2]
+    gpus = ",".join(f"gpu:{value}" for name, value in options.items() if name.startswith("gpus"))
+    gpus += "," + options.get("gres", "")
+    return {
+        "dependencies": needs if _CONDITIONS.fullmatch(needs) else "",
+        "throttle": throttle if throttle.isdecimal() else "",
+        "nice": nice if re.fullmatch("[-+]?[1-9][0-9]*", nice) else "",
+        "exclusive": "yes" if options.get("exclusive") == "" else "",
+        "features": options.get("constraint", ""),
+        "queues": options["partition"] if "," in options.get("partition", "") else "",
+        "gpu_kind": _find_gpu_kind(gpus) or "*" * ("gpu" in gpus),
+    }
+
+
+def _find_gpu_kind(text: str) -> str:
+    kinds = set(_GPU_KIND.findall(text))
+    return kinds.pop() if len(kinds) == 1 else ""
+
+
+def _split_options(line: str) -> dict[str, str]:
+    """Return {long name: value} of the options before the script, whose own arguments may look the same.
+
+    Slurm drops the quotes around the command of `--wrap`. So after it, only `--NAME=VALUE` counts.
+    """
+    options: dict[str, str] = {}
+    words = iter(line.split()[1:])
+    for word in words:
+        if "wrap" in options:
+            name, sign, value = word.removeprefix("--").partition("=")
+            if sign and word.startswith("--"):
+                options.setdefault(name, value)
+            continue
+        if not word.startswith("-"):
+            break
+        if word.startswith("--"):
+            name, sign, value = word[2:].partition("=")
+            name = next((whole for whole in _LONG if whole.startswith(name) and len(name) > 2), name)
+        else:
+            name, sign, value = _SHORT.get(word[1:2], word), "", word[2:]
+        options[name] = (value if sign or value or _SWITCH.fullmatch(word) else next(words, "")).strip("\"'")
+    return options
