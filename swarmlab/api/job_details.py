@@ -12,7 +12,7 @@ class JobDependency(Value, frozen=True):
 
     #: Name of a job, or of an array for all its jobs.
     job: str
-    #: "afterok": it has run to its end; "afterany": that, or it was cancelled; "after": it has started or was cancelled.
+    #: "afterok": it ran to its end; "afterany": that, or it was cancelled; "after": it has started or was cancelled.
     kind: Literal["afterok", "afterany", "after"] = "afterok"
     #: Nanoseconds that must pass after that.
     delay: Annotated[int, Meta(ge=0, le=2**61)] = 0

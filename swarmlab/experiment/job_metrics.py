@@ -61,6 +61,14 @@ class TaskTimes(NamedTuple):
     stopped: list[tuple[int, int, int]]
     #: Not a column: {elastic job: its sizes}
     sizes: dict[int, SizeHistory]
+    #: When it was cancelled while it waited; otherwise `NOT_STARTED`.
+    cancelled: NDArray[np.int64]
+    #: Not a column: {job: when it entered the queue, or None}. Other jobs did so at their arrival.
+    eligible: dict[int, int | None]
+
+    def waited_until(self, tasks: NDArray[np.intp], now: int) -> NDArray[np.int64]:
+        """Return when each task counts as started if it does not run: at its cancellation, otherwise now."""
+        return np.where(self.cancelled[tasks] == NOT_STARTED, now, self.cancelled[tasks])
 
 
 class _WorkTimes(NamedTuple):
@@ -80,8 +88,9 @@ def _work_times(trace: Trace, times: TaskTimes, warmup: api.Duration, now: api.D
     lifetime, starts, ends = trace.lifetime[tasks], times.starts[tasks], times.ends[tasks]
     first = np.flatnonzero(np.diff(trace.batch[tasks], prepend=-1))
     arrival = trace.at[tasks][first]
-    end = np.maximum.reduceat(np.where(ends == NOT_STARTED, now + lifetime, ends), first)
-    wait = np.maximum.reduceat(np.where(starts == NOT_STARTED, now, starts), first) - arrival
+    until = times.waited_until(tasks, now)
+    end = np.maximum.reduceat(np.where(ends == NOT_STARTED, until + lifetime, ends), first)
+    wait = np.maximum.reduceat(np.where(starts == NOT_STARTED, until, starts), first) - arrival
     slowdown = np.maximum((end - arrival) / np.maximum(np.maximum.reduceat(lifetime, first), SHORTEST), 1.0)
     return _WorkTimes(tasks, first, arrival, wait, end, slowdown)
 
@@ -113,7 +122,9 @@ def job_metrics(
     if trace.jobs:
         found |= {"wait_seconds_mean": float(work.wait.mean()) / 1e9, "wait_seconds_max": int(work.wait.max()) / 1e9}
         since = times.since[tasks]
-        idle = np.where(since == NOT_STARTED, now, since) - trace.at[tasks] - times.held[tasks]
+        idle = (
+            np.where(since == NOT_STARTED, times.waited_until(tasks, now), since) - trace.at[tasks] - times.held[tasks]
+        )
         queued = np.maximum.reduceat(idle, work.first) / 1e9
         found |= {"queued_seconds_mean": float(queued.mean()), "queued_seconds_max": float(queued.max())}
         found["preemptions"] = float(np.maximum.reduceat(times.preemptions[tasks], work.first).sum())
@@ -213,7 +224,8 @@ def with_plugin_metrics(
 
 def count_waiting(trace: Trace, times: TaskTimes, now: api.Duration) -> int:
     """Return the number of jobs and other batches with a task that waits at `now`."""
-    return len(np.unique(trace.batch[times.is_work & (times.ends == NOT_STARTED) & (trace.at <= now)]))
+    waits = (times.ends == NOT_STARTED) & (times.cancelled == NOT_STARTED)
+    return len(np.unique(trace.batch[times.is_work & waits & (trace.at <= now)]))
 
 
 def job_results(
@@ -240,6 +252,8 @@ def job_results(
     for place, history in times.sizes.items():
         if place < len(jobs):
             resizes[place], mean_sizes[place] = history.resizes, round(history.held / max(history.ran, 1), 3)
+    eligible, cancelled = trace.at[tasks][first], times.cancelled[tasks][first]
+    eligible[list(times.eligible)] = [NOT_STARTED if at is None else at for at in times.eligible.values()]
     results = map(
         JobResult,
         *(map(attrgetter(name), jobs) for name in ("name", "user", "queue", "priority")),
@@ -259,6 +273,9 @@ def job_results(
         nodes,
         resizes,
         mean_sizes,
+        *(map(attrgetter(name), jobs) for name in ("details.account", "details.qos")),
+        _to_seconds(eligible, eligible != NOT_STARTED),
+        _to_seconds(cancelled, cancelled != NOT_STARTED),
     )
     latest = np.column_stack((np.arange(len(first)), since, np.where(has_ended, last, now)))[is_running]
     rows = np.concatenate((np.array(times.stopped, np.int64).reshape(-1, 3), latest))

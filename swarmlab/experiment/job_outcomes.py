@@ -80,7 +80,8 @@ def class_results(
     is_work, ends, arrival = times.is_work[tasks], times.ends[tasks], trace.at[tasks]
     lifetime = np.where(is_work, trace.lifetime[tasks], 0)
     # The start from which an undisturbed task would have had the same end.
-    late_start = np.where(is_work, np.where(ends == NOT_STARTED, now, ends - lifetime), times.starts[tasks])
+    until = times.waited_until(tasks, now)
+    late_start = np.where(is_work, np.where(ends == NOT_STARTED, until, ends - lifetime), times.starts[tasks])
     delay, running = (np.maximum.reduceat(one, first) for one in (np.maximum(late_start - arrival, 0), lifetime))
     left = np.maximum.reduceat(np.minimum(_time_left(trace, times, now, is_cut=is_cut)[tasks], lifetime), first)
     noun = "jobs" if trace.jobs else "tasks"
@@ -112,4 +113,6 @@ def class_results(
     classes += split_by_name("service", [kind.name * kind.service for kind in trace.kinds], trace.kind)
     for word in ("queue", "priority", "user") if trace.jobs else ():
         classes += split_by_name(word, map(attrgetter(word), trace.jobs), trace.job)
+    if any(map(attrgetter("details.account"), trace.jobs)):
+        classes += split_by_name("account", map(attrgetter("details.account"), trace.jobs), trace.job)
     return tuple(classes)

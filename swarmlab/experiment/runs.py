@@ -136,7 +136,7 @@ class JobClassResult(NamedTuple):
 
     #: Such as "jobs of queue short".
     name: str
-    #: The property: "size", "length", "arrival", "service", "queue", "priority" or "user".
+    #: The property: "size", "length", "arrival", "service", "queue", "priority", "user" or "account".
     by: str
     jobs: int
     #: Sum of their delays: the time from arrival to end, without the running time in the workload.

@@ -29,6 +29,7 @@ from swarmlab.experiment.job_metrics import (
 from swarmlab.experiment.job_outcomes import class_results, pending_share, unfinished_metrics
 from swarmlab.experiment.players.admission import find_rejected
 from swarmlab.experiment.players.elastic_work import ElasticJobs
+from swarmlab.experiment.players.job_gate import describe_missing
 from swarmlab.experiment.players.player import PreparedTrace, Watcher, WorkloadPlayer, create_player
 from swarmlab.experiment.players.trace_objects import node_of, task_spec
 from swarmlab.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD, describe_waiting
@@ -45,6 +46,7 @@ from swarmlab.plugin.jobs import RunFacts
 from swarmlab.plugin.loading import Offers, is_file, queue_specs, raw_offers, split_spec
 from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
 from swarmlab.traces.elastic_jobs import find_elastic_jobs
+from swarmlab.traces.log_beginning import earlier_period
 from swarmlab.traces.sources import as_pool, is_scenario, open_machines, open_trace
 from swarmlab.traces.trace import NO_JOB, amounts, describe_late_start, report_notes
 
@@ -165,6 +167,7 @@ def simulate_trace(
 
     `notes` become part of the result. `on_sample` is called with each sample of the cluster.
     """
+    run = replace(run, warmup=earlier) if (earlier := earlier_period(trace)) > run.warmup >= 0 else run
     prepared = _prepare(run, trace, machines, host, notes)
     date = trace.about.get("date")
     host.run_facts = RunFacts(run.decision_seed, EPOCH, EPOCH if date is None else api.Instant(api.seconds(date)))
@@ -284,6 +287,11 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
             f"{'Jobs' if trace.jobs else 'Batches'} that still waited when {why}: {waiting:,}. They count as started "
             f"then, so completion, slowdown, makespan and any cost are too low{_USE_JOBS if is_long else ''}"
         )
+    if cancelled := len(np.unique(trace.job[player.progress.times.cancelled >= 0])):
+        notes.append(
+            f"Jobs that were cancelled while they waited: {cancelled:,}. They count as unfinished, and in the means as "
+            "started then"
+        )
     if player.progress.times.preemptions.any() and not any(run.preemption_cost) and not run.checkpoint:
         notes.append("Preempted jobs lose no time here; --preemption-cost adds some")
     if any(one.resizes for one in player.progress.times.sizes.values()) and not any(
@@ -319,7 +327,7 @@ def _hash_job_models(run: Run, host: Host) -> dict[str, str]:
 
 def _unused_input_notes(trace: Trace, arrives: NDArray[np.bool_], host: Host, *, own_machines: bool) -> list[str]:
     """Return notes about the parts of a trace that the run leaves out."""
-    notes = []
+    notes = describe_missing(trace.jobs)
     if late := len(trace) - int(arrives.sum()):
         notes.append(f"Tasks left out, since they arrive after the horizon: {late:,} of {len(trace):,}")
     if trace.events and not own_machines:

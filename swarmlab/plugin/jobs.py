@@ -9,6 +9,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.job_details import NO_DETAILS, JobDetails
 from swarmlab.plugin.availability_profile import mask_of, pack_units
 from swarmlab.plugin.decisions import Flags, Ints
 from swarmlab.plugin.job_sizes import SizeEstimates, SizeLimits, to_size
@@ -64,6 +65,9 @@ class JobState(api.Value, frozen=True, kw_only=True):
     has_ended: bool = False
     #: None: it is rigid.
     size_limits: SizeLimits | None = None
+    details: JobDetails = NO_DETAILS
+    #: None: at its arrival; in `TurnUpdate.held`: not yet.
+    eligible: api.Instant | None = None
 
 
 class TurnUpdate(api.Value, frozen=True, kw_only=True):
@@ -79,6 +83,8 @@ class TurnUpdate(api.Value, frozen=True, kw_only=True):
     is_whole: bool = False
     #: The placer is a `ClusterPlacer`, and sums of resources are not enough for a reservation.
     has_nodes: bool = False
+    #: Jobs that are held back from now on, and those that were, but are eligible or have ended.
+    held: tuple[JobState, ...] = ()
 
 
 class RunFacts(NamedTuple):
@@ -220,15 +226,18 @@ class ClusterPlacer(JobPlacer):
 
 
 class QueueTimes:
-    """The times that all jobs of a queue share, and the function that returns the nodes of one."""
+    """The times and dependencies that all jobs of a queue share, and the function that returns the nodes of one."""
 
-    __slots__ = ("nodes_of", "now", "placer", "releases")
+    __slots__ = ("dependents", "held", "nodes_of", "now", "placer", "releases")
     #: That of the present turn.
     placer: JobPlacer
 
     def __init__(self, nodes_of: Callable[["QueuedJob"], Ints]) -> None:
         self.nodes_of = nodes_of
         self.now = api.Instant(0)
+        #: {name: job that is held back}, and {name of a job or an array: those of them that need it}
+        self.held: dict[str, QueuedJob] = {}
+        self.dependents: dict[str, dict[str, QueuedJob]] = {}
         #: Cache of the expected ends of the running jobs, as `AvailabilityProfile` takes them; None if it is outdated.
         self.releases: list[tuple[int, int]] | None = None
 
@@ -285,7 +294,39 @@ class QueuedJob:
         self.need, self._amount, self._mask = _convert_units(state.units)
         #: Its latest start; None unless it runs.
         self.started = state.started
+        self._state = state
         self._units, self._shape, self._ran = state.units, state.shape, state.ran
+
+    @property
+    def details(self) -> JobDetails:
+        """All further properties of its submission."""
+        return self._state.details
+
+    @property
+    def account(self) -> str:
+        """Empty if unknown."""
+        return self._state.details.account
+
+    @property
+    def qos(self) -> str:
+        """Its class of service; empty if unknown."""
+        return self._state.details.qos
+
+    @property
+    def array(self) -> str:
+        """Name of its array; empty without one."""
+        return self._state.details.array
+
+    @property
+    def eligible(self) -> api.Instant | None:
+        """When it entered the queue; None while it is held back."""
+        return None if self.name in self._times.held else self._state.eligible or self.arrived
+
+    @property
+    def dependents(self) -> list["QueuedJob"]:
+        """The held jobs that need it or its array."""
+        dependents = self._times.dependents
+        return [*(dependents.get(self.name, {}) | dependents.get(self.array, {})).values()]
 
     @property
     def ran(self) -> api.Duration:

@@ -74,6 +74,12 @@ class JobResult(NamedTuple):
     #: How often its size changed, and the mean number of its tasks while it ran; 0 if it has not run.
     resizes: int = 0
     mean_size: float = 0.0
+    account: str = ""
+    qos: str = ""
+    #: When it entered the queue; None while others or the throttle of its array hold it back.
+    eligible_seconds: float | None = None
+    #: When it left without having run; otherwise None.
+    cancelled_seconds: float | None = None
 
 
 class JobPeriod(NamedTuple):

@@ -94,6 +94,8 @@ class QueueState:
         elif self._nodes is not None:
             self._nodes.begin_turn(update.now, placer)
         ended = []
+        if update.held:
+            self._apply_held(update.held)
         for state in update.jobs:
             if state.has_ended:
                 ended.append(self._end(state))
@@ -139,6 +141,20 @@ class QueueState:
         if not self._is_simulation_only:
             raise ValueError(f"{call} works only in simulations, wanted: `is_simulation_only = True` in the queue")
 
+    def _apply_held(self, states: Iterable[JobState]) -> None:
+        held, dependents = self.times.held, self.times.dependents
+        for state in states:
+            name, needed = state.name, dict.fromkeys(need.job for need in state.details.needs)
+            if state.eligible is None and not state.has_ended:
+                held[name] = QueuedJob(state, self.times)
+                for other in needed:
+                    dependents.setdefault(other, {})[name] = held[name]
+            elif job := held.pop(name, None):
+                for other in needed:
+                    del dependents[other][name]
+                if not state.has_ended:
+                    self.waiting[name] = job
+
     def _end(self, state: JobState) -> QueuedJob:
         """Move a job to the ended ones."""
         job = self.running.pop(state.name, None)
@@ -147,6 +163,8 @@ class QueueState:
         else:
             job = self.waiting.pop(state.name, None) or QueuedJob(state, self.times)
         job._apply(state)
+        if not state.ran:  # It was cancelled, and says nothing about the run times of its user.
+            return job
         if job.user not in self.ended:
             self.ended[job.user] = deque(maxlen=HISTORY)
         self.ended[job.user].append(job)
@@ -252,6 +270,11 @@ class Turn:
     def waiting(self) -> list[QueuedJob]:
         """Jobs in the order in which they began to wait."""
         return [*self._state.waiting.values()]
+
+    @property
+    def held(self) -> list[QueuedJob]:
+        """Jobs that have arrived but cannot start yet, such as those that need others, in the order of arrival."""
+        return [*self._state.times.held.values()]
 
     @property
     def running(self) -> list[QueuedJob]:

@@ -1,4 +1,4 @@
-"""Holds back the jobs that depend on others or exceed the throttle of their array, and cancels those that wait too long."""
+"""Holds back the jobs that need others or exceed their array's throttle, and cancels those that wait too long."""
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Sequence
@@ -75,11 +75,13 @@ class JobGate:
         elif self._jobs[job].cancel_after:
             heappush(self._timers, (now + self._jobs[job].cancel_after, "cancel", job))
 
-    def on_start(self, job: int, now: int) -> None:
-        """Record a start. After its first one, a job is not cancelled any more."""
+    def on_start(self, job: int, now: int) -> bool:
+        """Record a start, after which the job is not cancelled any more. Return whether `next_time` has changed."""
+        before = self.next_time
         if self._states[job] != "started":
             self._states[job] = "started"
             self._meet(job, now, "after")
+        return self.next_time != before
 
     def on_end(self, job: int, now: int) -> None:
         """Record that a job has run to its end."""

@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.component.virtual_time import EPOCH, EventQueue
 from swarmlab.experiment.players import trace_player
+from swarmlab.experiment.players.job_gate import needs_gate
 from swarmlab.experiment.players.trace_objects import pending_task
 from swarmlab.experiment.players.work_progress import WorkProgress
 from swarmlab.experiment.run_metrics import RunMetrics
@@ -51,6 +52,7 @@ def is_pool_run(run: Run, trace: Trace, machines: Sequence[TraceMachine], host: 
         and len(trace.jobs) == len(trace)
         and len(np.unique(trace.job[trace.job >= 0])) == len(trace)
         and not (trace.events or run.regret or (trace.lifetime == ENDLESS).any())
+        and not needs_gate(trace.jobs)
         and not any(kind.constraints or kind.labels or kind.service for kind in trace.kinds)
         and all(map(_to_units, [machines[0].resources, *(kind.resources for kind in trace.kinds)]))
         and all(one in (*hooks.queues, *speeds, *hooks.metrics) or one.plugin in DEFAULT_PLUGINS for one in functions)
@@ -293,6 +295,7 @@ class PoolPlayer:
                 units=self._units[number],
                 requested=job.requested or None,
                 arrived=arrived,
+                details=job.details,
             )
             found.append((state, remaining(number)))
         return found

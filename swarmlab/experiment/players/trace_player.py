@@ -12,6 +12,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.api.quantities import natural_sort_key
 from swarmlab.component.virtual_time import ScheduledEvent
+from swarmlab.experiment.players.job_submitter import JobSubmitter, needs_submitter
 from swarmlab.experiment.players.replica_player import ReplicaPlayer
 from swarmlab.experiment.players.trace_objects import pending_task, placed_job
 from swarmlab.experiment.players.work_progress import WorkProgress
@@ -107,6 +108,10 @@ class TracePlayer:
         self._period = max(1, trace.span // REPORTS)
         #: Time of the last arrival, machine event or reported end.
         self._last_change = api.after(control_plane.heap.start, trace.span)
+        self._submitter: JobSubmitter | None = None
+        if needs_submitter(trace):
+            start, submit = control_plane.heap.start, control_plane.scheduler.submit_job
+            self._submitter = JobSubmitter(trace, self._rejected, self.progress, start, submit)
         control_plane.subscribe(self._on_commit)
         self._schedule_arrival()
         for event in trace.events if nodes else ():
@@ -194,19 +199,26 @@ class TracePlayer:
     # --- arrivals
 
     def _schedule_arrival(self) -> None:
+        """Schedule the next arrival, or an earlier time at which a job may become eligible or be cancelled."""
         first = self._batch_starts[self._next_batch]
+        at = int(self._trace.at[first]) if first < len(self._trace) else None
+        if self._submitter is not None and (due := self._submitter.gate.next_time) is not None:
+            at = due if at is None else min(at, due)
+        if self._next_arrival is not None:
+            self._next_arrival.cancel()
         self._next_arrival = None
-        if first < len(self._trace):
-            at = int(self._trace.at[first])
+        if at is not None:
             self._next_arrival = self._schedule(at, lambda: self._control_plane.commit(self._pop_arrivals()))
+            self._last_change = max(self._last_change, self._next_arrival.at)
 
     def _pop_arrivals(self) -> api.Changes:
         """Return the changes that create the next tasks, which arrive at the same time."""
         trace = self._trace
-        first, end = self._batch_starts[self._next_batch : self._next_batch + 2]
-        self._next_batch += 1
-        if self._next_arrival is not None:
-            self._next_arrival.cancel()
+        first = end = self._batch_starts[self._next_batch]
+        if first < len(trace) and trace.at.item(first) <= self._elapsed:
+            self._next_batch += 1
+            end = self._batch_starts[self._next_batch]
+        actions = self._submit(self._submitter, trace.job[first:end].tolist()) if self._submitter else []
         self._schedule_arrival()
         names: list[api.TaskId] = []
         replicas: dict[int, list[int]] = {}
@@ -214,12 +226,21 @@ class TracePlayer:
         for number, (kind, job) in enumerate(zip(*columns, strict=True), first):
             if job == NO_JOB and is_service(trace.kinds[kind]):
                 replicas.setdefault(kind, []).append(number)
-            elif job == NO_JOB or not self._rejected[number]:
+            elif job == NO_JOB or not (self._submitter or self._rejected[number]):
                 names.append(api.TaskId(f"t{number:09}"))
-        changes = api.Changes.each(self._create(names))
+        changes = api.Changes.each(actions + self._create(names))
         for kind, numbers in replicas.items():
             changes += self._replicas.grow(kind, numbers)
         return changes
+
+    def _submit(self, submitter: JobSubmitter, arrivals: Sequence[int]) -> list[api.Action]:
+        """Return the actions for the jobs that are cancelled or become eligible now."""
+        eligible, cancelled = submitter.advance(self._elapsed, dict.fromkeys(job for job in arrivals if job != NO_JOB))
+        actions: list[api.Action] = []
+        for job in cancelled:
+            self._open_job_tasks -= int(self.progress.times.is_work[submitter.tasks[job]].sum())
+            actions += [api.Delete(api.Task, name) for name in self._job_tasks.pop(job, ())]
+        return actions + self._create([api.TaskId(f"t{task:09}") for job in eligible for task in submitter.tasks[job]])
 
     def _create(self, names: Sequence[api.TaskId]) -> list[api.Action]:
         """Return the actions that create these tasks without a service."""
@@ -280,6 +301,8 @@ class TracePlayer:
             self._starting[job] += 1
             if self._starting[job] == len(self._job_tasks[job]):
                 del self._starting[job]
+                if self._submitter is not None and self._submitter.gate.on_start(job, self._elapsed):
+                    self._schedule_arrival()
                 self.progress.job_nodes[job] = self._node_names(job)
                 self._begin_job(job)
 
@@ -326,7 +349,12 @@ class TracePlayer:
         if self._pending:
             self.longest_delay = max(self.longest_delay, heap.now - first)
         changes = api.Changes.each([api.Delete(api.Task, name) for name in ended])
-        if self._trace.jobs and self._next_arrival is not None and self._next_arrival.at == heap.now:
+        if self._submitter is not None:
+            for job in dict.fromkeys(map(self._job_of, ended)):
+                if job != NO_JOB and job not in self._job_tasks:
+                    self._submitter.gate.on_end(job, self._elapsed)
+            changes += self._pop_arrivals()
+        elif self._trace.jobs and self._next_arrival is not None and self._next_arrival.at == heap.now:
             changes += self._pop_arrivals()
         self._control_plane.commit(changes)
 

@@ -31,7 +31,18 @@ class WorkProgress:
         restarts, preemptions = np.zeros((2, len(trace)), np.int32)
         held, lost = np.zeros((2, len(trace)), np.int64)
         self.times = TaskTimes(
-            is_work, unknown, unknown.copy(), restarts, preemptions, unknown.copy(), held, lost, [], {}
+            is_work,
+            unknown,
+            unknown.copy(),
+            restarts,
+            preemptions,
+            unknown.copy(),
+            held,
+            lost,
+            [],
+            {},
+            unknown.copy(),
+            {},
         )
         #: Number of tasks with `is_work` that do not run yet or again.
         self.unstarted = int(is_work.sum())
@@ -98,6 +109,11 @@ class WorkProgress:
         if times.is_work.item(task):
             times.ends[task] = now + lifetime
             self.unstarted -= 1
+
+    def cancel(self, tasks: Sequence[int], now: int) -> None:
+        """Record that the tasks of a job leave without having run."""
+        self.times.cancelled[tasks] = now
+        self.unstarted -= int(self.times.is_work[tasks].sum())
 
     def stop(self, tasks: Sequence[int], now: int, *, is_preemption: bool, is_resize: bool = False) -> None:
         """Record that the open tasks of one job, or a task without a job, stop for a preemption, a resize or a loss."""

@@ -26,6 +26,7 @@ def with_job_measures(samples: Mapping[float, ArmSample], result: RunResult, sta
     jobs = [job for job in result.jobs if job.job not in rejected]
     present = count([job.arrival_seconds for job in jobs])
     present -= count([job.end_seconds for job in jobs if job.end_seconds is not None])
+    present -= count([job.cancelled_seconds for job in jobs if job.cancelled_seconds is not None])
     # The end of the run also ends the periods of the jobs that still run.
     unfinished = {job.job for job in jobs if job.end_seconds is None}
     stops = [
@@ -38,7 +39,8 @@ def with_job_measures(samples: Mapping[float, ArmSample], result: RunResult, sta
     started = count([at for at, _ in starts])
     sums = np.cumsum([0.0, *(at - arrival for at, arrival in starts)])
     # Jobs are in the order of their arrivals, so the oldest one that waits is the first with a later start.
-    latest = np.maximum.accumulate([np.inf if job.start_seconds is None else job.start_seconds for job in jobs])
+    left = [job.cancelled_seconds if job.start_seconds is None else job.start_seconds for job in jobs]
+    latest = np.maximum.accumulate([np.inf if at is None else at for at in left])
     oldest = np.array([*(job.arrival_seconds for job in jobs), np.inf])[np.searchsorted(latest, times, side="right")]
     columns = {
         "jobs_waiting": present - running,

@@ -71,6 +71,9 @@ class JobIndex:
         self.shapes: dict[str, TaskShape | None] = {}
         self._shape_numbers: dict[TaskShape | None, int] = {None: 0}
         self._changes: dict[str, JobState] = {}
+        #: Jobs of a workload that have no tasks yet, and the next `TurnUpdate.held`.
+        self._submitted: dict[str, JobState] = {}
+        self._held_back: dict[str, JobState] = {}
         #: Of services: {task: its job}, {job: key of its place among the waiting or running ones}, the latest ends.
         self._jobs: dict[api.TaskId, str] = {}
         self._places: dict[str, tuple[int, str, int]] = {}
@@ -153,6 +156,18 @@ class JobIndex:
 
     # --- jobs of workloads
 
+    def submit(self, state: JobState) -> None:
+        """Add or change a job without tasks. Once it is eligible, the next commit creates them."""
+        if self._submitted.pop(state.name, None) is not None or state.eligible is None:
+            self._held_back[state.name] = state
+        if not state.has_ended:
+            self._submitted[state.name] = state
+
+    def pop_held_back(self) -> tuple[JobState, ...]:
+        """Return `TurnUpdate.held`."""
+        states, self._held_back = self._held_back, {}
+        return tuple(states.values())
+
     def _update(self, job: str, now: api.Instant, *, has_other_tasks: bool) -> None:
         first = next(iter(self.tasks[job].values()), None)
         old = self.states.get(job)
@@ -163,6 +178,8 @@ class JobIndex:
             if self.size_model is not None and (limits := self.size_model.limits(job)):
                 state = replace(state, size_limits=limits)
                 self.elastic.add(job)
+            if submitted := self._submitted.pop(job, None):
+                state = replace(state, arrived=submitted.arrived, eligible=now, details=submitted.details)
         else:
             state = old
             self.pending -= old.tasks if old.started is None else 0

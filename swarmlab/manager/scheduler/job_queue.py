@@ -193,6 +193,7 @@ class JobQueue:
             total=total,
             free=sum_units(free_units(table), table),
             jobs=tuple(job for job in jobs if job.has_ended or job.name not in misfits) if misfits else jobs,
+            held=index.pop_held_back(),
             is_whole=is_live,
             has_nodes=is_live or len(view.nodes) > 1,
         )

@@ -11,7 +11,7 @@ from swarmlab.component import CancelTimer, Effect, Event, ProposalQueue, Propos
 from swarmlab.manager.scheduler.affinity_index import AffinityIndex
 from swarmlab.manager.scheduler.backlog import Backlog
 from swarmlab.manager.scheduler.decision_history import DecisionHistory, DecisionRecord
-from swarmlab.manager.scheduler.demand import is_active, occupies_node, to_group
+from swarmlab.manager.scheduler.demand import is_active, job_of, occupies_node, to_group
 from swarmlab.manager.scheduler.explain import explain_observed_task, explain_service, explain_task
 from swarmlab.manager.scheduler.job_queue import JobQueue, TurnRecord
 from swarmlab.manager.scheduler.node_columns import FailureHistory, NodeColumns, RepeatedFailure
@@ -31,6 +31,7 @@ from swarmlab.plugin import (
     choices_of,
 )
 from swarmlab.plugin.job_sizes import SizeModel
+from swarmlab.plugin.jobs import JobState
 from swarmlab.plugin.pool import NEVER
 from swarmlab.store import BecameLeader, Committed, Snapshot
 
@@ -202,6 +203,11 @@ class Scheduler:
     def _has_elastic_jobs(self) -> bool:
         return self._queue is not None and bool(self._queue.index.elastic)
 
+    def submit_job(self, state: JobState) -> None:
+        """Pass a job of a simulated workload to the queue before it has tasks."""
+        if self._queue is not None:
+            self._queue.index.submit(state)
+
     def count_pending(self) -> Counter[api.ReasonCode]:
         """Return the number of tasks without a node by the reason of the last decision."""
         return self._pending_tasks.count_codes()
@@ -306,7 +312,8 @@ class Scheduler:
         if isinstance(new, api.Task):
             if change.kind is _REMOVED:
                 self._pending_tasks.remove(new.id)
-                return occupies_node(new)
+                # A cancelled job may have blocked the queue.
+                return occupies_node(new) or (self._queue is not None and bool(job_of(new)))
             was = old if isinstance(old, api.Task) else None
             if new.status.state == _PENDING:
                 self._pending_tasks.add(new)

@@ -71,7 +71,8 @@ def read_batsim(path: Path, settings: TableSettings) -> Trace:
     table = TextTable(path, columns, range(1, len(jobs) + 1), left_out, settings)
     table.is_public = False
     for column in ("account", "qos", "dependencies"):
-        table.use_columns(**{column: f"jobs.{name}" for name in (*TASK_NAMES[column], column) if name in others})
+        if field := next((name for name in (column, *TASK_NAMES[column]) if name in others), None):
+            table.add_column(column, table.texts(f"jobs.{field}"))
     for row, (_, profile) in enumerate(jobs):
         if is_endless(columns["lifetime"][row]):
             wanted = "delay, a sequence of delays, or expected_execution_time"
