@@ -105,7 +105,8 @@ class DetailColumns:
         if names := [
             table.headers.get(name, name) for name, least in _FOR_QUEUES.items() if len(values[name]) >= least
         ]:
-            table.remark(f"{', '.join(names)}: not used, except by a queue that reads them, such as slurm")
+            verb = "are" if names[1:] else "is"
+            table.remark(f"{', '.join(names)} {verb} not used, except by a queue such as slurm")
         if any(one.throttle and not one.array for one in known):
             table.remark(f"{table.headers.get('throttle', 'throttle')} is not used for jobs without an array")
         arrays: dict[tuple[str, int], list[int]] = {}

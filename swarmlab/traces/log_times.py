@@ -74,8 +74,9 @@ def keep_cancelled(table: TextTable, times: LogTimes, lifetime: NDArray[np.int64
     cells = zip(rows.tolist(), waited.tolist(), table.texts("cancel_after"), strict=True)
     unit, _ = table.units.get("cancel_after", ("", ""))
     table.add_column("cancel_after", [f"{time}ns" if is_kept else own for is_kept, time, own in cells], unit)
+    count = sum(map(bool, compress(table.texts("cancel_after"), table.good.tolist())))
     table.remark(
-        f"jobs that were cancelled while they waited: {np.count_nonzero(rows):,}; "
+        f"jobs that were cancelled while they waited: {count:,}; "
         "one that starts earlier here runs as long as it had waited, at most for its requested time"
     )
     return np.where(rows, waited, lifetime)

@@ -43,6 +43,8 @@ FORMATS = {
 RECORDING = "recording"
 #: Users' own tables, whose columns have many names. The other formats come first.
 GENERAL = "csv"
+#: The year 1990 as Unix time.
+_EARLIEST_DATE = 20 * LATEST_START
 #: Endings of data files.
 _DATA = (".csv", ".txt", ".json", ".jsonl", ".tsv", ".parquet", ".xlsx", ".swf")
 #: Number of files in a folder that are opened to find its format.
@@ -197,10 +199,12 @@ def _count_from_start(trace: Trace) -> Trace:
     start = min(start, trace.about.pop("first_submission", start))
     if start < LATEST_START:
         return trace
+    # The times count from the date of the log, unless they are dates themselves.
+    date = trace.about.get("date", 0) if start < _EARLIEST_DATE else 0
     found = with_columns(
         trace,
         at=trace.at - start,
-        about=with_later_start({"date": 0, **trace.about}, start),
+        about=with_later_start({**trace.about, "date": date}, start),
         events=[replace(event, at=api.Duration(max(event.at - start, 0))) for event in trace.events],
     )
     first = np.datetime64(start // api.SECOND, "s")

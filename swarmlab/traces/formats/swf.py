@@ -32,6 +32,7 @@ _CANCELLED, _PARTS = "5", ("2", "3", "4")
 #: Memory of a machine for each of its processors, if no job requests more. The logs do not have it.
 _MEMORY = 1 << 30
 _HEADER = re.compile(r"^[;#]\s*(MaxNodes|MaxProcs):\s*([0-9]+)", re.MULTILINE)
+_DATE = re.compile(r"^[;#]\s*UnixStartTime:\s*([0-9]{1,10})\b", re.MULTILINE)
 _NUMBER = re.compile(r"-?(?:[0-9]{1,30}(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?")
 
 
@@ -56,6 +57,8 @@ def read_swf(path: Path, settings: TableSettings) -> Trace:
     )
     if more:
         table.remark(f"columns not used: the {len(more)} after column {len(COLUMNS)}")
+    if date := _DATE.search(start):
+        table.about["date"] = int(date[1])
     limits = {name: int(value) for name, value in _HEADER.findall(start)}
     nodes = limits.get("MaxNodes", limits.get("MaxProcs", 0))
     processors = max(limits.get("MaxProcs", nodes) // nodes, 1) if nodes else 0
@@ -152,6 +155,13 @@ def _add_columns(table: TextTable) -> int:
     processors = known("processors_requested", "processors")
     table.leave_out([cell in _PARTS for cell in status], "parts of a job that has a line of its own")
     never = [cell == _CANCELLED and not _to_number(time) for cell, time in zip(status, ran, strict=True)]
+    waited = known("waited")
+    if table.settings.keeps_cancelled:
+        kept = [is_cancelled and _to_number(cell) > 0 for is_cancelled, cell in zip(never, waited, strict=True)]
+        table.add_column("cancel_after", [cell * is_kept for cell, is_kept in zip(waited, kept, strict=True)])
+        never = [was and not is_kept for was, is_kept in zip(never, kept, strict=True)]
+        ran = [guess or cell for guess, cell in zip(table.texts("cancel_after"), ran, strict=True)]
+        waited = [cell * (not is_kept) for cell, is_kept in zip(waited, kept, strict=True)]
     table.leave_out(never, "jobs that were cancelled before they started")
     for column, cells, wanted in (("ran", ran, "the seconds that it ran"), ("processors", processors, "a number")):
         for row, cell in enumerate(cells if "" in cells else ()):
@@ -160,14 +170,18 @@ def _add_columns(table: TextTable) -> int:
     memory = known("memory_requested", "memory_used")
     table.add_column("arrival", known("submitted"))
     table.add_column("lifetime", ran)
-    table.add_column("recorded_wait", known("waited"))
+    table.add_column("recorded_wait", waited)
     table.add_column("cpus", processors)
     table.add_column("memory", memory, "kb", "cpu")
     table.add_column("requested", known("time_requested"))
     for column in ("user", "queue"):
         table.add_column(column, known(column))
-    if dependent := sum(cell not in ("", "0") for cell in compress(known("previous_job"), table.good)):
-        table.remark(f"jobs that depend on an earlier one, but arrive at their own time: {dependent:,}")
+    if set(previous := known("previous_job")) - {"", "0"}:
+        pauses = (max(_to_number(cell), 0) for cell in known("think_time"))
+        needs = (
+            f"afterany:{job}+{pause:.0f}s" * (job not in ("", "0")) for job, pause in zip(previous, pauses, strict=True)
+        )
+        table.add_column("dependencies", list(needs))
     for what, requested, held in (("processors", processors, "processors"), ("memory", memory, "memory_used")):
         pairs = compress(zip(requested, known(held), strict=True), table.good.tolist())
         if larger := sum(asked != had and _to_number(asked) < _to_number(had) for asked, had in pairs):

@@ -299,3 +299,11 @@ def test_ab_gives_the_pool_to_an_arm_without_a_queue(tmp_path):
     (tmp_path / "log.swf").write_text(LOG)
     words = ["ab", "--workload", f"{tmp_path}/log.swf", "--candidate-queue", "fcfs", "--metric", "slowdown_mean"]
     assert "log.swf?per=job" in run_command([*words, "--seeds", "1", "--jobs", "1", "-o", "json"]).out
+
+
+@pytest.mark.search(1)
+def test_accounts_and_arrays_reach_the_queue_as_on_the_whole_cluster(seed, tmp_path, whole_runs):
+    order = "sorted(turn.waiting, key=lambda job: (job.qos, job.account, job.array, -job.eligible))"
+    workload = "poisson:tasks=30,cpu=choice:1:4 | jobs:accounts=3,qos=2 | arrays:4"
+    queue = write_hook(tmp_path, f"turn.start_each({order})")
+    assert_equal_to_whole(Run(workload=workload, cluster=POOL, strategy="spread", queue=queue, seed=seed), whole_runs)

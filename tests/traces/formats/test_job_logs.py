@@ -80,7 +80,8 @@ def test_jobs_become_tasks_for_processors_or_nodes(tmp_path: Path) -> None:
         "machines have 1GiB for each processor; the log has no sizes",
         "rows left out: 1, parts of a job that has a line of its own; the first in line 6",
         "rows left out: 1, jobs that were cancelled before they started; the first in line 5",
-        "jobs that depend on an earlier one, but arrive at their own time: 1",
+        "jobs with a dependency that is not used, since the other job is missing, occurs twice or ended too late: 1; "
+        "the first is 4",
     ]
     last = (90, 30, 1, Resources(S))
     nodes = [(5, 600, 2, Resources(8 * S, 8 * GIB)), (5, 600, 1, Resources(4 * S, 4 * GIB)), last]

@@ -163,18 +163,16 @@ def test_recorded_waits_are_saved_and_scaled(read: Read, tmp_path: Path) -> None
 @pytest.mark.parametrize(
     ("column", "harmless", "cell", "effect"),
     [
-        ("QOS", "normal", "high", "no shares"),
-        ("Reservation", "", "course", "no nodes are set aside"),
-        ("Constraints", "", "a100&ib", "a job may run on any kind of node"),
-        ("SubmitLine", "sbatch a.sh", "sbatch --dependency=afterok:1 a.sh", "no job waits"),
+        ("QOS", "normal", "high", "is not used, except by a queue"),
+        ("Reservation", "", "course", "is not used: no nodes are set aside"),
+        ("Constraints", "", "a100&ib", "is not used, except by a queue"),
     ],
 )
 def test_unused_columns_that_matter_have_a_note(column: str, harmless: str, cell: str, effect: str, read: Read) -> None:
     rows = f"JobID|Submit|Start|End|AllocCPUS|{column}", f"1|1|1|2|1|{harmless}"
     assert effect not in notes(read(*rows))
-    assert f"columns not used: {column.lower()}" in notes(read(*rows))
     trace = read(*rows, f"2|1|1|2|1|{cell}")
-    assert f"{column.lower()} is not used: {effect}" in notes(trace)
+    assert f"{column.lower()} {effect}" in notes(trace)
     assert not any(kind.constraints for kind in trace.kinds)
 
 
@@ -349,9 +347,13 @@ def test_pbs_has_a_file_for_each_day(tmp_path: Path) -> None:
     (tmp_path / "20260105.gz").write_bytes(gzip.compress("\n".join(first).encode()))
     (tmp_path / "20260106").write_text("\r".join(second))
     trace = open_trace(str(tmp_path))
-    assert times(trace) == {"2": (1, 2, 5), "3[1]": (1, 8, 11), "2-2": (8, 2, 10), "4": (20, 1, 60)}
+    assert times(trace) == {"2": (1, 2, 5), "3[1]": (1, 8, 11), "2-2": (8, 2, 10), "4": (1, 20, 60)}
     assert [row.split(":")[1] for row in trace.about["left_out_rows"]] == ["6", "7", "8"]
-    assert all(text in notes(trace) for text in ("not started", "requeued", "place is not used", "depend is not used"))
+    assert all(text in notes(trace) for text in ("not started", "requeued", "place is not used"))
+    assert [(job.name, job.details.array, len(job.details.needs)) for job in trace.jobs[1:3]] == [
+        ("3[1]", "3", 0),
+        ("4", "", 1),
+    ]
 
 
 def test_pbs_without_starts_is_refused(read: Read) -> None:
@@ -386,12 +388,14 @@ def test_an_swf_with_too_few_columns_is_refused(read: Read) -> None:
 @pytest.mark.parametrize("first", ["jobs", "profiles"])
 def test_batsim_in_any_order_of_its_keys(first: str, read: Read) -> None:
     parts = {
-        "jobs": [{"id": job, "profile": str(job), "res": 1, "subtime": job, "deps": [1]} for job in range(900)],
+        "jobs": [
+            {"id": job, "profile": str(job), "res": 1, "subtime": job, "deps": [1][: job // 2]} for job in range(900)
+        ],
         "profiles": {str(job): {"type": "delay", "delay": 5} for job in range(900)},
     }
     trace = read(json.dumps({first: None} | parts | {"nb_res": 2}, indent=8))
     assert len(trace.jobs) == 900
-    assert "jobs.deps is not used: no job waits" in notes(trace)
+    assert [need.job for need in trace.jobs[-1].details.needs] == ["1"]
 
 
 def test_a_trace_in_json_with_sorted_keys(read: Read, tmp_path: Path) -> None:
