@@ -294,7 +294,6 @@ class QueuedJob:
         self.need, self._amount, self._mask = _convert_units(state.units)
         #: Its latest start; None unless it runs.
         self.started = state.started
-        self._state = state
         self._units, self._shape, self._ran = state.units, state.shape, state.ran
 
     @property

@@ -97,8 +97,20 @@ def test_a_queue_that_lets_jobs_be_cancelled_is_worse(tmp_path):
         "    turn.start_each(job for job in turn.waiting if job.need.cpus < 4)"
     )
     code, output, _ = run_command(
-        *("ab", "--workload", str(tmp_path / "jobs.csv"), "--cluster", "1x4cpu/1GiB", "--seeds", "1", "--jobs", "1"),
-        *("--queue", "fcfs", "--candidate-queue", str(tmp_path / "cheat.py"), "--metric", "wait_seconds_mean"),
+        [
+            *(
+                "ab",
+                "--workload",
+                str(tmp_path / "jobs.csv"),
+                "--cluster",
+                "1x4cpu/1GiB",
+                "--seeds",
+                "1",
+                "--jobs",
+                "1",
+            ),
+            *("--queue", "fcfs", "--candidate-queue", str(tmp_path / "cheat.py"), "--metric", "wait_seconds_mean"),
+        ]
     )
     assert code == 1
     assert "because it leaves more work undone" in output

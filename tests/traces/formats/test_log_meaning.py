@@ -350,7 +350,7 @@ def test_pbs_has_a_file_for_each_day(tmp_path: Path) -> None:
     assert times(trace) == {"2": (1, 2, 5), "3[1]": (1, 8, 11), "2-2": (8, 2, 10), "4": (1, 20, 60)}
     assert [row.split(":")[1] for row in trace.about["left_out_rows"]] == ["6", "7", "8"]
     assert all(text in notes(trace) for text in ("not started", "requeued", "place is not used"))
-    assert [(job.name, job.details.array, len(job.details.needs)) for job in trace.jobs[1:3]] == [
+    assert [(job.name, job.details.array, len(job.details.needs)) for job in trace.jobs[2::-2]] == [
         ("3[1]", "3", 0),
         ("4", "", 1),
     ]
