@@ -1,6 +1,6 @@
 """Arms, settings and results of runs."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -37,6 +37,9 @@ JOB_WORKLOAD = (
     "poisson:rate=24/h,tasks=1000,batch=choice:1:1:2:4:8:24,lifetime=exponential:10m"
     " | jobs:users=6,priorities=3,request=uniform:1:3"
 )
+
+#: The queue that models a real scheduler. The seed chooses when its cycles begin.
+SITE_QUEUE = "slurm"
 
 NO_COST = (api.Duration(0), api.Duration(0))
 _LARGEST_COST = 24 * api.HOUR
@@ -220,15 +223,18 @@ class Arm(api.Value, frozen=True, kw_only=True):
     parameters: Mapping[str, str] = field(default_factory=dict)
     plugins: tuple[str, ...] = ()
     queue: str = ""
+    #: As in `Run`; empty: the one that all arms share.
+    cluster: str = ""
     #: Commit, tag or branch whose code runs the arm; empty: the current code.
     ref: str = ""
     #: As in `Run`.
     luck: int = 0
 
     def run(self, setting: Run, seed: int) -> Run:
-        """Return the run of this arm. Everything but strategy, plugins, queue and seed comes from `setting`."""
+        """Return the run of this arm. All that it does not have itself comes from `setting`."""
         return replace(
             setting,
+            cluster=self.cluster or setting.cluster,
             strategy=self.strategy,
             parameters=self.parameters,
             plugins=self.plugins,
@@ -238,10 +244,16 @@ class Arm(api.Value, frozen=True, kw_only=True):
         )
 
 
-def name_arms(arms: Iterable[Arm]) -> tuple[Arm, ...]:
-    """Return the arms with unique names: strategy, version, and the queues and parameters in which they differ.
+def is_about_site(arms: Sequence[Arm]) -> bool:
+    """Return whether the baseline stands for a real site: it has that site's queue, or the machines are in question."""
+    return arms[0].queue == SITE_QUEUE or any(arm.cluster for arm in arms)
 
-    If the strategies are equal and the queues are not, the queue stands in place of the strategy.
+
+def name_arms(arms: Iterable[Arm]) -> tuple[Arm, ...]:
+    """Return the arms with unique names: strategy, version, and queues, parameters and clusters in which they differ.
+
+    If the strategies are equal and the queues are not, the queue stands in place of the strategy. So it does
+    in a question about a site.
     """
     arms = tuple(arms)
     common = {
@@ -251,7 +263,9 @@ def name_arms(arms: Iterable[Arm]) -> tuple[Arm, ...]:
     for arm in arms:
         own = [f"{key}={value}" for key, value in arm.parameters.items() if key not in common]
         words = [_short(arm.strategy)]
-        if arm.queue and any(other.queue != arm.queue for other in arms):
+        if any(other.cluster != arm.cluster for other in arms) and arm.cluster:
+            own.append(f"on {arm.cluster if arm.cluster[0].isdecimal() else Path(arm.cluster).name}")
+        if arm.queue and (is_about_site(arms) or any(other.queue != arm.queue for other in arms)):
             words = [*(words if any(other.strategy != arm.strategy for other in arms) else ()), _short(arm.queue)]
         name = " ".join([" ".join(words) + (f"@{arm.ref}" if arm.ref else ""), *own])
         taken = {other.name for other in found}

@@ -2,7 +2,7 @@
 
 import math
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TypeAlias
 
 import numpy as np
@@ -69,6 +69,8 @@ BETTER, WORSE, SAME, INCONCLUSIVE = "better", "worse", "same", "inconclusive"
 _DOUBTFUL_UNDONE = 0.01
 #: Further share of undone work that is "worse" with any number of seeds, if no seed has less.
 _PLAIN_UNDONE = 0.1
+#: Smallest relevant difference of a mean wait, in seconds.
+_LEAST_WAIT = 1.0
 
 
 class ComparisonRules(api.Value, frozen=True, kw_only=True):
@@ -165,6 +167,8 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     undone: tuple[str, ...] = ()
     #: Large losses that the verdict does not reflect, in words. They are in the first sentence of `summary`.
     caveats: tuple[str, ...] = ()
+    #: In a question about a site: the mean waits, with "all jobs", "account NAME" or "user NAME" as their `metric`.
+    waits: tuple[MetricChange, ...] = ()
 
     @property
     def judged(self) -> list[MetricChange]:
@@ -186,26 +190,25 @@ class Comparison(api.Value, frozen=True, kw_only=True):
         """Return a copy with the means and verdicts alone."""
         ends = {"low": None, "high": None}
         return replace(
-            self,
-            effects=tuple(replace(effect, **ends, change_low=None, change_high=None) for effect in self.effects),
+            self._with_changes(lambda effect: replace(effect, **ends, change_low=None, change_high=None)),
             gates=tuple(replace(gate, **ends, figure_low=None, figure_high=None) for gate in self.gates),
         )
 
     def without_gains(self) -> "Comparison":
         """Return a copy in which no metric is better, since gains may come from work that was left out."""
-        effects = (replace(one, verdict=INCONCLUSIVE) if one.verdict == BETTER else one for one in self.effects)
-        return replace(self, effects=tuple(effects))
+        return self._with_changes(lambda one: replace(one, verdict=INCONCLUSIVE) if one.verdict == BETTER else one)
+
+    def _with_changes(self, convert: Callable[[MetricChange], MetricChange]) -> "Comparison":
+        return replace(self, effects=tuple(map(convert, self.effects)), waits=tuple(map(convert, self.waits)))
 
     def without_verdicts(self, reason: str) -> "Comparison":
         """Return a copy that is inconclusive, as are its gates and the metrics that differ."""
         return replace(
-            self,
+            self._with_changes(
+                lambda one: replace(one, verdict=INCONCLUSIVE) if one.verdict and one.difference else one
+            ),
             verdict=INCONCLUSIVE,
             reason=reason,
-            effects=tuple(
-                replace(effect, verdict=INCONCLUSIVE) if effect.verdict and effect.difference else effect
-                for effect in self.effects
-            ),
             gates=tuple(replace(gate, verdict=INCONCLUSIVE) for gate in self.gates),
         )
 
@@ -220,6 +223,7 @@ def compare_arms(
     candidates: int = 1,
     identical: bool = False,
     has_horizon: bool = False,
+    waits: MetricPairs = (),
 ) -> Comparison:
     """Compare the metrics of two arms at an interim analysis or at the end.
 
@@ -232,6 +236,7 @@ def compare_arms(
         candidates: Number of candidates with this baseline. They share the allowed error.
         identical: Whether the decision logs are equal.
         has_horizon: Whether the runs end at a set time, when any arm may have work left.
+        waits: As `pairs`, with the mean waits of groups of jobs. Their intervals hold together.
 
     Raises:
         InvalidSpec: A run lacks a metric that the verdict needs.
@@ -258,6 +263,7 @@ def compare_arms(
     if deciding := tuple(metric for metric in undone if undone[metric] == wanted):
         verdict, reason = wanted, f"{'more' if wanted == WORSE else 'perhaps more'} undone work: {', '.join(deciding)}"
         effects = [replace(one, counts=True, verdict=wanted) if one.metric in deciding else one for one in effects]
+    groups = [Measure(group, "lower", _LEAST_WAIT) for old, new in waits[:1] for group in old if group in new]
     comparison = Comparison(
         candidate=name,
         seeds=len(pairs),
@@ -267,6 +273,7 @@ def compare_arms(
         effects=tuple(effects),
         gates=tuple(gates),
         undone=deciding,
+        waits=tuple(_effects(waits, groups, seen, planned, error, rules.floor)),
     )
     return comparison.without_gains() if deciding and verdict == WORSE else comparison
 

@@ -18,14 +18,24 @@ from swarmlab.experiment.ab.comparison import (
     compare_arms,
 )
 from swarmlab.experiment.ab.intervals import interim_looks
+from swarmlab.experiment.ab.site_replay import (
+    ReplayGap,
+    RunWaits,
+    measure_gap,
+    summarize_waits,
+    to_mean_waits,
+    to_metric_name,
+)
 from swarmlab.experiment.ab.summary import describe_objection, verdict_sentence
 from swarmlab.experiment.backends import Backend, RunJob
 from swarmlab.experiment.measures import ADVISORY, find_metric
 from swarmlab.experiment.paired_runs import PairedRuns
-from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult
+from swarmlab.experiment.runs import SITE_QUEUE, Arm, FailedRun, Run, RunResult, is_about_site
 
 if TYPE_CHECKING:
     from swarmlab.experiment.versions import CodeVersion
+
+_FAR_OFF = "the replay is far from the log"
 
 
 class TrialPlan(api.Value, frozen=True, kw_only=True):
@@ -43,10 +53,15 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     #: Each seed runs the next part of the workload, of this length in whole seconds; 0: all of it.
     window: api.Duration = api.Duration(0)
     #: All seeds run the same recorded tasks. They show the chance within a run, which decides the verdict, but not how
-    #: the result varies with the workload. So readers get no intervals.
+    #: the result varies with the workload. See `has_intervals`.
     same_tasks: bool = False
     #: Arms whose strategy can move running tasks.
     rebalancing_arms: tuple[str, ...] = ()
+
+    @property
+    def has_intervals(self) -> bool:
+        """Whether readers get intervals: the seeds vary the workload, or what varies on a real site, too."""
+        return not self.same_tasks or any(arm.queue == SITE_QUEUE for arm in self.arms)
 
     def setting_at(self, seed: int) -> Run:
         """Return the setting of the runs of a seed."""
@@ -85,6 +100,8 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
     plan: TrialPlan
     #: The worst of all candidates' verdicts.
     verdict: str
+    #: In a question about a site whose log has waits.
+    replay: ReplayGap | None = None
     comparisons: tuple[Comparison, ...]
     failures: tuple[FailedSeed, ...] = ()
     #: The successful runs, by arm and seed.
@@ -101,7 +118,7 @@ class TrialReport(api.Value, frozen=True, kw_only=True):
 
     def for_readers(self) -> "TrialReport":
         """Return the report without intervals that a reader would take for the variation between workloads."""
-        if not self.plan.same_tasks:
+        if self.plan.has_intervals:
             return self
         return replace(self, comparisons=tuple(comparison.without_intervals() for comparison in self.comparisons))
 
@@ -135,6 +152,8 @@ class Trial:
         self._runs = PairedRuns(self._arms, self._create_job, self._without_unused_rows)
         #: {arm: {seed: result}}
         self.results = self._runs.results
+        #: {arm: {seed: waits}} in a question about a site.
+        self._waits: dict[str, dict[int, RunWaits]] = {arm: {} for arm in self._arms}
         self._analyses: list[int] = []
         self._interrupted = False
 
@@ -164,6 +183,8 @@ class Trial:
                 before = self._analyses[-1] if self._analyses else 0
                 for job, result in self._runs.run(range(plan.first_seed + before, plan.first_seed + count), backend):
                     self._check(job.arm, result)
+                    if isinstance(result, RunResult) and result.jobs and is_about_site(plan.arms):
+                        self._waits[job.arm][job.run.seed] = summarize_waits(result)
                     if isinstance(result, RunResult) and self._on_result is not None:
                         self._on_result(job.arm, result)
                     done += 1
@@ -221,10 +242,12 @@ class Trial:
         """Return the report for the results so far."""
         plan = self.plan
         baseline, *candidates = plan.arms
-        comparisons = tuple(self._compare(baseline, arm, len(candidates)) for arm in candidates)
+        replay = measure_gap([waits for _, waits in sorted(self._waits[baseline.name].items())])
+        comparisons = tuple(self._compare(baseline, arm, len(candidates), replay) for arm in candidates)
         return TrialReport(
             plan=plan,
             verdict=worst_verdict(comparison.verdict for comparison in comparisons),
+            replay=replay,
             comparisons=comparisons,
             failures=tuple(
                 FailedSeed(arm=arm.name, seed=seed, error=result.error, never_ends=result.never_ends)
@@ -233,7 +256,9 @@ class Trial:
                 if isinstance(result, FailedRun)
             ),
             runs=tuple(
-                SeedMetrics(arm=arm.name, seed=seed, metrics=_comparable_metrics(run))
+                SeedMetrics(
+                    arm=arm.name, seed=seed, metrics=_comparable_metrics(run) | self._wait_metrics(arm.name, seed)
+                )
                 for arm in plan.arms
                 for seed, run in self.outcomes(arm.name).items()
             ),
@@ -242,6 +267,14 @@ class Trial:
             notes=self._notes(),
         )
 
+    def _mean_waits(self, arm: str, seeds: Collection[int]) -> list[dict[str, float]]:
+        """Return the waits of the groups at each seed; nothing unless all of these runs have them."""
+        waits = self._waits[arm]
+        return to_mean_waits([waits[seed].simulated for seed in seeds]) if waits.keys() >= set(seeds) else []
+
+    def _wait_metrics(self, arm: str, seed: int) -> dict[str, float]:
+        return {to_metric_name(group): wait for run in self._mean_waits(arm, [seed]) for group, wait in run.items()}
+
     def _notes(self) -> tuple[str, ...]:
         """Return the notes of each arm's first run. Those of other seeds are similar."""
         found: dict[str, list[str]] = {}
@@ -249,13 +282,15 @@ class Trial:
             for seed, run in list(self.outcomes(arm.name).items())[:1]:
                 for note in run.notes:
                     found.setdefault(f"at seed {seed}: {note}", []).append(arm.name)
+        if is_about_site(self.plan.arms):  # There are many notes, and the names are long.
+            found = {note: ["All arms"] if len(arms) == len(self._arms) else arms for note, arms in found.items()}
         return tuple(f"{', '.join(arms)} {note}" for note, arms in found.items())
 
     def outcomes(self, arm: str) -> dict[int, RunResult]:
         """Return {seed: result} for the successful runs of an arm, sorted by seed."""
         return self._runs.successes(arm)
 
-    def _compare(self, baseline: Arm, candidate: Arm, candidates: int) -> Comparison:
+    def _compare(self, baseline: Arm, candidate: Arm, candidates: int, replay: ReplayGap | None) -> Comparison:
         pairs = self._runs.pairs(baseline.name, candidate.name)
         comparison = compare_arms(
             candidate.name,
@@ -266,9 +301,17 @@ class Trial:
             candidates=candidates,
             identical=bool(pairs) and all(one.log_sha256 == other.log_sha256 for one, other in pairs.values()),
             has_horizon=bool(self.plan.setting.horizon),
+            waits=list(
+                zip(self._mean_waits(baseline.name, pairs), self._mean_waits(candidate.name, pairs), strict=False)
+            ),
         )
         runs = list(pairs.values())
         comparison = replace(comparison, caveats=(*describe_setting(runs), *find_caveats(comparison, runs)))
+        if replay is not None and replay.objection:
+            caveat = f"this may not hold for the real site, since {_FAR_OFF}: {replay.objection}"
+            comparison = replace(
+                comparison, reason=f"{comparison.reason}; {_FAR_OFF}", caveats=(caveat, *comparison.caveats)
+            )
         if overruled := self._overrule(comparison):
             return overruled
         summary = verdict_sentence(

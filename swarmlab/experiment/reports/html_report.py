@@ -13,11 +13,14 @@ from swarmlab.experiment.reports.chart import ChartGrid
 from swarmlab.experiment.reports.chart_svg import to_svg
 from swarmlab.experiment.reports.gantt import gantt_html
 from swarmlab.experiment.reports.report_text import (
+    WAITS_TITLE,
     describe_arm,
     describe_conditions,
     format_change,
     format_gate_figure,
     format_number,
+    format_recorded,
+    largest_groups,
     reader_notes,
 )
 from swarmlab.experiment.runs import RunResult
@@ -132,8 +135,10 @@ def _body(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], 
     # Runs of another version may have no series.
     runs = {arm: drawn for arm, found in outcomes.items() if (drawn := [run for run in found.values() if run.at])}
     body = [
+        f"<p{' class=worse' * bool(gap.objection)}>{escape(gap.describe())}</p>" if (gap := report.replay) else "",
         f"<h1>{sentences[0] if one else heading}</h1>",
         *(f"<p>{sentence}</p>" for sentence in sentences if not one),
+        *(_waits(report, comparison) for comparison in report.comparisons if comparison.waits),
         _picture(scene),
         *_jobs(outcomes),
         f"<h2>{heading}</h2>" if one else "",
@@ -201,6 +206,21 @@ def _section(report: TrialReport, comparison: Comparison, outcomes: Mapping[str,
             _plot(run_charts.seed_charts(comparison, both)),
         ]
     return "\n".join(parts)
+
+
+def _waits(report: TrialReport, comparison: Comparison) -> str:
+    def table(waits: Sequence[MetricChange]) -> str:
+        rows = (
+            f"<tr><td>{escape(one.metric)}<td class=number>{format_recorded(report, one)}{_figures(one)}"
+            for one in waits
+        )
+        return f"<div class=table><table><tr><th>of<th class=number>log{_FIGURES}{''.join(rows)}</table></div>"
+
+    shown = largest_groups(comparison)
+    text = f"<h2>{escape(comparison.candidate)}: {WAITS_TITLE}</h2>{table(shown)}"
+    if len(shown) < len(comparison.waits):
+        text += f"<details><summary>All accounts and users</summary>{table(comparison.waits)}</details>"
+    return text
 
 
 def _table(effects: Sequence[MetricChange]) -> str:

@@ -3,7 +3,8 @@
 import re
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
-from swarmlab.experiment.ab.comparison import INCONCLUSIVE, WORSE, Comparison
+from swarmlab.experiment.ab.comparison import INCONCLUSIVE, WORSE, Comparison, MetricChange
+from swarmlab.experiment.ab.site_replay import to_metric_name
 from swarmlab.experiment.ab.trial import TrialReport
 from swarmlab.experiment.reports.report_text import (
     comparison_heading,
@@ -24,9 +25,13 @@ def junit_report(*reports: TrialReport) -> str:
         where = f" on {setting.workload} {setting.cluster}".rstrip() if len(reports) > 1 else ""
         suite = SubElement(root, "testsuite", name=_clean(comparison_heading(report, comparison) + where))
         properties = SubElement(suite, "properties")
+        if report.replay is not None:
+            SubElement(properties, "property", name="replay", value=report.replay.describe())
         SubElement(properties, "property", name="summary", value=_clean(comparison.summary))
         SubElement(properties, "property", name="conditions", value=_clean(describe_conditions(report)))
         SubElement(properties, "property", name="verdict", value=comparison.verdict)
+        for wait in comparison.waits:
+            SubElement(properties, "property", name=_clean(to_metric_name(wait.metric)), value=_describe(wait))
         _cases(suite, comparison)
         arms = (report.plan.arms[0].name, comparison.candidate)
         for failure in report.failures:
@@ -54,13 +59,17 @@ def _cases(suite: Element, comparison: Comparison) -> None:
         if not effect.counts or (comparison.gates and effect.metric not in comparison.undone):
             continue
         case = _case(suite, effect.metric)
-        change = f"{format_number(effect.baseline)} to {format_number(effect.candidate)}: {format_change(effect)}"
+        change = _describe(effect)
         if effect.verdict == WORSE:
             SubElement(case, "failure", message=f"worse: {change}")
         elif effect.verdict == INCONCLUSIVE:
             SubElement(case, "skipped", message=f"{INCONCLUSIVE}: {change}")
         else:
             SubElement(case, "system-out").text = f"{effect.verdict}: {change}"
+
+
+def _describe(effect: MetricChange) -> str:
+    return f"{format_number(effect.baseline)} to {format_number(effect.candidate)}: {format_change(effect)}"
 
 
 def _case(suite: Element, name: str) -> Element:

@@ -5,11 +5,14 @@ from collections.abc import Sequence
 from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
 from swarmlab.experiment.ab.trial import TrialReport
 from swarmlab.experiment.reports.report_text import (
+    WAITS_TITLE,
     describe_arm,
     describe_conditions,
     format_change,
     format_gate_figure,
     format_number,
+    format_recorded,
+    largest_groups,
     reader_notes,
 )
 
@@ -40,6 +43,7 @@ def markdown_of_all(reports: Sequence[TrialReport]) -> str:
 
 def _text(report: TrialReport, *, details: bool, rows: int | None) -> str:
     lines = [MARKER, f"### {_sign(report.verdict, *report.comparisons)} {_headline(report)}", ""]
+    lines += [report.replay.describe(), ""] if report.replay else []
     for comparison in report.comparisons:
         lines += [_escaped(comparison.summary[:1000]), ""]
     lines += [_code(describe_conditions(report)), ""]
@@ -51,6 +55,7 @@ def _text(report: TrialReport, *, details: bool, rows: int | None) -> str:
         lines += _table(comparison.judged[:rows])
         if rows is not None and len(comparison.judged) > rows:
             lines += [f"{len(comparison.judged) - rows} more metrics are not shown.", ""]
+        lines += _waits(report, comparison, len(comparison.waits) if rows is None else rows)
         if details and comparison.others:
             lines += ["<details><summary>Not judged</summary>", "", *_table(comparison.others), "</details>", ""]
     lines += _failures(report)
@@ -91,6 +96,18 @@ def _table(effects: Sequence[MetricChange]) -> list[str]:
         for effect in effects
     ]
     return ["| metric | baseline | candidate | change | verdict |", "| --- | ---: | ---: | ---: | --- |", *rows, ""]
+
+
+def _waits(report: TrialReport, comparison: Comparison, most: int) -> list[str]:
+    rows = [
+        f"| {_escaped(wait.metric)} | {format_recorded(report, wait)} | {format_number(wait.baseline)} "
+        f"| {format_number(wait.candidate)} | {format_change(wait)} | {SIGNS[wait.verdict]} {wait.verdict} |"
+        for wait in largest_groups(comparison, most)
+    ]
+    head = ["| of | log | baseline | candidate | change | verdict |", "| --- | ---: | ---: | ---: | ---: | --- |"]
+    hidden = len(comparison.waits) - len(rows)
+    lines = [f"{WAITS_TITLE.capitalize()}:", "", *head, *rows, ""] if rows else []
+    return [*lines, f"{hidden} more mean waits are not shown.", ""] if hidden else lines
 
 
 def _failures(report: TrialReport) -> list[str]:

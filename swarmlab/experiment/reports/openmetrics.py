@@ -5,11 +5,17 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
+from swarmlab.experiment.ab.site_replay import to_metric_name
 from swarmlab.experiment.ab.trial import TrialReport
 from swarmlab.experiment.job_metrics import JOB_METRICS
 from swarmlab.experiment.measures import ADVISORY, describe_metric, metric_info
-from swarmlab.experiment.reports.report_text import describe_conditions
+from swarmlab.experiment.reports.report_text import (
+    describe_conditions,
+    largest_groups,
+)
 from swarmlab.experiment.reports.run_series import START, RunSeries, unique_run_name, with_series
 from swarmlab.experiment.runs import RunResult
 from swarmlab.metrics.arm_sample import ArmLabels, ArmSample, arm_labels
@@ -46,6 +52,7 @@ def comparison_series(
         on_note: Called with a sentence for each arm whose nodes have numbers in place of names.
         unique: A name from `labels` gets a digest, as the default name does.
     """
+    report = replace(report, comparisons=tuple(map(_with_waits_as_metrics, report.comparisons)))
     arms = report.plan.arms
     words = labels.get("run") or f"{'-'.join(arm.name for arm in arms[1:3])}-vs-{arms[0].name}"
     logs = [result.log_sha256 for results in outcomes.values() for result in results.values()]
@@ -83,6 +90,11 @@ def comparison_series(
     return run
 
 
+def _with_waits_as_metrics(comparison: Comparison) -> Comparison:
+    waits = (replace(wait, metric=to_metric_name(wait.metric)) for wait in largest_groups(comparison))
+    return replace(comparison, effects=(*comparison.effects, *waits))
+
+
 def _heat_samples(result: RunResult) -> dict[float, ArmSample]:
     """Return samples without services, from the heat map."""
     names = result.heat_nodes or [f"node-{number:03}" for number in range(len(result.heat))]
@@ -114,7 +126,7 @@ def _conditions(report: TrialReport, seed: int | None) -> str:
     """Return how sure the verdicts are, and what was run."""
     sure = f"{100 * report.plan.rules.confidence:g} % confidence"
     if report.plan.same_tasks:
-        sure += " for these recorded tasks alone, so there are no intervals"
+        sure += " for these recorded tasks alone" + ", so there are no intervals" * (not report.plan.has_intervals)
     pictures = "" if seed is None else f" The pictures show seed {seed}."
     return f"Judged with {sure}, on {describe_conditions(report)}.{pictures}"
 
@@ -172,7 +184,8 @@ def _verdict(report: TrialReport, comparison: Comparison) -> tuple[str, str]:
     arms = report.plan.arms[0].name, comparison.candidate
     failed = Counter(failure.arm for failure in report.failures if failure.arm in arms)
     failures = [f"{arm} failed at {count} seed{'s' if count > 1 else ''}." for arm, count in failed.items()]
-    return "failed" if failed else comparison.verdict, " ".join([*failures, comparison.summary])
+    gap = [report.replay.describe()] if report.replay else []
+    return "failed" if failed else comparison.verdict, " ".join([*failures, *gap, comparison.summary])
 
 
 def _comparison_metrics(labels: ArmLabels, comparison: Comparison, positions: Iterable[int]) -> MetricsSnapshot:

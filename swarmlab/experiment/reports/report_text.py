@@ -1,17 +1,23 @@
 """Texts that all reports of a comparison share."""
 
 from collections.abc import Callable
+from itertools import groupby, islice
 
 from swarmlab.api.quantities import format_duration
 from swarmlab.edges.terminal import printable
 from swarmlab.experiment.ab.comparison import INCONCLUSIVE, WORSE, Comparison, GateFigure, MetricChange
 from swarmlab.experiment.ab.intervals import interim_looks, needs_normality
 from swarmlab.experiment.ab.trial import TrialPlan, TrialReport
-from swarmlab.experiment.runs import Arm
+from swarmlab.experiment.runs import Arm, is_about_site
 from swarmlab.traces.sources import is_scenario
 
 #: Maximum number of notes in a report.
 NOTES = 5
+#: The same in a question about a site, where they name what the replay assumes or leaves out.
+_SITE_NOTES = 40
+#: Most accounts, and most users, in a short table.
+MOST_GROUPS = 20
+WAITS_TITLE = "mean waits in seconds, not part of the verdict"
 
 
 def format_number(value: float) -> str:
@@ -72,6 +78,18 @@ def format_percent(share: float) -> str:
     return "0" if float(text) == 0 else text
 
 
+def format_recorded(report: TrialReport, wait: MetricChange) -> str:
+    """Format the mean wait that the log has for one of `Comparison.waits`; empty if it has none."""
+    recorded = report.replay.recorded_seconds.get(wait.metric) if report.replay else None
+    return "" if recorded is None else format_number(recorded)
+
+
+def largest_groups(comparison: Comparison, most: int = MOST_GROUPS) -> list[MetricChange]:
+    """Return the waits of all jobs, and of the accounts and the users with the most jobs."""
+    kinds = groupby(comparison.waits, key=lambda wait: wait.metric.partition(" ")[0])
+    return [wait for _, waits in kinds for wait in islice(waits, most)]
+
+
 def comparison_heading(report: TrialReport, comparison: Comparison) -> str:
     """Return the title of a comparison."""
     return f"{comparison.candidate} against {report.plan.arms[0].name}"
@@ -80,7 +98,8 @@ def comparison_heading(report: TrialReport, comparison: Comparison) -> str:
 def describe_conditions(report: TrialReport) -> str:
     """Return the workload, the cluster and the number of seeds."""
     plan = report.plan
-    where = f" on {plan.setting.cluster}" if plan.setting.cluster else ""
+    cluster = plan.arms[0].cluster or plan.setting.cluster
+    where = f" on {cluster}" if cluster else ""
     seeds = f"{report.seeds} seed{'' if report.seeds == 1 else 's'}"
     if report.interrupted:
         seeds += f" of {plan.seeds}, interrupted"
@@ -94,7 +113,8 @@ def _why_stopped(report: TrialReport) -> str:
         return "an arm failed at each"
     if report.failures and any(comparison.verdict == INCONCLUSIVE for comparison in report.comparisons):
         return "an arm failed"
-    return "more seeds would repeat the same tasks" if report.plan.same_tasks else "the verdict was clear"
+    is_clear = not report.plan.same_tasks or (report.plan.has_intervals and report.verdict != INCONCLUSIVE)
+    return "the verdict was clear" if is_clear else "more seeds would repeat the same tasks"
 
 
 def reader_notes(report: TrialReport) -> list[str]:
@@ -108,7 +128,7 @@ def reader_notes(report: TrialReport) -> list[str]:
     found += _interval_notes(plan)
     if plan.seeds == 1:
         found.append("One seed does not show how much the metrics vary by chance.")
-    elif not plan.same_tasks and needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / (len(plan.arms) - 1)):
+    elif plan.has_intervals and needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / (len(plan.arms) - 1)):
         word = "windows" if plan.window else "seeds"
         found.append(
             f"With {plan.seeds} {word}, the intervals assume normally distributed differences. "
@@ -127,16 +147,17 @@ def reader_notes(report: TrialReport) -> list[str]:
     if report.interrupted:
         found.append("The comparison was interrupted: these are partial results.")
     # Notes of the runs, such as tasks that fit on no machine.
-    found += [f"{note}." for note in report.notes[:NOTES]]
-    if len(report.notes) > NOTES:
-        found.append(f"{len(report.notes) - NOTES} more notes are not shown.")
+    most = _SITE_NOTES if is_about_site(plan.arms) else NOTES
+    found += [f"{note}." for note in report.notes[:most]]
+    if len(report.notes) > most:
+        found.append(f"{len(report.notes) - most} more notes are not shown.")
     return found
 
 
 def _interval_notes(plan: TrialPlan) -> list[str]:
     """Return what the intervals are about, or why there are none."""
     sure = f"{100 * plan.rules.confidence:g} %"
-    if plan.same_tasks:
+    if not plan.has_intervals:
         return [
             "There are no intervals (?): each seed ran the same recorded tasks, which says nothing about another day. "
             "--windows N compares on N parts of a trace, with intervals.",
@@ -149,6 +170,11 @@ def _interval_notes(plan: TrialPlan) -> list[str]:
         length = format_duration(plan.window)
         found.append(f"Each seed ran another {length} of the workload: the intervals are about periods like these.")
         found.append("A period inherits no backlog from the one before, so waits can be shorter than in one whole run.")
+    elif plan.same_tasks:
+        found.append(
+            "Each seed ran the same jobs, and began Slurm's cycles at other times. The intervals cover that chance, "
+            "but neither the error of the replay nor other days; --windows N compares on N parts of the log."
+        )
     elif is_scenario(plan.setting.workload):
         found.append("Each seed ran the same scenario: the intervals are about the chance within it alone.")
     return found
@@ -162,6 +188,7 @@ def describe_arm(arm: Arm) -> str:
             *(f"{key}={value}" for key, value in arm.parameters.items()),
             *([f"queue {arm.queue}"] if arm.queue else []),
             *(f"plugin {plugin}" for plugin in arm.plugins),
+            *([f"on {arm.cluster}"] if arm.cluster else []),
             *([f"at {arm.ref}"] if arm.ref else []),
         ]
     )

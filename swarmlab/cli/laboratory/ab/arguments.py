@@ -45,6 +45,8 @@ def ab_arguments(parser: Parser) -> None:
         "MACHINES",
         "machines, such as 20x8cpu/32GiB, or a trace with machines (default: the machines of the workload)",
     )
+    parser.value("--baseline-cluster", "MACHINES", "machines or slurm.conf of the baseline only")
+    parser.many("--candidate-cluster", "MACHINES", "the same for the candidates; if repeated, a candidate for each")
     parser.many(
         "--workload",
         "TRACE",
@@ -127,7 +129,7 @@ def ab_arguments(parser: Parser) -> None:
 def _check(options: argparse.Namespace) -> None:
     ways = (
         "candidate",
-        *(f"{arm}_{way}" for arm in ("baseline", "candidate") for way in ("set", "plugin", "queue", "ref")),
+        *(f"{arm}_{way}" for arm in ("baseline", "candidate") for way in ("set", "plugin", "queue", "cluster", "ref")),
     )
     if not any(getattr(options, way) for way in ways) and parameter_points(options) == [{}]:
         raise UsageError(
@@ -142,6 +144,10 @@ def _check(options: argparse.Namespace) -> None:
         raise UsageError("--preemption-cost needs a queue", "swarmlab ab")
     if options.queue and options.baseline_queue and options.candidate_queue:
         raise UsageError("--queue has no effect beside --baseline-queue and --candidate-queue", "swarmlab ab")
+    if options.cluster and options.baseline_cluster and options.candidate_cluster:
+        raise UsageError("--cluster has no effect beside --baseline-cluster and --candidate-cluster", "swarmlab ab")
+    if (options.baseline_cluster or options.candidate_cluster) and not options.workload:
+        raise UsageError("--baseline-cluster and --candidate-cluster need --workload", "swarmlab ab")
     if options.windows and options.seeds:
         raise UsageError("--windows and --seeds cannot be combined: each window has one seed", "swarmlab ab")
     if options.confidence is not None and not 0.5 <= options.confidence < 1:

@@ -3,7 +3,7 @@
 import argparse
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -37,11 +37,14 @@ from swarmlab.experiment.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
 from swarmlab.experiment.backends import create_backend
 from swarmlab.experiment.measures import parse_measures
 from swarmlab.experiment.reports.report_text import (
+    WAITS_TITLE,
     comparison_heading,
     describe_conditions,
     format_change,
     format_gate_figure,
     format_number,
+    format_recorded,
+    largest_groups,
     reader_notes,
 )
 from swarmlab.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, NO_COST, Arm, CandidateLimits, Run, name_arms
@@ -197,7 +200,7 @@ def _plan(options: argparse.Namespace, swept: SweptWorkload, arms: tuple[Arm, ..
         if cluster:
             raise UsageError("--cluster needs --workload", "swarmlab ab")
         cluster, workload = (JOB_CLUSTER, JOB_WORKLOAD) if any(arm.queue for arm in arms) else (CLUSTER, WORKLOAD)
-    elif not cluster and any(arm.queue for arm in arms):
+    elif not cluster and any(arm.queue for arm in arms) and not all(arm.cluster for arm in arms):
         workload = as_pool(workload)  # Also for an arm without a queue, so that all have the same machines.
     if options.windows and not is_recorded(workload):
         raise UsageError("--windows needs a --workload with recorded tasks; for others, use --seeds", "swarmlab ab")
@@ -242,6 +245,7 @@ def _arms(options: argparse.Namespace) -> tuple[tuple[Arm, ...], str, tuple[str,
         parameters={**common, **labels("--baseline-set", options.baseline_set)},
         plugins=(*options.plugin, *options.baseline_plugin),
         queue=options.baseline_queue or options.queue or "",
+        cluster=options.baseline_cluster or "",
         ref=options.baseline_ref or "",
     )
     candidates = [
@@ -250,17 +254,29 @@ def _arms(options: argparse.Namespace) -> tuple[tuple[Arm, ...], str, tuple[str,
             parameters={**common, **labels("--candidate-set", options.candidate_set), **point},
             plugins=(*options.plugin, *options.candidate_plugin),
             queue=queue,
+            cluster=cluster,
             ref=options.candidate_ref or "",
         )
         for strategy in options.candidate or [baseline.strategy]
         for queue in options.candidate_queue or [options.queue or ""]
+        for cluster in options.candidate_cluster or [""]
         for point in parameter_points(options)
     ]
     arms = name_arms([baseline, *candidates])
+    arms = tuple(_without_other_queues(arm, arms, common) for arm in arms)
+    for cluster in dict.fromkeys(arm.cluster for arm in arms if arm.cluster):
+        open_machines(cluster)  # Raises its error before any run.
     traits = {arm.name: _load_traits(arm, limits_of(options)) for arm in arms if not arm.ref}
     aims = [aim for aim, _ in traits.values()]
     rebalancing = tuple(name for name, (_, can_move) in traits.items() if can_move)
     return arms, "pack" if aims[:1] == ["pack"] else "spread", rebalancing
+
+
+def _without_other_queues(arm: Arm, arms: Sequence[Arm], common: Mapping[str, str]) -> Arm:
+    """Return the arm without those settings of `--set` that belong to a queue which only other arms have."""
+    others = {Path(other.queue).stem for other in arms} - {Path(own).stem for own in (arm.queue, *arm.plugins)}
+    foreign = {(key, value) for key, value in common.items() if key.startswith(tuple(f"{name}." for name in others))}
+    return replace(arm, parameters=dict(pair for pair in arm.parameters.items() if pair not in foreign))
 
 
 def _load_traits(arm: Arm, limits: CandidateLimits) -> tuple[str, bool]:
@@ -347,6 +363,8 @@ def _print_sweep(sweep: SweepReport, output: str) -> None:
 def _print(report: TrialReport, output: str) -> None:
     if not show_data((f"{one.candidate}: {one.verdict}" for one in report.comparisons), report, output):
         report = report.for_readers()
+        if report.replay is not None:
+            print(report.replay.describe(), end="\n\n")
         for comparison in report.comparisons:
             print(comparison.summary)
         print(describe_conditions(report))
@@ -366,6 +384,8 @@ def _print_comparison(report: TrialReport, comparison: Comparison, output: str) 
     if comparison.gates:
         print()
         show(comparison.gate_figures, GATES, output=output)
+    if comparison.waits:
+        _print_waits(report, comparison, output)
     others = comparison.others
     shown = others if output == "wide" else list(filter(_is_notable, others))
     heading = "\nmetrics; only the gates and undone work decide the verdict:" if comparison.gates else ""
@@ -375,6 +395,15 @@ def _print_comparison(report: TrialReport, comparison: Comparison, output: str) 
             show(effects, EFFECTS, output=output)
     print()
     print(f"verdict: {comparison.verdict} ({_describe_reason(comparison)})")
+
+
+def _print_waits(report: TrialReport, comparison: Comparison, output: str) -> None:
+    waits = list(comparison.waits) if output == "wide" else largest_groups(comparison)
+    recorded: list[Column[MetricChange]] = [Column("LOG", partial(format_recorded, report))] if report.replay else []
+    print(f"\n{WAITS_TITLE}:")
+    show(waits, (Column("OF", lambda wait: wait.metric), *recorded, *EFFECTS[1:]), output=output)
+    if hidden := len(comparison.waits) - len(waits):
+        print(f"-o wide shows {hidden:,} more, which have fewer jobs.")
 
 
 def _is_notable(effect: MetricChange) -> bool:
