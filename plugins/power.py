@@ -1,9 +1,9 @@
-"""Plugin `power`: the bill for the power of simulated jobs, which is cheap at the beginning of each day."""
+"""Plugin `power`: the energy of a simulation, and its bill. Power is cheap at the beginning of each day."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from swarmlab.plugin import JobPeriod, Option, hookimpl
+from swarmlab.plugin import JobPeriod, NodePeriod, Option, hookimpl
 
 
 @hookimpl
@@ -19,8 +19,10 @@ def swarmlab_add_options() -> Sequence[Option]:
 
 
 @hookimpl
-def swarmlab_metrics(periods: Sequence[JobPeriod], options: Mapping[str, Any]) -> dict[str, float]:
-    """Return `power_cost`. Idle machines cost nothing."""
+def swarmlab_metrics(
+    periods: Sequence[JobPeriod], options: Mapping[str, Any], node_periods: Sequence[NodePeriod]
+) -> dict[str, float]:
+    """Return `energy_kwh` and `power_cost`. Machines without labels for their watts draw only what their tasks do."""
     night, night_price, day_price = (options[f"power.{name}"] for name in ("night_hours", "night_price", "day_price"))
     if not 0 <= night <= 24:
         raise ValueError(f"power.night_hours is {night:g}, wanted: 0 to 24")
@@ -30,8 +32,11 @@ def swarmlab_metrics(periods: Sequence[JobPeriod], options: Mapping[str, Any]) -
         days, hour = divmod(seconds / 3600, 24)
         return float(seconds / 3600 * day_price + (days * night + min(hour, night)) * (night_price - day_price))
 
-    total = 0.0
-    for period in periods:
+    total = energy = 0.0
+    for period in node_periods or periods:
         watts = period.cpus * options["power.cpu_watts"] + period.gpus * options["power.gpu_watts"]
+        if isinstance(period, NodePeriod) and period.state != "down":
+            watts += float(period.labels.get("off_watts" if period.state == "off" else "idle_watts", 0))
+        energy += watts / 1000 * (period.end_seconds - period.start_seconds) / 3600
         total += watts / 1000 * (cost_until(period.end_seconds) - cost_until(period.start_seconds))
-    return {"power_cost": total}
+    return {"energy_kwh": energy, "power_cost": total}

@@ -15,7 +15,7 @@ from swarmlab import api
 from swarmlab.experiment.runs import UserResult
 from swarmlab.experiment.size_history import SizeHistory, size_metrics, with_sizes, with_work_left
 from swarmlab.metrics.quality import percentile
-from swarmlab.plugin import Host, JobPeriod, JobResult
+from swarmlab.plugin import Host, JobPeriod, JobResult, NodePeriod
 from swarmlab.traces import ENDLESS, Trace
 from swarmlab.traces.trace import NO_JOB, amounts, factorize
 
@@ -211,11 +211,15 @@ def user_metrics(users: Sequence[UserResult]) -> dict[str, float]:
 
 
 def with_plugin_metrics(
-    metrics: Mapping[str, float], host: Host, jobs: Sequence[JobResult], periods: Sequence[JobPeriod]
+    metrics: Mapping[str, float],
+    host: Host,
+    jobs: Sequence[JobResult],
+    periods: Sequence[JobPeriod],
+    node_periods: Sequence[NodePeriod],
 ) -> dict[str, float]:
     """Return the metrics with those of the plugins. Raises PluginError if one fails, or repeats a name."""
     found = dict(metrics)
-    for plugin, own in host.measure(jobs, periods):
+    for plugin, own in host.measure(jobs, periods, node_periods):
         if taken := [name for name in own if name in found]:
             raise api.PluginError(plugin, "swarmlab_metrics", f"gave {taken[0]}, which exists; wanted another name")
         found |= own

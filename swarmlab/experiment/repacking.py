@@ -13,6 +13,7 @@ from swarmlab import api
 from swarmlab.component.virtual_time import EPOCH
 from swarmlab.kubernetes.objects import Expression
 from swarmlab.kubernetes.rules import POD_LABEL, PodRules, pod_rules, to_label, to_label_name
+from swarmlab.kubernetes.store_labels import is_node_bound
 from swarmlab.manager.constraint import NODE_LABELS, Constraint, Constraints
 from swarmlab.manager.scheduler import SchedulerColumns
 from swarmlab.manager.scheduler.demand import Key, group_key, is_active, occupies_node, to_group
@@ -31,7 +32,8 @@ MAX_INFLATION = 1000.0
 class PackingEstimate:
     """Places all tasks of a snapshot again, as if they arrived together on empty machines.
 
-    The groups with the largest share of the cluster come first. Only machines that accept tasks are used.
+    The groups with the largest share of the cluster come first. Only machines that accept tasks are used. Tasks
+    that belong to their node stay there, leave with it, and do not grow in number.
     """
 
     def __init__(self, snapshot: Snapshot, now: api.Instant, host: Host, rng: random.Random) -> None:
@@ -43,8 +45,12 @@ class PackingEstimate:
         self._order = list(self._nodes)
         rng.shuffle(self._order)
         found: dict[Key, list[api.Task]] = {}
-        for task in snapshot.tasks():
-            if occupies_node(task) and is_active(task):
+        self._bound_tasks: list[api.Task] = []
+        bound = {service.id for service in self._services if is_node_bound(service)}
+        for task in filter(is_active, filter(occupies_node, snapshot.tasks())):
+            if task.service_id in bound:
+                self._bound_tasks.append(task)
+            else:
                 found.setdefault(group_key(task), []).append(task)
         self._groups = [
             replace(to_group(f"repacked:{number}", tasks[0], snapshot.service(tasks[0].service_id), len(tasks)), job="")
@@ -83,7 +89,9 @@ class PackingEstimate:
         return 1 + max(first - 1, 0) * PRECISION
 
     def _empty(self, nodes: Sequence[api.Node]) -> SchedulerView:
-        return empty_view(nodes, self._services, self._host, self._now)
+        ids = {node.id for node in nodes}
+        tasks = [task for task in self._bound_tasks if task.node_id in ids]
+        return empty_view(nodes, (*self._services, *tasks), self._host, self._now)
 
     def _holds(self, view: SchedulerView, factor: float) -> bool:
         """Return whether `factor` times the tasks fit."""
@@ -101,11 +109,11 @@ class PackingEstimate:
 
 
 def empty_view(
-    nodes: Iterable[api.Node], services: Iterable[api.Service], host: Host, now: api.Instant
+    nodes: Iterable[api.Node], others: Iterable[api.Service | api.Task], host: Host, now: api.Instant
 ) -> SchedulerView:
-    """Return a scheduler view of these machines, all ready and empty."""
+    """Return a scheduler view of these machines, all ready, and empty except for the tasks among `others`."""
     ready = api.NodeStatus(state=api.NodeState.READY)
-    objects: tuple[api.StoreObject, ...] = (*(replace(node, status=ready) for node in nodes), *services)
+    objects: tuple[api.StoreObject, ...] = (*(replace(node, status=ready) for node in nodes), *others)
     snapshot = apply(EMPTY, api.Changes.each(map(api.Create, objects)).groups, now, 1).snapshot
     columns = SchedulerColumns()
     columns.reset(snapshot)

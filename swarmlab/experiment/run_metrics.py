@@ -21,7 +21,7 @@ from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.simulation import ObservedCluster
 from swarmlab.metrics import quality
 from swarmlab.metrics.quality import percentile
-from swarmlab.plugin import NOT_SEARCHED, Group, Host, NodeTable, split_device_request
+from swarmlab.plugin import NOT_SEARCHED, Group, Host, NodePeriod, NodeTable, split_device_request
 from swarmlab.store import Committed, Snapshot
 
 #: Number of samples of a run.
@@ -194,6 +194,8 @@ class RunMetrics:
     ) -> None:
         self._run, self._cluster, self._host, self._heap = run, cluster, cluster.host, cluster.heap
         self._on_sample, self._every_plan = on_sample, every_plan
+        #: Returns the metrics and the periods of the machines, if a `PowerMeter` measures them.
+        self.read_power: Callable[[], tuple[Mapping[str, float], Sequence[NodePeriod]]] = lambda: ({}, ())
         self._arm_recorder = None
         if run.samples:
             from swarmlab.experiment.arm_recorder import ArmRecorder  # Most runs can save this import.

@@ -33,6 +33,7 @@ from swarmlab.experiment.players.job_gate import describe_missing
 from swarmlab.experiment.players.player import PreparedTrace, Watcher, WorkloadPlayer, create_player
 from swarmlab.experiment.players.trace_objects import node_of, task_spec
 from swarmlab.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD, describe_waiting
+from swarmlab.experiment.power.machine_labels import check_machines, is_metered
 from swarmlab.experiment.recorded_waits import recorded_wait_notes
 from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ClusterSample, RunMetrics
@@ -190,9 +191,12 @@ def simulate_trace(
     def finish(done: float) -> RunResult:
         decision_log.close()  # It does not depend on the metrics that are wanted, for which the run may go on.
         times = {f"decision_ms_p{share}": percentile(np.array(spans), share / 100) / 1e6 for share in (50, 99)}
-        more = {"rejected": int(prepared.rejected.sum()) / int(prepared.arrives.sum()), **times}
+        hours, node_periods = metrics.read_power()
+        more = {**hours, "rejected": int(prepared.rejected.sum()) / int(prepared.arrives.sum()), **times}
         result = metrics.result(decision_log.sha256, more, [*prepared.notes, *_idle_notes(run, player, cluster)], done)
         result = _with_work(replace(result, scene=scene.finish() if scene else None), trace, player, cluster)
+        measured = with_plugin_metrics(result.metrics, host, result.jobs, result.periods, node_periods)
+        result = replace(result, metrics=measured, job_models=_hash_job_models(run, host))
         rejected = [trace.jobs[job].name for job in np.unique(trace.job[prepared.rejected]).tolist() if job != NO_JOB]
         return replace(result, notes=(*result.notes, *recorded_wait_notes(result)), rejected_jobs=tuple(rejected))
 
@@ -236,7 +240,8 @@ def _prepare(
         )
     if not machines:
         raise api.InvalidSpec(f"{trace.name} has no machines, wanted: a cluster such as 100x16cpu/64GiB")
-    if not trace.jobs and (what := _what_needs_jobs(run, host)):
+    check_machines(machines, host)
+    if not trace.jobs and (what := _what_needs_jobs(run, host, has_meter=is_metered(machines))):
         raise api.InvalidSpec(f"{trace.name} has no jobs for {what}, wanted: a log of jobs, or the step `| jobs`")
     specs = [task_spec(kind) for kind in trace.kinds]
     own_machines = tuple(machines) == trace.machines
@@ -308,9 +313,9 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
     metrics = job_metrics(trace, player.progress.times, capacity, run.warmup, cluster.elapsed)
     metrics |= unfinished_metrics(trace, player.progress.times, capacity, cluster.elapsed, is_cut=is_cut)
     classes = class_results(trace, player.progress.times, capacity, run.warmup, cluster.elapsed, is_cut=is_cut)
-    result = replace(result, classes=classes, job_models=_hash_job_models(run, cluster.host))
+    result = replace(result, classes=classes)
     users = user_results(trace, player.progress.times, capacity, run.warmup, cluster.elapsed)
-    metrics = with_plugin_metrics({**result.metrics, **metrics, **user_metrics(users)}, cluster.host, jobs, periods)
+    metrics = {**result.metrics, **metrics, **user_metrics(users)}
     return replace(result, metrics=metrics, notes=tuple(notes), jobs=jobs, periods=periods, users=users)
 
 
@@ -363,11 +368,13 @@ def _with_decision(error: LimitExceeded, decision: str) -> LimitExceeded:
     return LimitExceeded(error.plugin, error.hook, f"{error.message}; {decision}", error.status)
 
 
-def _what_needs_jobs(run: Run, host: Host) -> str:
+def _what_needs_jobs(run: Run, host: Host, *, has_meter: bool = False) -> str:
     """Return a setting of the run that has no effect without jobs; empty if there is none."""
     if run.queue:
         return f"the queue {run.queue}"
-    return next((f"the plugin {name}" for name in host.hooks.simulation_plugins), "checkpoints" * bool(run.checkpoint))
+    hooks = (*host.hooks.speeds, *host.hooks.metrics)
+    names = (hook.plugin for hook in hooks if not (has_meter and "node_periods" in hook.arguments))
+    return next((f"the plugin {name}" for name in names), "checkpoints" * bool(run.checkpoint))
 
 
 def _check_times(run: Run, end: api.Duration) -> None:
@@ -411,6 +418,11 @@ def simulate_scenario(
 
     if what := _what_needs_jobs(run, host):
         raise api.InvalidSpec(f"{run.workload}: a scenario has no jobs for {what}")
+    if host.hooks.powers:
+        raise api.InvalidSpec(
+            f"{run.workload}: the plugin {host.hooks.powers[0].plugin} cannot switch the nodes of a scenario, wanted: a "
+            "trace or a generator as --workload"
+        )
     if run.cluster or run.horizon:
         raise api.InvalidSpec(f"{run.workload}: a scenario has its own cluster and end, wanted: no other ones")
     scenario = load_scenario(Path(run.workload))

@@ -29,6 +29,7 @@ from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.simulated_pods import take_over_pods
 from swarmlab.manager.wiring import ManagerWiring
 from swarmlab.plugin import Host
+from swarmlab.plugin.power import PowerState
 from swarmlab.store import BecameLeader, Committed, ImmediateProposer, Snapshot, Store
 
 if TYPE_CHECKING:
@@ -48,6 +49,9 @@ MOST_EVENTS = 20_000
 _ASSIGNED, _RUNNING, _COMPLETE = api.TaskState.ASSIGNED, api.TaskState.RUNNING, api.TaskState.COMPLETE
 #: Components of a swarm that would create or stop tasks where Kubernetes does not.
 _NOT_FOR_PODS = (GlobalOrchestrator, JobsOrchestrator, ConstraintEnforcer)
+#: Status of a machine that was switched off. It is not DOWN, which would count as a loss.
+_OFF = api.NodeStatus(state=api.NodeState.UNKNOWN, message="switched off")
+_BOOTING = api.NodeStatus(state=api.NodeState.UNKNOWN, message="booting")
 
 
 class DecisionState(NamedTuple):
@@ -128,7 +132,7 @@ class VirtualCluster(VirtualManager):
 
     The machines start and stop tasks within `pace`, and report together. Nothing else happens by itself: a task ends
     only if `ends` says so, and a machine fails and returns only by `stop` and `start`, or by a commit that changes the
-    state of its node.
+    state of its node. It sleeps from `switch_off` until the end of the boot that `switch_on` begins.
 
     Args:
         state: The state at the beginning.
@@ -185,6 +189,12 @@ class VirtualCluster(VirtualManager):
         self._observations: list[tuple[api.Instant, Callable[[], None]]] = []
         #: {machine without power: event that marks it as DOWN}
         self._powered_off: dict[api.NodeId, ScheduledEvent] = {}
+        #: {machine that is off or boots: the end of its boot, None while it is off}
+        self._sleeping: dict[api.NodeId, api.Instant | None] = {}
+        #: Until then, a plugin may still bring up a machine without any other event.
+        self.switching_until = state.now
+        #: Whether the hours of the machines are measured, so that the exact time of each end matters.
+        self.is_metered = False
         #: Tasks that a machine has to start or stop. A dictionary serves as an ordered set.
         self._open_tasks: dict[api.TaskId, None] = {}
         #: Time of the last commit that changed a task.
@@ -264,10 +274,45 @@ class VirtualCluster(VirtualManager):
         if lost_event is not None:
             lost_event.cancel()
         lost_tasks = [task.id for task in self.view.tasks_on(node_id) if _is_started(task)]
+        self._sleeping.pop(node_id, None)
         self._set_state(node_id, api.NodeState.READY, "")
         self._powered_off.pop(node_id, None)
         # The agent reports them as failed with its first report.
         self.heap.schedule_after(FIRST_REPORT, lambda: self._fail_lost_tasks(node_id, lost_tasks))
+
+    def switch_off(self, nodes: Sequence[api.NodeId]) -> None:
+        """Shut machines down. Each of their tasks gets a successor, which holds its room and starts after the boot."""
+        assigned = api.TaskStatus(state=_ASSIGNED, timestamp=self.heap.now)
+        actions: list[api.Action] = []
+        for task in (task for node in nodes for task in self.view.tasks_on(node) if _is_started(task)):
+            successor = replace(task, id=api.TaskId(api.new_id(random.Random(task.id))), status=assigned)
+            actions += [api.Delete(api.Task, task.id), api.Create(successor)]
+        self._sleeping |= dict.fromkeys(nodes)
+        self._switch(nodes, _OFF, "switched-off", actions)
+
+    def switch_on(self, nodes: Sequence[api.NodeId], boot_time: api.Duration) -> None:
+        """Boot machines that are off."""
+        end = api.after(self.heap.now, boot_time)
+        self._sleeping |= dict.fromkeys(nodes, end)
+        self._switch(nodes, _BOOTING, "switched-on")
+        self.heap.schedule_at(end, lambda: self._end_boot(nodes))
+
+    def _end_boot(self, nodes: Sequence[api.NodeId]) -> None:
+        """Make the machines ready, except those that have failed or were switched off meanwhile."""
+        nodes = [node for node in nodes if self._sleeping.get(node) == self.heap.now and node not in self._powered_off]
+        for node in nodes:
+            del self._sleeping[node]
+            for task in self.view.tasks_on(node):
+                self._check_task(task)
+        if nodes:
+            self._switch(nodes, api.NodeStatus(state=api.NodeState.READY), "booted")
+
+    def _switch(
+        self, nodes: Sequence[api.NodeId], status: api.NodeStatus, event: str, actions: Sequence[api.Action] = ()
+    ) -> None:
+        self.on_record(self.elapsed, "power", event, {"nodes": list(nodes)})
+        updates = [api.Update(replace(node, status=status)) for node in map(self.view.node, nodes) if node is not None]
+        self.commit(api.Changes.each([*updates, *actions]))
 
     def resize(self, node_id: api.NodeId, resources: api.Resources) -> None:
         """Change the resources of a machine."""
@@ -307,7 +352,8 @@ class VirtualCluster(VirtualManager):
         )
 
     def _is_connected(self, node_id: api.NodeId) -> bool:
-        return node_id not in self._powered_off and not node_is_lost(self.view.node(node_id))
+        has_power = node_id not in self._powered_off and node_id not in self._sleeping
+        return has_power and not node_is_lost(self.view.node(node_id))
 
     def _schedule_end(self, task: api.Task) -> None:
         end = self._predict_end(task) if task.status.state == _RUNNING else None
@@ -391,6 +437,13 @@ def found_virtual_cluster(
         moves=host.registry.rebalance_strategy is not None,
         wrap_scheduler=wrap_scheduler,
     )
+
+
+def power_state(node: api.Node) -> PowerState:
+    """Return the state of a node's machine, as far as the managers have noticed it."""
+    if node.status.state is api.NodeState.READY:
+        return "on"
+    return "off" if node.status == _OFF else "booting" if node.status == _BOOTING else "down"
 
 
 def next_state(task: api.Task) -> api.TaskState | None:

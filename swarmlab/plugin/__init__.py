@@ -86,6 +86,7 @@ from swarmlab.plugin.nodes import (
 from swarmlab.plugin.objects import ServiceView, TaskView
 from swarmlab.plugin.plan_evaluator import PlanEvaluation
 from swarmlab.plugin.pods import POD_SCORES, AssumedRequests, PodPreferences, SoftSpread
+from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
 from swarmlab.plugin.registry import (
     CHOSEN_BY,
     NODE_POOL,
@@ -161,6 +162,8 @@ __all__ = [
     "MoveRules",
     "Moves",
     "NodeId",
+    "NodePeriod",
+    "NodePower",
     "NodeRole",
     "NodeState",
     "NodeTable",
@@ -174,6 +177,7 @@ __all__ = [
     "PlanEvaluation",
     "PluginError",
     "PodPreferences",
+    "PowerPlan",
     "Proof",
     "QueuedJob",
     "Refusals",

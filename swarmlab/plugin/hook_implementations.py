@@ -120,6 +120,7 @@ class HookImplementations(NamedTuple):
     queues: tuple[HookFunction, ...] = ()
     speeds: tuple[HookFunction, ...] = ()
     metrics: tuple[HookFunction, ...] = ()
+    powers: tuple[HookFunction, ...] = ()
 
     @property
     def simulation_plugins(self) -> list[str]:
@@ -183,4 +184,5 @@ def collect_hook_implementations(plugins: Mapping[str, Any], parameters: Mapping
         tuple(_to_queue(hook, plugins[hook.plugin]) for hook in functions("swarmlab_schedule")),
         speeds=functions("swarmlab_speed"),
         metrics=functions("swarmlab_metrics"),
+        powers=functions("swarmlab_power"),
     )

@@ -20,6 +20,7 @@ from swarmlab import api
 from swarmlab.plugin.decisions import Decision, Limit, Refusals, Scores, Terms
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import NodeTable, Samples
+from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult, PlacedJob
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.turn import Turn
@@ -108,6 +109,17 @@ def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
 
 
 @hookspec
+def swarmlab_power(
+    power: NodePower, nodes: NodeTable, view: ClusterView, options: Mapping[str, Any]
+) -> PowerPlan | None:
+    """Return the machines to switch on and off; None: no change. Provisional.
+
+    Called only in simulations: at the start, after the changes of each instant, and at `retry_at` of the last result.
+    A run has at most one plugin with this hook, which may be its queue.
+    """
+
+
+@hookspec
 def swarmlab_speed(job: PlacedJob, options: Mapping[str, Any]) -> float | None:
     """Return the speed of a job on its nodes: at 0.5, it needs twice its lifetime; None: no opinion. Provisional.
 
@@ -118,11 +130,15 @@ def swarmlab_speed(job: PlacedJob, options: Mapping[str, Any]) -> float | None:
 
 @hookspec
 def swarmlab_metrics(
-    jobs: Sequence[JobResult], periods: Sequence[JobPeriod], options: Mapping[str, Any]
+    jobs: Sequence[JobResult],
+    periods: Sequence[JobPeriod],
+    options: Mapping[str, Any],
+    node_periods: Sequence[NodePeriod],
 ) -> Mapping[str, float] | None:
     """Return further metrics of a run, {name: value}. Provisional.
 
-    Called once at the end of a simulation with jobs. A name must differ from those of all other metrics.
+    Called once at the end of a simulation with jobs or with `node_periods`, which need machines with a boot time or
+    watts. A name must differ from those of all other metrics.
     """
 
 

@@ -46,6 +46,7 @@ from swarmlab.plugin.loading import (
 )
 from swarmlab.plugin.nodes import Samples
 from swarmlab.plugin.plan_evaluator import NO_EVALUATION, PlanEvaluator
+from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan, validate_power_plan
 from swarmlab.plugin.registry import (
     NO_SOURCES,
     PluginRegistry,
@@ -139,6 +140,7 @@ class Host:
         self.caller = PluginCaller(strict=strict, watch=watch, limits=limits)
         self.registry = PluginRegistry(strategy, hooks, catalog, origin, mover, sources, self.caller.add_fault)
         _check_simulation_plugins(hooks, is_live=watch is not None)
+        _check_power_plugins(hooks, is_live=watch is not None)
         self.evaluator = yardstick or NO_EVALUATION
         self.fallback = fallback
         #: Texts of `Turn.note`.
@@ -411,10 +413,21 @@ class Host:
         speeds = [speed for _, speed in self._call_hooks(self.hooks.speeds, "swarmlab_speed", validate_speed, job=job)]
         return math.prod(speeds) if speeds else job.size / job.count
 
-    def measure(self, jobs: Sequence[JobResult], periods: Sequence[JobPeriod]) -> list[tuple[str, dict[str, float]]]:
-        """Return (plugin, its metrics) for the jobs of a simulation."""
-        hooks = self.hooks.metrics
-        return list(self._call_hooks(hooks, "swarmlab_metrics", validate_metrics, jobs=jobs, periods=periods))
+    def power(self, power: NodePower, view: ClusterView) -> PowerPlan | None:
+        """Return the plan of the plugin that switches machines, with masks of those whose state changes."""
+
+        def check(given: object, _: int, __: str) -> PowerPlan:
+            return validate_power_plan(given, power, view.nodes)
+
+        plans = self._call_hooks(self.hooks.powers, "swarmlab_power", check, view=view, power=power)
+        return next((plan for _, plan in plans), None)
+
+    def measure(
+        self, jobs: Sequence[JobResult], periods: Sequence[JobPeriod], node_periods: Sequence[NodePeriod] = ()
+    ) -> list[tuple[str, dict[str, float]]]:
+        """Return (plugin, its metrics) for the jobs and machines of a simulation."""
+        rows: dict[str, Any] = {"jobs": jobs, "periods": periods, "node_periods": node_periods}
+        return list(self._call_hooks(self.hooks.metrics, "swarmlab_metrics", validate_metrics, **rows))
 
     def observe(self, decision: Decision) -> None:
         """Send the decision to all observers."""
@@ -636,6 +649,15 @@ def _check_simulation_plugins(hooks: HookImplementations, *, is_live: bool) -> N
             raise api.PluginError(
                 name, "", "is a queue that gives speeds or metrics, wanted: these in another --plugin"
             )
+
+
+def _check_power_plugins(hooks: HookImplementations, *, is_live: bool) -> None:
+    """Raise PluginError if a plugin would switch real machines, or if several switch the same ones."""
+    names = [hook.plugin for hook in hooks.powers]
+    if names and is_live:
+        raise api.PluginError(names[0], "", "switches simulated machines off and on, wanted: with `sim run` or `ab`")
+    if len(names) > 1:
+        raise api.PluginError(names[1], "", f"switches machines, and so does {names[0]}, wanted: only one such plugin")
 
 
 def _check_observer(result: object, _: int, __: str) -> None:

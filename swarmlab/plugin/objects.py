@@ -22,6 +22,8 @@ class ServiceView(api.Value, frozen=True, kw_only=True):
     #: Desired number of tasks; for jobs the desired completions; 0 for the global modes.
     replicas: int = 0
     spec_version: int = 0
+    #: Its tasks belong to their nodes, as those of a global service or a DaemonSet, and keep none in use.
+    is_node_bound: bool = False
 
 
 class TaskView(api.Value, frozen=True, kw_only=True):

@@ -12,6 +12,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.kubernetes.store_labels import NODE_BOUND, is_node_bound
 from swarmlab.manager.constraint import (
     DRIVERS,
     NODE_LABELS,
@@ -53,7 +54,7 @@ def task_kind(
         resources=reservations(spec),
         constraints=tuple(constraints),
         max_replicas=1 if mode.is_global or group.host_ports else group.max_replicas,
-        labels=service.spec.annotations.labels,
+        labels={**service.spec.annotations.labels, **({NODE_BOUND: "true"} if is_node_bound(service) else {})},
         service=not mode.is_job,
     )
 

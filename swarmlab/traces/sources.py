@@ -32,7 +32,7 @@ from swarmlab.traces.trace import (
 #: Source for a running Docker swarm: `swarm`, or `swarm:ADDRESS` of a manager.
 SWARM = "swarm"
 
-_STEPS_WITH_NODES = ("machines", "failures", "services")
+_STEPS_WITH_NODES = ("machines", "labels", "failures", "services")
 _JOINTS = re.compile(r"\s*(\|)\s*|\s+(\+)\s+")
 
 

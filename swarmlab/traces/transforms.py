@@ -172,6 +172,15 @@ def _replace_requests(trace: Trace, settings: Settings, rng: PortableRandom) -> 
     )
 
 
+def _label_machines(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
+    labels = {key: value for key, value in settings.items() if value}
+    if not labels:
+        raise api.InvalidSpec("labels: no label is given, wanted: one such as labels:boot_time=2m")
+    if not trace.machines:
+        raise api.InvalidSpec("labels: the workload has no machines, wanted: labels in --cluster, after an @")
+    return replace(trace, machines=tuple(replace(one, labels={**one.labels, **labels}) for one in trace.machines))
+
+
 def _keep_first(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
     """Keep the first tasks, and the rest of the last one's job."""
     number = min(settings["tasks"], len(trace))
@@ -417,6 +426,16 @@ STEPS: dict[str, TraceTransform] = {
         "Replace the workload's machines",
         (Setting("shape", parse_machines, None, "as for --cluster: 100x16cpu/64GiB"),),
         lambda trace, settings, _: with_columns(trace, machines=settings["shape"], events=()),
+    ),
+    "labels": TraceTransform(
+        "Label all machines for a study of power",
+        (
+            Setting("boot_time", str, "", "time from switching a machine on until it takes tasks"),
+            Setting("idle_watts", str, "", "power of a machine that is on or boots, without its tasks"),
+            Setting("off_watts", str, "", "power of a machine that is off"),
+            Setting("price", str, "", "price of an hour in which a machine is on or boots"),
+        ),
+        _label_machines,
     ),
     "failures": TraceTransform(
         "Add failures of machines",

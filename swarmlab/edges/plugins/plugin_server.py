@@ -64,6 +64,7 @@ _HOOKS = {
     "observers": "swarmlab_observe",
     "speeds": "swarmlab_speed",
     "metrics": "swarmlab_metrics",
+    "powers": "swarmlab_power",
     "usages": "swarmlab_usage",
     "limits": "swarmlab_limit",
     "gangs": "swarmlab_gang",

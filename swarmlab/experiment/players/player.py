@@ -16,6 +16,7 @@ from swarmlab.experiment.players.elastic_work import ElasticJobs
 from swarmlab.experiment.players.pool_player import PoolCluster, PoolPlayer, is_pool_run
 from swarmlab.experiment.players.trace_player import TracePlayer
 from swarmlab.experiment.players.work_progress import WorkProgress
+from swarmlab.experiment.power.machine_labels import is_metered
 from swarmlab.experiment.run_metrics import RunMetrics
 from swarmlab.experiment.runs import Run
 from swarmlab.manager.simulation import CommittingCluster, ObservedCluster
@@ -82,7 +83,8 @@ def create_player(
     `spans` gets the real nanoseconds of each decision. `watchers` need commits, which a pool does not have.
     """
     trace, nodes = prepared.trace, prepared.nodes
-    if not watchers and is_pool_run(run, trace, prepared.machines, host):
+    has_meter = is_metered(prepared.machines)
+    if not watchers and not has_meter and is_pool_run(run, trace, prepared.machines, host):
         pool = (PoolCluster if prepared.elastic is None else ElasticPoolCluster)(trace, prepared.specs, nodes[0], host)
         metrics = measure(pool)
         play = PoolPlayer if prepared.elastic is None else partial(ElasticPoolPlayer, prepared.elastic)
@@ -97,6 +99,13 @@ def create_player(
     )
     metrics = measure(cluster)
     cluster.subscribe(metrics.on_commit)
+    if has_meter:  # Most runs can save these imports.
+        from swarmlab.experiment.power.power_controller import PowerController
+        from swarmlab.experiment.power.power_meter import PowerMeter
+
+        metrics.read_power = PowerMeter(cluster, run.warmup).read
+        if host.hooks.powers:
+            PowerController(cluster)
     for watch in watchers:
         watch(cluster, prepared.end)
     create = TracePlayer if prepared.elastic is None else partial(ElasticTracePlayer, prepared.elastic)

@@ -148,6 +148,7 @@ class TracePlayer:
             timer = self._control_plane.scheduler.next_turn if self._idle_turns < MOST_IDLE_EVENTS else None
             is_idle = not self._ends
             last = max(self._last_change, self._replicas.last_end, timer or self._last_change)
+            last = max(last, self._control_plane.switching_until)
             until = limit if self._ends else min(limit, api.after(last, SETTLED))
             if not self._step(until):
                 self._control_plane.heap.run_until(until)
@@ -175,12 +176,12 @@ class TracePlayer:
     def _report_time(self, end: api.Instant, limit: api.Instant) -> api.Instant:
         """Return when an end is reported. `limit`: time of the next event.
 
-        With jobs, each end is reported at its time; also if run times are counted and no task is pending. Otherwise,
-        without pending tasks and rebalancing, no decision depends on it, and all ends are reported just before the next
-        event. With them, ends are reported at the next multiple of a period.
+        With jobs, each end is reported at its time; also if run times or node hours are counted and no task is pending.
+        Otherwise, without pending tasks and rebalancing, no decision depends on it, and all ends are reported just
+        before the next event. With them, ends are reported at the next multiple of a period.
         """
         host = self._control_plane.host
-        if self._trace.jobs or (host.reads_run_times and not self._pending):
+        if self._trace.jobs or ((host.reads_run_times or self._control_plane.is_metered) and not self._pending):
             return end
         if end > limit or not (self._pending or host.registry.rebalance_strategy is not None):
             return max(end, limit)

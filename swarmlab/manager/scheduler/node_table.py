@@ -103,6 +103,10 @@ class BaseColumns:
         """Number of services."""
         return len(self.view.services())
 
+    def assume_ready(self, nodes: Flags) -> None:
+        """Let these nodes accept tasks, too, in a view that nothing has read yet."""
+        self.ready, self._cache = read_only(self.ready | nodes), {}
+
     def _to_flags(self, nodes: Iterable[api.NodeId]) -> Flags:
         """Return the column that is True for those of the nodes that exist."""
         flags = np.zeros(self.n, np.bool_)

@@ -208,6 +208,11 @@ class Scheduler:
         if self._queue is not None:
             self._queue.index.submit(state)
 
+    @property
+    def pending_tasks(self) -> Collection[api.Task]:
+        """Tasks without a node, in the order in which they began to wait."""
+        return self._pending_tasks.tasks.values()
+
     def count_pending(self) -> Counter[api.ReasonCode]:
         """Return the number of tasks without a node by the reason of the last decision."""
         return self._pending_tasks.count_codes()

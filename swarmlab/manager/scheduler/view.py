@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.kubernetes.rules import POD_LABEL, ZONE, NodeRules, parse_label, to_label, to_label_name
-from swarmlab.kubernetes.store_labels import DEFAULT_SPREAD
+from swarmlab.kubernetes.store_labels import DEFAULT_SPREAD, is_node_bound
 from swarmlab.manager.allocator import future_networks
 from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.scheduler import affinity, filters
@@ -74,6 +74,7 @@ def to_service_view(service: api.Service) -> ServiceView:
         mode=mode.value,
         replicas=wanted,
         spec_version=service.spec_version.index if service.spec_version is not None else 0,
+        is_node_bound=is_node_bound(service),
     )
 
 

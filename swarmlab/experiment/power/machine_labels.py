@@ -1,0 +1,43 @@
+"""Labels with the boot time, the power and the price of a machine. They are the same for all arms of a comparison."""
+
+import math
+from collections.abc import Mapping, Sequence
+
+from swarmlab import api
+from swarmlab.plugin import Host
+from swarmlab.traces import TraceMachine
+
+BOOT_TIME, PRICE = "boot_time", "price"
+_WATTS = ("idle_watts", "off_watts")
+_LONGEST_BOOT = 24 * api.HOUR
+
+
+def is_metered(machines: Sequence[TraceMachine]) -> bool:
+    """Return whether a run on these machines measures their hours."""
+    return any(key in machine.labels for machine in machines if machine.labels for key in (BOOT_TIME, *_WATTS))
+
+
+def boot_time_of(labels: Mapping[str, str]) -> int:
+    """Return the boot time in the labels of a machine; -1 if there is none. Raises InvalidSpec."""
+    return api.parse_duration(labels[BOOT_TIME]) if BOOT_TIME in labels else -1
+
+
+def check_machines(machines: Sequence[TraceMachine], host: Host) -> None:
+    """Raise InvalidSpec if a label is invalid, or if a plugin would have no machine to switch."""
+    if host.hooks.powers and not any(BOOT_TIME in machine.labels for machine in machines):
+        raise api.InvalidSpec(
+            f"the plugin {host.hooks.powers[0].plugin} switches machines, but none has a time to boot, wanted: a label "
+            f"as in 8x16cpu/64GiB@{BOOT_TIME}=2m, or the step `| labels:{BOOT_TIME}=2m` after a source with machines"
+        )
+    for machine in machines if is_metered(machines) else ():
+        for key in (BOOT_TIME, PRICE, *_WATTS):
+            if key in machine.labels and not _is_valid(key, machine.labels):
+                wanted = "a duration from 0s to 24h" if key == BOOT_TIME else "a number, 0 or more"
+                raise api.InvalidSpec(f"machine {machine.name}: {key} is {machine.labels[key]!r}, wanted: {wanted}")
+
+
+def _is_valid(key: str, labels: Mapping[str, str]) -> bool:
+    try:
+        return 0 <= boot_time_of(labels) <= _LONGEST_BOOT if key == BOOT_TIME else 0 <= float(labels[key]) < math.inf
+    except (api.InvalidSpec, ValueError):
+        return False

@@ -1,0 +1,154 @@
+"""Power controller: calls the hook `swarmlab_power` after the changes of each instant, and switches the machines."""
+
+from collections.abc import Iterable
+from itertools import groupby
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.component.virtual_time import ScheduledEvent
+from swarmlab.experiment.power.machine_labels import boot_time_of
+from swarmlab.experiment.power.power_meter import occupancy_change
+from swarmlab.kubernetes.store_labels import is_node_bound
+from swarmlab.manager.moves import MOVE_TO
+from swarmlab.manager.scheduler.demand import group_key, is_active, occupies_node, to_group
+from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.manager.virtual_cluster import VirtualCluster, power_state
+from swarmlab.plugin import Flags, Ints, NodePower, Placement, PowerPlan, read_only
+from swarmlab.store import Committed, Snapshot
+
+#: Limit on the calls in a row between which no task takes or leaves a node. After so many, timers and boots no longer
+#: prolong the run. If each came less than a millisecond after the last, the run fails.
+MOST_IDLE_CALLS = 10_000
+
+
+class PowerController:
+    """Gives the plugin that switches machines its calls. Arrays are in the order of the node table."""
+
+    def __init__(self, cluster: VirtualCluster) -> None:
+        self._cluster, self._heap = cluster, cluster.heap
+        nodes = sorted(cluster.view.nodes(), key=lambda node: node.id)
+        self._ids = [node.id for node in nodes]
+        self._places = {node: place for place, node in enumerate(self._ids)}
+        self._boot_time = read_only(np.array([boot_time_of(node.spec.annotations.labels) for node in nodes], np.int64))
+        self._states = np.full(len(nodes), "booting")
+        self._idle = np.zeros(len(nodes), np.bool_)
+        self._idle_since = np.zeros(len(nodes), np.int64)
+        self._boot_ends = np.zeros(len(nodes), np.int64)
+        #: Nodes whose state and idleness are out of date, as an ordered set.
+        self._changed = dict.fromkeys(self._ids)
+        self._idle_calls = self._quick_calls = 0
+        self._last_call = self._heap.now
+        self._next_call: ScheduledEvent | None = None
+        self._call_at(self._heap.now)
+        cluster.subscribe(self._on_commit)
+
+    def _on_commit(self, event: Committed) -> None:
+        for change in event.changes:
+            new = change.object
+            if type(new) is api.Node:
+                self._changed[new.id] = None
+            elif type(new) is api.Task and new.node_id:
+                self._changed[new.node_id] = None
+                if occupancy_change(change) and not is_node_bound(event.view.service(new.service_id)):
+                    self._idle_calls = self._quick_calls = 0
+        self._call_at(self._heap.now)
+
+    def _call_at(self, at: api.Instant) -> None:
+        """Schedule a call, unless an earlier one is scheduled."""
+        if self._next_call is not None:
+            if self._next_call.at <= at:
+                return
+            self._next_call.cancel()
+        self._next_call = self._heap.schedule_at(at, self._call)
+
+    def _call(self) -> None:
+        cluster, now, self._next_call = self._cluster, self._heap.now, None
+        if self._heap.next_due() == now:  # The other events of this instant come first.
+            self._call_at(now)
+            return
+        self._count_call(now)
+        plan = cluster.host.power(self._read_power(now), cluster.current_view())
+        if plan is not None:
+            self._carry_out(plan, now)
+        if self._idle_calls < MOST_IDLE_CALLS:
+            last_boot_end = int(self._boot_ends.max())
+            cluster.switching_until = api.Instant(max(now, last_boot_end, int((plan and plan.retry_at) or 0)))
+
+    def _count_call(self, now: api.Instant) -> None:
+        self._quick_calls = self._quick_calls + 1 if now - self._last_call < api.MILLISECOND else 0
+        self._idle_calls, self._last_call = self._idle_calls + 1, now
+        if self._quick_calls > MOST_IDLE_CALLS:
+            why = f"{MOST_IDLE_CALLS:,} timers or switches in a row were less than 1 ms apart; times are nanoseconds"
+            raise api.PluginError(self._cluster.host.hooks.powers[0].plugin, "swarmlab_power", why)
+
+    def _read_power(self, now: api.Instant) -> NodePower:
+        cluster, snapshot = self._cluster, self._cluster.view
+        self._idle_since[~self._idle] = now
+        for node in filter(None, map(snapshot.node, self._changed)):
+            place = self._places[node.id]
+            self._states[place] = state = power_state(node)
+            self._idle[place] = state == "on" and self._boot_time[place] >= 0 and not _is_in_use(node.id, snapshot)
+        self._changed.clear()
+        on, booting, off = (read_only(self._states == state) for state in ("on", "booting", "off"))
+        pending, needed = cluster.scheduler.pending_tasks, np.zeros(len(on), np.bool_)
+        if pending and (unused := self._idle | booting | off).any():
+            view = cluster.current_view()
+            view.table.base.assume_ready(booting | off)
+            # Of the nodes that boot or are off, those that can be ready first.
+            ready_at = np.where(off, now + self._boot_time, self._boot_ends * booting)
+            needed = _find_needed(pending, view, unused, np.lexsort((ready_at, off, unused)))
+        return NodePower(
+            now=now,
+            waiting=len(pending),
+            on=on,
+            booting=booting,
+            off=off,
+            idle=read_only(self._idle.copy()),
+            idle_since=read_only(np.where(self._idle, self._idle_since, now)),
+            needed=read_only(needed),
+            boot_time=self._boot_time,
+        )
+
+    def _carry_out(self, plan: PowerPlan, now: api.Instant) -> None:
+        if plan.off.any():
+            self._cluster.switch_off([self._ids[place] for place in np.flatnonzero(plan.off)])
+        for boot_time in sorted(set(self._boot_time[plan.on].tolist())):
+            places = np.flatnonzero(plan.on & (self._boot_time == boot_time))
+            self._boot_ends[places] = now + boot_time
+            self._cluster.switch_on([self._ids[place] for place in places], boot_time)
+        if plan.retry_at is not None:
+            self._call_at(api.Instant(int(plan.retry_at)))
+
+
+def _is_in_use(node: api.NodeId, snapshot: Snapshot) -> bool:
+    """Return whether the node has a task that does not belong to it, or one that has yet to start."""
+    return any(
+        task.status.state < api.TaskState.RUNNING or not is_node_bound(snapshot.service(task.service_id))
+        for task in snapshot.tasks_on(node)
+        if occupies_node(task)
+    )
+
+
+def _find_needed(pending: Iterable[api.Task], view: SchedulerView, unused: Flags, order: Ints) -> Flags:
+    """Return those of the `unused` nodes that get a task if the pending ones are placed by first fit in `order`.
+
+    A job counts even if only a part of it fits: a queue may hold back all other jobs until it has started.
+    """
+    left = unused.copy()
+    batches = groupby(filter(is_active, pending), lambda task: (task.annotations.labels.get(MOVE_TO), group_key(task)))
+    for (target, _), (first, *others) in batches:
+        service = view.snapshot.service(first.service_id)
+        group = view.register_group(to_group(f"needed:{first.id}", first, service, 1 + len(others)))
+        room = view.capacity(group)
+        if target:
+            room = room * (np.arange(len(room)) == view.nodes.index(api.NodeId(target)))
+        if not room.any():
+            continue
+        counts = np.zeros_like(room)
+        counts[order] = np.diff(np.minimum(room[order].cumsum(), group.count), prepend=0)
+        left &= counts == 0
+        if not left.any():
+            break
+        view = view.after(Placement.of(group.id, counts))
+    return unused & ~left

@@ -1,0 +1,81 @@
+"""Power meter: records the state and the load of each machine from the commits of a run, exactly."""
+
+import math
+from collections import Counter
+
+from swarmlab import api
+from swarmlab.experiment.power.machine_labels import PRICE
+from swarmlab.manager.scheduler.demand import occupies_node, reservation_of
+from swarmlab.manager.scheduler.job_index import GPU
+from swarmlab.manager.virtual_cluster import VirtualCluster, power_state
+from swarmlab.plugin import WHOLE, NodePeriod
+from swarmlab.store import Committed
+
+
+class PowerMeter:
+    """Measures the machines of a cluster that has no tasks yet, from the end of the warm-up on."""
+
+    def __init__(self, cluster: VirtualCluster, warmup: api.Duration) -> None:
+        self._cluster, self._warmup = cluster, warmup
+        self._nodes = {node.id: node for node in cluster.view.nodes()}
+        #: {node: start of its present period}
+        self._since = dict.fromkeys(self._nodes, warmup)
+        #: Reserved nano-CPUs and thousandths of GPUs.
+        self._cpus: Counter[api.NodeId] = Counter()
+        self._gpus: Counter[api.NodeId] = Counter()
+        self._periods: list[NodePeriod] = []
+        self._boots = 0
+        cluster.is_metered = True
+        cluster.subscribe(self._on_commit)
+
+    def read(self) -> tuple[dict[str, float], tuple[NodePeriod, ...]]:
+        """Return the metrics and the periods until now."""
+        for node in self._nodes:
+            self._end_period(node)
+        periods = tuple(self._periods)
+        powered = [period for period in periods if period.state in ("on", "booting")]
+        off_hours = math.fsum(_hours(period) for period in periods if period.state == "off")
+        metrics = {
+            "node_hours": math.fsum(map(_hours, powered)),
+            "off_share": off_hours / (math.fsum(map(_hours, periods)) or 1.0),
+            "boots": float(self._boots),
+        }
+        if any(PRICE in node.spec.annotations.labels for node in self._nodes.values()):
+            metrics["node_cost"] = math.fsum(_hours(period) * float(period.labels.get(PRICE, 0)) for period in powered)
+        return metrics, periods
+
+    def _on_commit(self, event: Committed) -> None:
+        for change in event.changes:
+            new = change.object
+            if type(new) is api.Node:
+                self._end_period(new.id)
+                is_boot = power_state(self._nodes[new.id]) == "off" and power_state(new) == "booting"
+                self._boots += is_boot and self._cluster.elapsed >= self._warmup
+                self._nodes[new.id] = new
+            elif type(new) is api.Task and (sign := occupancy_change(change)):
+                self._end_period(new.node_id)
+                reservation = reservation_of(new.spec)
+                gpus = WHOLE * reservation.generic.get(GPU, 0) + reservation.devices.get(GPU, 0)
+                self._cpus[new.node_id] += sign * reservation.nano_cpus
+                self._gpus[new.node_id] += sign * gpus
+
+    def _end_period(self, node_id: api.NodeId) -> None:
+        node, start, end = self._nodes[node_id], self._since[node_id], self._cluster.elapsed
+        if end > start:
+            state, labels = power_state(node), node.spec.annotations.labels
+            cpus, gpus = (self._cpus[node_id] / 1e9, self._gpus[node_id] / WHOLE) if state == "on" else (0.0, 0.0)
+            self._periods.append(NodePeriod(api.node_name(node), labels, state, cpus, gpus, start / 1e9, end / 1e9))
+            self._since[node_id] = end
+
+
+def occupancy_change(change: api.Change) -> int:
+    """Return 1 if the task of the change begins to hold resources of its node, -1 if it ceases to, else 0."""
+    new, old = change.object, change.old
+    assert isinstance(new, api.Task)
+    if change.kind is api.ChangeKind.REMOVED:
+        return -occupies_node(new)
+    return occupies_node(new) - (isinstance(old, api.Task) and occupies_node(old))
+
+
+def _hours(period: NodePeriod) -> float:
+    return (period.end_seconds - period.start_seconds) / 3600
