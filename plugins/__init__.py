@@ -14,6 +14,7 @@ PLUGINS = {
     "power": "power",
     "prefer": "prefer",
     "quota": "quota",
+    "sleep": "sleep",
     "speed": "speed",
     "usage_file": "usage_file",
     "usage_prometheus": "usage_prometheus:USAGE_PROMETHEUS",

@@ -17,7 +17,7 @@ class Consolidate(Strategy):
             fit = load * (ids != source) * view.after(Moves(moves=moves)).capacity(view.group_of(task.service))
             if fit.any():
                 moves += (Move(task.id, ids[fit.argmax()], "empties its node"),)
-        return Moves(moves=moves, imbalance_before=len(moves)) if len(moves) == len(leaving) else Moves()
+        return Moves(moves=moves, imbalance_before=view.nodes.ready.sum()) if len(moves) == len(leaving) else Moves()
 
 
 @hookimpl

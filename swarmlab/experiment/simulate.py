@@ -44,7 +44,7 @@ from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import Group, Host, Strategy, with_default_plugins
 from swarmlab.plugin.circuit_breaker import LimitExceeded
 from swarmlab.plugin.jobs import RunFacts
-from swarmlab.plugin.loading import Offers, is_file, queue_specs, raw_offers, split_spec
+from swarmlab.plugin.loading import Offers, file_with_power_hook, is_file, queue_specs, raw_offers, split_spec
 from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
 from swarmlab.traces.elastic_jobs import find_elastic_jobs
 from swarmlab.traces.log_beginning import earlier_period
@@ -240,6 +240,8 @@ def _prepare(
         )
     if not machines:
         raise api.InvalidSpec(f"{trace.name} has no machines, wanted: a cluster such as 100x16cpu/64GiB")
+    if not host.hooks.powers and (file := file_with_power_hook(run.strategy)):
+        raise api.InvalidSpec(f"{file}: nothing would call its swarmlab_power, wanted: the file also as --plugin")
     check_machines(machines, host)
     if not trace.jobs and (what := _what_needs_jobs(run, host, has_meter=is_metered(machines))):
         raise api.InvalidSpec(f"{trace.name} has no jobs for {what}, wanted: a log of jobs, or the step `| jobs`")
@@ -420,8 +422,8 @@ def simulate_scenario(
         raise api.InvalidSpec(f"{run.workload}: a scenario has no jobs for {what}")
     if host.hooks.powers:
         raise api.InvalidSpec(
-            f"{run.workload}: the plugin {host.hooks.powers[0].plugin} cannot switch the nodes of a scenario, wanted: a "
-            "trace or a generator as --workload"
+            f"{run.workload}: the plugin {host.hooks.powers[0].plugin} cannot switch the nodes of a scenario, wanted: "
+            "a trace or a generator as --workload"
         )
     if run.cluster or run.horizon:
         raise api.InvalidSpec(f"{run.workload}: a scenario has its own cluster and end, wanted: no other ones")

@@ -338,6 +338,8 @@ def validate_moves(given: object, view: ClusterView) -> Moves:
     for name in ("imbalance_before", "imbalance_after", "bound"):
         if not math.isfinite(getattr(given, name)):
             raise InvalidResult(f"{name} is {getattr(given, name)}, wanted a finite number")
+        if isinstance(number := getattr(given, name), np.generic):  # The log cannot encode it.
+            given = replace(given, **{name: number.item()})
     if given.proof is not None:
         validate_proof(given.proof)
     if not _is_amount(given.again):

@@ -45,6 +45,8 @@ def trace_hook_calls(
         calls.append(HookCall(hook=hook, plugin=plugin, about=name, answer=summarize_answer(answer)))
 
     host = Host.load(strategy, plugins, parameters, strict=True, catalog=catalog)
+    for hook in host.hooks.powers:
+        raise api.PluginError(hook.plugin, "", "switches machines, and no time passes here; 'sim run --log' shows that")
     host.caller.on_call = record
     case = SMALL if seed is None else random_case(random.Random(seed))
     harness = case.desk(host)

@@ -28,6 +28,7 @@ JOB_CHECKS = {
     "jobs-deterministic": "the same jobs start and end at the same times in a second run",
     "jobs-hash-seed": "the same jobs start and end at the same times under another PYTHONHASHSEED",
 }
+_BOOT_TIMES = ("2m", "10s", "0s")
 _HORIZON = api.Duration(48 * api.HOUR)
 
 
@@ -97,6 +98,13 @@ def random_job_case(rng: random.Random) -> JobCase:
     return JobCase(f"{nodes}x4cpu/16GiB{f'/gpu={gpus}' if gpus else ''}@rack=r1..r2", tuple(jobs))
 
 
+def with_boot_time(case: JobCase, boot_time: str) -> JobCase:
+    """Return the case with machines that can sleep, and with a further job after two idle hours."""
+    labels = f"boot_time={boot_time},idle_watts=100,off_watts=5,price=1"
+    cluster = "+".join(f"{group}{',' if '@' in group else '@'}{labels}" for group in case.cluster.split("+"))
+    return replace(case, cluster=cluster, jobs=(*case.jobs, replace(case.jobs[0], arrival=7200)))
+
+
 def job_conformance(
     queue: str,
     strategy: str = "spread",
@@ -130,6 +138,8 @@ def job_conformance(
     subject = QueueUnderTest(run, load_installed() if catalog is None else catalog)
     rng = random.Random(seed)
     tried = [*JOB_CORNERS, *(random_job_case(rng) for _ in range(cases))]
+    if subject.needs_boot_times:
+        tried = [with_boot_time(case, _BOOT_TIMES[number % len(_BOOT_TIMES)]) for number, case in enumerate(tried)]
     finders = (subject.find_error, subject.find_waiting_job, subject.find_difference, None)
     results = []
     for (name, promise), find in zip(JOB_CHECKS.items(), finders, strict=True):
@@ -155,7 +165,9 @@ class QueueUnderTest:
     def __init__(self, run: Run, catalog: Catalog) -> None:
         self.run, self._catalog = run, catalog
         self._results: dict[JobCase, RunResult | str] = {}
-        self._load_host()
+        hooks = self._load_host().hooks
+        self._switches = bool(hooks.powers)
+        self.needs_boot_times = self._switches or any("node_periods" in hook.arguments for hook in hooks.metrics)
 
     def _load_host(self) -> Host:
         run = self.run
@@ -184,6 +196,8 @@ class QueueUnderTest:
         if isinstance(result, str):
             return result
         name = next((job.job for job in result.jobs if job.end_seconds is None), "")
+        if name and self._switches:
+            return f"job {name} does not end; are the machines of power.needed switched on, and left on?"
         return name and f"job {name} does not end; a queue that holds jobs back needs a timer, such as turn.every(HOUR)"
 
     def find_difference(self, case: JobCase) -> str:

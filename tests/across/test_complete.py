@@ -35,7 +35,7 @@ ELSEWHERE = dict.fromkeys(("--socket", "--wait", "--timeout", "--detach", "--qui
     "swarmlab.move.repeat": "a swarm of others: tests/attached_swarm",
     **dict.fromkeys(("def swarmlab_speed(", "def swarmlab_metrics("), "tests/experiment/test_job_models.py"),
     **dict.fromkeys(("power", "speed"), "only for simulated jobs: tests/experiment/test_job_models.py"),
-    "def swarmlab_power(": "only for simulated machines: tests/experiment/test_sleeping_machines.py",
+    **dict.fromkeys(("def swarmlab_power(", "sleep"), "tests/experiment/test_sleeping_machines.py"),
     "swarmlab.cluster": "Engine: tests/executors/docker",
     "swarmlab.nodes": "a driver option: tests/overlay/test_overlay_managers.py",
     "swarmlab.internal": "a search domain",

@@ -89,6 +89,7 @@ def test_swarmlab_register_plugins() -> None:
         "power",
         "prefer",
         "quota",
+        "sleep",
         "speed",
         "usage_file",
         "usage_prometheus",
@@ -133,6 +134,12 @@ def test_swarmlab_speed() -> None:
     """The speeds of all plugins are multiplied."""
     host = a_host(a=plugin(speed=lambda job: job.priority), b=plugin(speed=lambda: None), c=plugin(speed=lambda: 0.5))
     assert host.speed(PlacedJob(name="1", user="", queue="", priority=3, labels={}, nodes=())) == 1.5
+
+
+def test_swarmlab_power() -> None:
+    """Only one plugin switches machines. Its calls are in tests/experiment/test_sleeping_machines.py."""
+    with pytest.raises(PluginError, match="switches machines, and so does a"):
+        a_host(a=plugin(power=lambda: None), b=plugin(power=lambda: None))
 
 
 def test_swarmlab_metrics() -> None:

@@ -23,12 +23,17 @@ def boot_time_of(labels: Mapping[str, str]) -> int:
 
 
 def check_machines(machines: Sequence[TraceMachine], host: Host) -> None:
-    """Raise InvalidSpec if a label is invalid, or if a plugin would have no machine to switch."""
+    """Raise InvalidSpec if a label is invalid, or if a plugin would have no machine to switch or to measure."""
     if host.hooks.powers and not any(BOOT_TIME in machine.labels for machine in machines):
         raise api.InvalidSpec(
             f"the plugin {host.hooks.powers[0].plugin} switches machines, but none has a time to boot, wanted: a label "
             f"as in 8x16cpu/64GiB@{BOOT_TIME}=2m, or the step `| labels:{BOOT_TIME}=2m` after a source with machines"
         )
+    for hook in host.hooks.metrics:
+        if {*hook.arguments} - {"options"} == {"node_periods"} and not is_metered(machines):
+            raise api.InvalidSpec(
+                f"the plugin {hook.plugin} reads node_periods, wanted: machines with a label {BOOT_TIME} or idle_watts"
+            )
     for machine in machines if is_metered(machines) else ():
         for key in (BOOT_TIME, PRICE, *_WATTS):
             if key in machine.labels and not _is_valid(key, machine.labels):

@@ -102,6 +102,8 @@ def _heat_samples(result: RunResult) -> dict[float, ArmSample]:
     for place, at in enumerate(result.at):
         nodes = {name: tasks[place] for name, tasks in zip(names, result.heat, strict=True)}
         empty = sum(not tasks for tasks in nodes.values())
+        if len(nodes) == len(result.nodes) and "nodes_used" in result.series:
+            empty = len(nodes) - int(result.series["nodes_used"][place])  # Without tasks that belong to their node.
         found[round(START + at, 3)] = ArmSample(measures={"nodes_empty": empty}, nodes=nodes, services={})
     return found
 

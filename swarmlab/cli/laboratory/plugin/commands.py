@@ -108,9 +108,8 @@ def _run_checks(
     parameters = labels("--set", options.set)
     cases = CASES if options.cases is None else options.cases
     settings: dict[str, Any] = {"cases": cases, "seed": options.seed or 0, "catalog": catalog}
-    if not queue and not (
-        plugins and Host.load(strategy, plugins, parameters, catalog=catalog).hooks.simulation_plugins
-    ):
+    hooks = Host.load(strategy, plugins, parameters, catalog=catalog).hooks if plugins and not queue else None
+    if not queue and not (hooks and (hooks.simulation_plugins or hooks.powers)):
         return conformance(strategy, plugins, parameters, allow=options.allow, **settings)
     from swarmlab.testing.job_conformance import JOB_CHECKS, job_conformance
 
@@ -184,10 +183,11 @@ def _subject_with_queue(options: argparse.Namespace, catalog: "Catalog") -> tupl
 
 def _subject(options: argparse.Namespace, catalog: "Catalog") -> tuple[str, tuple[str, ...]]:
     """Return the strategy and the plugins to use."""
-    from swarmlab.plugin.loading import is_strategy
+    from swarmlab.plugin.loading import file_with_power_hook, is_strategy
 
     if is_strategy(options.subject, catalog):
-        return options.subject, ()
+        file = file_with_power_hook(options.subject)
+        return options.subject, (file,) if file else ()
     return options.strategy or "spread", (options.subject,)
 
 
