@@ -146,7 +146,7 @@ def test_a_global_service_of_an_inventory_belongs_to_its_nodes():
 def test_consolidation_empties_nodes_beside_a_daemon_set(table):
     rows = [row for n in range(3) for row in (f"{10 + 20 * n},,2,web{n},0.5", f"{20 + 20 * n},60,1,,2")]
     workload = table("arrival,lifetime,count,service,cpus", "0,,3,agent,1", *rows)
-    run = a_run(workload, "3x4cpu/4GiB@boot_time=1s", None, (CONSOLIDATE,), horizon=2 * api.HOUR, warmup=api.HOUR)
+    run = a_run(workload, "3x4cpu/4GiB@boot_time=1s", None, (CONSOLIDATE,), horizon=3 * api.HOUR, warmup=2 * api.HOUR)
     runs = [run, replace(run, strategy=f"{CONSOLIDATE}:Consolidate")]
     assert [simulate(one, trace=load(run)).metrics["node_hours"] for one in runs] == [3, 1]
 

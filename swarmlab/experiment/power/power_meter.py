@@ -6,9 +6,9 @@ from collections import Counter
 from swarmlab import api
 from swarmlab.experiment.power.machine_labels import PRICE
 from swarmlab.manager.scheduler.demand import occupies_node, reservation_of
-from swarmlab.plugin.jobs import GPU
 from swarmlab.manager.virtual_cluster import VirtualCluster, power_state
 from swarmlab.plugin import WHOLE, NodePeriod
+from swarmlab.plugin.jobs import GPU
 from swarmlab.store import Committed
 
 
