@@ -129,7 +129,7 @@ def job_metrics(
         found |= {"queued_seconds_mean": float(queued.mean()), "queued_seconds_max": float(queued.max())}
         found["preemptions"] = float(np.maximum.reduceat(times.preemptions[tasks], work.first).sum())
     if times.sizes:
-        found |= size_metrics(times.sizes, tasks) | _pending_metrics(trace, times, warmup, now)
+        found |= size_metrics(times.sizes, tasks, trace.lifetime) | _pending_metrics(trace, times, warmup, now)
     durations, lost, undone = (
         np.bincount(trace.kind[tasks], weights=column[tasks], minlength=len(trace.kinds))
         for column in (

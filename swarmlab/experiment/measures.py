@@ -20,6 +20,12 @@ JUDGED_WITH_JOBS = frozenset({"completion_seconds_mean", "slowdown_mean", "unpla
 UNDONE_WORK = frozenset({"unfinished", "unfinished_work", "unplaced", "rejected"})
 #: Their smallest relevant difference.
 UNDONE_FLOOR = 0.001
+#: {first word of a metric: the metric that pays if the sizes of elastic jobs improve it}. Small jobs start early and
+#: end late, and large ones fill a cluster with tasks that add little.
+_PRICES_OF_SIZES = {
+    **dict.fromkeys(("wait", "waiting", "queued", "pending", "preemptions", "size"), "completion_seconds_mean"),
+    **dict.fromkeys(("use", "allocation", "share", "packing", "fragmentation", "stranded"), "size_efficiency"),
+}
 
 Direction = Literal["lower", "higher", ""]
 
@@ -73,6 +79,7 @@ _METRICS: Mapping[str, MetricInfo] = {
     "completion": MetricInfo("lower", 0.1),
     "preemptions": MetricInfo("lower", 0.5, False, "the number of preemptions"),
     "resizes": MetricInfo("lower", 0.5, False, "the number of resizes"),
+    "size_efficiency": MetricInfo("higher", 0.0, False, "the efficiency of the elastic jobs", " %", 100),
     "size_mean": MetricInfo("", text="the mean size of an elastic job"),
     "wait_seconds_mean": MetricInfo("lower", 0.1, False, "the mean wait of a job", " s"),
     "wait_seconds_max": MetricInfo("lower", 0.1, False, "the longest wait of a job", " s"),
@@ -153,6 +160,11 @@ def metric_order(metric: str) -> int:
 def is_bought_by_moves(metric: str, aim: str) -> bool:
     """Return whether tasks are moved to improve this metric, under a strategy with the aim "spread" or "pack"."""
     return metric.partition("_")[0] == ("packing" if aim == "pack" else "imbalance")
+
+
+def prices_of_sizes(metrics: Iterable[str]) -> list[str]:
+    """Return the metrics that get worse if a queue improves these ones only through the sizes of jobs."""
+    return sorted({price for name in metrics if (price := _PRICES_OF_SIZES.get(name.partition("_")[0]))})
 
 
 def require_comparable(name: str, text: str) -> None:

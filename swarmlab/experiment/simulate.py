@@ -258,6 +258,8 @@ def _prepare(
     fastest = replace(trace, lifetime=elastic.shortest_lifetimes(rejected.mask)) if elastic else trace
     end = _planned_end(run, fastest, rejected.mask)
     _check_times(run, end)
+    if elastic and elastic.is_size_ignored(rejected.mask | ~arrives):
+        notes = [*notes, "No elastic job gets faster with a further task: does swarmlab_speed read job.size?"]
     if late := describe_late_start(trace, run.warmup):
         notes = [*notes, f"{late}, which dilutes the means over time"]
     notes = [*notes, *rejected.notes, *_unused_input_notes(trace, arrives, host, own_machines=own_machines)]
@@ -316,6 +318,9 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
     metrics |= unfinished_metrics(trace, player.progress.times, capacity, cluster.elapsed, is_cut=is_cut)
     classes = class_results(trace, player.progress.times, capacity, run.warmup, cluster.elapsed, is_cut=is_cut)
     result = replace(result, classes=classes)
+    if player.progress.times.sizes:  # These count tasks, of which a queue can make any number.
+        others = {name: value for name, value in result.metrics.items() if name not in ("inflation", "disruption")}
+        result = replace(result, metrics=others)
     users = user_results(trace, player.progress.times, capacity, run.warmup, cluster.elapsed)
     metrics = {**result.metrics, **metrics, **user_metrics(users)}
     return replace(result, metrics=metrics, notes=tuple(notes), jobs=jobs, periods=periods, users=users)

@@ -47,11 +47,18 @@ def with_work_left(column: NDArray[np.int64], histories: Mapping[int, SizeHistor
     return with_sizes(column, histories, lambda one: one.left * len(one.tasks)).astype(np.int64, copy=False)
 
 
-def size_metrics(histories: Mapping[int, SizeHistory], tasks: NDArray[np.intp]) -> dict[str, float]:
+def size_metrics(
+    histories: Mapping[int, SizeHistory], tasks: NDArray[np.intp], lifetimes: NDArray[np.int64]
+) -> dict[str, float]:
     """Return the metrics of the elastic jobs among these tasks; empty for a workload without any."""
     if not histories:
         return {}
     is_measured = np.isin([one.tasks[0] for one in histories.values()], tasks)
     jobs = list(compress(histories.values(), is_measured.tolist()))
-    size = sum(one.held for one in jobs) / max(sum(one.ran for one in jobs), 1)
-    return {"resizes": float(sum(one.resizes for one in jobs)), "size_mean": size}
+    held = sum(one.held for one in jobs)
+    done = sum((lifetimes.item(one.tasks[0]) - one.left) * len(one.tasks) for one in jobs)
+    return {
+        "resizes": float(sum(one.resizes for one in jobs)),
+        "size_mean": held / max(sum(one.ran for one in jobs), 1),
+        "size_efficiency": done / max(held, 1),
+    }

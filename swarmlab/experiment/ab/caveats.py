@@ -7,9 +7,9 @@ import math
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TypeAlias
 
-from swarmlab.experiment.ab.comparison import WORSE, Comparison, MetricChange
+from swarmlab.experiment.ab.comparison import SAME, WORSE, Comparison, MetricChange
 from swarmlab.experiment.ab.summary import describe_change, format_amount
-from swarmlab.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, metric_info
+from swarmlab.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, metric_info, prices_of_sizes
 from swarmlab.experiment.runs import JobClassResult, RunResult
 
 #: Results of (baseline, candidate) for each seed.
@@ -43,6 +43,13 @@ def find_caveats(comparison: Comparison, pairs: RunPairs) -> tuple[str, ...]:
     losses = [] if comparison.undone else undone[:1]
     for names in _WATCHED:
         losses += [effects[name] for name in names if name in effects and _is_much_worse(effects[name], pairs)][:1]
+    if comparison.gates and "size_mean" in effects and effects["size_mean"].difference:
+        prices = [effects[name] for name in prices_of_sizes(one.effect.metric for one in comparison.gate_figures)]
+        losses += [
+            price
+            for price in prices
+            if price.verdict != SAME and price not in losses and (price.difference > 0) == (price.better == "lower")
+        ]
     if comparison.verdict == WORSE and not comparison.gates:
         losses = [effect for effect in losses if not (effect.counts and effect.verdict == WORSE)]
     clauses = list(map(describe_change, losses))

@@ -68,6 +68,14 @@ class ElasticJobs(SizeModel):
             ]
         return self._full_nodes[kind]
 
+    def is_size_ignored(self, rejected: NDArray[np.bool_]) -> bool:
+        """Return whether the model of speeds lets all jobs shrink for free, as one for rigid jobs does."""
+        jobs = [self.trace.jobs[job] for job, tasks in self.tasks.items() if not rejected[tasks[0]]]
+        jobs = [job for job in jobs if job.min_size < job.max_size]
+        return bool(jobs) and all(
+            self.speed(job.name, job.min_size) >= self.speed(job.name, job.min_size + 1) for job in jobs
+        )
+
     def shortest_lifetimes(self, rejected: NDArray[np.bool_]) -> NDArray[np.int64]:
         """Return the lifetime of each task, at the largest size of its job if that is faster."""
         lifetimes = self.trace.lifetime.copy()

@@ -14,6 +14,7 @@
  * @property {number} arrival
  * @property {number | null} end
  * @property {Map<number, number>} periods The end for each start.
+ * @property {Map<number, number>} sizes The size at each start.
  * @property {number} wait Infinite if the job has no start.
  */
 /** @typedef {{job: Job, start: number, end: number, bottom: number, height: number}} Box */
@@ -96,7 +97,7 @@ function formatDuration(seconds, mostUnits = 2) {
 function readArm(rows) {
   /** @type {Job[]} */
   const jobs = rows.jobs.map(([name, user, size, arrival, end]) => {
-    return { name, user, size, arrival, end, periods: new Map(), wait: Infinity };
+    return { name, user, size, arrival, end, periods: new Map(), sizes: new Map(), wait: Infinity };
   });
   /** @type {Box[]} */
   const boxes = rows.boxes.map(([index, start, end, bottom, height]) => {
@@ -104,6 +105,7 @@ function readArm(rows) {
     if (!job) throw new Error(`a box belongs to job ${index} of ${jobs.length}`);
     if (!job.periods.size) job.wait = start - job.arrival;
     job.periods.set(start, end);
+    job.sizes.set(start, (job.sizes.get(start) ?? 0) + height);
     return { job, start, end, bottom, height };
   });
   const lastEnd = highest(boxes, (box) => box.end);
@@ -145,8 +147,10 @@ function countWaitingJobs(jobs) {
  * @param {Job} job
  * @param {string} resource
  */
-function describeJob({ name, user, size, end, periods, wait }, resource) {
-  const subject = `job ${name}${user && ` of user ${user}`}, ${size} ${resource}`;
+function describeJob({ name, user, size, sizes, end, periods, wait }, resource) {
+  const held = [...sizes.values()].map((value) => Number(value.toFixed(3))).sort((a, b) => a - b);
+  const range = held[0] === held.at(-1) ? (held[0] ?? size) : `${held[0]} to ${held.at(-1)}`;
+  const subject = `job ${name}${user && ` of user ${user}`}, ${range} ${resource}`;
   if (!periods.size) return `${subject}: has no start here`;
   const ran = formatDuration([...periods].reduce((total, [start, stop]) => total + stop - start, 0));
   const parts = periods.size > 1 ? ` in ${periods.size} periods` : "";
