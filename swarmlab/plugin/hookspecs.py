@@ -104,7 +104,8 @@ def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
     """Start, reserve for and preempt jobs; the strategy places those that start. Provisional.
 
     A plugin with this hook is a queue, and a cluster has at most one. It is called while jobs wait: after arrivals,
-    ends, changes of nodes, and its timers. A package registers the queue NAME as the plugin "queue-NAME".
+    ends, changes of nodes, and its timers; also while elastic jobs run.
+    A package registers the queue NAME as the plugin "queue-NAME".
     """
 
 

@@ -216,8 +216,11 @@ class PoolLoop(JobPlacer):
         self._notes.append(text)
 
     def node_table(self) -> NodeTable:
-        tasks = len(self._running) - len(self._victims) + len(self._starts)
+        tasks = self._count_tasks()
         return PoolNodeTable(self._request.node, api.between(self._request.facts.start, self._now), self._used, tasks)
+
+    def _count_tasks(self) -> int:
+        return len(self._running) - len(self._victims) + len(self._starts)
 
     def free_units(self) -> tuple[int, Ints]:
         return 0, np.subtract(self._total, self._used).reshape(3, 1)

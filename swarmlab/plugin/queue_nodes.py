@@ -78,7 +78,7 @@ class QueueNodes:
     def demand_of(self, job: QueuedJob) -> DemandBounds:
         """Return what a job that waits or runs needs."""
         self._count_nodes()
-        key = job._shape or (job.name, job._units)
+        key = job._shape if job._shape and job._state.size_limits is None else (job.name, job._units)
         if key not in self._demands:
             if len(self._demands) > 2 * len(self._waiting) + _SPARE_DEMANDS:
                 self._demands.clear()

@@ -367,6 +367,7 @@ class Turn:
         if type(job) is not QueuedJob or job.started is not None:
             return self._runs(job)
         if size is not None:
+            self._state.require_simulation("turn.start with a size")
             return self._start_at_size(job, size, instead_of, on)
         units, free = job._units, self._free
         if not instead_of:
@@ -511,15 +512,16 @@ class Turn:
             self._placer.preempt(job.name)
             self._stop(job)
 
-    def resize(self, job: QueuedJob, size: int) -> bool:
+    def resize(self, job: QueuedJob, size: int, on: NodeChoice | None = None) -> bool:
         """Let a job run with `size` tasks. Return whether it does; otherwise nothing has changed.
 
         The strategy places all its tasks again, under the rules of `start`. A job that waits starts, and 0 preempts.
         """
+        self._state.require_simulation("turn.resize")
         if size == 0:
             self.preempt(job)
             return not self._runs(job)
-        return self._start_at_size(job, size, (), None)
+        return self._start_at_size(job, size, (), on)
 
     def _start_at_size(self, job: QueuedJob, size: int, instead_of: Iterable[QueuedJob], on: NodeChoice | None) -> bool:
         state, runs = self._state, self._runs(job)

@@ -62,9 +62,13 @@ def make_elastic(trace: Trace, settings: Mapping[str, Any], rng: PortableRandom)
 
 def find_elastic_jobs(trace: Trace) -> dict[int, range]:
     """Return {elastic job: its tasks}. Raises InvalidSpec if a job cannot have its sizes."""
-    tasks_of = dict(_with_tasks(trace, [number for number, job in enumerate(trace.jobs) if job.max_size]))
+    tasks_of = dict(
+        _with_tasks(trace, [number for number, job in enumerate(trace.jobs) if job.max_size or job.resize_cost])
+    )
     for number, tasks in tasks_of.items():
         job = trace.jobs[number]
+        if not job.max_size:
+            raise api.InvalidSpec(f"job {job.name} has a resize_cost but is rigid, wanted: min_size or max_size, too")
         if not 1 <= job.min_size <= len(tasks) <= job.max_size:
             raise api.InvalidSpec(
                 f"job {job.name} has min_size {job.min_size}, count {len(tasks)} and max_size {job.max_size}, "

@@ -23,9 +23,13 @@ def random_queue(seed, seen):
     rng = random.Random(seed)
 
     def describe(turn):
-        return turn.free, [
-            (job.name, job.size, job.need, job.ran, job.remaining) for job in turn.running + turn.waiting
-        ]
+        rooms = [(turn.room(job).tolist(), job.nodes.tolist()) for job in turn.running]
+        return (
+            turn.free,
+            turn.nodes.tasks.tolist(),
+            rooms,
+            [(job.name, job.size, job.need, job.ran, job.remaining) for job in turn.running + turn.waiting],
+        )
 
     @hookimpl
     def swarmlab_schedule(turn):
@@ -33,14 +37,15 @@ def random_queue(seed, seen):
         for _ in range(rng.randrange(8) if len(seen) < 60 else 0):
             job = rng.choice(turn.running + turn.waiting)
             size, before, action = rng.randint(job.min_size, job.max_size), describe(turn), rng.randrange(8)
+            on = rng.choice((None, None, [0]))
             if action == 0:
                 turn.preempt(job)
             elif action == 1:
-                turn.reserve(job)
+                (turn.reserve if seed % 2 else turn.reserve_nodes)(job)
             elif action == 2 and not job.size:
                 assert job.size == size if turn.start(job, turn.running, size=size) else describe(turn) == before
             else:
-                assert job.size == size if turn.resize(job, size) else describe(turn) == before
+                assert job.size == size if turn.resize(job, size, on) else describe(turn) == before
         turn.start_each(turn.waiting)
         if len(seen) < 60:
             turn.every(23 * api.SECOND)

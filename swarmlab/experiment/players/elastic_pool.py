@@ -15,7 +15,7 @@ from swarmlab.experiment.players.trace_objects import task_spec
 from swarmlab.manager.scheduler.demand import to_group
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Placement
-from swarmlab.plugin.jobs import JobState, Units, check_resize, with_size
+from swarmlab.plugin.jobs import JobState, TaskDemand, Units, check_resize, with_size
 from swarmlab.plugin.pool import PoolLoop, TurnFunction
 from swarmlab.traces.transforms import scale_resources
 
@@ -61,6 +61,14 @@ class ElasticPoolLoop(PoolLoop):
         state, self._used, self._starts, self._victims = self._before_resize
         self._resized.intersection_update(self._victims)
         self._set_state(state)
+
+    def demands(self, job: str) -> list[TaskDemand]:
+        state, [demand] = self._jobs[job][0], super().demands(job)
+        most = state.size_limits.most if state.size_limits else 1
+        return [TaskDemand(state.tasks, with_size(state, 1).units, most, demand.allowed)]
+
+    def _count_tasks(self) -> int:
+        return sum(self._jobs[job][0].tasks for job in {*self._running, *self._starts} if self._runs(job))
 
     def _set_state(self, state: JobState) -> None:
         if state.name not in self._running:

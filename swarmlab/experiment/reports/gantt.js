@@ -105,7 +105,7 @@ function readArm(rows) {
     if (!job) throw new Error(`a box belongs to job ${index} of ${jobs.length}`);
     if (!job.periods.size) job.wait = start - job.arrival;
     job.periods.set(start, end);
-    job.sizes.set(start, (job.sizes.get(start) ?? 0) + height);
+    if (end > start) job.sizes.set(start, (job.sizes.get(start) ?? 0) + height);
     return { job, start, end, bottom, height };
   });
   const lastEnd = highest(boxes, (box) => box.end);
@@ -144,12 +144,21 @@ function countWaitingJobs(jobs) {
 }
 
 /**
+ * Return the different sizes at which a job ran, the smallest first.
+ * @param {Job} job
+ */
+function listSizes({ sizes }) {
+  return [...new Set([...sizes.values()].map((size) => Number(size.toFixed(3))))].sort((a, b) => a - b);
+}
+
+/**
  * @param {Job} job
  * @param {string} resource
  */
-function describeJob({ name, user, size, sizes, end, periods, wait }, resource) {
-  const held = [...sizes.values()].map((value) => Number(value.toFixed(3))).sort((a, b) => a - b);
-  const range = held[0] === held.at(-1) ? (held[0] ?? size) : `${held[0]} to ${held.at(-1)}`;
+function describeJob(job, resource) {
+  const { name, user, size, end, periods, wait } = job;
+  const held = listSizes(job);
+  const range = held.length < 2 ? (held[0] ?? size) : `${held[0]} to ${held.at(-1)}`;
   const subject = `job ${name}${user && ` of user ${user}`}, ${range} ${resource}`;
   if (!periods.size) return `${subject}: has no start here`;
   const ran = formatDuration([...periods].reduce((total, [start, stop]) => total + stop - start, 0));
@@ -160,7 +169,6 @@ function describeJob({ name, user, size, sizes, end, periods, wait }, resource) 
 /** What the charts of all arms share: their scales, the time that is shown, and the pointer. */
 class GanttView {
   from = 0;
-  coloursByUser = false;
   /** @type {string | undefined} The name of the job under the pointer. */
   pointedJob;
   /** @type {{from: number, to: number} | null} */
@@ -178,6 +186,11 @@ class GanttView {
     this.mostWaiting = highest(arms, (arm) => highest(arm.queue, (step) => step.count)) || 1;
     const users = [...new Set(arms[0]?.jobs.map((job) => job.user))];
     this.userHues = new Map(users.map((user, index) => [user, index * GOLDEN_ANGLE]));
+    this.jobHues = new Map(arms[0]?.jobs.map((job, index) => [job.name, index * GOLDEN_ANGLE]));
+    // Only its colour shows which boxes belong to a resized job.
+    const hasResizes = arms.some((arm) => arm.jobs.some((job) => listSizes(job).length > 1));
+    this.colourKeys = [...(hasResizes ? ["job"] : []), "wait", ...(users.length > 1 ? ["user"] : [])];
+    this.colourKey = this.colourKeys[0];
   }
 
   get shownSeconds() {
@@ -201,7 +214,8 @@ class GanttView {
 
   /** @param {Job} job */
   colourOf(job) {
-    if (this.coloursByUser) return `hsl(${this.userHues.get(job.user) ?? 0} 50% 58%)`;
+    if (this.colourKey === "job") return `hsl(${this.jobHues.get(job.name) ?? 0} 50% 58%)`;
+    if (this.colourKey === "user") return `hsl(${this.userHues.get(job.user) ?? 0} 50% 58%)`;
     return (WAIT_CLASSES.find(({ below }) => job.wait < below) ?? LONGEST_WAITS).colour;
   }
 }
@@ -391,15 +405,15 @@ function appendToolbar(root, view, onChange) {
       onChange();
     };
   }
-  const choice = appendElement(bar, "select", { ariaLabel: "colours", hidden: view.userHues.size < 2 });
-  for (const textContent of ["Colour by wait", "Colour by user"]) appendElement(choice, "option", { textContent });
-  const legend = appendElement(bar, "span", { textContent: "Wait:" });
+  const choice = appendElement(bar, "select", { ariaLabel: "colours", hidden: view.colourKeys.length < 2 });
+  for (const key of view.colourKeys) appendElement(choice, "option", { textContent: `Colour by ${key}` });
+  const legend = appendElement(bar, "span", { textContent: "Wait:", hidden: view.colourKey !== "wait" });
   for (const { label, colour } of WAIT_CLASSES) {
     appendElement(legend, "span", { textContent: label }).style.borderColor = colour;
   }
   choice.onchange = () => {
-    view.coloursByUser = choice.selectedIndex > 0;
-    legend.hidden = view.coloursByUser;
+    view.colourKey = view.colourKeys[choice.selectedIndex];
+    legend.hidden = view.colourKey !== "wait";
     onChange();
   };
 }

@@ -81,6 +81,8 @@ def gantt_html(runs: Mapping[str, RunResult]) -> str:
     for name, run in runs.items():
         if len(run.periods) > MOST_PERIODS:
             notes.append(f"{name} shows the first {MOST_PERIODS:,} of {len(run.periods):,} starts.")
+    if any(job.resizes for run in runs.values() for job in run.jobs):
+        notes.append("A resize begins a new box.")
     if hidden := max(sum(not getattr(job, resource) for job in run.jobs) for run in runs.values()):
         notes.append(f"Jobs without {word} have no box: {hidden:,}.")
     script = Path(__file__).with_suffix(".js").read_text("utf-8")

@@ -263,7 +263,8 @@ class TurnDraft(ClusterPlacer):
 
     def demands(self, job: str) -> list[TaskDemand]:
         groups, table = register_groups(job, self._index, self.view), self.view.table
-        tasks = sum(group.count for group in groups)
+        limits = self._index.states[job].size_limits
+        tasks = limits.most if limits else sum(group.count for group in groups)
         return [
             TaskDemand(
                 group.count,
