@@ -69,7 +69,7 @@ def test_the_formula_has_the_known_values():
         (range(1000, 10_001, 1000), 1, 10_000, 0.5),
         ((9e5, 5e3, 7e4, 7e4, 100), 1, 10**6, 0.9),
         (range(50, 900, 50), 1, 2000, 0.1),
-        ((900, 200, 400), 8, 16, 0.7),
+        ((900, 200, 400), 8, 15, 0.7),
     ],
 )
 def test_the_policies_agree_with_the_formula(table, name, works, nodes, cpus, p):

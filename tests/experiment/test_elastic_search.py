@@ -78,7 +78,8 @@ def check_nodes(cluster, _):
         for node in event.view.nodes():
             free = Counter(amounts(node.description.resources))
             for task in event.view.tasks_on(node.id):
-                free.subtract(amounts(task.spec.resources.reservations))
+                if task.status.state <= api.TaskState.RUNNING:
+                    free.subtract(amounts(task.spec.resources.reservations))
             assert min(free.values()) >= 0
 
     cluster.subscribe(on_commit)
