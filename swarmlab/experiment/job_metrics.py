@@ -150,13 +150,13 @@ def job_metrics(
 def _pending_metrics(trace: Trace, times: TaskTimes, warmup: api.Duration, now: api.Duration) -> dict[str, float]:
     """Return the metrics of the first starts of the workload's tasks. Those that resizes create would dilute them."""
     is_rejected = (trace.job != NO_JOB) & (trace.lifetime != ENDLESS) & ~times.is_work
-    tasks = (trace.at >= warmup) & (trace.at <= now) & ~is_rejected
+    tasks = (trace.at >= warmup) & (trace.at <= now) & ~is_rejected & (times.cancelled == NOT_STARTED)
     waits = (np.where(times.starts == NOT_STARTED, now, times.starts) - trace.at)[tasks] / 1e9
     is_waiting = np.where(times.is_work, times.ends, times.starts)[tasks] == NOT_STARTED
     quantiles = {f"pending_seconds_p{share}": percentile(waits, share / 100) for share in (50, 90, 99)}
     return {
         **quantiles,
-        "unplaced": float(is_waiting.mean()),
+        "unplaced": int(is_waiting.sum()) / max(len(waits), 1),
         "placed": float(np.count_nonzero(times.starts >= warmup)),
     }
 

@@ -14,6 +14,7 @@ from swarmlab.experiment.runs import Run, RunResult
 from swarmlab.experiment.simulate import simulate_trace
 from swarmlab.plugin import Catalog, Host
 from swarmlab.plugin.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hook_implementations import is_simulation_only
 from swarmlab.plugin.loading import load_installed
 from swarmlab.testing.conformance import CASES, Report, Result
 from swarmlab.testing.hash_seed import DIFFERENCE, run_with_hash_seeds
@@ -44,6 +45,9 @@ class SmallJob(api.Value, frozen=True):
     gpus: int = 0
     user: str = "ada"
     priority: int = 0
+    #: 0: it is rigid.
+    min_size: int = 0
+    max_size: int = 0
 
     def __str__(self) -> str:
         return " ".join(f"{name}={value}" for name, value in msgspec.structs.asdict(self).items() if value)
@@ -68,6 +72,8 @@ class JobCase(api.Value, frozen=True):
             kinds.append(TaskKind(name=f"job-{number}", resources=resources))
             requested = api.seconds(job.requested)
             jobs.append(TraceJob(name=str(number), user=job.user, priority=job.priority, requested=requested))
+            if job.max_size:
+                jobs[-1] = replace(jobs[-1], min_size=job.min_size, max_size=job.max_size, resize_cost=api.SECOND)
         own = np.repeat(np.arange(len(jobs), dtype=np.int32), [job.tasks for job in self.jobs])
         at, lifetime = np.array([(job.arrival, job.lifetime) for job in self.jobs], np.int64)[own].T * api.SECOND
         return build_trace("case", kinds, at, own, lifetime, own, jobs=jobs, job=own)
@@ -84,6 +90,19 @@ JOB_CORNERS = (
     # The free CPUs are enough in sum, but on no node.
     JobCase(_CPUS, (SmallJob(tasks=2, cpus=3), SmallJob(1, cpus=2, user="bob", priority=1))),
 )
+#: For queues that can set sizes: a job whose largest size does not fit, and least sizes that do not fit together.
+ELASTIC_CORNERS = (
+    JobCase(_CPUS, (SmallJob(cpus=3, min_size=1, max_size=100),)),
+    JobCase(_CPUS, (SmallJob(requested=0, tasks=5, min_size=3, max_size=8),) * 3),
+)
+
+
+def with_elastic_jobs(case: JobCase, rng: random.Random) -> JobCase:
+    """Return the case with random limits of sizes for about half of its jobs."""
+    elastic = [
+        replace(job, min_size=rng.randint(1, job.tasks), max_size=rng.randint(job.tasks, 8)) for job in case.jobs
+    ]
+    return replace(case, jobs=tuple(map(rng.choice, zip(case.jobs, elastic, strict=True))))
 
 
 def random_job_case(rng: random.Random) -> JobCase:
@@ -138,6 +157,8 @@ def job_conformance(
     subject = QueueUnderTest(run, load_installed() if catalog is None else catalog)
     rng = random.Random(seed)
     tried = [*JOB_CORNERS, *(random_job_case(rng) for _ in range(cases))]
+    if subject.can_resize:
+        tried += [*ELASTIC_CORNERS, *(with_elastic_jobs(random_job_case(rng), rng) for _ in range(cases))]
     if subject.needs_boot_times:
         tried = [with_boot_time(case, _BOOT_TIMES[number % len(_BOOT_TIMES)]) for number, case in enumerate(tried)]
     finders = (subject.find_error, subject.find_waiting_job, subject.find_difference, None)
@@ -168,6 +189,7 @@ class QueueUnderTest:
         hooks = self._load_host().hooks
         self._switches = bool(hooks.powers)
         self.needs_boot_times = self._switches or any("node_periods" in hook.arguments for hook in hooks.metrics)
+        self.can_resize = any(is_simulation_only(hooks.plugins[queue.plugin]) for queue in hooks.queues)
 
     def _load_host(self) -> Host:
         run = self.run

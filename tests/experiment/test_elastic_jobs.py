@@ -169,6 +169,19 @@ def test_a_speed_that_ignores_the_size_gets_a_note(table):
     assert "job.size" in " ".join(run_workload(table(HEAD, ONE), "1x8cpu/8GiB", **with_exponent(0)).notes)
 
 
+def test_a_job_that_needs_an_elastic_one_starts_at_its_end(table):
+    jobs = table(f"{HEAD},dependencies", "1,,0,80,80,1,1,1,8,,", "2,,0,80,80,1,1,1,4,,1")
+    result = run_workload(jobs, "2x4cpu/8GiB", queue=policy("equal_shares"))
+    assert result.periods == (("1", 8, 0, 0, 10), ("2", 4, 0, 10, 30))
+
+
+def test_a_queue_without_the_declaration_cannot_resize(table):
+    queue = Path(queue_file(table, "undeclared", "turn.resize(job, 2)"))
+    queue.write_text(queue.read_text().replace("True", "False"))
+    with pytest.raises(api.PluginError, match="resize works only in simulations"):
+        run_workload(table(HEAD, ONE), "1x8cpu/8GiB", queue=str(queue))
+
+
 def test_a_limit_of_tasks_on_a_node_holds(table):
     jobs = table(f"{HEAD},max_replicas", "1,,0,100,100,1,1,1,8,,1")
     assert run_workload(jobs, "3x4cpu/8GiB", queue=scripted(2, 3, 1)).jobs[0].end_seconds == 70

@@ -10,6 +10,7 @@ from swarmlab import api
 from swarmlab.api.job_details import NO_DETAILS
 from swarmlab.experiment.players.job_gate import GateChanges, JobGate
 from swarmlab.experiment.players.work_progress import WorkProgress
+from swarmlab.plugin.job_sizes import SizeLimits
 from swarmlab.plugin.jobs import JobState
 from swarmlab.traces import Trace
 from swarmlab.traces.trace import amounts, job_bounds
@@ -83,4 +84,5 @@ class JobSubmitter:
             requested=job.requested or None,
             arrived=api.Instant(self._start + now),
             details=job.details,
+            size_limits=SizeLimits(job.min_size, job.max_size, job.resize_cost) if job.max_size else None,
         )

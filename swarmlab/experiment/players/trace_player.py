@@ -239,7 +239,8 @@ class TracePlayer:
         eligible, cancelled = submitter.advance(self._elapsed, dict.fromkeys(job for job in arrivals if job != NO_JOB))
         actions: list[api.Action] = []
         for job in cancelled:
-            self._open_job_tasks -= int(self.progress.times.is_work[submitter.tasks[job]].sum())
+            tasks = list(map(_number, self._job_tasks.get(job, ()))) or submitter.tasks[job]
+            self._open_job_tasks -= int(self.progress.times.is_work[tasks].sum())
             actions += [api.Delete(api.Task, name) for name in self._job_tasks.pop(job, ())]
         return actions + self._create([api.TaskId(f"t{task:09}") for job in eligible for task in submitter.tasks[job]])
 
