@@ -64,6 +64,8 @@ class JobIndex:
         #: Only a simulation has elastic jobs. These are the ones that wait or run.
         self.size_model: SizeModel | None = None
         self.elastic: set[str] = set()
+        #: With elastic jobs: the jobs that have lost a task, until their client puts them back into the queue.
+        self.broken: set[str] = set()
         #: Whether a service has had a job.
         self.has_services = False
         #: {job of a workload: its groups}, {job of a workload: its shape}, and the number of each shape.
@@ -171,6 +173,9 @@ class JobIndex:
     def _update(self, job: str, now: api.Instant, *, has_other_tasks: bool) -> None:
         first = next(iter(self.tasks[job].values()), None)
         old = self.states.get(job)
+        if self.size_model is not None:
+            is_broken = any(task.node_id and not occupies_node(task) for task in self.tasks[job].values())
+            (self.broken.add if is_broken else self.broken.discard)(job)
         if old is None:
             assert first is not None, "a job begins with its tasks"
             labels = first.annotations.labels

@@ -101,7 +101,7 @@ class JobQueue:
             scheduling_round.decide(pending_tasks, deferred)
         if index.has_services:
             pending_tasks.set_codes((task, "turn") for tasks in index.tasks.values() for task in tasks)
-        if self.is_due:
+        if self.is_due or index.broken:
             return
         now, timer, self.next_turn = scheduling_round.view.now, self.next_turn, None
         if index.elastic or index.pending or held:
