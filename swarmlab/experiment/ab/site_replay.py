@@ -17,7 +17,7 @@ from swarmlab.plugin import JobResult
 ALL_JOBS = "all jobs"
 #: A replay is far off beyond one of these. Two runs of a real Slurm differ by up to 19 % in the mean and by 13 % for
 #: users, and have a correlation of 0.87.
-_MOST_MEAN_ERROR, _MOST_USER_ERROR, _LEAST_CORRELATION = 0.25, 0.5, 0.5
+_MOST_MEAN_ERROR, _MOST_USER_ERROR, _LEAST_CORRELATION = 0.25, 0.35, 0.6
 #: But not if its jobs miss their waits by fewer seconds on average: a log does not say when the cycles began.
 _NOISE = 30.0
 #: It is also far off if it leaves out a greater share of the jobs.
