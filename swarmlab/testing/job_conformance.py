@@ -10,6 +10,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.job_details import JobDependency, JobDetails
 from swarmlab.experiment.runs import Run, RunResult
 from swarmlab.experiment.simulate import simulate_trace
 from swarmlab.plugin import Catalog, Host
@@ -48,6 +49,10 @@ class SmallJob(api.Value, frozen=True):
     #: 0: it is rigid.
     min_size: int = 0
     max_size: int = 0
+    account: str = ""
+    #: Whether it needs the job before it.
+    follows: bool = False
+    cancel_after: int = 0
 
     def __str__(self) -> str:
         return " ".join(f"{name}={value}" for name, value in msgspec.structs.asdict(self).items() if value)
@@ -74,6 +79,9 @@ class JobCase(api.Value, frozen=True):
             jobs.append(TraceJob(name=str(number), user=job.user, priority=job.priority, requested=requested))
             if job.max_size:
                 jobs[-1] = replace(jobs[-1], min_size=job.min_size, max_size=job.max_size, resize_cost=api.SECOND)
+            needs = (JobDependency(str(number - 1)),) if job.follows else ()
+            details = JobDetails(account=job.account, needs=needs)
+            jobs[-1] = replace(jobs[-1], details=details, cancel_after=api.seconds(job.cancel_after))
         own = np.repeat(np.arange(len(jobs), dtype=np.int32), [job.tasks for job in self.jobs])
         at, lifetime = np.array([(job.arrival, job.lifetime) for job in self.jobs], np.int64)[own].T * api.SECOND
         return build_trace("case", kinds, at, own, lifetime, own, jobs=jobs, job=own)
@@ -89,6 +97,8 @@ JOB_CORNERS = (
     JobCase(_CPUS, tuple(SmallJob(arrival, requested=60, tasks=8) for arrival in (0, 0, 0, 0, 60, 120))),
     # The free CPUs are enough in sum, but on no node.
     JobCase(_CPUS, (SmallJob(tasks=2, cpus=3), SmallJob(1, cpus=2, user="bob", priority=1))),
+    # A job that is held back, and one that leaves the queue without having run.
+    JobCase(_CPUS, (SmallJob(tasks=7), SmallJob(follows=True, account="lab"), SmallJob(1, tasks=8, cancel_after=9))),
 )
 #: For queues that can set sizes: a job whose largest size does not fit, and least sizes that do not fit together.
 ELASTIC_CORNERS = (
@@ -217,7 +227,7 @@ class QueueUnderTest:
         result = self._first_run(case)
         if isinstance(result, str):
             return result
-        name = next((job.job for job in result.jobs if job.end_seconds is None), "")
+        name = next((job.job for job in result.jobs if job.end_seconds is None and not job.cancelled_seconds), "")
         if name and self._switches:
             return f"job {name} does not end; are the machines of power.needed switched on, and left on?"
         return name and f"job {name} does not end; a queue that holds jobs back needs a timer, such as turn.every(HOUR)"

@@ -61,7 +61,7 @@ _KINDS: Mapping[str, Literal["afterok", "after"]] = {"afterok": "afterok", "afte
 
 def detail_cells(job: TraceJob) -> dict[str, object]:
     """Return {column: cell} for those of `DETAIL_COLUMNS` in which a job has a value."""
-    cells = {
+    cells: dict[str, object] = {
         **{name: getattr(job.details, name) for name in _DETAILS},
         **{name: api.format_cpus(getattr(job, name)) for name in _DURATIONS if getattr(job, name)},
         "queues": ",".join(job.details.queues),

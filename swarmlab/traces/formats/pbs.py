@@ -116,14 +116,16 @@ def _read_runs(path: Path, share: float, left_out: SkippedRows) -> list[PbsRun]:
     """Return the runs of this share of the jobs. A later run is eligible when the one before it has ended."""
     #: {job: {start: run}}
     jobs: dict[str, dict[int, PbsRun]] = {}
-    dependencies: dict[str, str] = {}
+    #: {job or array: those of its attributes that the records of its runs may lack}
+    conditions: dict[str, dict[str, str]] = {}
     for kind, record in _read_records(path, left_out):
+        for name in ("depend", "max_run_subjobs"):
+            if name in record.attributes:
+                conditions.setdefault(record.job, {})[name] = record.attributes[name]
         # The records of an array as a whole repeat those of its jobs.
         if "[]" in record.job or not is_in_share(record.job, share):
             continue
         runs, attributes = jobs.setdefault(record.job, {}), record.attributes
-        if "depend" in attributes:
-            dependencies[record.job] = attributes["depend"]
         try:
             start, _, _ = (int(attributes.get(name) or 0) for name in ("start", "end", "etime"))
             if start and kind in "SER" and ("exec_host" in attributes or int(attributes.get("end") or 0) != start):
@@ -136,8 +138,8 @@ def _read_runs(path: Path, share: float, left_out: SkippedRows) -> list[PbsRun]:
             left_out.add(record.file, record.line, f"job {record.job}: {error}; wanted: valid times")
     for job, runs in jobs.items():
         ordered = [runs[start].attributes for start in sorted(runs)]
-        if ordered and job in dependencies:
-            ordered[0]["depend"] = dependencies[job]
+        if ordered:
+            ordered[0] |= conditions.get(re.sub(r"\[[0-9]+\]", "[]", job), {}) | conditions.get(job, {})
         for earlier, later in pairwise(ordered):
             earlier["end"] = earlier.get("end") or later["start"]
             later["etime"] = max(earlier["end"], later.get("etime") or "0", key=int)

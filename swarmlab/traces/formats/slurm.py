@@ -66,7 +66,6 @@ _PLAIN_NAMES = ColumnNames({"arrival": _OTHER_ARRIVALS})
 COMMAND = (
     "TZ=UTC sacct -P --allusers --duplicates "
     "--format=JobID,User,Partition,Timelimit,State,Submit,Eligible,Start,End,Elapsed,NNodes,AllocCPUS,ReqMem,AllocTRES"
-    ",Account,QOS,NodeList,JobName,SubmitLine"
 )
 #: Cells that only Slurm writes: a step, or memory for each CPU or node.
 _OWN_CELL = re.compile(r"[0-9](\.batch|\.extern|[MGT][cn])\b")

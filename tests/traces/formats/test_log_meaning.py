@@ -336,7 +336,7 @@ def test_pbs_has_a_file_for_each_day(tmp_path: Path) -> None:
     second = [
         record(20, "E", "2", f"{run} etime=1 start=10 end=20"),
         record(20, "E", "3[1]", f"{run} start=9 end=20"),
-        record(20, "E", "3[]", f"{run} start=9 end=20"),
+        record(20, "E", "3[]", f"{run} start=9 end=20 max_run_subjobs=2"),
         record(21, "S", "4", f"{run} etime=20 start=21"),
         record(22, "E", "5", "ctime=1 start=0 end=22"),
         record(23, "E", "6", f"{run} start=9 end=20 RL.mem=much"),
@@ -350,6 +350,7 @@ def test_pbs_has_a_file_for_each_day(tmp_path: Path) -> None:
     assert times(trace) == {"2": (1, 2, 5), "3[1]": (1, 8, 11), "2-2": (8, 2, 10), "4": (1, 20, 60)}
     assert [row.split(":")[1] for row in trace.about["left_out_rows"]] == ["6", "7", "8"]
     assert all(text in notes(trace) for text in ("not started", "requeued", "place is not used"))
+    assert trace.jobs[2].details.throttle == 2
     assert [(job.name, job.details.array, len(job.details.needs)) for job in trace.jobs[2::-2]] == [
         ("3[1]", "3", 0),
         ("4", "", 1),

@@ -1,0 +1,72 @@
+"""Arms with their own clusters, the gap between a replay and its log, and the waits of users and accounts."""
+
+import json
+
+import pytest
+from command_line import run_command
+
+from swarmlab.experiment.ab.site_replay import measure_gap, summarize_waits
+from swarmlab.experiment.runs import Run, RunResult
+from swarmlab.plugin import JobResult
+
+MORE_NODES = ("--queue", "fcfs", "--candidate-cluster", "2x1cpu/1GiB")
+
+
+def compare(folder, *flags, step=100):
+    """Four jobs of 100 s arrive together. In the log, they start `step` seconds apart."""
+    rows = [f"{job},0,100,100,1,{user},lab,{job * step}" for job, user in enumerate(("ada", "ada", "ada", "<b>"))]
+    (folder / "log.csv").write_text("\n".join(["job,arrival,lifetime,requested,cpus,user,account,wait", *rows]))
+    setting = ("--workload", str(folder / "log.csv"), "--cluster", "1x1cpu/1GiB", "--seeds", "2", "--jobs", "1")
+    return run_command(["ab", *setting, *flags])
+
+
+def test_the_gap_comes_first_and_each_group_has_its_change(tmp_path):
+    code, output, _ = compare(tmp_path, *MORE_NODES, "--json", str(tmp_path / "json"))
+    assert code == 0
+    assert output.startswith("The baseline's replay is close to the log: its mean wait is 150 s against a recorded 150")
+    [comparison] = json.loads((tmp_path / "json").read_text())["comparisons"]
+    assert comparison["candidate"] == "fcfs on 2x1cpu/1GiB"
+    waits = [(one["metric"], one["baseline"], round(one["candidate"])) for one in comparison["waits"]]
+    assert waits == [("all jobs", 150, 50), ("account lab", 150, 50), ("user ada", 100, 33), ("user <b>", 300, 100)]
+
+
+def test_each_report_says_that_the_replay_is_far_off(tmp_path):
+    kinds = ("markdown", "html", "junit", "json", "openmetrics", "csv")
+    output = compare(tmp_path, *MORE_NODES, *(f"--{kind}={tmp_path / kind}" for kind in kinds), step=400).out
+    texts = {kind: (tmp_path / kind).read_text() for kind in kinds} | {"terminal": output}
+    for kind, text in texts.items():
+        assert "user ada" in text
+        assert "account lab" in text
+        assert kind == "csv" or "may not hold for the real site, since the replay is far from the log" in text
+    assert "user <b>" not in texts["html"] + texts["markdown"] + texts["junit"]
+
+
+@pytest.mark.parametrize(
+    ("waits", "rejected", "objection"),
+    [
+        ((0, 310, 590, 900), (), ""),
+        ((0, 600, 1200, 1800), (), "its mean wait is 900 s against a recorded 450 s (+100 %)"),
+        ((300, 0, 900, 600), (), "other users wait than in the log"),
+        ((600, 900, 0, 300), (), "other jobs wait than in the log"),
+        ((0, 300, 600, None), ("3",), "25 % of the jobs fit on no machine"),
+    ],
+)
+def test_a_right_mean_is_not_enough(waits, rejected, objection):
+    jobs = tuple(
+        JobResult(str(n), f"u{n % 2}", "", 0, 1, 1, 0, None, 0, wait, None, 0, 0, recorded_wait_seconds=300 * n)
+        for n, wait in enumerate(waits)
+    )
+    result = RunResult(run=Run(workload="", strategy=""), metrics={}, log_sha256="", jobs=jobs, rejected_jobs=rejected)
+    assert measure_gap([summarize_waits(result)]).objection == objection
+
+
+def test_a_log_without_waits_has_no_gap(tmp_path):
+    output = compare(tmp_path, *MORE_NODES, "--workload", "poisson:tasks=3,memory=1GiB | jobs", "-o", "json").out
+    assert [bool(report.get("replay")) for report in json.loads(output)["reports"]] == [True, False]
+
+
+def test_a_common_setting_of_a_queue_reaches_only_its_arms(tmp_path):
+    queues = ("--baseline-queue", "easy++", "--candidate-queue", "fcfs", "-o", "json")
+    arms = json.loads(compare(tmp_path, *queues, "--set", "easy++.steps=false").out)["plan"]["arms"]
+    assert [bool(arm.get("parameters")) for arm in arms] == [True, False]
+    assert "stepz" in compare(tmp_path, *queues, "--set", "easy++.stepz=false").err
