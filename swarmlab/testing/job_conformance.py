@@ -95,6 +95,11 @@ JOB_CORNERS = (
     JobCase(_CPUS, (SmallJob(requested=0, tasks=5, user=""),) * 3),
     # Equal jobs, each of which fills the cluster and arrives at the end of another one.
     JobCase(_CPUS, tuple(SmallJob(arrival, requested=60, tasks=8) for arrival in (0, 0, 0, 0, 60, 120))),
+    # Unequal nodes, one without labels and GPUs. The last job fits into no single rack, and waits alone.
+    JobCase(
+        "2x4cpu/16GiB/gpu=2@rack=r1..r2+1x8cpu/16GiB",
+        (SmallJob(cpus=8), *(SmallJob(gpus=2),) * 3, SmallJob(1000, tasks=4, cpus=4)),
+    ),
     # The free CPUs are enough in sum, but on no node.
     JobCase(_CPUS, (SmallJob(tasks=2, cpus=3), SmallJob(1, cpus=2, user="bob", priority=1))),
     # A job that is held back, and one that leaves the queue without having run.
