@@ -76,6 +76,7 @@ NOT_CORES = {
     "plugins/decisions.py",  # an observer: writes to a file, from a thread
     "plugins/usage_prometheus.py",  # asks a server, from a thread
     "strategies/optimal/solver_process.py",  # waits for another process, in a thread
+    "strategies/queues/slurm/exports.py",  # reads the files that its options name
     "swarmlab/api/proto/generate.py",  # a tool that runs the protobuf compiler
     "swarmlab/plugin/loading.py",  # finds and imports plugin files
 }

@@ -10,6 +10,7 @@ QUEUES = {
     "learned": "learned",
     "priority": "priority",
     "sjf": "sjf",
+    "slurm": "slurm",
     "srtf": "srtf",
     "tiresias": "tiresias",
 }

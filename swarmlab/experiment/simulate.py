@@ -48,6 +48,7 @@ from swarmlab.plugin.loading import Offers, file_with_power_hook, is_file, queue
 from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
 from swarmlab.traces.elastic_jobs import find_elastic_jobs
 from swarmlab.traces.log_beginning import earlier_period
+from swarmlab.traces.machines import SLURM_SITE
 from swarmlab.traces.sources import as_pool, is_scenario, open_machines, open_trace
 from swarmlab.traces.trace import NO_JOB, amounts, describe_late_start, report_notes
 
@@ -169,6 +170,10 @@ def simulate_trace(
     `notes` become part of the result. `on_sample` is called with each sample of the cluster.
     """
     run = replace(run, warmup=earlier) if (earlier := earlier_period(trace)) > run.warmup >= 0 else run
+    if trace.jobs and machines and SLURM_SITE in machines[0].labels:
+        from swarmlab.traces.slurm_site import bind_to_site  # Most runs can save this import.
+
+        trace, machines, notes = bind_to_site(trace, machines, notes)
     prepared = _prepare(run, trace, machines, host, notes)
     date = trace.about.get("date")
     host.run_facts = RunFacts(run.decision_seed, EPOCH, EPOCH if date is None else api.Instant(api.seconds(date)))

@@ -401,7 +401,10 @@ def _is_amount(value: Any, kind: Any = int) -> bool:
 def validate_options(given: Mapping[str, Any], known: Mapping[str, Any], plugins: Sequence[str]) -> dict[str, Any]:
     """Return {"plugin.option": value}: the given values, converted, over the defaults `known`."""
     options = dict(known)
-    for name, value in given.items():
+    for written, value in given.items():
+        # Names with capitals are those of other programs, such as Slurm, which take them in any case.
+        others = (name for name in known if not name.islower() and name.lower() == written.lower())
+        name = written if written in known else next(others, written)
         if name not in known:
             owner = name.partition(".")[0]
             if owner not in plugins:

@@ -20,6 +20,8 @@ USUAL_LABELS = {
     "node.platform.os": "linux",
     "node.platform.arch": "x86_64",
 }
+#: Label of the machines of a Slurm site: its settings and partitions, as JSON.
+SLURM_SITE = "slurm.site"
 _SHAPE = re.compile(r"([0-9]+)x([^/@]+)cpu/([^/@]+)((?:/[^/@]+)*)(?:@(.+))?", re.IGNORECASE)
 _SERIES = re.compile(r"(.*?)([0-9]+)\.\.(.*?)([0-9]+)")
 WANTED = "NUMBERxCPUScpu/MEMORY[/KIND=NUMBER...][@LABEL=VALUE,...] such as 100x16cpu/64GiB@rack=r1..r10"

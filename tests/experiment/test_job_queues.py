@@ -158,7 +158,7 @@ def test_each_shipped_queue_ends_all_jobs_beside_services_and_failures(queue):
     result = run_workload(workload, queue=queue, preemption_cost="1s", seed=2)
     assert [job.job for job in result.jobs if job.end_seconds is None] == []
     assert sum(job.restarts for job in result.jobs) > 0
-    assert result.notes == ()
+    assert [note for note in result.notes if "slurm." not in note] == []
 
 
 @pytest.mark.parametrize(("queue", "file"), [("easy", "easy.py"), ("priority", "priority.py")])

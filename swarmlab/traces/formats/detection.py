@@ -34,6 +34,7 @@ FORMATS = {
     "batsim": "batsim",
     "swf": "swf",
     "slurm": "slurm",
+    "slurm-conf": "slurm_conf",
     "pbs": "pbs",
     "recording": "recording_trace",
     "kubernetes": "kubernetes",

@@ -1,0 +1,179 @@
+"""The tree of associations, and the classes of service (QOS), with their shares, priorities and limits."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from swarmlab.plugin import InvalidSpec
+
+from .exports import ExportRow, read_export
+from .values import MODELLED_TRES, parse_count, parse_factor, parse_list, parse_time, parse_tres
+
+#: {column of a limit: (who shares it, what it counts)}. "own" is the association of a job.
+LIMITS = {
+    **{
+        f"{prefix}{measure}{suffix}": (scope, measure)
+        for prefix, suffix, scope in (("Grp", "", "group"), ("Max", "PU", "user"), ("Max", "PA", "account"))
+        for measure in ("Jobs", "JobsAccrue", "TRES", "TRESRunMins")
+    },
+    "MaxJobs": ("own", "Jobs"),
+    "MaxJobsAccrue": ("own", "JobsAccrue"),
+    "MaxTRES": ("job", "TRES"),
+    "MaxWall": ("job", "Wall"),
+}
+_NOT_MODELLED = (
+    *("GrpSubmit", "GrpTRESMins", "GrpWall", "LimitFactor", "MaxSubmit", "MaxSubmitPA", "MaxSubmitPU", "MaxTRESMins"),
+    *("MaxTRESPerNode", "MinPrioThres", "MinTRES", "Preempt", "UsageThres"),
+    *("GrpCPUs", "GrpMem", "GrpNodes", "MaxCPUs", "MaxCPUsPU", "MaxNodes", "MaxNodesPU"),
+)
+_QOS_FLAGS = ("denyonlimit", "noreserve", "overpartqos", "partitionmaxnodes", "partitiontimelimit")
+#: Maximum depth of the tree.
+MOST_LEVELS = 100
+_NO_ROW = ExportRow("", {})
+
+
+class LimitOwner:
+    """An association or a QOS."""
+
+    def __init__(self, name: str, row: ExportRow) -> None:
+        self.name = name
+        self.priority = parse_count(f"{row.where}: Priority", row.get("Priority", "0"))
+        #: {(column, resource or ""): its limit}
+        self.limits: dict[tuple[str, str], float] = {}
+        for column in filter(row.get, LIMITS):
+            what, text = f"{row.where}: {column}", row.get(column)
+            if "TRES" in column:
+                self.limits |= {(column, tres): most for tres, most in parse_tres(what, text).items()}
+            else:
+                self.limits[column, ""] = parse_time(what, text) if "Wall" in column else parse_count(what, text)
+        self.unmodelled = [
+            *filter(row.get, _NOT_MODELLED),
+            *(f"{column} of {tres}" for column, tres in self.limits if tres and not MODELLED_TRES.fullmatch(tres)),
+        ]
+
+
+class SlurmQos(LimitOwner):
+    """A class of service."""
+
+    def __init__(self, name: str, row: ExportRow) -> None:
+        super().__init__(f"QOS {name}", row)
+        self.usage_factor = parse_factor(f"{row.where}: UsageFactor", row.get("UsageFactor", "1"))
+        self.flags = parse_list(row.get("Flags"))
+        flags = filter(None, row.get("Flags").split(","))
+        self.unmodelled += [f"Flags={flag}" for flag in flags if flag.lower() not in _QOS_FLAGS]
+
+
+class Association(LimitOwner):
+    """An account, or a user in an account."""
+
+    def __init__(self, account: str, user: str, row: ExportRow, parent: "Association | None") -> None:
+        super().__init__(f"user {user}" if user else f"account {account}", row)
+        self.account, self.user = account, user
+        shares = row.get("Share") or row.get("RawShares", "1")
+        #: `Fairshare=parent`, which the database stores as the largest number.
+        self.uses_parent = parent is not None and shares.lower() in ("parent", str(2**31 - 1))
+        self.shares = 0 if self.uses_parent else parse_count(f"{row.where}: Share", shares)
+        #: It and all above it.
+        self.path: list[Association] = [self, *(parent.path if parent else ())]
+        #: For fair share, in which accounts with `uses_parent` are skipped.
+        self.children: list[Association] = []
+        if parent and (user or not self.uses_parent):
+            next(above for above in parent.path if not above.uses_parent).children.append(self)
+        if parent and not row.get("Priority"):
+            self.priority: int = parent.priority
+        #: Billed seconds after their decay, also of all below it; and those in the export of `sshare`.
+        self.usage = self.first_usage = 0.0
+        self.fair_share = 1.0
+
+
+class SlurmAccounting:
+    """The exports of a site. What they lack is added at its first use. Raises InvalidSpec."""
+
+    def __init__(self, options: Mapping[str, Any]) -> None:
+        command = "sacctmgr -P show associations format=Account,User,ParentName,Share,..."
+        associations = read_export(options["slurm.associations"], command, "Account", "User", "Share")
+        shares = read_export(options["slurm.sshare"], "sshare -P -a -l", "Account", "User", "RawUsage")
+        classes = read_export(options["slurm.qos"], "sacctmgr -P show qos", "Name")
+        self.has_associations, self.has_qos, self.has_usage = bool(associations), bool(classes), bool(shares)
+        self.classes = {row.get("Name").lower(): SlurmQos(row.get("Name"), row) for row in classes}
+        #: Notes that the controller has yet to pass on.
+        self.notes: list[str] = []
+        #: {(account, user, partition): association}
+        self.associations: dict[tuple[str, str, str], Association] = {}
+        self._build_tree(associations or shares, _find_parents(shares) | _find_parents(associations))
+        self.root = self.associations["root", "", ""]
+        #: {user: first account}, for a log without accounts.
+        self._accounts = {user: account for account, user, _ in reversed(self.associations) if user}
+        for row in shares:
+            account, user, partition = _to_key(row)
+            association = self.find(account, user, partition) if user else self.associations.get((account, "", ""))
+            if association:
+                association.first_usage += parse_factor(f"{row.where}: RawUsage", row.get("RawUsage", "0"))
+
+    def _build_tree(self, rows: Sequence[ExportRow], parents: Mapping[str, str]) -> None:
+        described = {_to_key(row): row for row in rows}
+        if not parents and len({account for account, _, _ in described} - {"root"}) > 1:
+            self.notes.append("The associations have no ParentName, so all accounts are assumed to be below root")
+
+        def add(key: tuple[str, str, str], depth: int = 0) -> Association:
+            if key not in self.associations:
+                (account, user, _), row = key, described.get(key, _NO_ROW)
+                above = account if user else parents.get(account, "root")
+                is_top = depth > MOST_LEVELS or key == ("root", "", "")
+                parent = None if is_top else add((above, "", ""), depth + 1)
+                if depth > MOST_LEVELS or (parent and len(parent.path) > MOST_LEVELS):
+                    raise InvalidSpec(f"{row.where}: {account} is below itself, or below over {MOST_LEVELS} accounts")
+                self.associations[key] = Association(account, user, row, parent)
+            return self.associations[key]
+
+        for key in described or [("root", "root", "")]:
+            add(key)
+
+    def find(self, account: str, user: str, partition: str) -> Association:
+        """Return the association of a job."""
+        known, user = self.associations, user or "unknown"
+        account = account.lower() or self._accounts.get(user, "root")
+        if association := known.get((account, user, partition)) or known.get((account, user, "")):
+            return association
+        if self.has_associations:
+            self.notes.append("Some users or accounts are not in slurm.associations; each gets one share")
+        if (account, "", "") not in known:
+            known[account, "", ""] = Association(account, "", _NO_ROW, self.root)
+        return known.setdefault((account, user, ""), Association(account, user, _NO_ROW, known[account, "", ""]))
+
+    def find_qos(self, name: str) -> SlurmQos:
+        """Return a QOS; `normal` for no name."""
+        name = name.lower() or "normal"
+        if name not in self.classes:
+            self.classes[name] = SlurmQos(name, _NO_ROW)
+            if self.has_qos:
+                self.notes.append(f"The QOS {name} is not in slurm.qos, so it has no priority and no limits")
+        return self.classes[name]
+
+    def list_owners(self) -> list[LimitOwner]:
+        """Return all associations and classes."""
+        return [*self.associations.values(), *self.classes.values()]
+
+    def list_notes(self) -> Iterator[str]:
+        """Yield what is assumed, and what is not modelled."""
+        if not self.has_associations:
+            shares = "the shares of slurm.sshare" if self.has_usage else "one share each, from their first job on"
+            yield f"Without slurm.associations, accounts and users have no limits, and {shares}"
+        if not self.has_qos:
+            yield "Without slurm.qos, no QOS has a priority or limits"
+        if names := sorted({name for owner in self.list_owners() for name in owner.unmodelled}):
+            yield f"Settings of associations and QOS that are not modelled: {', '.join(names)}"
+
+
+def _to_key(row: ExportRow) -> tuple[str, str, str]:
+    return row.get("Account").lower(), row.get("User"), row.get("Partition")
+
+
+def _find_parents(rows: Sequence[ExportRow]) -> dict[str, str]:
+    """Return {account: its parent}, by the column or else by the indents."""
+    parents, latest = {}, dict[int, str]()
+    for row in rows:
+        if not row.get("User"):
+            account = latest[row.depth] = row.get("Account").lower()
+            if parent := row.get("ParentName").lower() or latest.get(row.depth - 1):
+                parents[account] = parent
+    return parents

@@ -1,0 +1,96 @@
+"""The backfill scheduler: a job may start out of order if it delays none of the jobs that were tested before it."""
+
+import math
+from collections import Counter, deque
+from collections.abc import Callable, Hashable, Iterator
+from itertools import islice
+
+from swarmlab.plugin import MINUTE, SECOND, Turn
+
+from .config import SlurmPartition
+from .job import SlurmJob
+from .job_table import SlurmJobTable
+
+#: {parameter: the group in which it limits the number of tested jobs}
+_GROUPS: dict[str, Callable[[SlurmJob], Hashable]] = {
+    "bf_max_job_assoc": lambda job: job.association,
+    "bf_max_job_part": lambda job: job.partition,
+    "bf_max_job_user": lambda job: job.queued.user,
+    "bf_max_job_user_part": lambda job: (job.queued.user, job.partition),
+}
+
+
+class BackfillCycle:
+    """One pass over the queue. A job that cannot start reserves whole nodes, however little it needs of them.
+
+    Reservations take nearly all the time, and matter only to a job that has room now. So they are made only when the
+    pass reaches such a job, and only until that job has lost its room.
+    """
+
+    def __init__(self, turn: Turn, table: SlurmJobTable) -> None:
+        self._turn, self._table, self._parameters = turn, table, table.config.parameters
+        #: Tested jobs whose reservations are yet to be made, in order.
+        self._deferred: deque[SlurmJob] = deque()
+        #: Tested jobs that have not started, of each array and partition.
+        self._of_arrays: Counter[tuple[str, SlurmPartition]] = Counter()
+        self._of_partitions: Counter[SlurmPartition] = Counter()
+
+    def run(self) -> None:
+        """Start the jobs that can start."""
+        turn, table = self._turn, self._table
+        starts_left = self._parameters["bf_max_job_start"] or math.inf
+        for job in islice(self._list_tested(), self._parameters["bf_max_job_test"]):
+            if self._keeps_room(job) and table.start(turn, job, job.partition.nodes):
+                starts_left -= 1
+                if not starts_left:
+                    return
+                continue
+            self._deferred.append(job)
+            if job.array:
+                self._of_arrays[job.array, job.partition] += 1
+
+    def _list_tested(self) -> Iterator[SlurmJob]:
+        """Yield the jobs that no limit and no parameter excludes at their turn."""
+        parameters, limits, now = self._parameters, self._table.limits, self._turn.now
+        groups = [(group_of, parameters[name]) for name, group_of in _GROUPS.items() if parameters[name]]
+        most_of_array = max(1, parameters["bf_max_job_array_resv"])
+        tested: Counter[Hashable] = Counter()
+        for job in self._table.queue.copy():
+            if job.array and self._of_arrays.get((job.array, job.partition), 0) >= most_of_array:
+                continue
+            if job.queued.started is not None or limits.is_held(job, now):
+                continue
+            if groups:
+                if any(tested[group_of(job)] >= most for group_of, most in groups):
+                    continue
+                for group_of, _ in groups:
+                    tested[group_of(job)] += 1
+            yield job
+
+    def _keeps_room(self, job: SlurmJob) -> bool:
+        """Return whether a job has room beside the reservations of all jobs before it."""
+        batch = 1
+        while self._turn.room(job.queued).sum() >= job.queued.tasks:
+            if not self._deferred:
+                return True
+            for _ in range(min(batch, len(self._deferred))):
+                self._reserve(self._deferred.popleft())
+            batch += 1
+        return False
+
+    def _reserve(self, job: SlurmJob) -> None:
+        parameters, partition = self._parameters, job.partition
+        if (
+            self._table.can_reserve(job, self._turn.now)
+            and "noreserve" not in job.qos.flags
+            and self._of_partitions[partition] < (parameters["bf_job_part_count_reserve"] or math.inf)
+            # A job with several partitions reserves in the first of them.
+            and not len(job.queued.nodes)
+        ):
+            self._of_partitions[partition] += self._turn.reserve_nodes(
+                job.queued,
+                on=partition.nodes,
+                within=parameters["bf_window"] * MINUTE,
+                resolution=parameters["bf_resolution"] * SECOND,
+                timer=False,
+            )

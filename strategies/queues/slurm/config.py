@@ -1,0 +1,195 @@
+"""The settings and partitions of a site, from the labels of its nodes and from the options."""
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import numpy as np
+
+from swarmlab.plugin import Ints, InvalidSpec, NodeTable
+
+from .values import MODELLED_TRES, parse_count, parse_list, parse_time, parse_tres
+
+#: Value of an option that overrides nothing.
+OF_SITE = "site"
+FACTORS = ("Age", "Assoc", "Fairshare", "JobSize", "Partition", "QOS")
+#: {setting of slurm.conf that is modelled: its default}
+SETTINGS = {
+    "AccountingStorageEnforce": "",
+    "FairShareDampeningFactor": "1",
+    "PriorityCalcPeriod": "5",
+    "PriorityDecayHalfLife": "7-0",
+    "PriorityFavorSmall": "no",
+    "PriorityFlags": "",
+    "PriorityMaxAge": "7-0",
+    "PriorityType": "priority/multifactor",
+    "PriorityUsageResetPeriod": "none",
+    **{f"PriorityWeight{factor}": "0" for factor in FACTORS},
+    "PriorityWeightTRES": "",
+    "SchedulerParameters": "",
+    "SchedulerType": "sched/backfill",
+}
+#: {item of SchedulerParameters that is modelled: (default, least value)}
+PARAMETERS = {
+    "assoc_limit_stop": (0, 0),
+    "batch_sched_delay": (3, 0),
+    "bf_interval": (30, -1),
+    "bf_job_part_count_reserve": (0, 0),
+    "bf_max_job_array_resv": (20, 0),
+    **{f"bf_max_job_{name}": (0, 0) for name in ("assoc", "part", "start", "user", "user_part")},
+    "bf_max_job_test": (500, 1),
+    "bf_min_age_reserve": (0, 0),
+    "bf_min_prio_reserve": (0, 0),
+    "bf_resolution": (60, 1),
+    "bf_window": (1440, 1),
+    "default_queue_depth": (100, 0),
+    "pack_serial_at_end": (0, 0),
+    "partition_job_depth": (0, 0),
+    "sched_interval": (60, -1),
+    "sched_max_job_start": (0, 0),
+}
+_FLAGS = re.compile(
+    "accrue_always|calculate_running|depth_oblivious|(no_)?fair_tree|incr_only|max_tres(_gres)?"
+    "|no_normal_(all|assoc|part|qos|tres)|small_relative_to_time"
+)
+_SELECT_PARAMETERS = re.compile("cr_(cpu|core)(_memory)?|cr_memory|cr_lln|none")
+#: Settings that are not modelled, of the cluster or of a partition.
+_NOT_MODELLED = (
+    *("BurstBufferType", "CompleteWait", "Epilog", "EpilogSlurmctld", "ExclusiveTopo", "ExclusiveUser"),
+    *("FederationParameters", "JobSubmitPlugins", "Licenses", "MaxCPUsPerSocket", "MCSPlugin", "NodeFeaturesPlugins"),
+    *("OverSubscribe", "OverTimeLimit", "PreemptMode", "PreemptType", "PriorityParameters", "PrioritySiteFactorPlugin"),
+    *("Prolog", "PrologSlurmctld", "ReqResv", "State", "SuspendTime", "TopologyParam", "TopologyPlugin"),
+)
+#: Their values that change nothing, or that the reader of the site applies.
+_HARMLESS = re.compile(r"|no|off|up|exclusive|(\w+/)?(none|default|flat)|0( \w+)?|-1|infinite|unlimited", re.IGNORECASE)
+
+
+class SlurmPartition:
+    """A partition. `nodes` are indexes into `turn.nodes`, by weight and then by name."""
+
+    def __init__(self, name: str, values: Mapping[str, str], nodes: Ints, table: NodeTable) -> None:
+        def count(key: str, default: str) -> int:
+            text = values.get(key.lower(), default)
+            return 0 if text.lower() in ("unlimited", "infinite") else parse_count(f"{key} of partition {name}", text)
+
+        self.name, self.values, self.nodes = name, values, nodes
+        # Old versions have one setting for both.
+        self.tier = count("PriorityTier", values.get("priority", "1"))
+        self.job_factor = count("PriorityJobFactor", values.get("priority", "1"))
+        #: 0: no limit.
+        self.max_cpus_per_node, self.max_nodes = count("MaxCPUsPerNode", "0"), count("MaxNodes", "0")
+        self.max_time = parse_time(f"MaxTime of partition {name}", values.get("maxtime", ""))
+        self.qos = values.get("qos", "").lower()
+        self.is_least_loaded_first = values.get("lln", "").lower() == "yes"
+        weights = values.get("tresbillingweights", "")
+        self.billing = parse_tres(f"TRESBillingWeights of partition {name}", weights, is_weight=True)
+        gpus = table.generic_total("gpu")[nodes]
+        self.tres = {
+            "cpu": float(table.cpu_total[nodes].sum()) / 10**9,
+            "mem": float(table.memory_total[nodes].sum()) / 2**20,
+            "node": float(len(nodes)),
+            "gres/gpu": float(gpus.sum()),
+        }
+        for kinds, number in zip(table.label("node.labels.model")[nodes], gpus.tolist(), strict=True):
+            for kind in parse_list(kinds):
+                self.tres[f"gres/gpu:{kind}"] = self.tres.get(f"gres/gpu:{kind}", 0) + number
+
+
+class SlurmConfig:
+    """The settings of a run. Raises InvalidSpec."""
+
+    def __init__(self, table: NodeTable, options: Mapping[str, Any]) -> None:
+        described = table[0].labels.get("slurm.site")
+        site = json.loads(described) if described else {"settings": {}, "partitions": {}}
+        given = {name: options[f"slurm.{name}"] for name in (*SETTINGS, *PARAMETERS)}
+        overrides = {name: value for name, value in given.items() if value != OF_SITE}
+        _check_overrides(overrides, site["settings"])
+        self._settings: dict[str, str] = site["settings"] | {
+            name.lower(): value for name, value in overrides.items() if name in SETTINGS
+        }
+        self._has_settings = bool(site["settings"])
+        items = parse_list(self.text("SchedulerParameters")) | overrides
+        self.parameters = {
+            name: parse_count(name, items.get(name, str(default)), least)
+            for name, (default, least) in PARAMETERS.items()
+        }
+        self.flags = parse_list(self.text("PriorityFlags"))
+        self.select_parameters = parse_list(self._settings.get("selecttypeparameters", ""))
+        self.is_multifactor = self.choice("PriorityType", "priority/basic", "priority/multifactor") != "priority/basic"
+        self.tres_weights = parse_tres("PriorityWeightTRES", self.text("PriorityWeightTRES"))
+        self.weights = {factor: self.count(f"PriorityWeight{factor}") for factor in FACTORS}
+
+        weights, names = table.label("node.labels.slurm.weight"), table.hostnames
+        self.node_weights = np.array([int(weight or 1) for weight in weights])
+        #: The place of each node in the order of the names.
+        self.node_places = np.argsort(np.argsort(list(map(_natural_key, names)), kind="stable"))
+        order = np.lexsort((self.node_places, self.node_weights)).tolist()
+        members: dict[str, list[int]] = {name: [] for name in site["partitions"]}
+        for node, listed in zip(order, table.label("node.labels.slurm.partitions")[order], strict=True):
+            for name in filter(members.__contains__, listed.split(",")):
+                members[name].append(node)
+        self.partitions = {
+            name: SlurmPartition(name, values, np.array(members[name], np.int64), table)
+            for name, values in site["partitions"].items()
+        }
+        self.cluster = SlurmPartition("", {}, np.array(order), table)
+        defaults = [one for one in self.partitions.values() if one.values.get("default", "").lower() == "yes"]
+        self.default_partition = defaults[-1] if defaults else self.cluster
+
+    def text(self, name: str) -> str:
+        """Return one of `SETTINGS`."""
+        return self._settings.get(name.lower(), SETTINGS[name])
+
+    def count(self, name: str, least: int = 0) -> int:
+        """Return a setting that is a whole number."""
+        return parse_count(name, self.text(name), least)
+
+    def duration(self, name: str) -> int:
+        """Return a setting that is a time, in nanoseconds."""
+        return parse_time(name, self.text(name))
+
+    def choice(self, name: str, *choices: str) -> str:
+        """Return a setting that is one of these words, in lower case."""
+        if self.text(name).lower() not in choices:
+            raise InvalidSpec(f"{name} is {self.text(name)!r}, wanted: one of {', '.join(choices)}")
+        return self.text(name).lower()
+
+    def list_notes(self) -> Iterator[str]:
+        """Yield what is assumed, and what is not modelled."""
+        if not self._has_settings:
+            yield "The cluster has no settings of Slurm, so its defaults hold; --cluster takes a slurm.conf"
+        if any(self.weights.values()) and not self.is_multifactor:
+            yield "The weights of priorities have no effect, since PriorityType is priority/basic"
+        elif any(self.weights.values()) and "prioritytype" not in self._settings:
+            yield "PriorityType is not set, and is assumed to be priority/multifactor"
+        if names := list(self._list_unmodelled()):
+            yield f"Settings of Slurm that are not modelled: {', '.join(names)}"
+
+    def _list_unmodelled(self) -> Iterator[str]:
+        for name in _NOT_MODELLED:
+            if not _HARMLESS.fullmatch(value := self._settings.get(name.lower(), "")):
+                yield f"{name}={value}"
+            for partition in self.partitions.values():
+                own = partition.values.get(name.lower(), value)
+                if own != value and not _HARMLESS.fullmatch(own):
+                    yield f"{name}={own} of {partition.name}"
+        yield from (name for name in parse_list(self.text("SchedulerParameters")) if name not in PARAMETERS)
+        yield from (f"PriorityFlags={flag.upper()}" for flag in self.flags if not _FLAGS.fullmatch(flag))
+        yield from (name.upper() for name in self.select_parameters if not _SELECT_PARAMETERS.fullmatch(name))
+        weighted = {*self.tres_weights, *(name for partition in self.partitions.values() for name in partition.billing)}
+        yield from (f"the weight of {name}" for name in sorted(weighted) if not MODELLED_TRES.fullmatch(name))
+
+
+def _check_overrides(overrides: Mapping[str, str], settings: Mapping[str, str]) -> None:
+    """Raise InvalidSpec if an option changes an item that nothing acts on: the run would show no effect."""
+    for name, is_modelled in (("SchedulerParameters", PARAMETERS.get), ("PriorityFlags", _FLAGS.fullmatch)):
+        of_site = parse_list(settings.get(name.lower(), ""))
+        for item, value in parse_list(overrides.get(name, "")).items():
+            if not is_modelled(item) and of_site.get(item) != value:
+                raise InvalidSpec(f"slurm.{name} sets {item}, which is not modelled")
+
+
+def _natural_key(name: str) -> str:
+    """Return a key by which c9 comes before c10."""
+    return re.sub("[0-9]+", lambda digits: digits[0].zfill(20), name)

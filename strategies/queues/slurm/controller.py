@@ -1,0 +1,145 @@
+"""Runs the calculation of priorities, the main scheduler and backfill at their times, as slurmctld does."""
+
+from collections.abc import Mapping
+from datetime import timedelta
+from itertools import takewhile
+from random import Random
+from typing import Any
+
+from swarmlab.plugin import MINUTE, SECOND, InvalidSpec, QueuedJob, Turn
+
+from .accounting import SlurmAccounting
+from .backfill import BackfillCycle
+from .config import SlurmConfig
+from .fair_share import FairShare
+from .job_table import SlurmJobTable
+from .main_scheduler import run_main_scheduler
+
+
+class SlurmCycle:
+    """A periodic pass. No log says when the first one was, so the seed chooses that."""
+
+    def __init__(self, name: str, seconds: int, now: int, rng: Random) -> None:
+        if not seconds:
+            raise InvalidSpec(f"{name} is 0, wanted: at least 1")
+        self._is_on, self.period = seconds > 0, abs(seconds) * SECOND
+        self.next = now + int(rng.random() * abs(seconds)) * SECOND
+        #: A pass is skipped if nothing has changed since the last one.
+        self.is_needed = False
+
+    def request(self, now: int) -> None:
+        """Let the next pass take place."""
+        self.is_needed = self._is_on
+        if self.next < now:
+            self.next = now + (self.next - now) % self.period
+
+    def pop_due(self, now: int) -> bool:
+        """Return whether a pass takes place now."""
+        if not self.is_needed or self.next > now:
+            return False
+        self.next, self.is_needed = self.next + self.period, False
+        return True
+
+
+class SlurmController:
+    """The state of a run. Raises InvalidSpec if a setting or an export is invalid."""
+
+    def __init__(self, turn: Turn, options: Mapping[str, Any]) -> None:
+        config, accounting = SlurmConfig(turn.nodes, options), SlurmAccounting(options)
+        self._config, self._accounting = config, accounting
+        self._fair_share = FairShare(config, accounting, turn.now, turn.date)
+        self._fair_share.set_factors()
+        self.table = SlurmJobTable(config, accounting, self._fair_share)
+        has_backfill = config.choice("SchedulerType", "sched/backfill", "sched/builtin") == "sched/backfill"
+        self._calculation, self._main, self._backfill = (
+            SlurmCycle(name, seconds, turn.now, turn.rng)
+            for name, seconds in (
+                ("PriorityCalcPeriod", -(-config.duration("PriorityCalcPeriod") // MINUTE) * 60),
+                ("sched_interval", config.parameters["sched_interval"]),
+                ("bf_interval", config.parameters["bf_interval"] if has_backfill else -1),
+            )
+        )
+        #: A submission or an end causes a short pass of the main scheduler, but not before this time.
+        self._has_event, self._next_short_pass = False, int(turn.now)
+        #: Whether the jobs that ran at the beginning of the log have all arrived.
+        self._has_begun = False
+        self._free = turn.free
+        accounting.notes += [*config.list_notes(), *accounting.list_notes()]
+
+    def run_turn(self, turn: Turn) -> None:
+        """Follow the changes since the last turn, run the passes that are due, and set the timers."""
+        table, now, parameters = self.table, turn.now, self._config.parameters
+        self._follow_ends(turn)
+        self._calculate_until(turn, now)
+        if self._follow_arrivals(turn) or turn.just_ended or turn.free != self._free:
+            self._has_event = parameters["sched_interval"] > 0
+            self._request_passes(now)
+        running = len(table.running)
+        if self._main.pop_due(now):
+            run_main_scheduler(turn, table)
+            self._has_event = False
+        elif self._has_event and turn.at(self._next_short_pass):
+            run_main_scheduler(turn, table, parameters["default_queue_depth"])
+            self._has_event, self._next_short_pass = False, now + parameters["batch_sched_delay"] * SECOND
+        if self._backfill.pop_due(now):
+            BackfillCycle(turn, table).run()
+        if len(table.running) > running:
+            self._request_passes(now + 1)
+        self._free = turn.free
+        if table.queue:
+            turn.at(min([self._calculation.next, *(one.next for one in (self._main, self._backfill) if one.is_needed)]))
+        for note in self._accounting.notes:
+            turn.note(note)
+        self._accounting.notes.clear()
+
+    def _request_passes(self, now: int) -> None:
+        self._main.request(now)
+        self._backfill.request(now)
+
+    def _follow_ends(self, turn: Turn) -> None:
+        """Release the jobs that have ended, each at its time: there are no turns while no job waits."""
+        table = self.table
+        ends = {job: table.running[job].origin + job.ran for job in turn.just_ended if job in table.running}
+        for job in turn.just_ended:
+            if job in table.pending:
+                table.withdraw(job)
+        for job in sorted(ends, key=ends.__getitem__):
+            self._calculate_until(turn, min(ends[job], turn.now))
+            table.release(job, min(ends[job], turn.now))
+
+    def _follow_arrivals(self, turn: Turn) -> bool:
+        """Add the jobs that have begun to wait. Return whether there are any."""
+        table = self.table
+        arrivals = list(takewhile(lambda job: job not in table.pending, reversed(turn.waiting)))
+        for job in reversed(arrivals):
+            if job in table.running:  # Its node has failed.
+                table.release(job, turn.now)
+            if not self._has_begun and not _ran_at_beginning(job):
+                self._begin(turn)
+            table.submit(job, turn.now)
+            if _ran_at_beginning(job):
+                entry = max(table.pending[job], key=lambda entry: entry.partition.name == job.queue)
+                table.start(turn, entry, entry.partition.nodes)
+        return bool(arrivals)
+
+    def _begin(self, turn: Turn) -> None:
+        self._has_begun = True
+        if self._accounting.has_usage:
+            self._fair_share.restore_usage(turn.now)
+        elif self._config.is_multifactor and self._config.weights["Fairshare"]:
+            self._accounting.notes.append("Without slurm.sshare, fair share begins with no usage from before the log")
+
+    def _calculate_until(self, turn: Turn, until: int) -> None:
+        cycle = self._calculation
+        if cycle.next > until:
+            return
+        while cycle.next <= until:
+            self._fair_share.update_usage(cycle.next, turn.date - timedelta(seconds=(turn.now - cycle.next) / SECOND))
+            cycle.next += cycle.period
+        self._fair_share.set_factors()
+        self.table.update_priorities(until)
+        self._request_passes(turn.now)
+
+
+def _ran_at_beginning(job: QueuedJob) -> bool:
+    return job.details.is_earlier and job.eligible == job.arrived

@@ -1,0 +1,52 @@
+"""Reads the tables that `sacctmgr -P` and `sshare -P` print."""
+
+from pathlib import Path
+from typing import NamedTuple
+
+from swarmlab.plugin import InvalidSpec
+
+#: {part of a header: the part that replaces it}. The headers follow the names in `format=`.
+_SHORT = {" ": "", "peruser": "pu", "peraccount": "pa", "perjob": "", "duration": "", "parname": "parentname"}
+
+
+class ExportRow(NamedTuple):
+    """A row of an export."""
+
+    #: FILE:LINE
+    where: str
+    #: {header in lower case: cell}, without the empty cells.
+    cells: dict[str, str]
+    #: Blanks before the account, which show its place in the tree.
+    depth: int = 0
+
+    def get(self, column: str, default: str = "") -> str:
+        """Return a cell."""
+        return self.cells.get(column.lower(), default)
+
+
+def read_export(file: str, command: str, *columns: str) -> list[ExportRow]:
+    """Return the rows of a file, or none without a name. Raises InvalidSpec if it is no table with these columns."""
+    if not file:
+        return []
+    try:
+        text = Path(file).expanduser().read_text("utf-8-sig", errors="replace")
+    except OSError as error:
+        raise InvalidSpec(f"{file}: {error.strerror}, wanted: the output of `{command}`") from error
+    lines = [(number, line) for number, line in enumerate(text.splitlines(), 1) if line.strip()]
+    header = lines[0][1].lower() if lines else ""
+    for long, short in _SHORT.items():
+        header = header.replace(long, short)
+    headers = header.split("|")
+    if missing := [column for column in columns if column.lower() not in headers]:
+        raise InvalidSpec(f"{file}: no column {missing[0]}, wanted: the output of `{command}`")
+    rows = []
+    for number, line in lines[1:]:
+        if len(parts := line.split("|")) != len(headers):
+            raise InvalidSpec(f"{file}:{number}: {len(parts)} cells, wanted: {len(headers)}, as in the header")
+        cells = dict(zip(headers, parts, strict=True))
+        account = cells.get("account", "")
+        filled = {name: cell.strip() for name, cell in cells.items() if cell.strip()}
+        rows.append(ExportRow(f"{file}:{number}", filled, len(account) - len(account.lstrip())))
+    if len(clusters := sorted({row.get("Cluster") for row in rows})) > 1:
+        raise InvalidSpec(f"{file}: rows of the clusters {', '.join(clusters)}, wanted: one, as with cluster=NAME")
+    return rows

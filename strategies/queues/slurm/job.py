@@ -1,0 +1,45 @@
+"""A job in one of its partitions."""
+
+from swarmlab.plugin import QueuedJob
+
+from .accounting import SlurmAccounting
+from .config import SlurmConfig, SlurmPartition
+from .values import Tres
+
+
+class SlurmJob:
+    """An entry of the queue. A job that was submitted to several partitions has one for each."""
+
+    def __init__(
+        self, queued: QueuedJob, partition: SlurmPartition, config: SlurmConfig, accounting: SlurmAccounting
+    ) -> None:
+        self.queued, self.partition, self.array = queued, partition, queued.array
+        self.association = accounting.find(queued.account, queued.user, partition.name)
+        self.qos = accounting.find_qos(queued.qos)
+        need = queued.need
+        # The tasks of a job may have a third of a CPU, which is rounded down.
+        self.tres: Tres = {
+            "cpu": round(need.cpus, 3),
+            "mem": round(need.memory / 2**20),
+            "node": queued.tasks,
+            "gres/gpu": need.gpus,
+        }
+        if kind := queued.details.gpu_kind:
+            self.tres[f"gres/gpu:{kind.lower()}"] = need.gpus
+        billing = self._bill(config) if partition.billing else self.tres["cpu"]
+        self.tres["billing"] = int(billing)
+        #: Usage of each second that it runs.
+        self.usage_rate = billing * self.qos.usage_factor
+        #: Its age counts from then; None while a limit prevents that.
+        self.accrues_since: int | None = None
+        #: The part of its priority that does not change, and the whole.
+        self.fixed_priority, self.priority = 0.0, 0
+        #: The queue is sorted by this key: tier, priority, submission and job id.
+        self.rank: tuple[int, int, int, int, str] = (0, 0, 0, 0, "")
+
+    def _bill(self, config: SlurmConfig) -> float:
+        parts = {name: weight * self.tres.get(name, 0) for name, weight in self.partition.billing.items()}
+        if "max_tres_gres" in config.flags:
+            gres = sum(parts.pop(name) for name in list(parts) if name.startswith("gres/"))
+            return gres + max(parts.values(), default=0)
+        return max(parts.values()) if "max_tres" in config.flags else sum(parts.values())

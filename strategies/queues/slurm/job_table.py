@@ -1,0 +1,129 @@
+"""The jobs that wait, in the order of their priorities, and those that run."""
+
+from bisect import bisect_left, insort
+from operator import attrgetter
+from typing import NamedTuple
+
+from swarmlab.plugin import SECOND, Ints, QueuedJob, Turn
+
+from .accounting import SlurmAccounting
+from .config import SlurmConfig
+from .fair_share import FairShare
+from .job import SlurmJob
+from .limits import SlurmLimits
+from .node_selection import select_nodes
+from .priority import MultifactorPriority
+
+_RANK = attrgetter("rank")
+
+
+class SlurmAllocation(NamedTuple):
+    """A job that runs."""
+
+    job: SlurmJob
+    nodes: Ints
+    #: It ends at this time plus its `ran`.
+    origin: int
+    #: End of its time limit.
+    deadline: int
+
+
+class SlurmJobTable:
+    """Keeps priorities, limits and usage in step with the jobs."""
+
+    def __init__(self, config: SlurmConfig, accounting: SlurmAccounting, fair_share: FairShare) -> None:
+        self.config, self._accounting, self._fair_share = config, accounting, fair_share
+        self.limits = SlurmLimits(config, accounting)
+        self._priority = MultifactorPriority(config, accounting)
+        self.queue: list[SlurmJob] = []
+        #: {job: its entries in `queue`}
+        self.pending: dict[QueuedJob, list[SlurmJob]] = {}
+        self.running: dict[QueuedJob, SlurmAllocation] = {}
+        #: {array: when its first job became eligible}. Those that its throttle holds back age, too.
+        self._array_starts: dict[str, int] = {}
+
+    def submit(self, queued: QueuedJob, now: int) -> None:
+        """Add a job that has become eligible."""
+        config, known = self.config, len(self._accounting.associations)
+        names = queued.details.queues or queued.queue.split(",")
+        partitions = [config.partitions[name] for name in names if name in config.partitions]
+        jobs = [SlurmJob(queued, one, config, self._accounting) for one in partitions or [config.default_partition]]
+        if len(self._accounting.associations) > known:
+            self._fair_share.set_factors()
+        if queued.requested is None and jobs[0].partition.max_time:
+            queued.estimate = jobs[0].partition.max_time
+        self.pending[queued] = jobs
+        for job in jobs:
+            self.limits.add(job)
+            job.fixed_priority = self._priority.sum_fixed_factors(job)
+        self._accrue(jobs, self._find_age_start(queued, now))
+        self._priority.update(jobs, now)
+        for job in jobs:
+            insort(self.queue, job, key=_RANK)
+
+    def update_priorities(self, now: int) -> None:
+        """Compute all priorities again, and sort the queue."""
+        for jobs in self.pending.values():
+            if jobs[0].accrues_since is None:
+                self._accrue(jobs, now)
+        self._priority.update(self.queue, now)
+        self.queue.sort(key=_RANK)
+
+    def start(self, turn: Turn, job: SlurmJob, nodes: Ints) -> bool:
+        """Start a job on some of these nodes. Return whether it runs."""
+        chosen = select_nodes(turn, job, nodes, self.config, self.limits)
+        if chosen is None and job.queued.tasks > 1:
+            # Unequal tasks may have room although not all have that of the largest one.
+            chosen = self.limits.restrict(job, nodes)
+        if chosen is None or not turn.start(job.queued, on=chosen):
+            return False
+        self._allocate(job, turn.now)
+        return True
+
+    def _allocate(self, job: SlurmJob, now: int) -> None:
+        """Count a job that has started."""
+        queued = job.queued
+        self.withdraw(queued, but=job)
+        allocation = self.running[queued] = SlurmAllocation(job, queued.nodes, now - queued.ran, now + queued.remaining)
+        self.limits.count_running(job, allocation.nodes, allocation.deadline, 1)
+        self._fair_share.charge(job.association, job.usage_rate, now)
+
+    def release(self, queued: QueuedJob, end: int) -> None:
+        """Remove a job that has stopped running."""
+        job, nodes, _, deadline = self.running.pop(queued)
+        self.limits.count_running(job, nodes, deadline, -1)
+        self.limits.remove(job)
+        self._fair_share.charge(job.association, -job.usage_rate, end)
+
+    def withdraw(self, queued: QueuedJob, but: SlurmJob | None = None) -> None:
+        """Remove a job from the queue. The entry `but` keeps its limits."""
+        jobs = self.pending.pop(queued)
+        if jobs[0].accrues_since is not None:
+            self.limits.count_accruing(jobs[0], -1)
+        for job in jobs:
+            del self.queue[self.queue.index(job, bisect_left(self.queue, job.rank, key=_RANK))]
+            if job is not but:
+                self.limits.remove(job)
+
+    def can_reserve(self, job: SlurmJob, now: int) -> bool:
+        """Return whether a job that lacks room may hold up those behind it."""
+        parameters = self.config.parameters
+        return (
+            job.priority >= parameters["bf_min_prio_reserve"]
+            and now - job.queued.eligible >= parameters["bf_min_age_reserve"] * SECOND
+            and not self.limits.lacks_nodes(job)
+        )
+
+    def _find_age_start(self, queued: QueuedJob, now: int) -> int:
+        details = queued.details
+        if "accrue_always" in self.config.flags or (details.is_earlier and not details.needs):
+            return queued.arrived
+        if details.throttle:
+            return self._array_starts.setdefault(queued.array, now)
+        return now
+
+    def _accrue(self, jobs: list[SlurmJob], since: int) -> None:
+        if "accrue_always" in self.config.flags or self.limits.can_accrue(jobs[0]):
+            self.limits.count_accruing(jobs[0], 1)
+            for job in jobs:
+                job.accrues_since = since

@@ -1,0 +1,42 @@
+"""Chooses the nodes of a job that starts: the lowest weights first, and among equal ones by best fit or by load."""
+
+import numpy as np
+
+from swarmlab.plugin import Ints, Turn
+
+from .config import SlurmConfig
+from .job import SlurmJob
+from .limits import SlurmLimits
+
+
+def select_nodes(turn: Turn, job: SlurmJob, nodes: Ints, config: SlurmConfig, limits: SlurmLimits) -> Ints | None:
+    """Return as many of these nodes, which are sorted by weight, as the job needs; None if too few have room."""
+    room, tasks = turn.room(job.queued), job.queued.tasks
+    nodes = limits.restrict(job, nodes[room[nodes] > 0])
+    last = int(room[nodes].cumsum().searchsorted(tasks))
+    if last >= len(nodes) - 1:
+        return nodes if last < len(nodes) else None
+    weights = config.node_weights[nodes]
+    lighter, equal = nodes[weights < weights[last]], nodes[weights == weights[last]]
+    idle = turn.nodes.cpu_free[equal]
+    if job.partition.is_least_loaded_first or "cr_lln" in config.select_parameters:
+        equal = equal[np.argsort(-idle, kind="stable")]
+    elif config.parameters["pack_serial_at_end"] and job.tres["cpu"] == 1:
+        equal = equal[::-1]
+    else:
+        equal = equal[_fit_neighbours(config.node_places[equal], idle, room[equal], tasks - room[lighter].sum())]
+    nodes = np.concatenate((lighter, equal))
+    return nodes[: room[nodes].cumsum().searchsorted(tasks) + 1]
+
+
+def _fit_neighbours(places: Ints, idle: Ints, room: Ints, tasks: int) -> list[int]:
+    """Return the run of neighbours with the fewest idle CPUs that is enough; while none is, the largest comes first."""
+    bounds = np.concatenate(([True], places[1:] != places[:-1] + 1, [True])).nonzero()[0]
+    idle, room = np.add.reduceat(idle, bounds[:-1]), np.add.reduceat(room, bounds[:-1])
+    chosen: list[int] = []
+    while tasks > 0:
+        enough = (room >= tasks).nonzero()[0]
+        run = enough[idle[enough].argmin()] if len(enough) else room.argmax()
+        chosen += range(bounds[run], bounds[run + 1])
+        tasks, room[run] = tasks - room[run], 0
+    return chosen

@@ -1,0 +1,211 @@
+"""Reads the nodes, partitions and settings of a Slurm site from its `slurm.conf`, or from `scontrol show`.
+
+All that is no resource becomes a label of the machines, where any queue can read it.
+"""
+
+import json
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+
+from swarmlab import api
+from swarmlab.traces.formats.detection import TraceReader
+from swarmlab.traces.formats.slurm_conf_text import OBJECTS, ConfRecord, expand_hosts, read_records
+from swarmlab.traces.machines import MAX_MACHINES, SLURM_SITE
+from swarmlab.traces.trace import LISTED_IN_NOTE, SkippedRows, Trace, TraceMachine, machine_trace
+
+#: Labels with lists that commas separate.
+PARTITIONS, FEATURES, GPU_KINDS = "slurm.partitions", "slurm.features", "model"
+WEIGHT = "slurm.weight"
+#: Settings that can affect scheduling. The others, among them passwords, are dropped.
+_SCHEDULING = re.compile(
+    "(priority|preempt|selecttype|topology).*|scheduler(type|parameters)|accountingstorageenforce|completewait|licenses"
+    "|fairsharedampeningfactor|jobsubmitplugins|suspendtime|overtimelimit|mcsplugin|burstbuffertype|nodefeaturesplugins"
+    "|(prolog|epilog)(slurmctld)?|federationparameters"
+)
+#: {key of `scontrol` or of an old version: key of slurm.conf}
+_SYNONYMS = {
+    "procs": "cpus",
+    "cputot": "cpus",
+    "feature": "features",
+    "availablefeatures": "features",
+    "shared": "oversubscribe",
+}
+_SIGN = re.compile(
+    r"^[ \t]*((NodeName|PartitionName|ClusterName|SlurmctldHost|ControlMachine|SelectType)[ \t]*=|Include \S+\.conf)",
+    re.IGNORECASE | re.MULTILINE,
+)
+_OUT_OF_SERVICE = re.compile(r"(?<![A-Z_])(DOWN|DRAIN|FAIL)", re.IGNORECASE)
+
+
+def read_site(path: Path) -> Trace:
+    """Return the machines of a site. Raises NotFound and InvalidSpec."""
+    records, remarks = read_records(path), SkippedRows()
+    nodes = _read_objects(records, "nodename")
+    if not nodes:
+        raise api.InvalidSpec(
+            f"{path}: no NodeName, wanted: a slurm.conf with nodes, "
+            "or the output of `scontrol show config`, `nodes` and `partitions` in one file"
+        )
+
+    def note(what: str, names: Iterable[str]) -> None:
+        if listed := list(names):
+            shown = ", ".join(listed[:LISTED_IN_NOTE]) + ", ..." * (len(listed) > LISTED_IN_NOTE)
+            remarks.note(f"{path}: {what}: {len(listed):,} ({shown})")
+
+    partitions = _read_objects(records, "partitionname")
+    memberships = _find_memberships(records, nodes, partitions)
+    undescribed = sorted({name for names in memberships.values() for name in names} - set(partitions))
+    note("partitions without a PartitionName, which get Slurm's defaults", undescribed)
+    site = _describe_site(
+        records, {**{name: {} for name in undescribed}, **{n: p.values for n, p in partitions.items()}}
+    )
+    down = _find_down(records, nodes)
+    note("nodes left out, since their State is DOWN, DRAIN, FAIL or FUTURE", filter(down.__contains__, nodes))
+    nodes = {name: node for name, node in nodes.items() if name not in down}
+    if partitions or undescribed:
+        note("nodes left out, since they are in no partition", (name for name in nodes if not memberships[name]))
+        nodes = {name: node for name, node in nodes.items() if memberships[name]}
+    if not nodes:
+        raise api.InvalidSpec("; ".join([f"{path}: no node can run jobs", *remarks.about()["notes"]]))
+    note(
+        "nodes that were out of service at the export, and run jobs here",
+        (name for name, node in nodes.items() if _OUT_OF_SERVICE.search(node.values.get("state", ""))),
+    )
+    others = {item[0] for node in nodes.values() for item in _split_gres(node)} - {"gpu"}
+    note("kinds of Gres that are not modelled", sorted(others))
+    machines = [_to_machine(name, node, memberships[name], site) for name, node in nodes.items()]
+    mixed = (machine.name for machine in machines if "," in machine.labels.get(GPU_KINDS, ""))
+    note("nodes with several kinds of GPUs, on which a job may get any of them", mixed)
+    return machine_trace(path.stem, "slurm-conf", path, machines, remarks)
+
+
+def _describe_site(records: Sequence[ConfRecord], partitions: Mapping[str, Mapping[str, str]]) -> str:
+    """Return the value of the label `SLURM_SITE`."""
+    pairs = (pair for record in records if record.kind not in OBJECTS for pair in record.values.items())
+    return json.dumps(
+        {
+            "settings": {key: value for key, value in pairs if value and _SCHEDULING.fullmatch(key)},
+            "partitions": {
+                name: {key: value for key, value in values.items() if value and key not in ("partitionname", "nodes")}
+                for name, values in partitions.items()
+            },
+        }
+    )
+
+
+def _read_objects(records: Sequence[ConfRecord], kind: str) -> dict[str, ConfRecord]:
+    """Return {name: record} of the nodes or partitions, with the values of the lines DEFAULT before them."""
+    objects: dict[str, ConfRecord] = {}
+    defaults: dict[str, str] = {}
+    for record in (record for record in records if record.kind == kind):
+        values = defaults | {_SYNONYMS.get(key, key): value for key, value in record.values.items()}
+        if values[kind].upper() == "DEFAULT":
+            defaults = values
+            continue
+        for name in _expand(record, kind) if kind == "nodename" else [values[kind]]:
+            if name in objects:
+                raise api.InvalidSpec(f"{record.where}: {name} is defined twice, first in {objects[name].where}")
+            objects[name] = ConfRecord(record.where, values)
+        if len(objects) > MAX_MACHINES:
+            raise api.InvalidSpec(f"{record.where}: {len(objects):,} names, wanted: at most {MAX_MACHINES:,}")
+    return objects
+
+
+def _find_memberships(
+    records: Sequence[ConfRecord], nodes: Mapping[str, ConfRecord], partitions: Mapping[str, ConfRecord]
+) -> dict[str, list[str]]:
+    """Return {node: its partitions}."""
+    if not partitions:
+        return {name: _split(node, "partitions") for name, node in nodes.items()}
+    sets = {"ALL": list(nodes)}
+
+    def list_members(record: ConfRecord) -> list[str]:
+        names = ("ALL" if name.upper() == "ALL" else name for name in _expand(record, "nodes"))
+        members = list(dict.fromkeys(member for name in names for member in sets.get(name, [name])))
+        if unknown := [member for member in members if member not in nodes]:
+            raise api.InvalidSpec(f"{record.where}: Nodes has {unknown[0]}, wanted: names of NodeName or NodeSet")
+        return members
+
+    for name, record in _read_objects(records, "nodeset").items():
+        feature = record.values.get("features")
+        sets[name] = list_members(record) + [node for node in nodes if feature in _split(nodes[node], "features")]
+    memberships: dict[str, list[str]] = {name: [] for name in nodes}
+    for name, record in partitions.items():
+        for member in list_members(record):
+            memberships[member].append(name)
+    return memberships
+
+
+def _find_down(records: Sequence[ConfRecord], nodes: Mapping[str, ConfRecord]) -> set[str]:
+    """Return the nodes that are configured to run nothing. A state that `scontrol` shows is that of one instant."""
+    states = {name: node.values.get("state", "") for name, node in nodes.items()}
+    for record in (record for record in records if record.kind == "downnodes"):
+        states |= dict.fromkeys(_expand(record, "downnodes"), record.values.get("state", "DOWN"))
+    return {
+        name
+        for name, node in nodes.items()
+        if "FUTURE" in states[name].upper() or ("cpualloc" not in node.values and _OUT_OF_SERVICE.search(states[name]))
+    }
+
+
+def _to_machine(name: str, node: ConfRecord, partitions: Sequence[str], site: str) -> TraceMachine:
+    def number(key: str, default: int) -> int:
+        text = node.values.get(key) or str(default)
+        if not re.fullmatch("[0-9]{1,10}", text):
+            raise api.InvalidSpec(f"{node.where}: {key} is {text!r}, wanted: a whole number of at most 10 digits")
+        return int(text)
+
+    cores = number("sockets", number("boards", 1) * number("socketsperboard", 1)) * number("corespersocket", 1)
+    threads = number("threadspercore", 1)
+    cpus = number("cpus", cores * threads)
+    if listed := node.values.get("cpuspeclist"):
+        cpus -= len(_expand(ConfRecord(node.where, {"cpuspeclist": f"[{listed}]"}), "cpuspeclist"))
+    else:
+        cpus -= number("corespeccount", 0) * (1 if cpus == cores else threads)
+    cpus, megabytes = number("cpuefctv", max(cpus, 0)), number("realmemory", 1) - number("memspeclimit", 0)
+    if not 0 < cpus < 1 << 16 or megabytes < 0:
+        raise api.InvalidSpec(
+            f"{node.where}: {cpus} CPUs and {megabytes} MB for jobs, wanted: 1 to 65535 CPUs, and 0 MB or more"
+        )
+    gpus, kinds = 0, []
+    for resource, *rest in _split_gres(node):
+        if resource == "gpu":
+            gpus += int(rest.pop()) if rest and rest[-1].isdecimal() else 1
+            kinds += rest[:1]
+    labels = {
+        SLURM_SITE: site,
+        PARTITIONS: ",".join(partitions),
+        FEATURES: node.values.get("features", ""),
+        GPU_KINDS: ",".join(dict.fromkeys(kinds)),
+        WEIGHT: str(number("weight", 1)),
+    }
+    resources = api.Resources(cpus * 10**9, megabytes << 20, (api.generic_amount("gpu", gpus),) if gpus else ())
+    return TraceMachine(name=name, resources=resources, labels={key: value for key, value in labels.items() if value})
+
+
+def _split_gres(node: ConfRecord) -> list[list[str]]:
+    """Split `gpu:a100:4(S:0,1),mps:400` into names, kinds and numbers."""
+    return [
+        item.split(":") for item in re.sub(r"\([^()]*\)", "", node.values.get("gres", "").lower()).split(",") if item
+    ]
+
+
+def _split(record: ConfRecord, key: str) -> list[str]:
+    return list(filter(None, record.values.get(key, "").split(",")))
+
+
+def _expand(record: ConfRecord, key: str) -> list[str]:
+    try:
+        return expand_hosts(record.values.get(key, ""))
+    except ValueError as error:
+        raise api.InvalidSpec(f"{record.where}: {key} is {record.values[key][:80]!r}, wanted: {error}") from error
+
+
+READERS = {
+    "slurm-conf": TraceReader(
+        "Nodes, partitions and settings of Slurm: a slurm.conf, or the output of `scontrol show`",
+        lambda path, *_: read_site(path),
+        file=lambda start: _SIGN.search(start) is not None,
+    )
+}

@@ -1,0 +1,166 @@
+"""Binds the jobs of a trace to a Slurm site: under every queue, a job runs only where and how Slurm would run it."""
+
+import json
+import re
+from collections import defaultdict
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import NamedTuple
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab.traces.formats.slurm_conf import FEATURES, GPU_KINDS, PARTITIONS
+from swarmlab.traces.formats.slurm_conf_text import expand_hosts
+from swarmlab.traces.machines import SLURM_SITE
+from swarmlab.traces.trace import (
+    LISTED_IN_NOTE,
+    NO_JOB,
+    TaskKind,
+    Trace,
+    TraceJob,
+    TraceMachine,
+    deduplicate_names,
+    factorize,
+)
+
+#: Remarks of the readers of logs that do not hold on a site.
+_OUTDATED = re.compile("all partitions share all machines|all kinds of GPUs count as one|may run on any kind of node")
+
+
+class NodeRequest(NamedTuple):
+    """All that determines the nodes which a job may use."""
+
+    partitions: tuple[str, ...]
+    features: str
+    gpu_kind: str
+    is_exclusive: bool
+    #: The machines on which it ran at the beginning of the log.
+    recorded: tuple[int, ...]
+
+
+def bind_to_site(
+    trace: Trace, machines: Sequence[TraceMachine], notes: Sequence[str]
+) -> tuple[Trace, list[TraceMachine], list[str]]:
+    """Return the trace with a constraint for each job, the machines with labels for these, and the updated notes."""
+    binding = SiteBinding(machines)
+    request_of_job, requests = factorize(map(binding.to_request, trace.jobs))
+    request_of_task = np.where(trace.job == NO_JOB, NO_JOB, request_of_job[trace.job])
+    kind_of_task, pairs = factorize(zip(trace.kind.tolist(), request_of_task.tolist(), strict=True))
+    kinds = deduplicate_names(
+        trace.kinds[kind] if request == NO_JOB else binding.bind(trace.kinds[kind], requests[request])
+        for kind, request in pairs
+    )
+    bound = [replace(machine, labels=labels) for machine, labels in zip(machines, binding.labels, strict=True)]
+    own = tuple(bound) if tuple(machines) == trace.machines else trace.machines
+    notes = [note for note in notes if not _OUTDATED.search(note)] + binding.list_notes()
+    return replace(trace, kinds=tuple(kinds), kind=kind_of_task, machines=own), bound, notes
+
+
+class SiteBinding:
+    """Gives each set of nodes that jobs request a label, since a constraint cannot express "or"."""
+
+    def __init__(self, machines: Sequence[TraceMachine]) -> None:
+        site = json.loads(machines[0].labels[SLURM_SITE])
+        self._machines, self._partitions = machines, site["partitions"]
+        self._is_linear = "linear" in site["settings"].get("selecttype", "").lower()
+        self._parameters = site["settings"].get("selecttypeparameters", "CR_Core_Memory")
+        self._default = [name for name, one in self._partitions.items() if one.get("default", "").lower() == "yes"][-1:]
+        self._indexes = {machine.name: index for index, machine in enumerate(machines)}
+        #: The labels of each machine.
+        self.labels = [dict(machine.labels) for machine in machines]
+        #: {(label, an item of its list): machines}
+        self._having: dict[tuple[str, str], set[int]] = defaultdict(set)
+        for index, labels in enumerate(self.labels):
+            for label in (PARTITIONS, FEATURES, GPU_KINDS):
+                for item in labels.get(label, "").split(","):
+                    self._having[label, item].add(index)
+        #: {request: its label, and the different resources of its machines}
+        self._sets: dict[NodeRequest, tuple[str, list[tuple[int, int]]]] = {}
+        #: {note: the names that it lists}
+        self._notes: dict[str, set[str]] = defaultdict(set)
+
+    def to_request(self, job: TraceJob) -> NodeRequest:
+        """Return the request of a job."""
+        details = job.details
+        names = [name for name in details.queues or job.queue.split(",") if name in self._partitions]
+        if not names and job.queue:
+            where = f"in {self._default[0]}" if self._default else "on all nodes"
+            self._notes[f"Partitions that the site does not have, whose jobs run {where}"].add(job.queue)
+        recorded: tuple[int, ...] = ()
+        if details.node_list:
+            with suppress(ValueError, KeyError):  # The site has changed, or the list is cut off: any nodes will do.
+                recorded = tuple(self._indexes[name] for name in expand_hosts(details.node_list))
+        partitions = tuple(names or self._default)
+        return NodeRequest(partitions, details.features, details.gpu_kind.lower(), details.exclusive, recorded)
+
+    def bind(self, kind: TaskKind, request: NodeRequest) -> TaskKind:
+        """Return the kind with the constraint of the request, and with the resources that Slurm would reserve."""
+        label, sizes = self._sets.get(request) or self._add_set(request)
+        name = next(iter(request.partitions), "")
+        partition, resources = self._partitions.get(name, {}), kind.resources
+        own = partition.get("selecttypeparameters", "none").lower()
+        counts_memory = "memory" in (self._parameters.lower() if own == "none" else own)
+        # Without RealMemory, a node has 1 MB.
+        if resources.memory_bytes and not (counts_memory and any(memory > 1 << 20 for _, memory in sizes)):
+            why = "SelectTypeParameters has no Memory, or the nodes have no RealMemory"
+            self._notes[f"Partitions whose jobs reserve no memory, since {why}"].add(name or "all")
+            resources = replace(resources, memory_bytes=0)
+        if request.recorded and any(
+            cpus < resources.nano_cpus or size < resources.memory_bytes for cpus, size in sizes
+        ):
+            return self.bind(kind, request._replace(recorded=()))
+        if request.is_exclusive or self._is_linear or partition.get("oversubscribe", "").lower() == "exclusive":
+            enough = {
+                cpus for cpus, memory in sizes if cpus >= resources.nano_cpus and memory >= resources.memory_bytes
+            }
+            resources = replace(resources, nano_cpus=min(enough, default=resources.nano_cpus))
+            if len(enough) > 1:
+                self._notes["Partitions with unequal nodes, where an exclusive job may share a larger one"].add(name)
+        return replace(kind, resources=resources, constraints=(*kind.constraints, f"node.labels.{label} == true"))
+
+    def list_notes(self) -> list[str]:
+        """Return what was assumed."""
+        return [
+            f"{note}: {', '.join(sorted(names)[:LISTED_IN_NOTE])}{', ...' * (len(names) > LISTED_IN_NOTE)}"
+            for note, names in self._notes.items()
+        ]
+
+    def _add_set(self, request: NodeRequest) -> tuple[str, list[tuple[int, int]]]:
+        members = [self._having[PARTITIONS, name] for name in request.partitions]
+        nodes = set[int]().union(*members) if members else set(range(len(self._machines)))
+        for text, matching in (
+            (request.features, self._match_features(request.features)),
+            (request.gpu_kind, self._having[GPU_KINDS, request.gpu_kind]),
+        ):
+            if text and nodes & matching:
+                nodes &= matching
+            elif text:
+                why = "they count nodes or no node of the partition has them"
+                self._notes[f"Features and kinds of GPUs that are ignored, since {why}"].add(text)
+        if request.recorded and nodes.issuperset(request.recorded):
+            nodes = set(request.recorded)
+        words = re.findall("[A-Za-z0-9_]+", " ".join([*request.partitions, request.features, request.gpu_kind]))
+        label = ".".join([f"slurm.set{len(self._sets) + 1}", *words])
+        for node in nodes:
+            self.labels[node][label] = "true"
+        resources = (self._machines[node].resources for node in nodes)
+        self._sets[request] = label, sorted({(one.nano_cpus, one.memory_bytes) for one in resources})
+        return self._sets[request]
+
+    def _match_features(self, expression: str) -> set[int]:
+        """Return the machines that satisfy `a&(b|c)`. Slurm evaluates from left to right."""
+        nodes, operator = set[int](), "|"
+        outer: list[tuple[set[int], str]] = []
+        for word in re.findall(r"[&|,()\[\]]|[^&|,()\[\]]+", expression):
+            if word in "&|,":
+                operator = word
+            elif word in "([":
+                outer.append((nodes, operator))
+                nodes, operator = set(), "|"
+            else:
+                operand = self._having[FEATURES, word]
+                if word in ")]" and outer:
+                    operand, (nodes, operator) = nodes, outer.pop()
+                nodes = nodes | operand if operator == "|" else nodes & operand
+        return nodes

@@ -1,0 +1,246 @@
+"""Each setting of the queue `slurm` on a few jobs, with the result that Slurm's manual describes."""
+
+from datetime import datetime, timedelta
+
+import pytest
+
+from swarmlab import api
+from swarmlab.experiment.runs import Run
+from swarmlab.experiment.simulate import simulate
+
+CONF = """PriorityType=priority/multifactor;AccountingStorageEnforce=limits;SchedulerParameters=batch_sched_delay=0
+NodeName=DEFAULT CPUs=4 RealMemory=8192 Gres=gpu:a100:2;PartitionName=DEFAULT Nodes=ALL;"""
+ONE, TWO = "NodeName=n1;PartitionName=p", "NodeName=n[1-2];PartitionName=p"
+USERS = "Account|User|ParentName|Share;root|||1;a||root|1;a|ann||1;b||root|1;b|bob||1"
+
+
+def job(at=0, *, seconds=600, user="ann", partition="p", qos="normal", nodes=1, cpus=4, tres="", flags="", ran_on=""):
+    """Return the cells of a job after its id. Its account is the first letter of its user."""
+    start, end = ((datetime(2026, 3, 1, 23) + timedelta(seconds=time)).isoformat() for time in (at, at + seconds))
+    who = f"{user}|{user[0]}|{partition}|{qos}|{timedelta(seconds=seconds)}"
+    return f"{who}|{start}|{start}|{start}|{end}|cpu={cpus},node={nodes},{tres}|{ran_on}|sbatch {flags} run.sh"
+
+
+@pytest.fixture
+def replay(tmp_path):
+    """Return a function that runs jobs. Semicolons separate the lines of files."""
+
+    def write(name, text):
+        (tmp_path / name).write_text(text.replace(";", "\n") + "\n")
+        return str(tmp_path / name)
+
+    def run(conf, jobs, queue="slurm", begin="no", **settings):
+        header = "JobID|User|Account|Partition|QOS|Timelimit|Submit|Eligible|Start|End|AllocTRES|NodeList|SubmitLine"
+        log = write("sacct.txt", ";".join([header, *(f"{number}|{cells}" for number, cells in enumerate(jobs, 1))]))
+        parameters = {f"slurm.{key}": write(key, text) if "|" in text else text for key, text in settings.items()}
+        cluster = write("slurm.conf", CONF + conf)
+        return simulate(
+            Run(workload=f"{log}?begin={begin}", cluster=cluster, strategy="spread", queue=queue, parameters=parameters)
+        )
+
+    return run
+
+
+def starts(result):
+    return [one.start_seconds for one in sorted(result.jobs, key=lambda one: int(one.job))]
+
+
+def last_passes(result):
+    return starts(result)[-1] < starts(result)[-2]
+
+
+def nodes_of(result):
+    return [one.nodes for one in sorted(result.jobs, key=lambda one: int(one.job))]
+
+
+@pytest.mark.parametrize(
+    ("conf", "last", "settings"),
+    [
+        ("PriorityWeightFairshare=100", {"user": "bob"}, {}),
+        ("PriorityWeightFairshare=100", {"user": "bob"}, {"PriorityFlags": "NO_FAIR_TREE"}),
+        ("PriorityWeightFairshare=100", {"user": "abe"}, {"priorityflags": "DEPTH_OBLIVIOUS"}),
+        ("PriorityWeightQOS=100", {"qos": "high"}, {"qos": "Name|Priority;normal|1;high|2"}),
+        ("PriorityFlags=NO_NORMAL_QOS", {"qos": "high"}, {"qos": "Name|Priority;high|2", "PriorityWeightQOS": "1"}),
+        ("PriorityWeightAssoc=100", {"user": "bob"}, {"associations": "Account|User|Share|Priority;b||1|5"}),
+        ("PriorityWeightJobSize=100", {}, {}),
+        ("PriorityFavorSmall=YES", {"cpus": 2}, {"PriorityWeightJobSize": "100"}),
+        ("PriorityFlags=SMALL_RELATIVE_TO_TIME", {"cpus": 2, "seconds": 60}, {"PriorityWeightJobSize": "100"}),
+        ("PriorityWeightTRES=GRES/gpu=100", {"tres": "gres/gpu=1"}, {}),
+        ("PriorityWeightTRES=GRES/gpu:a100=100", {"tres": "gres/gpu:a100=1"}, {}),
+        ("PartitionName=q PriorityJobFactor=2", {"partition": "q"}, {"PriorityWeightPartition": "100"}),
+        ("PartitionName=q PriorityTier=2", {"partition": "q"}, {"PriorityType": "priority/basic"}),
+        ("PartitionName=q PriorityTier=2", {"flags": "-p p,q"}, {}),
+    ],
+)
+def test_a_factor_lets_a_later_job_pass(replay, conf, last, settings):
+    jobs = [job(), job(1, cpus=3), job(2, **last)]
+    assert not last_passes(replay(ONE, jobs, **settings))
+    assert last_passes(replay(f"{ONE};{conf}", jobs, **settings))
+
+
+def test_age_outweighs_nice_unless_a_limit_keeps_it_from_counting(replay):
+    conf = f"{ONE};PriorityWeightAge=1000;PriorityMaxAge=60"
+    jobs = [job(seconds=1800), job(1, qos="slow", flags="--nice=100"), job(900)]
+    assert not last_passes(replay(conf, jobs))
+    assert last_passes(replay(conf, jobs, PriorityWeightAge="100"))
+    assert last_passes(replay(conf, jobs, qos="Name|MaxJobsAccruePU;slow|0"))
+
+
+@pytest.mark.parametrize(
+    ("weights", "settings", "ann_used_more"),
+    [
+        ("", {}, False),
+        ("CPU=1,GRES/gpu=2.5", {}, True),
+        ("CPU=1,GRES/gpu=2.5", {"PriorityFlags": "MAX_TRES"}, False),
+        ("CPU=1,GRES/gpu=2.5", {"PriorityFlags": "MAX_TRES_GRES"}, True),
+        ("CPU=1,Mem=.25G", {}, False),
+        ("CPU=1,Mem=1G", {}, True),
+        ("", {"qos": "Name|UsageFactor;dear|4"}, True),
+    ],
+)
+def test_usage_is_billed_by_weights(replay, weights, settings, ann_used_more):
+    jobs = [job(cpus=1, tres="gres/gpu=1,mem=4G", qos="dear"), job(user="bob", cpus=3), job(1), job(2, user="bob")]
+    conf = f'{ONE} TRESBillingWeights="{weights}";PriorityWeightFairshare=100'
+    assert last_passes(replay(conf, jobs, associations=USERS, **settings)) == ann_used_more
+
+
+def test_the_usage_of_sshare_counts_until_it_decays_or_is_reset(replay):
+    conf, jobs = f"{ONE};PriorityWeightFairshare=100", [job(user="bob", seconds=7200), job(1), job(2, user="bob")]
+    sshare = "Account|User|RawShares|RawUsage;root|||90000; a||1|90000;  a|ann|1|90000; b||1|0;  b|bob|1|0"
+    assert last_passes(replay(conf, jobs, sshare=sshare))
+    assert not last_passes(replay(conf, jobs))
+    assert not last_passes(replay(conf, jobs, sshare=sshare, PriorityDecayHalfLife="10"))
+    assert not last_passes(replay(conf, jobs, sshare=sshare, PriorityUsageResetPeriod="DAILY"))
+    # The log goes from a Sunday to a Monday.
+    assert last_passes(replay(conf, jobs, sshare=sshare, PriorityUsageResetPeriod="WEEKLY"))
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"qos": "Name|MaxJobsPU;normal|1"},
+        {"qos": "Name|MaxJobsPerAccount;normal|1"},
+        {"qos": "Name|MaxTRESPU;normal|gres/gpu=1"},
+        {"qos": "Name|GrpTRES;normal|gres/gpu:a100=1"},
+        {"qos": "Name|MaxTRESPA;normal|mem=1.5G"},
+        {"qos": "Name|MaxTRESPU;normal|billing=5"},
+        {"qos": "Name|MaxTRESPU;normal|node=1"},
+        {"qos": "Name|MaxJobsPU;part|1;normal|5"},
+        {"qos": "Name|MaxJobsPU|Flags;part|5|;normal|1|OverPartQOS"},
+        {"associations": "Account|User|Share|MaxJobs;root||1|1"},
+        {"associations": "Account|User|Partition|Share|MaxJobs;a|ann||1|5;a|ann|p|1|1"},
+        {"associations": "Account|User|Par Name|Share|GrpJobs;a||top|1|5;top||root|parent|1"},
+        {"associations": "Account|User|Share|GrpTRESRunMins;a||1|cpu=30"},
+    ],
+)
+def test_a_limit_holds_back_a_job_but_not_its_partition(replay, settings):
+    jobs = [*[job(cpus=3, tres="gres/gpu:a100=1,mem=1G")] * 2, job(1, user="bob", cpus=1)]
+    assert starts(replay(f"{TWO} QOS=part", jobs, **settings)) == [0, 600, 1]
+
+
+def test_limits_that_are_off_overridden_or_strict(replay):
+    jobs, limited = [job(), job(), job(1, user="bob")], "Account|User|Share|MaxJobs;a|ann|1|1"
+    assert starts(replay(TWO, jobs, associations=limited, AccountingStorageEnforce="")) == [0, 0, 600]
+    assert starts(replay(TWO, jobs, associations=limited, qos="Name|MaxJobsPU;normal|2")) == [0, 0, 600]
+    assert starts(replay(TWO, jobs, associations=limited, assoc_limit_stop="1", bf_interval="-1")) == [0, 600, 600]
+    assert starts(replay(f"{ONE} MaxCPUsPerNode=2", [job(cpus=1)] * 3)) == [0, 0, 600]
+
+
+def test_a_job_beyond_a_limit_runs_alone_with_a_note(replay):
+    result = replay(f"{TWO} MaxTime=5", [job(), job()], qos="Name|GrpTRES;normal|cpu=2")
+    assert starts(result) == [0, 600]
+    assert "exceed GrpTRES of QOS normal" in str(result.notes)
+    assert "exceed MaxTime of partition p" in str(result.notes)
+
+
+@pytest.mark.parametrize(
+    ("seconds", "settings", "passes"),
+    [
+        (300, {}, True),
+        (300, {"SchedulerType": "sched/builtin"}, False),
+        *((300, {f"bf_max_job_{name}": "1"}, False) for name in ("test", "user", "part", "assoc", "user_part")),
+        (300, {"SchedulerParameters": "bf_resolution=3600"}, False),
+        (900, {}, False),
+        (900, {"bf_window": "5"}, True),
+        (900, {"bf_min_age_reserve": "100"}, True),
+        (900, {"bf_min_prio_reserve": "100"}, True),
+        (900, {"qos": "Name|Flags;normal|NoReserve"}, True),
+    ],
+)
+def test_backfill_reserves_whole_nodes(replay, seconds, settings, passes):
+    jobs = [job(), job(1, nodes=2, cpus=2), job(2, cpus=1, seconds=seconds)]
+    assert last_passes(replay(TWO, jobs, **settings)) == passes
+
+
+@pytest.mark.parametrize(
+    ("conf", "nodes"),
+    [
+        ("NodeName=n[9-10];PartitionName=p", ["n9", "n9"]),
+        ("NodeName=n1 Weight=9;NodeName=n2;PartitionName=p", ["n2", "n2"]),
+        ("NodeName=n[1-4];PartitionName=p Nodes=n[1-2,4];PartitionName=q", ["n4", "n4"]),
+        (f"{TWO} LLN=YES", ["n1", "n2"]),
+        (f"{TWO} OverSubscribe=EXCLUSIVE", ["n1", "n2"]),
+        (f"{TWO};SelectType=select/linear", ["n1", "n2"]),
+        (f"{TWO};SchedulerParameters=pack_serial_at_end", ["n2", "n2"]),
+    ],
+)
+def test_the_choice_of_nodes(replay, conf, nodes):
+    assert nodes_of(replay(conf, [job(cpus=1)] * 2)) == nodes
+
+
+@pytest.mark.parametrize("queue", ["slurm", "easy"])
+def test_a_job_runs_only_on_nodes_with_its_partition_features_and_gpus(replay, queue):
+    conf = "NodeName=n3 Features=ib,amd;NodeName=n4 Features=ib Gres=gpu:v100:1;PartitionName=q Nodes=n2"
+    jobs = [job(partition="q"), job(flags="-C ib&(intel|amd)"), job(tres="gres/gpu:v100=1")]
+    assert nodes_of(replay(f"{TWO};{conf}", jobs * 2, queue)) == ["n2", "n3", "n4"] * 2
+
+
+def test_memory_counts_only_if_the_site_says_so(replay):
+    jobs = [job(cpus=1, tres="mem=8G")] * 2
+    assert starts(replay(ONE, jobs)) == [0, 600]
+    assert starts(replay(f"{ONE};SelectTypeParameters=CR_Core", jobs)) == [0, 0]
+
+
+def test_jobs_from_before_the_log_run_on_their_nodes_whatever_the_limits(replay):
+    jobs = [job(ran_on="n2"), job(1, ran_on="n1"), job(100)]
+    result = replay(TWO, jobs, begin="2026-03-01T23:01:00", qos="Name|MaxJobsPU;normal|1")
+    assert (starts(result), nodes_of(result)) == ([0, 1, 601], ["n2", "n1", "n1"])
+
+
+def test_notes_name_what_is_assumed_or_not_modelled(replay):
+    conf = f"{ONE} OverSubscribe=FORCE:2;PreemptType=preempt/qos;SchedulerParameters=bf_busy_nodes;Licenses=matlab:2"
+    notes = str(replay(conf, [job(partition="gone", flags="-C knl")], qos="Name|GrpTRESMins;normal|cpu=9").notes)
+    names = (
+        "FORCE:2 of p",
+        "PreemptType",
+        "bf_busy_nodes",
+        "Licenses",
+        "GrpTRESMins",
+        "gone",
+        "knl",
+        "slurm.associations",
+    )
+    assert [name for name in names if name not in notes] == []
+
+
+@pytest.mark.parametrize(
+    ("settings", "error"),
+    [
+        ({"PriorityWeightAge": "much"}, "PriorityWeightAge is 'much', wanted: a whole number"),
+        ({"PriorityMaxAge": "7d"}, "PriorityMaxAge is '7d', wanted: minutes"),
+        ({"PriorityWeightTRES": "cpu"}, "wanted: resources such as"),
+        ({"PriorityType": "fifo"}, "wanted: one of priority/basic"),
+        ({"bf_interval": "0"}, "bf_interval is 0"),
+        ({"PreemptMode": "CANCEL"}, "has no option slurm.PreemptMode"),
+        ({"PriorityFlags": "NO_FAIRTREE"}, "no_fairtree, which is not modelled"),
+        ({"SchedulerParameters": "bf_windw=5"}, "bf_windw, which is not modelled"),
+        ({"qos": "missing.txt"}, "missing.txt: No such file"),
+        ({"qos": USERS}, "no column Name"),
+        ({"qos": "Name|Priority;normal"}, "qos:2: 1 cells"),
+        ({"associations": "Account|User|ParentName|Share;a||b|1;b||a|1"}, "is below itself"),
+        ({"associations": "Cluster|Account|User|Share;x|a||1;y|a||1"}, "the clusters x, y"),
+    ],
+)
+def test_invalid_settings_are_refused(replay, settings, error):
+    with pytest.raises(api.PluginError, match=error):
+        replay(ONE, [job()], **settings)

@@ -1,0 +1,92 @@
+"""Sites of Slurm as administrators write them, and as `scontrol` shows them."""
+
+import json
+
+import pytest
+
+from swarmlab import api
+from swarmlab.traces.formats.slurm_conf_text import expand_hosts
+from swarmlab.traces.sources import open_machines
+from swarmlab.traces.trace import amounts
+
+
+@pytest.fixture
+def read(tmp_path):
+    def write_and_read(text):
+        (tmp_path / "slurm.conf").write_text(text)
+        return open_machines(str(tmp_path / "slurm.conf"))
+
+    return write_and_read
+
+
+def describe(machines):
+    return {one.name: (*amounts(one.resources).values(), one.labels["slurm.partitions"]) for one in machines}
+
+
+def test_ranges_of_names():
+    assert expand_hosts("c[08-10,3],r[1-2]n[1,2]x,a") == [
+        "c08",
+        "c09",
+        "c10",
+        "c3",
+        "r1n1x",
+        "r1n2x",
+        "r2n1x",
+        "r2n2x",
+        "a",
+    ]
+
+
+def test_includes_defaults_sets_and_any_case(read, tmp_path):
+    (tmp_path / "lab-nodes.conf").write_text(
+        "nodename=default sockets=2 CoresPerSocket=4 \\\n  ThreadsPerCore=2 RealMemory= 2048 # CPUs=1\n"
+        "NodeName=c[1-3],login\n"
+        "NodeName=g1 CoreSpecCount=1 MemSpecLimit=1024 Gres=gpu:A100:2,gpu:t4,mps:100 Feature=ib,big\n"
+        "NodeName=old Procs=3 Features= Weight=5\nNodeName=next State=FUTURE\n"
+    )
+    machines, notes = read(
+        "ClusterName=lab\nAccountingStoragePass=secret\nPriorityWeightAge = 5\nINCLUDE /etc/slurm/%c-nodes.conf\n"
+        'NodeSet=fast Feature=ib\nDownNodes=c3 Reason="no fan"\nPartitionName=DEFAULT MaxTime=60\n'
+        "PartitionName=main Nodes=c[1-3],old,next,fast\nPartitionName=gpu Nodes=fast MaxTime=5\n"
+    )
+    usual = 16, 2**31, "main"
+    assert describe(machines) == {"c1": usual, "c2": usual, "g1": (14, 2**30, 3, "main,gpu"), "old": (3, 2**31, "main")}
+    assert json.loads(machines[0].labels["slurm.site"]) == {
+        "settings": {"priorityweightage": "5"},
+        "partitions": {"main": {"maxtime": "60"}, "gpu": {"maxtime": "5"}},
+    }
+    assert [note.rpartition("(")[2] for note in notes] == ["c3, next)", "login)", "mps)", "g1)"]
+
+
+def test_scontrol_with_several_lines_for_a_node(read):
+    machines, notes = read(
+        "NodeName=g1 Arch=x86_64 CoresPerSocket=8\n   CPUAlloc=0 CPUEfctv=14 CPUTot=16\n   Gres=gpu:v100:4(S:0,1)\n"
+        "   OS=Linux 5.4 #1 SMP\n   RealMemory=1024\n   State=IDLE+DRAIN\n   Partitions=a,b\n   AllocTRES=\n"
+        "   Reason=found RealMemory=5 [root@2026-01-01]\n"
+    )
+    assert describe(machines) == {"g1": (14, 2**30, 4, "a,b")}
+    assert "out of service at the export" in notes[1]
+
+
+@pytest.mark.parametrize(
+    ("line", "error"),
+    [
+        ("", "no NodeName"),
+        ("Include nodes.conf", ":2: includes nodes.conf, which does not exist"),
+        ("Include slurm.conf", "includes itself"),
+        ("NodeName={{ name }}", "a placeholder of a template"),
+        ("NodeName=a CPUs=$N", r"cpus is '\$N', wanted: a whole number"),
+        ("NodeName=a CPUs=0", "0 CPUs"),
+        ("NodeName=a, b", "lists without blanks"),
+        ("NodeName=a,a", "a is defined twice"),
+        ("NodeName=a[3-1]", "wanted: names such as"),
+        ("NodeName=a[1-3", "wanted: names such as"),
+        ("NodeName=a[1-9999]b[1-9999]", "at most 1,000,000 nodes"),
+        ("NodeName=a State=DOWN", "no node can run jobs"),
+        ("NodeName=a\nPartitionName=p Nodes=b", ":3: Nodes has b"),
+        ("some words", "no setting"),
+    ],
+)
+def test_a_refusal_names_its_cause(read, line, error):
+    with pytest.raises((api.InvalidSpec, api.NotFound), match=error):
+        read(f"ClusterName=lab\n{line}\n")
