@@ -11,7 +11,7 @@ JS_TOOLS := $(VENV)/javascript/.installed
 # modules, and without the cache each would compile them again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: run demo page quick test long soak fleet month operations interop ray check bench install clean
+.PHONY: run demo page quick test live long soak fleet month operations interop ray check bench install clean
 
 install: $(STAMP)
 
@@ -21,8 +21,8 @@ $(RUNS): pyproject.toml
 	$(BIN)/python -m pip install --quiet --editable .
 	@touch $(RUNS)
 
-$(STAMP): $(RUNS)
-	$(BIN)/python -m pip install --quiet --editable '.[dev]'
+$(STAMP): $(RUNS) .ci/constraints.txt
+	$(BIN)/python -m pip install --quiet --constraint .ci/constraints.txt --editable '.[dev]'
 	@touch $(STAMP)
 
 # A cluster with four workers on this machine, until Ctrl-C.
@@ -41,14 +41,18 @@ page: $(RUNS)
 quick: $(STAMP)
 	$(BIN)/python tests/quick.py $(SINCE)
 
-# All tests but the long ones, with line coverage. With root, a Docker Engine is installed and started if none answers.
-# With micromamba, Kubernetes is installed.
+# The tests that need only Python, with line coverage.
 test: $(STAMP)
 	.ci/test $(TESTS)
 
+# The tests with real programs. With root, Debian packages are installed, and a Docker Engine is started if none answers.
+# With micromamba, Kubernetes is installed.
+live: $(STAMP)
+	.ci/test --live $(TESTS)
+
 # The tests with the marker `long`: load tests and long stories. Those of tests/interop are left to `make interop`.
 long: $(STAMP)
-	.ci/test -n 4 --dist loadgroup -m long --ignore tests/interop
+	.ci/test --live -n 4 --dist loadgroup -m long --ignore tests/interop
 
 # All random searches with new seeds, for a night: make soak MINUTES=480.
 MINUTES ?= 480
@@ -57,11 +61,11 @@ soak: $(STAMP)
 
 # Three managers and three workers as real processes: kills, partitions, full disks, recovery, bad input at the port.
 fleet: $(STAMP)
-	.ci/test tests/fleet
+	.ci/test --live tests/fleet
 
 # A cluster that is a month old: cleaned /tmp, new certificates, full disks, a new leader, other versions. Needs root.
 month: $(STAMP)
-	.ci/test -s tests/fleet/month.py
+	.ci/test --live -s tests/fleet/month.py
 
 # An upgrade, the procedures of docs/own-cluster/several-machines.md, and random ones for OPERATIONS_MINUTES (30). Needs root.
 operations: $(STAMP)

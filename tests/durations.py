@@ -1,4 +1,4 @@
-"""The seconds of the slow tests of `make test`: parallel runs start with them, and `make quick` leaves them out."""
+"""The seconds of the slow tests: parallel runs start with them, and `make quick` leaves them out."""
 
 from collections import Counter, defaultdict
 from functools import cache
@@ -62,6 +62,10 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter, config: p
         for report in reports:
             if isinstance(report, pytest.TestReport):
                 seconds[function_of(report.nodeid)] += report.duration
+    # Each target runs a part of the tests. The lines of the others stay, as long as their file exists.
+    for test, total in read_durations().items():
+        if test not in seconds and (config.rootpath / test.partition("::")[0]).is_file():
+            seconds[test] = total
     slow = sorted((-total, test) for test, total in seconds.items() if total >= MIN_SECONDS)
-    head = "# Seconds of slow tests, written by `make test TESTS=--write-durations`.\n"
+    head = "# Seconds of slow tests, written by `make test live TESTS=--write-durations`.\n"
     DURATIONS.write_text(head + "".join(f"{-total:.1f} {test}\n" for total, test in slow))

@@ -11,7 +11,7 @@ from interop.swarmlab_joins import CHAPTERS, Stage, stage
 
 pytestmark = [pytest.mark.docker, pytest.mark.xdist_group("joins")]
 
-#: The chapters of `make test`.
+#: The chapters of `make live`.
 SHORT = ("worker_is_ready", "service_runs", "secrets_configs_and_logs")
 
 
