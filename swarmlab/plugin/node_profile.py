@@ -8,6 +8,8 @@ jobs, and the reservations cut its time into gaps. A step and a gap of one node 
 start. A job can start at the first time that lies in intervals for all its tasks.
 """
 
+import itertools
+from collections.abc import Iterable
 from typing import NamedTuple
 
 import numpy as np
@@ -17,10 +19,18 @@ from swarmlab.plugin.jobs import TaskDemand, Units
 
 #: End of the last gap of a node.
 FOREVER = 2**63 - 1
+#: Number of sizes of tasks whose first room is cached.
+_MOST_SIZES = 512
 
 
 def count_room(free: Ints, units: Units, most: int) -> Ints:
     """Return how many tasks fit into each column of `free`, which has a row for each resource; at most `most`."""
+    if most == 1:
+        fits = free[0] >= (units[0] or -FOREVER)
+        for resource in (1, 2):
+            if units[resource]:
+                fits &= free[resource] >= units[resource]
+        return np.asarray(fits, np.int64)
     room = np.full(free.shape[1], most)
     for resource, need in enumerate(units):
         if need:
@@ -38,37 +48,32 @@ class RoomSteps(NamedTuple):
     counts: Ints
 
 
-class NodeProfile:
-    """Free units of each node from now on, if no further job starts.
+class NodeLevels:
+    """Free units of nodes over time, if no further job starts. The present has the time 0.
 
     Args:
-        now: Time of `free`.
         free: A row for each resource, a column for each node.
-        held: Rows of a node and the units that a running job holds there.
-        ends: The expected end of each of these rows.
+        nodes: The node of each release.
+        ends: The time of each.
+        units: A row for each resource, a column for each release.
     """
 
-    def __init__(self, now: int, free: Ints, held: Ints, ends: Ints) -> None:
+    def __init__(self, free: Ints, nodes: Ints, ends: Ints, units: Ints) -> None:
         size = free.shape[1]
-        nodes, times = np.concatenate((np.arange(size), held[:, 0])), np.concatenate((np.full(size, now), ends))
+        nodes, times = np.concatenate((np.arange(size), nodes)), np.concatenate((np.zeros(size, np.int64), ends))
         order = np.lexsort((times, nodes))
         self._nodes, self._times = nodes[order], times[order]
         #: Place of the first level of each node.
         self._first = (order < size).nonzero()[0]
-        sums = np.concatenate((free, held[:, 1:].T), axis=1).take(order, axis=1).cumsum(axis=1)
-        self._levels = sums - (sums.take(self._first, axis=1) - free).take(self._nodes, axis=1)
+        sums = np.concatenate((free, units), axis=1).take(order, axis=1).cumsum(axis=1)
+        self._levels = np.maximum(sums - (sums.take(self._first, axis=1) - free).take(self._nodes, axis=1), 0)
         self._steps: dict[tuple[Units, int], RoomSteps] = {}
-        self._first_room: dict[Units, Ints] = {}
 
-    def first_room(self, units: Units) -> Ints:
-        """Return when each node has room for one task; `FOREVER` if it never has."""
-        if units not in self._first_room:
-            times = self._times
-            for resource, need in enumerate(units):
-                if need:
-                    times = np.where(self._levels[resource] >= need, times, FOREVER)
-            self._first_room[units] = np.minimum.reduceat(times, self._first)
-        return self._first_room[units]
+    def first_room(self, sizes: Ints) -> Ints:
+        """Return, for each row of units, when each node has room for such a task; `FOREVER` if it never has."""
+        levels = self._levels
+        fits = (levels[0] >= sizes[:, :1]) & (levels[1] >= sizes[:, 1:2]) & (levels[2] >= sizes[:, 2:])
+        return np.minimum.reduceat(np.where(fits, self._times, FOREVER), self._first, axis=1)
 
     def steps(self, units: Units, most: int) -> RoomSteps:
         """Return the steps up to `most` tasks on a node."""
@@ -83,6 +88,63 @@ class NodeProfile:
         return self._steps[units, most]
 
 
+class NodeProfile:
+    """The levels of all nodes, kept between turns. A change computes only its own nodes again."""
+
+    def __init__(self, free: Ints) -> None:
+        self._free = free
+        #: {running job: (its number, its expected end)}
+        self.jobs: dict[str, tuple[int, int]] = {}
+        self._numbers = itertools.count()
+        #: A column for each node of each of these jobs, in their order: its number, its end, the node and the units.
+        self._releases = np.zeros((6, 0), np.int64)
+        self._levels: NodeLevels | None = None
+        #: {units of a task: their row in the next two}, these units, and their `NodeLevels.first_room`.
+        self._rows: dict[Units, int] = {}
+        self._sizes = np.zeros((_MOST_SIZES, 3), np.int64)
+        self._first_room = np.empty((_MOST_SIZES, free.shape[1]), np.int64)
+
+    def update(self, free: Ints, removed: Iterable[str], added: Iterable[tuple[str, int, Ints]]) -> None:
+        """Set the free units, remove jobs, and then add (job, expected end, its `JobPlacer.held_units`)."""
+        is_changed, releases = np.logical_or.reduce(free != self._free), self._releases
+        parts, kept_from = [], 0
+        for number in sorted(self.jobs.pop(job)[0] for job in removed if job in self.jobs):
+            first, last = releases[0].searchsorted((number, number + 1)).tolist()
+            is_changed[releases[2, first:last]] = True
+            parts.append(releases[:, kept_from:first])
+            kept_from = last
+        rows = []
+        for job, end, held in added:
+            entry = self.jobs[job] = next(self._numbers), end
+            rows += [(*entry, *row) for row in held.tolist()]
+        new = np.array(rows, np.int64).reshape(-1, 6).T
+        is_changed[new[2]] = True
+        nodes, sizes = is_changed.nonzero()[0], len(self._rows)
+        if len(nodes):
+            self._releases = releases = np.concatenate((*parts, releases[:, kept_from:], new), axis=1)
+            self._free, self._levels = free, None
+            own = releases.compress(is_changed[releases[2]], axis=1)
+            levels = NodeLevels(free.take(nodes, axis=1), nodes.searchsorted(own[2]), own[1], own[3:])
+            self._first_room[:sizes, nodes] = levels.first_room(self._sizes[:sizes])
+
+    @property
+    def levels(self) -> NodeLevels:
+        if self._levels is None:
+            self._levels = NodeLevels(self._free, self._releases[2], self._releases[1], self._releases[3:])
+        return self._levels
+
+    def first_room(self, units: Units) -> Ints:
+        """Return when each node has room for one task."""
+        if units not in self._rows:
+            if len(self._rows) == _MOST_SIZES:
+                self._rows.clear()
+            row = self._rows[units] = len(self._rows)
+            self._sizes[row] = units
+            self._first_room[row] = self.levels.first_room(self._sizes[row : row + 1])
+        times: Ints = self._first_room[self._rows[units]]
+        return times
+
+
 class NodeBooking(NamedTuple):
     """Nodes that are held for a job."""
 
@@ -91,14 +153,33 @@ class NodeBooking(NamedTuple):
     nodes: Ints
 
 
+class NodeOrder(NamedTuple):
+    """The nodes that a reservation may get."""
+
+    #: `FOREVER` for each other node, and 0 for these; None: there is no other node.
+    excluded: Ints | None
+    #: Lower ones are taken first.
+    ranks: Ints
+
+
 class NodeReservations:
     """The reservations of one turn, on `size` nodes."""
 
     def __init__(self, now: int, size: int) -> None:
         self._now, self._size = now, size
         self.bookings: dict[str, NodeBooking] = {}
-        #: The gaps. The first ones are those of all nodes that begin now; they may be empty.
-        self._nodes, self._begins, self._ends = np.arange(size), np.full(size, now), np.full(size, FOREVER)
+        #: A column for each gap: node, beginning, end. The first ones are those of all nodes that begin now, and may be
+        #: empty. There are spare columns.
+        self._gaps = np.empty((3, 2 * size), np.int64)
+        self._use_gaps(size)
+        self._nodes[:], self._begins[:], self._ends[:] = np.arange(size), now, FOREVER
+
+    def _use_gaps(self, count: int) -> None:
+        if count > self._gaps.shape[1]:
+            self._gaps = np.concatenate((self._gaps, self._gaps), axis=1)
+        self._nodes: Ints = self._gaps[0, :count]
+        self._begins: Ints = self._gaps[1, :count]
+        self._ends: Ints = self._gaps[2, :count]
 
     def open_until(self, end: int) -> Flags:
         """Return the nodes that are not reserved before this time."""
@@ -116,66 +197,64 @@ class NodeReservations:
         before, after = ((is_own & side).nonzero()[0] for side in (self._ends == begin, self._begins == end))
         ends = self._ends.copy()
         ends[before[self._nodes[before].argsort()]] = ends[after[self._nodes[after].argsort()]]
-        rest._nodes, rest._begins, rest._ends = (np.delete(one, after) for one in (self._nodes, self._begins, ends))
+        rest._gaps = np.delete(np.array([self._nodes, self._begins, ends]), after, axis=1)
+        rest._use_gaps(rest._gaps.shape[1])
         return rest
 
     def find(
-        self, demand: TaskDemand, duration: int, profile: NodeProfile, allowed: Flags, order: Ints | None
+        self, demand: TaskDemand, duration: int, latest: int, profile: NodeProfile, order: NodeOrder
     ) -> tuple[int, Ints] | None:
-        """Return the earliest start of a job, and its gaps; None if there is none.
-
-        Of the nodes that are possible then, it takes the first ones in `order`, by default in that of the table.
-        """
-        if demand.most == 1:
-            first = np.where(allowed, profile.first_room(demand.units), FOREVER)[self._nodes]
-            first, last = np.maximum(first, self._begins), self._ends - duration
-            gaps = rows = (first <= last).nonzero()[0]
-            tasks = None
-        else:
-            steps = profile.steps(demand.units, demand.most)
-            counts = (steps.counts * allowed)[self._nodes]
-            gaps = np.arange(len(counts)).repeat(counts)
-            places = np.arange(len(gaps)) + (steps.first[self._nodes] - counts.cumsum() + counts)[gaps]
-            first, last = np.maximum(steps.times[places], self._begins[gaps]), self._ends[gaps] - duration
-            rows = (first <= last).nonzero()[0]
-            gaps, tasks = gaps[rows], steps.tasks[places[rows]]
-        first, last = first[rows], last[rows]
-        start = _first_overlap(first, last, tasks, demand.count)
-        if start is None:
+        """Return the earliest start of a job, and its gaps; None if there is none until `latest`."""
+        if demand.most > 1:
+            return self._find_shared(demand, duration, latest, profile, order)
+        first, count = profile.first_room(demand.units), demand.count
+        if order.excluded is not None:
+            first = np.maximum(first, order.excluded)
+        first, last = np.maximum(first[self._nodes], self._begins), self._ends - duration
+        first[first > last] = FOREVER
+        if len(first) < count:
             return None
+        # This bound is the start, unless one of the intervals before it has ended by then.
+        start = first.item(first.argmin()) if count == 1 else np.partition(first, count - 1).item(count - 1)
+        if start > latest:
+            return None
+        gaps = (first <= start).nonzero()[0]
+        if count > 1 and len(gaps := gaps[last[gaps] >= start]) < count:
+            gaps = ((first <= latest) & (last >= start)).nonzero()[0]
+            first, last = first[gaps], last[gaps]
+            times = np.sort(first)
+            enough = (np.arange(1, len(times) + 1) - np.sort(last).searchsorted(times) >= count).nonzero()[0]
+            if not len(enough):
+                return None
+            start = times.item(enough[0])
+            gaps = gaps[(first <= start) & (last >= start)]
+        return start, gaps if len(gaps) == count else gaps[order.ranks[self._nodes[gaps]].argsort()[:count]]
+
+    def _find_shared(
+        self, demand: TaskDemand, duration: int, latest: int, profile: NodeProfile, order: NodeOrder
+    ) -> tuple[int, Ints] | None:
+        """Return `find` for a job that may have several tasks on a node. Each gap has an interval for each step."""
+        steps = profile.levels.steps(demand.units, demand.most)
+        counts = (steps.counts if order.excluded is None else steps.counts * (order.excluded == 0))[self._nodes]
+        gaps = np.arange(len(counts)).repeat(counts)
+        places = np.arange(len(gaps)) + (steps.first[self._nodes] - counts.cumsum() + counts)[gaps]
+        first, last = np.maximum(steps.times[places], self._begins[gaps]), self._ends[gaps] - duration
+        rows = ((first <= last) & (first <= latest)).nonzero()[0]
+        gaps, tasks, first, last = gaps[rows], steps.tasks[places[rows]], first[rows], last[rows]
+        times = np.concatenate((first, last))
+        by_time = times.argsort(kind="stable")
+        enough = (np.concatenate((tasks, -tasks))[by_time].cumsum() >= demand.count).nonzero()[0]
+        if not len(enough):
+            return None
+        start = times.item(by_time[enough[0]])
         rows = ((first <= start) & (last >= start)).nonzero()[0]
-        gaps = gaps[rows]
-        if tasks is None and len(gaps) == demand.count:
-            return start, gaps
-        nodes, gap_of = self._nodes[gaps], np.empty(self._size, np.int64)
-        gap_of[nodes] = gaps
-        room = np.bincount(nodes, None if tasks is None else tasks[rows], self._size)
-        nodes = room.nonzero()[0] if order is None else order[room[order] > 0]
-        return start, gap_of[nodes[: room[nodes].cumsum().searchsorted(demand.count) + 1]]
+        rows = rows[order.ranks[self._nodes[gaps[rows]]].argsort()]
+        return start, np.unique(gaps[rows[: tasks[rows].cumsum().searchsorted(demand.count) + 1]])
 
     def add(self, job: str, gaps: Ints, begin: int, end: int) -> None:
         """Hold the nodes of these gaps for this time, as far as it lies in all of them."""
-        begin = max(begin, *self._begins[gaps].tolist())
-        nodes = self._nodes[gaps]
+        begin, nodes, old = max(begin, *self._begins[gaps].tolist()), self._nodes[gaps], len(self._nodes)
         self.bookings[job] = NodeBooking(begin, end, nodes)
-        self._nodes = np.concatenate((self._nodes, nodes))
-        self._begins = np.concatenate((self._begins, [end] * len(gaps)))
-        self._ends = np.concatenate((self._ends, self._ends[gaps]))
+        self._use_gaps(old + len(gaps))
+        self._nodes[old:], self._begins[old:], self._ends[old:] = nodes, end, self._ends[gaps]
         self._ends[gaps] = begin
-
-
-def _first_overlap(first: Ints, last: Ints, tasks: Ints | None, count: int) -> int | None:
-    """Return the first time in closed intervals for `count` tasks. `tasks`: those of each interval; None: one."""
-    if not len(first):
-        return None
-    if count == 1:
-        return first.item(first.argmin())
-    if tasks is None:
-        times = np.sort(first)
-        room = np.arange(1, len(times) + 1) - np.sort(last).searchsorted(times)
-    else:
-        times = np.concatenate((first, last))
-        order = times.argsort(kind="stable")
-        times, room = times[order], np.concatenate((tasks, -tasks))[order].cumsum()
-    place = (room >= count).argmax()
-    return times.item(place) if room.item(place) >= count else None

@@ -1,5 +1,6 @@
 """The nodes as a queue sees them. It reads each value from the scheduler at its first use, and caches it."""
 
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
@@ -7,14 +8,16 @@ import numpy as np
 
 from swarmlab.plugin.decisions import Flags, Ints, read_only
 from swarmlab.plugin.jobs import JobPlacer, QueuedJob, TaskDemand, Units
-from swarmlab.plugin.node_profile import NodeProfile, NodeReservations, count_room
+from swarmlab.plugin.node_profile import FOREVER, NodeOrder, NodeProfile, NodeReservations, count_room
 from swarmlab.plugin.nodes import NodeTable
 
 #: A mask over `Turn.nodes`, or different indexes into it.
 NodeChoice = Flags | Ints | Sequence[int]
 #: Number of cached demands beyond twice the waiting jobs.
 _SPARE_DEMANDS = 1000
-_NOTHING_HELD: Ints = read_only(np.zeros((0, 4), np.int64))
+#: Number of cached choices of nodes for reservations.
+_MOST_ORDERS = 32
+_NO_NODES: Ints = read_only(np.zeros(0, np.int64))
 
 
 class DemandBounds(NamedTuple):
@@ -30,17 +33,22 @@ class QueueNodes:
     Args:
         waiting: The waiting jobs, by name.
         running: The same of the running ones.
-        update_ends: Sets the expected ends of the running jobs.
+        list_releases: Sets the expected ends of the running jobs. Its result is another object if one has moved.
     """
 
     def __init__(
-        self, waiting: Mapping[str, QueuedJob], running: Mapping[str, QueuedJob], update_ends: Callable[[], object]
+        self, waiting: Mapping[str, QueuedJob], running: Mapping[str, QueuedJob], list_releases: Callable[[], object]
     ) -> None:
-        self._waiting, self._running, self._update_ends = waiting, running, update_ends
+        self._waiting, self._running, self._list_releases = waiting, running, list_releases
         #: Caches until the nodes have another version: {running job: `JobPlacer.held_units`}, {shape or job: demand}.
         self._version = -1
         self._held: dict[str, Ints] = {}
         self._demands: dict[int | tuple[str, Units], DemandBounds] = {}
+        #: Exists from the first reservation on; the jobs that have changed since its update, and the releases then.
+        self._profile: NodeProfile | None = None
+        self._changed: dict[str, None] = {}
+        self._releases: object = None
+        self._orders: deque[tuple[object, NodeOrder]] = deque(maxlen=_MOST_ORDERS)
 
     def begin_turn(self, now: int, placer: JobPlacer) -> None:
         """Drop all that holds for one turn."""
@@ -54,8 +62,10 @@ class QueueNodes:
         self._held.pop(job, None)
         self._table: NodeTable | None = None
         self._free: Ints | None = None
-        self._profile: NodeProfile | None = None
-        self._rooms: dict[tuple[Units, int], Ints] = {}
+        self._has_current_profile = False
+        self._rooms: dict[TaskDemand, tuple[Ints, int]] = {}
+        if self._profile is not None:
+            self._changed[job] = None
         if self.reservations is not None:
             self.reservations = self.reservations.without(job)
 
@@ -73,7 +83,7 @@ class QueueNodes:
                 [self._held[job.name]] = self._placer.held_units([job.name])
             return read_only(self._held[job.name][:, 0])
         booking = self.reservations.bookings.get(job.name) if self.reservations is not None else None
-        return _NOTHING_HELD[:, 0] if booking is None else np.sort(booking.nodes)
+        return _NO_NODES if booking is None else np.sort(booking.nodes)
 
     def demand_of(self, job: QueuedJob) -> DemandBounds:
         """Return what a job that waits or runs needs."""
@@ -85,16 +95,30 @@ class QueueNodes:
             self._demands[key] = _to_bounds(self._placer.demands(job.name))
         return self._demands[key]
 
-    def room(self, demand: TaskDemand, mask: Flags | None) -> Ints:
-        """Return how many of the tasks each node has room for now; 0 outside the mask."""
-        key = demand.units, demand.most
-        if key not in self._rooms:
-            self._rooms[key] = count_room(self._free_units(), *key)
-        return self._rooms[key] * (demand.allowed if mask is None else demand.allowed & mask)
+    def room(self, demand: TaskDemand) -> tuple[Ints, int]:
+        """Return how many of the tasks each node has room for now, reserved or not, and the sum."""
+        if demand not in self._rooms:
+            room = count_room(self._free_units(), demand.units, demand.most)
+            room *= demand.allowed
+            self._rooms[demand] = read_only(room), int(np.count_nonzero(room) if demand.most == 1 else room.sum())
+        return self._rooms[demand]
+
+    def unreserved_room(self, job: QueuedJob) -> Ints:
+        """Return `Turn.room`."""
+        room, total = self.room(self.demand_of(job).largest)
+        mask = self.open_nodes(job, None) if total else None
+        return room if mask is None else room * mask
+
+    def find_start_nodes(self, job: QueuedJob, on: NodeChoice | None, *, may_preempt: bool) -> Flags | None:
+        """Return `open_nodes` if nodes are chosen or reserved; None if the job cannot have room there."""
+        demand = self.demand_of(job).smallest
+        room, total = self.room(demand)
+        mask = self.open_nodes(job, on) if may_preempt or total >= demand.count else None
+        return mask if mask is not None and (mask.any() if may_preempt else room.dot(mask) >= demand.count) else None
 
     def open_nodes(self, job: QueuedJob, on: NodeChoice | None) -> Flags | None:
         """Return the nodes of `on` that no other job has reserved before the end of this one; None: all nodes."""
-        mask = None if on is None else self._parse(on)[0]
+        mask = None if on is None else self._to_mask(on)
         if self.reservations is None:
             return mask
         unreserved = self.reservations.without(job.name).open_until(self._now + job.remaining)
@@ -102,20 +126,20 @@ class QueueNodes:
 
     def find_holder(self, job: QueuedJob, on: NodeChoice | None) -> str:
         """Return the first other job whose reservation keeps this one from a node with room; empty if there is none."""
-        mask = None if on is None else self._parse(on)[0]
-        room, end = self.room(self.demand_of(job).smallest, mask), self._now + job.remaining
+        room, end = self.room(self.demand_of(job).smallest)[0], self._now + job.remaining
+        room = room if on is None else room * self._to_mask(on)
         bookings = self.reservations.without(job.name).bookings if self.reservations is not None else {}
         return next((name for name, (begin, _, nodes) in bookings.items() if begin < end and room[nodes].any()), "")
 
     def reserve(self, job: QueuedJob, on: NodeChoice | None, within: float | None, resolution: int) -> int | None:
         """Hold nodes as `Turn.reserve_nodes` describes. Return the start, or None."""
         demand, duration = self.demand_of(job).largest, job.remaining
-        mask, order = (None, None) if on is None else self._parse(on)
-        allowed = demand.allowed if mask is None else demand.allowed & mask
+        order = self._to_order(on, demand.allowed)
+        latest = FOREVER - 1 if within is None else min(self._now + int(min(within, FOREVER)), FOREVER - 1)
         reservations = self.reservations or NodeReservations(self._now, self._count_nodes())
         reservations = self.reservations = reservations.without(job.name)
-        earliest = reservations.find(demand, duration, self._profile or self._create_profile(), allowed, order)
-        if earliest is None or (within is not None and earliest[0] - self._now > within):
+        earliest = reservations.find(demand, duration, latest, self._update_profile(), order)
+        if earliest is None:
             return None
         start, gaps = earliest
         end = (start + duration) // resolution * resolution
@@ -132,31 +156,52 @@ class QueueNodes:
         if self._free is None:
             version, self._free = self._placer.free_units()
             if version != self._version:
-                self._version, self._held, self._demands = version, {}, {}
+                self._version, self._held, self._demands, self._profile = version, {}, {}, None
         return self._free
 
-    def _create_profile(self) -> NodeProfile:
-        free, running, held = self._free_units(), self._running, self._held
-        if len(held) < len(running):
-            missing = [name for name in running if name not in held]
-            held.update(zip(missing, self._placer.held_units(missing), strict=True))
-        self._update_ends()
-        ends = np.array([running[name]._end for name in held], np.int64).repeat([*map(len, held.values())])
-        self._profile = NodeProfile(self._now, free, np.concatenate([_NOTHING_HELD, *held.values()]), ends)
-        return self._profile
+    def _update_profile(self) -> NodeProfile:
+        free, running = self._free_units(), self._running
+        if self._profile is None:
+            self._profile, self._changed = NodeProfile(free), dict.fromkeys(running)
+        elif self._has_current_profile:
+            return self._profile
+        profile, changed, releases = self._profile, self._changed, self._list_releases()
+        if releases is not self._releases:
+            changed |= {
+                name: None for name, (_, end) in profile.jobs.items() if name in changed or running[name]._end != end
+            }
+        added = [name for name in changed if name in running]
+        if missing := [name for name in added if name not in self._held]:
+            self._held.update(zip(missing, self._placer.held_units(missing), strict=True))
+        profile.update(free, changed, [(name, running[name]._end, self._held[name]) for name in added])
+        self._changed, self._releases, self._has_current_profile = {}, releases, True
+        return profile
 
-    def _parse(self, on: NodeChoice) -> tuple[Flags, Ints | None]:
-        """Return the mask, and the indexes if these were given. Raises ValueError."""
+    def _to_order(self, on: NodeChoice | None, allowed: Flags) -> NodeOrder:
+        given = allowed if on is None else np.asarray(on)
+        key = allowed.tobytes(), given.tobytes(), given.dtype, given.shape
+        for other, order in self._orders:  # Comparing long keys is faster than hashing them.
+            if other == key:
+                return order
+        mask, ranks = self._to_mask(given) & allowed, np.arange(len(allowed))
+        if given.dtype.kind in "iu":
+            ranks[given] = np.arange(len(given))
+        order = NodeOrder(None if mask.all() else np.where(mask, 0, FOREVER), ranks)
+        self._orders.appendleft((key, order))
+        return order
+
+    def _to_mask(self, on: NodeChoice) -> Flags:
+        """Convert the argument `on`. Raises ValueError."""
         given, size = np.asarray(on), self._count_nodes()
         if given.dtype.kind == "b" and given.shape == (size,):
-            return given, None
+            return given
         mask = np.zeros(size, np.bool_)
         if given.shape == (0,):
-            return mask, None
+            return mask
         if given.ndim == 1 and given.dtype.kind in "iu" and 0 <= given[given.argmin()] <= given[given.argmax()] < size:
             mask[given] = True
             if np.count_nonzero(mask) == len(given):
-                return mask, given
+                return mask
         seen = " ".join(np.array2string(given, threshold=8, separator=", ").split())
         raise ValueError(f"on={seen}, wanted: a mask of {size} booleans, or different indexes from 0 to {size - 1}")
 

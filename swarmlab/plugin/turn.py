@@ -8,7 +8,6 @@ from datetime import UTC, datetime, timedelta
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
@@ -320,8 +319,7 @@ class Turn:
 
     def room(self, job: QueuedJob) -> Ints:
         """Return how many tasks of the job each node could take now. Unequal tasks count as the largest one."""
-        nodes = self._state.nodes
-        return nodes.room(nodes.demand_of(self._check_present(job)).largest, nodes.open_nodes(job, None))
+        return self._state.nodes.unreserved_room(self._check_present(job))
 
     def ended(self, user: str) -> list[QueuedJob]:
         """Return the last 100 ended jobs of a user, the latest last."""
@@ -572,10 +570,8 @@ class Turn:
 
     def _start_on(self, job: QueuedJob, instead_of: Iterable[QueuedJob], on: NodeChoice | None) -> bool:
         """Start a job while the placer has only the chosen nodes that are not reserved."""
-        nodes, holds_nodes = self._state.nodes, self._holds_nodes
-        mask, demand = nodes.open_nodes(job, on), nodes.demand_of(job).smallest
-        assert mask is not None, "nodes are chosen or reserved"
-        if not (mask.any() if instead_of else np.add.reduce(nodes.room(demand, mask)) >= demand.count):
+        mask, holds_nodes = self._state.nodes.find_start_nodes(job, on, may_preempt=bool(instead_of)), self._holds_nodes
+        if mask is None:
             return False
         self._placer.limit_nodes(job.name, mask)
         self._holds_nodes = False
