@@ -437,6 +437,23 @@ class RebalanceKept(Value, frozen=True, kw_only=True):
     reason: str
 
 
+class RebalanceNode(Value, frozen=True, kw_only=True):
+    """Whether a node can be emptied, together with the others of its plan that can."""
+
+    node: NodeId
+    #: Its tasks now, without those that belong to it.
+    tasks: int = 0
+    can_go: bool = False
+    #: What keeps it. An entry without a task is about the node itself.
+    kept: tuple[RebalanceKept, ...] = ()
+    #: Services whose owners would have to opt in to moves first.
+    needs_opt_in: tuple[ServiceId, ...] = ()
+
+
+#: The `strategy` of plans about nodes. Orders name it, so that a release without such plans refuses them.
+EMPTY_NODES = "empty-nodes"
+
+
 class RebalancePlan(Value, frozen=True, kw_only=True):
     """Moves that a strategy plans now."""
 
@@ -456,6 +473,8 @@ class RebalancePlan(Value, frozen=True, kw_only=True):
     searching: bool = False
     #: What a user has to know before the moves are made.
     notes: tuple[str, ...] = ()
+    #: The nodes of an order with `empty`, or all nodes for `spare`.
+    nodes: tuple[RebalanceNode, ...] = ()
 
 
 class RebalanceOrder(Value, frozen=True, kw_only=True):
@@ -478,6 +497,10 @@ class RebalanceOrder(Value, frozen=True, kw_only=True):
     #: In addition to the settings of these names: exclusions to lift, and storage that all nodes share.
     allow: tuple[str, ...] = ()
     shared: tuple[str, ...] = ()
+    #: Only moves that empty these nodes.
+    empty: tuple[NodeId, ...] = ()
+    #: No moves, only which nodes could go.
+    spare: bool = False
 
 
 class RebalanceResult(Value, frozen=True, kw_only=True):

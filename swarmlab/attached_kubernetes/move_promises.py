@@ -100,11 +100,18 @@ def _find_misplaced_label(deployment: Deployment) -> str:
 
 
 def make_promise(
-    pod: PodFacts, pods: PodIndex, workloads: WorkloadIndex, *, is_moving: bool = False, is_return: bool = False
+    pod: PodFacts,
+    pods: PodIndex,
+    workloads: WorkloadIndex,
+    *,
+    is_moving: bool = False,
+    is_return: bool = False,
+    assumes_gate: bool = False,
 ) -> MovePromise:
     """Return the promise for the service of this pod.
 
     `is_moving`: a pod of its ReplicaSet is being moved. `is_return`: a failed pod moves back, and may be unready.
+    `assumes_gate`: as if its template had the gate.
     """
     if pod.objection and not pod.is_protected:
         return replace(_COMMON, objection=pod.objection)
@@ -118,8 +125,8 @@ def make_promise(
     deployment = workloads.deployments.get(replica_set.owner)
     if deployment is None:
         return replace(promise, objection=_NO_DEPLOYMENT)
-    if not replica_set.spec.template.spec.has_gate:
-        return replace(_COMMON, objection=_NO_GATE)
+    if not (replica_set.spec.template.spec.has_gate or assumes_gate):
+        return replace(_COMMON, objection=_NO_GATE, if_opted_in=make_promise(pod, pods, workloads, assumes_gate=True))
     gates = (gate.get("name") for gate in replica_set.spec.template.spec.scheduling_gates)
     if other := next((name for name in gates if name != GATE), None):
         return replace(_COMMON, objection=f"its template has the further gate {other}, which may hold a new pod back")

@@ -260,7 +260,13 @@ class AttachedHarness:
     PERIOD = api.seconds(2)
 
     def __init__(
-        self, swarm: SwarmKitModel, settings: Mapping[str, str], state: bytes = b"", host: Host | None = None
+        self,
+        swarm: SwarmKitModel,
+        settings: Mapping[str, str],
+        state: bytes = b"",
+        host: Host | None = None,
+        *,
+        can_remove: bool = False,
     ) -> None:
         self._swarm = swarm
         #: (time, name, fields)
@@ -272,8 +278,8 @@ class AttachedHarness:
             (kind, lambda _, each: self._requests.append((swarm.now + self.LATENCY, each))) for kind in REQUESTS
         ]
         ports = Ports(lambda: swarm.now, self._create_timers, print, self._record)
-        self.core = SwarmCore(0, host or Host.load("rebalance"), ports, handlers, can_remove=False)
-        self._mirror = SwarmMirror(self.core.store, api.HOUR)
+        self.core = SwarmCore(0, host or Host.load("rebalance"), ports, handlers, can_remove=can_remove)
+        self._mirror = SwarmMirror(self.core.store, api.HOUR, can_remove=can_remove)
         self.refresh()
         if state:
             self.core.store.commit(restore_state(self.core.view, state))

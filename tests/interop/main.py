@@ -22,6 +22,7 @@ from interop import (
     engines_join,
     hosts,
     leader_change,
+    stock_empty,
     stock_home_lab,
     stock_leaders,
     stock_moves,
@@ -33,7 +34,7 @@ from interop.host_logs import with_host_logs
 from interop.steps import Steps
 from kubernetes_plane import find_programs
 
-STOCK = (stock_moves, stock_leaders, stock_home_lab, stock_search)
+STOCK = (stock_moves, stock_empty, stock_leaders, stock_home_lab, stock_search)
 DOCKER = (engines_join, leader_change, swarmlab_joins, container_ports, *STOCK)
 KUBERNETES = tuple(
     import_module(f"interop.{path.stem}") for path in sorted(Path(__file__).parent.glob("kubernetes_*.py"))

@@ -192,6 +192,22 @@ def test_a_drain_and_a_rebalance_lose_no_request(cluster):
         wait_until(rebalance, "each node has a task")
 
 
+@pytest.mark.parametrize("replicas", [3, 1])
+def test_emptying_a_node_loses_no_request(cluster, replicas):
+    cluster.cli("service", "update", *WAIT, "--update-order", "start-first", "--replicas", str(replicas), "web")
+    cluster.wait_tasks("web", replicas)
+    name = max(hosts_of(cluster, "web"))
+    cluster.cli("node", "update", "--availability", "pause", name)
+    try:
+        with no_failures(cluster):
+            # The client is tied to its node, so the command fails there, after it has moved the server.
+            cluster.cli("rebalance", "apply", "--empty", name, check=name != CLIENT)
+        assert name not in {task.host for task in cluster.wait_tasks("web", replicas)}
+    finally:
+        cluster.cli("node", "update", "--availability", "active", name)
+        cluster.cli("service", "scale", *WAIT, "web=3")
+
+
 @pytest.mark.parametrize("role", ["server", "client", "leader"])
 def test_a_killed_node_process_loses_no_request(cluster, role):
     name = {"server": follower(cluster), "client": CLIENT, "leader": cluster.leader()}[role]

@@ -28,6 +28,7 @@ def _scope(parser: Parser) -> None:
     )
     parser.many("--service", "SERVICE", "move only tasks of this service; may be repeated")
     parser.many("--node", "NODE", "move only to or from this node; may be repeated")
+    parser.many("--empty", "NODE", "move all tasks away from this node, and no others; may be repeated")
     add_allowances(parser)
 
 
@@ -36,6 +37,7 @@ def plan_arguments(parser: Parser) -> None:
     with -o json and use 'rebalance apply FILE'.
     """
     _scope(parser)
+    parser.switch("--spare", "show how many nodes could go and which, and what keeps each other node")
     add_query(parser)
     add_kube(parser)
 
@@ -43,10 +45,12 @@ def plan_arguments(parser: Parser) -> None:
 def apply_arguments(parser: Parser) -> None:
     """Without --check-index and PLANFILE, the cluster makes a new plan. Otherwise it carries out the earlier plan
     only if a new plan would be the same. On a Docker Swarm or Kubernetes without 'swarmlab attach', this command
-    makes the moves itself, and so it always waits for them.
+    makes the moves itself, and so it always waits for them. With --empty, it waits unless you give --detach, and
+    has no time limit unless you give --timeout.
     """
     parser.own_exits = {
-        Exit.ERROR: "failure; with --wait also if some moves of the plan were not made",
+        Exit.ERROR: "failure; with --wait also if some moves of the plan were not made; with --empty also "
+        "if a node keeps a task",
         Exit.CONFLICT: "the plan is out of date: the message shows what has changed, and nothing is moved",
     }
     parser.value(

@@ -21,6 +21,13 @@ from swarmlab.cli.exit_codes import CommandError, Exit, InvalidInput, UsageError
 from swarmlab.cli.output.formats import count_text, format_flapping, format_instant, print_line, show, show_data
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import labels, should_wait
+from swarmlab.cli.rebalance.node_reports import (
+    format_emptying,
+    format_spare,
+    show_kept_nodes,
+    show_next_step,
+    to_nodes_document,
+)
 
 #: Seconds between two requests for a plan that a strategy still searches.
 _SEARCH_PERIOD = 0.3
@@ -37,30 +44,39 @@ async def plan(options: argparse.Namespace) -> None:
         found = await _final_plan(client, order)
         names = await names_of(client, _tasks_of(found))
     scope = [("--strategy", options.strategy), *(("--service", word) for word in options.service)]
-    scope += [("--node", word) for word in options.node]
+    scope += [*(("--node", word) for word in options.node), *(("--empty", word) for word in options.empty)]
     scope += [*(("--allow", word) for word in options.allow), *(("--shared", word) for word in options.shared)]
     flags = [word for flag in scope if flag[1] for word in flag]
     if options.kube is not None:
         flags.insert(0, f"--kube={options.kube}" if options.kube else "--kube")
-    show_plan(
-        _with_typed_remedies(found, options),
-        names,
-        options.output,
-        shlex.join(["rebalance", "apply", *flags]),
-        order=order,
-    )
+    found = _with_typed_remedies(found, options)
+    if not order.spare:
+        summary = format_emptying(found, names) if order.empty else ""
+        show_plan(found, names, options.output, shlex.join(["rebalance", "apply", *flags]), summary, order)
+        return
+    spare = [names[each.node] for each in found.nodes if each.can_go]
+    document = {"spare": spare, "nodes": [], **to_nodes_document(found.nodes, names), "notes": list(found.notes)}
+    if not show_data(spare, document, options.output):
+        show_plan(found, names, options.output, summary=format_spare(found.nodes, names))
+        show_next_step(found.nodes, names, flags)
 
 
 def _with_typed_remedies(planned: api.RebalancePlan, options: argparse.Namespace) -> api.RebalancePlan:
-    kept = tuple(replace(one, reason=with_kube_flag(one.reason, options.kube)) for one in planned.kept)
-    return replace(planned, kept=kept)
+    def with_flag(kept: Sequence[api.RebalanceKept]) -> tuple[api.RebalanceKept, ...]:
+        return tuple(replace(one, reason=with_kube_flag(one.reason, options.kube)) for one in kept)
+
+    nodes = tuple(replace(each, kept=with_flag(each.kept)) for each in planned.nodes)
+    return replace(planned, kept=with_flag(planned.kept), nodes=nodes)
 
 
 async def apply(options: argparse.Namespace) -> int:
     """Start a plan; with --wait wait for its end."""
     moves = _read_plan(options.plan) if options.plan else None
     async with connect(options) as client:
-        started = await client.rebalance_apply(await _order(client, options, moves))
+        order = await _order(client, options, moves)
+        started = await client.rebalance_apply(order)
+        if started.nodes:
+            return await _follow_emptying(client, started, order, options)
         if started.number:
             return await _follow(client, started, options)
         if not show_data((), plan_document(started), options.output):
@@ -119,8 +135,7 @@ async def _final_plan(client: Client, order: api.RebalanceOrder) -> api.Rebalanc
 
 async def _follow(client: Client, started: api.RebalancePlan, options: argparse.Namespace) -> int:
     """Show a plan that has started; with --wait wait for its end, and show its results."""
-    for note in started.notes:
-        print_line(f"note: {note}", error=True)
+    _show_notes(started)
     if not should_wait(options):
         document = {"plan": started.number, **plan_document(started)}
         if not show_data((move.task for move in started.moves), document, options.output):
@@ -131,11 +146,63 @@ async def _follow(client: Client, started: api.RebalancePlan, options: argparse.
     names = ObjectNames(await names_of(client) | names)
     moved = (result.task for result in report.results if result.outcome == "moved")
     if not show_data(moved, _report_document(report), options.output):
-        show(report.results, _result_columns(names), output=options.output, name=lambda one: one.task)
-        print(f"plan {report.number} of strategy {report.strategy}: {_counts(report)}")
+        _show_report(report, names, options.output)
     if report.state != "done":
-        raise CommandError(f"plan {report.number} is {report.state}: {report.why or _counts(report)}")
+        raise CommandError(_format_failure(report))
     return Exit.OK
+
+
+async def _follow_emptying(
+    client: Client, started: api.RebalancePlan, order: api.RebalanceOrder, options: argparse.Namespace
+) -> int:
+    """Wait for a plan that empties nodes, and show what they have then. With --detach, show what they will keep."""
+    _show_notes(started)
+    names, report, latest = await names_of(client), None, started
+    if started.number and (should_wait(options) or not options.detach):
+        options.timeout = options.timeout if "--timeout" in options.line else 0
+        report = await _ended(client, started.number, options)
+        present = await names_of(client)
+        names, remaining = (
+            ObjectNames(present | names),
+            tuple(each.node for each in started.nodes if each.node in present),
+        )
+        again = api.RebalanceOrder(empty=remaining, allow=order.allow, shared=order.shared)
+        now = (await client.rebalance_plan(again)).nodes if remaining else ()
+        latest = replace(started, nodes=tuple(replace(each, can_go=not each.tasks) for each in now))
+    nodes = _with_typed_remedies(latest, options).nodes
+    document = _report_document(report) if report else {"plan": started.number, **plan_document(started)}
+    empty = [names[each.node] for each in nodes if not each.tasks]
+    if not show_data(empty, document | to_nodes_document(nodes, names), options.output):
+        if report:
+            _show_report(report, names, options.output)
+        elif started.number or not empty:
+            print(started_text(started))
+        for name in empty:
+            print_line(f"{name} is empty")
+        show_kept_nodes(nodes, names)
+    failures = [
+        f"{names[each.node]} is not emptied: it keeps {count_text(each.tasks if report else len(each.kept), 'task')}"
+        for each in nodes
+        if not each.can_go
+    ]
+    failures += [_format_failure(report)] if report and report.state != "done" else []
+    if failures:
+        raise CommandError("; ".join(failures))
+    return Exit.OK
+
+
+def _show_notes(started: api.RebalancePlan) -> None:
+    for note in started.notes:
+        print_line(f"note: {note}", error=True)
+
+
+def _show_report(report: api.RebalanceReport, names: ObjectNames, output: str) -> None:
+    show(report.results, _result_columns(names), output=output, name=lambda one: one.task)
+    print(f"plan {report.number} of strategy {report.strategy}: {_counts(report)}")
+
+
+def _format_failure(report: api.RebalanceReport) -> str:
+    return f"plan {report.number} is {report.state}: {report.why or _counts(report)}"
 
 
 def started_text(plan: api.RebalancePlan) -> str:
@@ -192,13 +259,20 @@ async def _find_services(client: Client, options: argparse.Namespace, words: Seq
 
 
 async def _order(client: Client, options: argparse.Namespace, given: "_PlanFile | None" = None) -> api.RebalanceOrder:
+    aims = [f"--{flag}" for flag in ("empty", "spare", "strategy", "service", "node") if getattr(options, flag, None)]
+    spare = "--spare" in aims
+    if (options.empty or spare) and len(aims) > 1:
+        raise UsageError(f"{aims[0]} and {aims[1]} cannot be combined")
+    empty = (*[(await find_node(client, word)).id for word in options.empty], *(given.empty if given else ()))
     services = [service.id for service in await _find_services(client, options, options.service)]
     nodes = [(await find_node(client, word)).id for word in options.node]
     index = getattr(options, "check_index", None) or 0
     if given is not None and index and index != given.check_index:
         raise UsageError(f"--check-index: {index}, wanted: {given.check_index}, that of the plan")
     return api.RebalanceOrder(
-        strategy=options.strategy or "",
+        strategy=options.strategy or (api.EMPTY_NODES if empty or spare else ""),
+        empty=empty,
+        spare=spare,
         services=tuple(services),
         nodes=tuple(nodes),
         check_index=given.check_index if given is not None else index,
@@ -217,6 +291,7 @@ class _PlanFile(NamedTuple):
     #: The flags that it was made with.
     allow: tuple[str, ...]
     shared: tuple[str, ...]
+    empty: tuple[api.NodeId, ...]
 
 
 def _read_plan(word: str) -> _PlanFile:
@@ -245,12 +320,13 @@ def _read_plan(word: str) -> _PlanFile:
             for move in document["moves"]
         )
         allow, shared = (tuple(map(str, document.get(flag, ()))) for flag in ("allow", "shared"))
+        empty = tuple(api.NodeId(str(each["node"])) for each in document.get("nodes", ()))
     except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
         why = f"{error} is missing" if isinstance(error, KeyError) else str(error)
         raise InvalidInput(f"plan {word}: {why}, wanted: the JSON of 'swarmlab rebalance plan -o json'") from error
     if not isinstance(index, int) or index < 1:
         raise InvalidInput(f"plan {word}: check_index {index!r}, wanted: a whole number >= 1")
-    return _PlanFile(index, moves, allow, shared)
+    return _PlanFile(index, moves, allow, shared, empty)
 
 
 async def _ended(client: Client, number: int, options: argparse.Namespace) -> api.RebalanceReport:
@@ -348,7 +424,11 @@ def show_plan(
     flags = (
         {"allow": list(order.allow), "shared": list(order.shared)} if order and (order.allow or order.shared) else {}
     )
-    if show_data((move.task for move in found.moves), plan_document(found) | flags, output):
+    if show_data(
+        (move.task for move in found.moves),
+        plan_document(found) | flags | to_nodes_document(found.nodes, names),
+        output,
+    ):
         return
     imbalance = f"imbalance {found.imbalance_before:.3g} before, {found.imbalance_after:.3g} after"
     print_line(
@@ -360,6 +440,7 @@ def show_plan(
         print()
         show(found.moves, _move_columns(names), output=output, name=lambda move: move.task)
     _show_kept(found.kept, names)
+    show_kept_nodes(found.nodes, names)
     if found.notes:
         print("\nnote:")
         for note in found.notes:

@@ -10,12 +10,13 @@ from msgspec.structs import asdict, replace
 from swarmlab import api
 from swarmlab.manager.moves import is_healthy
 from swarmlab.manager.orchestrator.slots import is_live
+from swarmlab.manager.rebalancer.empty_nodes import format_pause, is_open, plan_emptying, plan_spare, write_paused_note
 from swarmlab.manager.rebalancer.plan_execution import FAILED, MOVED, PlanExecution
 from swarmlab.manager.rebalancer.planner import PlanScope, VettedPlan, plan_moves
 from swarmlab.manager.rebalancer.rebalancer import Rebalancer
 from swarmlab.manager.rebalancer.room import MAKE_ROOM, plan_room
-from swarmlab.manager.rebalancer.rules import UNREADABLE_IMAGE, SlotRules
-from swarmlab.manager.rebalancer.settings import format_settings
+from swarmlab.manager.rebalancer.rules import UNREADABLE_IMAGE, SlotRules, is_closed
+from swarmlab.manager.rebalancer.settings import AUTO, format_settings
 from swarmlab.manager.rebalancer.state import MoveBudget, PlanRecord
 from swarmlab.manager.rebalancer.triggers import find_waiting
 from swarmlab.manager.scheduler.view import to_service_view, to_task_view
@@ -62,6 +63,8 @@ class ManualPlans(Struct, eq=False):
         """
         scope = _scope(view, order)
         plan = self._make_plan(view, now, order.strategy, scope)
+        if scope.spare:
+            return to_api_plan(plan)
         seen = _ShownPlan(order.strategy, scope, _pairs(plan))
         known = self.shown.setdefault(plan.version, [])
         if seen in known:
@@ -69,7 +72,8 @@ class ManualPlans(Struct, eq=False):
         known.append(seen)
         while len(self.shown) > MAX_SHOWN_PLANS:
             self.shown.popitem(last=False)
-        return to_api_plan(plan._replace(notes=(*plan.notes, *self._find_gains(view, now, plan))))
+        paused = () if scope.empty or scope.repair or scope.room_for else write_paused_note(view)
+        return to_api_plan(plan._replace(notes=(*plan.notes, *self._find_gains(view, now, plan), *paused)))
 
     def validate_order(self, view: Snapshot, now: api.Instant, order: api.RebalanceOrder) -> VettedPlan:
         """Return the plan of an order if it may begin now.
@@ -93,7 +97,7 @@ class ManualPlans(Struct, eq=False):
         strategy, scope = order.strategy, _scope(view, order)
         wanted: tuple[tuple[api.TaskId, api.NodeId], ...] | None = None
         if order.check_index:
-            known = self.shown.get(order.check_index, [])
+            known = [each for each in self.shown.get(order.check_index, []) if scope.empty in ((), each.scope.empty)]
             if not known and not order.given:
                 raise api.OutOfSequence(
                     f"check index {order.check_index}: this leader has no plan with it; "
@@ -108,6 +112,10 @@ class ManualPlans(Struct, eq=False):
         if wanted is not None and wanted != _pairs(plan):
             why = "; ".join(_differences(wanted, plan, view))
             raise api.OutOfSequence(f"the plan is stale, and nothing was done: {why}")
+        for node in filter(None, map(view.node, scope.empty if plan.moves and rebalancer.mode == AUTO else ())):
+            if is_open(node) and not is_closed(node):
+                name, remedy = api.node_name(node), format_pause(view, node)
+                raise api.Precondition(f"automatic moves would fill {name} again; type {remedy} first")
         return plan
 
     def status(self, now: api.Instant) -> api.RebalanceStatus:
@@ -169,8 +177,13 @@ class ManualPlans(Struct, eq=False):
                 yield f"with --allow {ONE_REPLICA}, {moves} would lower the imbalance to {wider.after:.3g}"
 
     def _make_plan(self, view: Snapshot, now: api.Instant, name: str, scope: PlanScope) -> VettedPlan:
-        strategy = self._find_strategy(name or (MAKE_ROOM if scope.room_for else ""))
         context = self.rebalancer.vetting_context(Trigger("repair" if scope.repair else "manual", scope.nodes), now)
+        if scope.empty or scope.spare:
+            plan = (plan_spare if scope.spare else plan_emptying)(context, self.host, scope)
+            if plan.faults:
+                raise plan.faults[0]
+            return plan
+        strategy = self._find_strategy(name or (MAKE_ROOM if scope.room_for else ""))
         if scope.room_for or strategy.name == MAKE_ROOM:
             waiting = find_waiting(view, self.host, scope.room_for)
             if not waiting:
@@ -198,11 +211,15 @@ def _scope(view: Snapshot, order: api.RebalanceOrder) -> PlanScope:
     for service in (*order.services, *order.room_for):
         if view.service(service) is None:
             raise api.NotFound(f"service {service} not found")
-    for node in order.nodes:
+    for node in (*order.nodes, *order.empty):
         if view.node(node) is None:
             raise api.NotFound(f"node {node} not found")
     services, nodes = tuple(sorted(set(order.services))), tuple(sorted(set(order.nodes)))
-    return PlanScope(services, nodes, order.repair, order.room_for, order.allow, order.shared)
+    empty = tuple(sorted(set(order.empty)))
+    has_other_aim = services or nodes or order.repair or order.room_for or order.strategy not in ("", api.EMPTY_NODES)
+    if bool(empty) + order.spare + bool(has_other_aim) > 1:
+        raise api.InvalidSpec("an order with empty or spare has a further aim, wanted: only allow and shared beside it")
+    return PlanScope(services, nodes, order.repair, order.room_for, order.allow, order.shared, empty, order.spare)
 
 
 def _pairs(plan: VettedPlan) -> tuple[tuple[api.TaskId, api.NodeId], ...]:
@@ -229,6 +246,7 @@ def to_api_plan(plan: VettedPlan) -> api.RebalancePlan:
         imbalance_after=plan.after,
         searching=plan.again > 0,
         notes=plan.notes,
+        nodes=plan.nodes,
     )
 
 
@@ -236,6 +254,7 @@ def _differences(wanted: Sequence[tuple[api.TaskId, api.NodeId]], plan: VettedPl
     """Describe the first differences between the requested and the current plan."""
     planned = _pairs(plan)
     refusals = {move.task: move.why for move in plan.refused}
+    refusals |= {each.task: each.reason for node in plan.nodes for each in node.kept}
     found = []
     for task, to in wanted:
         if (task, to) in planned:

@@ -23,7 +23,7 @@ def write_notes(moves: Sequence[Move], view: Snapshot, rules: SlotRules, now: ap
         if service is not None and task is not None:
             for note in _find_notes(move, service, task, view, rules, now):
                 names.setdefault(note, {})[api.name_of(service)] = None
-    return tuple(f"{note}: {_format_names(list(services))}" for note, services in names.items())
+    return tuple(f"{note}: {format_names(list(services))}" for note, services in names.items())
 
 
 def write_shared_note(view: Snapshot, rules: SlotRules) -> Iterator[str]:
@@ -31,7 +31,7 @@ def write_shared_note(view: Snapshot, rules: SlotRules) -> Iterator[str]:
     services = view.services() if rules.shared else ()
     sources = {mount.source for service in services for mount in find_mounted_data(service.spec.task)}
     if unused := [name for name in rules.shared if not any(is_below(source, [name]) for source in sources)]:
-        names = _format_names(unused)
+        names = format_names(unused)
         yield f"no service mounts this shared storage (the volumes of a stack begin with its name): {names}"
 
 
@@ -42,10 +42,10 @@ def write_usage_note(view: SchedulerView) -> Iterator[str]:
         [nodes.hostnames[at] for at, node in enumerate(nodes.ids) if node in stale and nodes.tasks[at]] if stale else []
     )
     if names:
-        yield f"no recent sample of the usage, so the memory is estimated: {_format_names(names)}"
+        yield f"no recent sample of the usage, so the memory is estimated: {format_names(names)}"
 
 
-def _format_names(names: Sequence[str]) -> str:
+def format_names(names: Sequence[str]) -> str:
     """Return the first names, and the number of the others."""
     more = len(names) - MOST_NAMES
     return ", ".join(names[:MOST_NAMES]) + (f" and {more} more" if more > 0 else "")

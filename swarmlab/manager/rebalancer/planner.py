@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.manager.bystanders import constraints_of
 from swarmlab.manager.constraint import unmet_constraints
-from swarmlab.manager.moves import STOP_FIRST, TASK_GONE, max_unavailable, takes_service_down
+from swarmlab.manager.moves import ORDER, START_FIRST, STOP_FIRST, TASK_GONE, max_unavailable, takes_service_down
 from swarmlab.manager.node_losses import NodeLosses
 from swarmlab.manager.orchestrator.slot_reconciler import blocking_reason
 from swarmlab.manager.orchestrator.slots import ServiceContexts, SlotKey, created_at, is_live, tasks_at
@@ -21,6 +21,7 @@ from swarmlab.manager.rebalancer.preference_guard import PreferenceGuard
 from swarmlab.manager.rebalancer.rules import ExcludedTasks, SlotRules, VettingContext
 from swarmlab.manager.rebalancer.settings import with_settings
 from swarmlab.manager.rebalancer.state import MoveBudget
+from swarmlab.manager.scheduler.pods.pod_violations import find_pod_violations
 from swarmlab.manager.scheduler.scheduler import SchedulerColumns
 from swarmlab.manager.scheduler.view import SchedulerView, to_service_view, to_task_view
 from swarmlab.plugin import (
@@ -31,6 +32,7 @@ from swarmlab.plugin import (
     Strategy,
     UnmovedService,
 )
+from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
 from swarmlab.store import Snapshot, apply
 
 #: The most third nodes that are tried for one plan.
@@ -40,6 +42,12 @@ CIRCLE = api.Reason(
     "room",
     "the target cannot take it now: tasks that must leave first wait for this one, no third node has room, and none of "
     "their services may stop a task first",
+)
+_NONE_UNAVAILABLE = api.Reason("policy", "it would have to stop first, but the service allows no unavailable replica")
+LEAVES_GAP = api.Reason(
+    "policy",
+    f"its only replica would stop first; the label {ORDER}={START_FIRST} says that two may run together, and "
+    f"--allow {ONE_REPLICA} accepts the gap",
 )
 
 
@@ -57,9 +65,13 @@ class PlanScope(NamedTuple):
     #: In addition to the settings of these names.
     allow: tuple[str, ...] = ()
     shared: tuple[str, ...] = ()
+    #: Only empty these nodes; or only find the nodes that could go.
+    empty: tuple[api.NodeId, ...] = ()
+    spare: bool = False
 
     def widen(self, context: VettingContext) -> VettingContext:
-        """Return the context with `allow` and `shared` in its settings. Raises `InvalidSpec` for a wrong value."""
+        """Return the context with the rules of this scope. Raises `InvalidSpec` for a wrong `allow` or `shared`."""
+        context = context._replace(emptied=frozenset(self.empty), finds_spare=self.spare)
         if not self.allow and not self.shared:
             return context
         before = context.state.settings
@@ -97,6 +109,8 @@ class VettedPlan(NamedTuple):
     scope: PlanScope = EVERYTHING
     #: What a user has to know before the moves are made.
     notes: tuple[str, ...] = ()
+    #: Of a plan that empties nodes, or finds spare ones.
+    nodes: tuple[api.RebalanceNode, ...] = ()
 
 
 class MoveChecks:
@@ -104,7 +118,8 @@ class MoveChecks:
 
     def __init__(self, context: VettingContext) -> None:
         self._snapshot, self._trigger, self._now = context.snapshot, context.trigger, context.now
-        self._flapping = context.flapping
+        self._flapping, self._emptied = context.flapping, context.emptied
+        self._service_objections: dict[api.ServiceId, api.Reason | None] = {}
         self.rules = SlotRules(context)
         replicated = [service.id for service in self._snapshot.services() if service.spec.replicated is not None]
         self._service_contexts = ServiceContexts(self._snapshot, frozenset(replicated), context.now)
@@ -119,12 +134,32 @@ class MoveChecks:
         why = blocking_reason(move, slot, service_context, snapshot)
         if why or service is None:
             return why or TASK_GONE
-        why = self.rules.check_service(to_service_view(service), self._trigger)
+        why = self._check_service(service)
         if not why and (target := snapshot.node(move.to)) is not None:
             why = self._check_target(service.id, target)
         if not why and move.order == STOP_FIRST and max_unavailable(service) < 1:
-            why = api.Reason("policy", "it would have to stop first, but the service allows no unavailable replica")
+            why = _NONE_UNAVAILABLE
         return why
+
+    def check_departure(self, move: Move) -> api.Reason | None:
+        """Return why the task must stay, whatever the target; None if it may leave. `move.to` is empty."""
+        task, service = self._snapshot.task(move.task), self._snapshot.service(move.service)
+        if task is None or not is_live(task):
+            return api.Reason("other", "it is still stopping")
+        if service is None:
+            return api.Reason("policy", "it belongs to no service, so nothing would replace it")
+        why = self._check_service(service)
+        if why in (None, ONLY_REPLICA):
+            why = self.temporary_objection(move) or (why and LEAVES_GAP)
+        if not why and move.order == STOP_FIRST and max_unavailable(service) < 1:
+            why = _NONE_UNAVAILABLE
+        why = why or self.permanent_objection(move)
+        return why if why and why.code != "target" else None
+
+    def _check_service(self, service: api.Service) -> api.Reason | None:
+        if service.id not in self._service_objections:
+            self._service_objections[service.id] = self.rules.check_service(to_service_view(service), self._trigger)
+        return self._service_objections[service.id]
 
     def _check_target(self, service: api.ServiceId, node: api.Node) -> api.Reason | None:
         if node.id in self._flapping:
@@ -144,9 +179,13 @@ class MoveChecks:
         count = Counter(task.node_id for task in view.tasks_of(move.service) if is_live(task))
         for each in (each for each in earlier if each.service == move.service):
             count.update({each.source: -1, each.to: 1})
+        # A removal does not exclude the source. In other plans, that has more tasks than the target.
+        may_return = promise.removes_task and move.source in self._emptied
+        count[move.source] -= 1
         for node in view.nodes() if promise.removes_task else filter(None, map(view.node, sorted(+count))):
             if (
-                node.id not in (move.source, move.to)
+                node.id != move.to
+                and (may_return or node.id != move.source)
                 and count[node.id] <= count[move.to]
                 and api.node_takes_tasks(node)
                 and self._check_target(move.service, node)
@@ -186,15 +225,15 @@ def plan_moves(
     """Request moves from the strategy, check each, and arrange them. The same cluster gives the same plan."""
     snapshot, context = context.snapshot, scope.widen(context)
     checks, rules = MoveChecks(context), SlotRules(context, excluded)
-    view = _strategy_view(context, host, scope, rules)
+    view = create_view(context, host, scope, rules)
     wanted = host.rebalance(view, context.trigger, strategy)
-    moves = [_with_task(move, snapshot, rules) for move in wanted.moves]
+    moves = [with_task(move, snapshot, rules) for move in wanted.moves]
     within = [move for move in moves if not scope.nodes or {move.to, move.source} & set(scope.nodes)]
     # A strategy that places and moves tasks with a declared aim does not undo its own moves.
     # It cannot undo moves that make room either: the waiting tasks take that room.
     agrees = host.strategy.aim == "none" or (host.strategy is strategy and strategy.aim) or context.trigger.waiting
     placing = None if agrees else host.strategy
-    vetting = _Vetting(context, checks, view, host, placing)
+    vetting = MoveVetting(context, checks, view, host, placing)
     vetting.vet(within)
     # Detours have no effect on the result.
     whole = not vetting.refused and len(within) == len(moves)
@@ -236,7 +275,7 @@ def _find_unreplicated(
             yield UnmovedService(service.id, why)
 
 
-def _strategy_view(context: VettingContext, host: Host, scope: PlanScope, rules: SlotRules) -> SchedulerView:
+def create_view(context: VettingContext, host: Host, scope: PlanScope, rules: SlotRules) -> SchedulerView:
     """Return the cluster with what may move: flapping nodes are `on_hold`, and `move_rules` has all rules."""
     columns = SchedulerColumns()
     columns.reset(context.snapshot)
@@ -246,7 +285,7 @@ def _strategy_view(context: VettingContext, host: Host, scope: PlanScope, rules:
     view = columns.cluster_view(context.snapshot, context.now, rng, host, scope.services or None)
     view.move_rules = rules
     closed = rules.closed_nodes(view.nodes)
-    if view.table.base.pod_services:
+    if view.table.base.pod_services and not context.is_emptying:
         guard = PreferenceGuard(view)
         view.close_nodes(lambda group: [*(closed(group) if closed is not None else ()), *guard.refusals(group)])
     elif closed is not None:
@@ -254,7 +293,7 @@ def _strategy_view(context: VettingContext, host: Host, scope: PlanScope, rules:
     return view
 
 
-def _with_task(move: Move, snapshot: Snapshot, rules: SlotRules) -> Move:
+def with_task(move: Move, snapshot: Snapshot, rules: SlotRules) -> Move:
     """Return the move with the service, slot and node of its task, and with its order."""
     task = snapshot.task(move.task)
     assert task is not None, f"task {move.task} is gone in the middle of a plan"
@@ -281,7 +320,7 @@ class _Arrangement(NamedTuple):
     left: tuple[Move, ...] = ()
 
 
-class _Vetting:
+class MoveVetting:
     """Checks the moves of one plan, and arranges them."""
 
     def __init__(
@@ -320,7 +359,8 @@ class _Vetting:
                 self.returning += bool(why and self._checks.rules.check_return(move))
             why = why or budget.exceeded_budget(move.service, move.source, move.to)
             why = why or self._checks.check_rivals(move, waiting)
-            why = why or _breaks_rule(self._view, waiting, move) or self._guard.check(done, move)
+            why = why or find_broken_rule(self._view, waiting, move)
+            why = why or (None if self._context.is_emptying else self._guard.check(done, move))
             if why:
                 self.refused.append(replace(move, outcome=outcome, why=why))
             else:
@@ -366,7 +406,7 @@ class _Vetting:
             branch = done
             for move in waiting:
                 replaced = branch.with_replaced(move.task)
-                why = _lack(replaced, move) or _breaks_rule(done, begun, move)
+                why = _lack(replaced, move) or find_broken_rule(done, begun, move)
                 if why:
                     left.append(replace(move, outcome="refused", why=why))
                 else:
@@ -511,12 +551,13 @@ def _lack(branch: SchedulerView, move: Move) -> api.Reason | None:
     return api.Reason("room", "the target cannot take it now: {}", (", ".join(reasons) or "no room",))
 
 
-def _breaks_rule(done: SchedulerView, begun: Sequence[Move], move: Move) -> api.Reason | None:
+def find_broken_rule(done: SchedulerView, begun: Sequence[Move], move: Move) -> api.Reason | None:
     """Return which rule of another pod the move would break, after those that have begun; None if it breaks none."""
     if move.service not in done.depended_services:
         return None
     before = done.after(Moves(moves=tuple(begun)))
-    old, new = before.violations(), before.after(Moves(moves=(move,))).violations()
+    branches = before, before.after(Moves(moves=(move,)))
+    old, new = ([*find_pod_violations(each.table, each.node_of, move.service)] for each in branches)
     if len(new) <= len(old):
         return None
     broken = next(each for each in new if each not in old)
@@ -539,7 +580,7 @@ def _imbalance_after(
     groups = [(api.Update(replace(task, node_id=to)),) for task, to in tasks if task is not None]
     moved = context._replace(snapshot=apply(snapshot, groups, context.now, snapshot.version + 1).snapshot)
     rules = SlotRules(moved)
-    return host.rebalance(_strategy_view(moved, host, scope, rules), context.trigger, strategy).imbalance_before
+    return host.rebalance(create_view(moved, host, scope, rules), context.trigger, strategy).imbalance_before
 
 
 def _bound(moves: Iterable[Move], view: SchedulerView) -> int:

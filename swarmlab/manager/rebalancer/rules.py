@@ -101,6 +101,15 @@ class VettingContext(NamedTuple):
     arrived: Collection[api.NodeId] = ()
     #: Recent losses of nodes, for `NodeTable.suspect`.
     losses: LossTimes = ()
+    #: Nodes that the plan empties.
+    emptied: Collection[api.NodeId] = ()
+    #: The plan only finds spare nodes. It assumes that all owners have opted in.
+    finds_spare: bool = False
+
+    @property
+    def is_emptying(self) -> bool:
+        """Whether tasks have to leave their nodes. Rules that only keep the cluster calm or even do not apply then."""
+        return bool(self.emptied) or self.finds_spare
 
 
 #: {task that must stay: why}
@@ -113,7 +122,7 @@ class SlotRules(MoveRules):
     def __init__(self, context: VettingContext, excluded: ExcludedTasks = MappingProxyType({})) -> None:
         state = context.state
         self._snapshot, self._settings, self._now = context.snapshot, state.settings, context.now
-        self._excluded = excluded
+        self._excluded, self._context = excluded, context
         self._is_requested = context.trigger.kind in self.ON_DEMAND
         self.allowed, self.shared = split_list(state.settings.allow), split_list(state.settings.shared)
         #: When the first of the tasks that had to stay for now may move; None if there was none.
@@ -121,7 +130,7 @@ class SlotRules(MoveRules):
         #: The last move of each slot, and of each slot from each node.
         self._last: dict[tuple[api.ServiceId, int], MoveRecord] = {}
         self._last_from: dict[tuple[api.ServiceId, int, api.NodeId], MoveRecord] = {}
-        for move in state.made:
+        for move in () if context.is_emptying else state.made:
             self._last[move.service, move.slot] = move
             if not move.undone:
                 self._last_from[move.service, move.slot, move.source] = move
@@ -140,8 +149,16 @@ class SlotRules(MoveRules):
     def promise_of(self, service: api.ServiceId) -> MovePromise:
         """Return the mover's promise for the service. Cached, since it is read for each task."""
         if service not in self._promises:
-            self._promises[service] = load_promise(self._snapshot, service)
+            promise = load_promise(self._snapshot, service)
+            self._promises[service] = (self._context.finds_spare and promise.if_opted_in) or promise
         return self._promises[service]
+
+    def allows(self, service: ServiceView, what: str) -> bool:
+        """Also let the only replica leave a node that is emptied, unless the mover would stop it first."""
+        stored = self._snapshot.service(service.id) if what == ONE_REPLICA and self._context.is_emptying else None
+        if stored and (self.order_of(stored) == START_FIRST or STOP_FIRST in self.promise_of(stored.id).refused_orders):
+            return True
+        return super().allows(service, what)
 
     def check_service(self, service: ServiceView, trigger: Trigger) -> api.Reason | None:
         why, found = super().check_service(service, trigger), self._snapshot.service(service.id)
@@ -195,7 +212,7 @@ class SlotRules(MoveRules):
 
     def check_task(self, task: TaskView, service: ServiceView) -> api.Reason | None:
         why = super().check_task(task, service) or self._excluded.get(task.id) or self._check_spec(task, service)
-        if why:
+        if why or self._context.is_emptying:
             return why
         settings, last = self._settings, self._last.get((task.service, task.slot))
         moved_at = None if last is None or last.undone else last.at
@@ -227,9 +244,10 @@ class SlotRules(MoveRules):
             return api.Reason("policy", text)
         if self.waits_for_image(task, service):
             return UNREADABLE_IMAGE
-        return self._check_writes(owner, node.id) if self._is_moved_by_docker(service.id) else None
+        return self._check_writes(owner, node.id) if self.is_moved_by_docker(service.id) else None
 
-    def _is_moved_by_docker(self, service: api.ServiceId) -> bool:
+    def is_moved_by_docker(self, service: api.ServiceId) -> bool:
+        """Return whether the managers of a Docker Swarm replace the tasks of the service."""
         promise = self.promise_of(service)
         return promise.edits_placement or promise.removes_task
 
@@ -270,6 +288,8 @@ class SlotRules(MoveRules):
         """Return why the node takes no move of the service; None if it does."""
         if is_closed(node):
             return api.Reason("target", "the target has the label {}=never", (self.POLICY,))
+        if node.id in self._context.emptied:
+            return api.Reason("target", "the target is being emptied")
         if node.id in self._arrived:
             return api.Reason("target", "the target has just joined or returned")
         if failure := self._failures.get(service, {}).get(node.id):
@@ -278,14 +298,14 @@ class SlotRules(MoveRules):
 
     def _check_arrival(self, service: api.ServiceId, node: api.NodeId) -> api.Reason | None:
         """Return which other task Docker would stop if a task of the service came to the node."""
-        effect = self._find_bystander(node) if self._is_moved_by_docker(service) else ""
+        effect = self._find_bystander(node) if self.is_moved_by_docker(service) else ""
         overlay = find_changed_overlay(self._snapshot, service, node) if effect else ""
         return explain_node_write(self._snapshot, node, effect, overlay) if overlay else None
 
     def closed_nodes(self, nodes: NodeTable) -> "ClosedNodes | None":
         """Return `check_target` as a filter of the strategy's view; None if it refuses no node."""
         labelled = [node.id for node in self._snapshot.nodes() if is_closed(node)]
-        is_docker = any(self._is_moved_by_docker(service.id) for service in self._snapshot.services())
+        is_docker = any(self.is_moved_by_docker(service.id) for service in self._snapshot.services())
         fragile = [node.id for node in self._snapshot.nodes() if self._find_bystander(node.id)] if is_docker else []
         if not (labelled or self._arrived or self._failures or fragile):
             return None

@@ -4,15 +4,16 @@ Kubernetes checks these rules only when it places a pod. Taints are left out: No
 itself evicts for NoExecute.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 
 import numpy as np
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import POD_LABEL
+from swarmlab.kubernetes.rules import POD_LABEL, PodRules
 from swarmlab.manager.scheduler.affinity import to_violation
 from swarmlab.manager.scheduler.demand import is_active, occupies_node
-from swarmlab.manager.scheduler.node_table import BranchNodeTable
+from swarmlab.manager.scheduler.node_table import BaseColumns, BranchNodeTable
 from swarmlab.manager.scheduler.pods.node_traits import NODE_SELECTOR
 from swarmlab.manager.scheduler.pods.pod_counts import PodCounter
 from swarmlab.manager.scheduler.pods.pod_filter import (
@@ -29,10 +30,15 @@ from swarmlab.plugin import Ints
 _Surplus = tuple[str, str, Ints, Ints]
 
 
-def find_pod_violations(table: BranchNodeTable, node_of: Callable[[api.Task], api.NodeId]) -> Iterator[api.Violation]:
-    """Yield the violations by service. If a domain has too many pods of one service, the newest ones are listed."""
+def find_pod_violations(
+    table: BranchNodeTable, node_of: Callable[[api.Task], api.NodeId], around: api.ServiceId | None = None
+) -> Iterator[api.Violation]:
+    """Yield the violations by service. If a domain has too many pods of one service, the newest ones are listed.
+
+    `around`: only of the services whose violations a move of this one can change.
+    """
     base = table.base
-    for service_id, rules in base.pod_services.rules():
+    for service_id, rules in base.pod_services.rules() if around is None else _find_neighbours(base, around):
         service = base.view.service(service_id)
         if service is None or not (rules.is_about_pods or rules.nodes.selector or rules.nodes.terms):
             continue
@@ -49,6 +55,19 @@ def find_pod_violations(table: BranchNodeTable, node_of: Callable[[api.Task], ap
         for name, reason, codes, surplus in broken:
             for task in _take(placed, codes, surplus):
                 yield to_violation(service, task, base.view.node(node_of(task)), name, reason)
+
+
+def _find_neighbours(base: BaseColumns, service: api.ServiceId) -> list[tuple[api.ServiceId, PodRules]]:
+    """Return the service and those with a term that selects it, by id."""
+
+    def compute() -> dict[api.ServiceId, list[tuple[api.ServiceId, PodRules]]]:
+        index, neighbours = base.pod_services, defaultdict(list)
+        for owner, rules in index.rules():
+            for selected in {owner}.union(*(index.selection(term.pods).members.weights for term in rules.terms)):
+                neighbours[selected].append((owner, rules))
+        return neighbours
+
+    return base.cached(("neighbours of pods", base.view.version), compute).get(service, [])
 
 
 def _take(placed: Sequence[tuple[api.Task, int]], codes: Ints, surplus: Ints) -> list[api.Task]:

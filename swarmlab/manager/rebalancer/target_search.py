@@ -1,0 +1,175 @@
+"""Finds other nodes for the tasks of nodes that are to be emptied.
+
+Each new task must fit while its old one still runs, and no task of another node moves. The largest tasks choose first.
+They spread as new tasks would. If one is left without a node, they are packed instead, with some backtracking.
+"""
+
+from collections import Counter, deque
+from collections.abc import Iterator, Sequence
+from functools import cache
+from itertools import islice
+from typing import NamedTuple
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab.manager.rebalancer.planner import LEAVES_GAP, find_broken_rule
+from swarmlab.manager.rebalancer.rules import SlotRules
+from swarmlab.manager.scheduler.pods.pod_filter import filter_of
+from swarmlab.manager.scheduler.pods.preference_costs import preference_costs
+from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.plugin import Flags, Floats, Group, Ints, Move, Moves
+
+#: One packing takes back at most so many choices.
+MAX_BACKTRACKS = 200
+#: Most nodes that are tried for one task.
+MAX_TARGETS = 8
+
+
+class TargetChoice(NamedTuple):
+    """Moves with their targets, and the cluster after them."""
+
+    view: SchedulerView
+    moves: tuple[Move, ...] = ()
+    #: Moves without a target, each with `why`.
+    left: tuple[Move, ...] = ()
+
+
+class TargetSearch:
+    """Chooses the targets of moves on one view. `emptied` is a mask of nodes in all methods."""
+
+    def __init__(self, view: SchedulerView, rules: SlotRules) -> None:
+        self._view, self._rules, nodes = view, rules, view.nodes
+        self._group_of = cache(view.group_of)
+        self._count_targets = cache(lambda service: int(view.capacity(self._group_of(service)).sum()))
+        self._is_open = ~nodes.on_hold
+        self._cpu, self._memory = (int(each.max(initial=1)) for each in (nodes.cpu_total, nodes.memory_total))
+        #: How often the nodes were filtered for a task: a measure of the work so far.
+        self.steps = 0
+
+    def to_size(self, cpu: Ints, memory: Ints) -> Floats:
+        """Return one number for both resources, in shares of the largest node."""
+        return cpu / self._cpu + memory / self._memory
+
+    def choose(self, moves: Sequence[Move], emptied: Flags) -> TargetChoice:
+        """Return targets for all moves, or else for as many as spreading finds room for."""
+        moves = sorted(moves, key=self._to_sort_key)
+        view, made, left = self._view, list[Move](), list[Move]()
+        for move in moves:
+            if step := next(self._find_steps(view, move, emptied, spreads=True), None):
+                view = step.view
+                made += step.moves
+            else:
+                left.append(self._refuse(view, move, emptied))
+        packed = self._pack(moves, emptied) if left and self.has_room(moves, emptied) else None
+        return packed or TargetChoice(view, tuple(made), tuple(left))
+
+    def extend(self, view: SchedulerView, moves: Sequence[Move], emptied: Flags, ranks: Ints) -> TargetChoice:
+        """Send each task to the node of the lowest rank that takes it. Stop at the first one that has none."""
+        made: list[Move] = []
+        for move in sorted(moves, key=self._to_sort_key):
+            step = next(self._find_steps(view, move, emptied, ranks=ranks), None)
+            if step is None:
+                return TargetChoice(view, tuple(made), (self._refuse(view, move, emptied),))
+            view = step.view
+            made += step.moves
+        return TargetChoice(view, tuple(made))
+
+    def check_alone(self, move: Move) -> Move:
+        """Return the move with `why` if no other node takes its task, even if nothing else moves."""
+        # The way out of a gap would not help such a task.
+        if move.why not in ("", LEAVES_GAP) or self._count_targets(move.service) > 1:
+            return move
+        source = np.arange(len(self._is_open)) == self._view.nodes.index(move.source)
+        targets = self._find_targets(self._view.with_replaced(move.task), self._group_of(move.service), source)
+        return move if len(targets) else self._refuse(self._view, move, source)
+
+    def has_room(self, moves: Sequence[Move], emptied: Flags) -> bool:
+        """Return whether the other nodes together have the CPU and the memory for these tasks."""
+        nodes, needs = self._view.nodes, [self._group_of(move.service).reservation for move in moves]
+        cpu, memory = (int(each[nodes.ready & ~emptied].clip(0).sum()) for each in (nodes.cpu_free, nodes.memory_free))
+        return sum(each.nano_cpus for each in needs) <= cpu and sum(each.memory_bytes for each in needs) <= memory
+
+    def _to_sort_key(self, move: Move) -> tuple[int, float, str, int, str]:
+        group = self._group_of(move.service)
+        need = group.reservation
+        size = need.nano_cpus / self._cpu + need.memory_bytes / self._memory
+        return -sum(need.generic.values()) - sum(need.devices.values()), -size, move.service, move.slot, move.task
+
+    def _pack(self, moves: Sequence[Move], emptied: Flags) -> TargetChoice | None:
+        """Search depth first, with the fullest target first. Tasks that only some nodes take choose before others."""
+        options = cache(lambda service: int(self._view.capacity(self._group_of(service))[~emptied].sum()))
+        moves = sorted(moves, key=lambda move: options(move.service))
+        made: list[Move] = []
+        # Each entry holds a branch, so those that backtracking cannot reach are dropped.
+        stack = deque([self._find_steps(self._view, moves[0], emptied)], MAX_BACKTRACKS)
+        backtracks = 0
+        while stack and backtracks < MAX_BACKTRACKS:
+            if step := next(stack[-1], None):
+                made += step.moves
+                if len(made) == len(moves):
+                    return TargetChoice(step.view, tuple(made))
+                stack.append(self._find_steps(step.view, moves[len(made)], emptied))
+            else:
+                del stack[-1], made[-1:]
+                backtracks += 1
+        return None
+
+    def _find_steps(
+        self, view: SchedulerView, move: Move, emptied: Flags, *, spreads: bool = False, ranks: Ints | None = None
+    ) -> Iterator[TargetChoice]:
+        """Yield the move with each target, the best first: for spreading, by `ranks`, or else the fullest."""
+        self.steps += 1
+        group, replaced = self._group_of(move.service), view.with_replaced(move.task)
+        places, nodes = self._find_targets(replaced, group, emptied), view.nodes
+        keys: list[Ints | Floats]
+        if ranks is not None:
+            keys = [ranks]
+        else:
+            free = self.to_size(nodes.cpu_free, nodes.memory_free)
+            keys = (
+                [*_find_spread_keys(replaced, group, emptied), -free, nodes.tasks.astype(np.int64)]
+                if spreads
+                else [free]
+            )
+        for place in islice(places[np.lexsort([key[places] for key in reversed(keys)])], MAX_TARGETS):
+            made = replace(move, to=nodes.ids[place])
+            if not find_broken_rule(view, (), made):
+                yield TargetChoice(view.after(Moves(moves=(made,))), (made,))
+
+    def _find_targets(self, view: SchedulerView, group: Group, emptied: Flags) -> Ints:
+        allowed = (view.capacity(group) > 0) & self._is_open & ~emptied
+        if self._rules.is_moved_by_docker(group.service):
+            # Docker takes a node with the fewest tasks of the service. Only nodes without any can be excluded.
+            counts = view.nodes.tasks_of(group.service)
+            rivals = counts[allowed & ((counts > 0) | self._rules.promise_of(group.service).removes_task)]
+            allowed &= counts <= rivals.min(initial=counts.max())
+        return np.flatnonzero(allowed)
+
+    def _refuse(self, view: SchedulerView, move: Move, emptied: Flags) -> Move:
+        """Return the move with the reason why it has no target."""
+        group, replaced = self._group_of(move.service), view.with_replaced(move.task)
+        for place in self._find_targets(replaced, group, emptied)[:MAX_TARGETS]:
+            if why := find_broken_rule(view, (), replace(move, to=view.nodes.ids[place])):
+                return replace(move, why=why)
+        others, counts = ~emptied, Counter[str]()
+        for mask, reason in (
+            *((each.mask, each.reason) for each in replaced.refusals(group)),
+            (~self._is_open, "flapping"),
+        ):
+            counts[reason] += int((mask & others).sum())
+            others = others & ~mask
+        causes = ", ".join(f"{reason} ({count} node{'s' * (count > 1)})" for reason, count in (+counts).most_common())
+        return replace(move, why=f"no remaining node takes it: {causes}" if causes else "no node remains for it")
+
+
+def _find_spread_keys(view: SchedulerView, group: Group, emptied: Flags) -> Iterator[Ints | Floats]:
+    """Yield costs of the nodes, the most important first: preferences, tasks of the service, scores of plugins."""
+    if (pod := filter_of(group, view.table.base)) is not None:
+        yield from (each.costs for each in preference_costs(pod, group.service, view.table))
+    counts = np.where(emptied, 0, view.nodes.tasks_of(group.service)).astype(np.int64)
+    for key in view.spread_preferences(group):
+        domains, _ = view.nodes.domain(key)
+        yield np.bincount(domains, counts).astype(np.int64)[domains]
+    yield counts
+    yield -view.scores(group)
