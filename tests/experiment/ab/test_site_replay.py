@@ -70,3 +70,10 @@ def test_a_common_setting_of_a_queue_reaches_only_its_arms(tmp_path):
     arms = json.loads(compare(tmp_path, *queues, "--set", "easy++.steps=false").out)["plan"]["arms"]
     assert [bool(arm.get("parameters")) for arm in arms] == [True, False]
     assert "stepz" in compare(tmp_path, *queues, "--set", "easy++.stepz=false").err
+
+
+def test_the_cycles_of_slurm_give_one_log_its_intervals(tmp_path):
+    assert "(?)" in compare(tmp_path, *MORE_NODES).out
+    output = compare(tmp_path, *MORE_NODES, "--queue", "slurm").out
+    assert "(?)" not in output
+    assert "began Slurm's cycles at other times" in output
