@@ -37,7 +37,7 @@ from swarmlab.experiment.power.machine_labels import check_machines, is_metered
 from swarmlab.experiment.recorded_waits import recorded_wait_notes
 from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ClusterSample, RunMetrics
-from swarmlab.experiment.runs import Interrupted, Run, RunResult
+from swarmlab.experiment.runs import SITE_QUEUE, Interrupted, Run, RunResult
 from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, load_simulation_host
 from swarmlab.metrics.quality import percentile
@@ -50,7 +50,7 @@ from swarmlab.traces.elastic_jobs import find_elastic_jobs
 from swarmlab.traces.log_beginning import earlier_period
 from swarmlab.traces.machines import SLURM_SITE
 from swarmlab.traces.sources import as_pool, is_scenario, open_machines, open_trace
-from swarmlab.traces.trace import NO_JOB, amounts, describe_late_start, report_notes
+from swarmlab.traces.trace import NO_JOB, ONLY_FOR_QUEUES, amounts, describe_late_start, report_notes
 
 if TYPE_CHECKING:
     from swarmlab.experiment.scene_observer import SceneObserver
@@ -267,6 +267,7 @@ def _prepare(
         notes = [*notes, "No elastic job gets faster with a further task: does swarmlab_speed read job.size?"]
     if late := describe_late_start(trace, run.warmup):
         notes = [*notes, f"{late}, which dilutes the means over time"]
+    notes = [note for note in notes if run.queue != SITE_QUEUE or not note.endswith(ONLY_FOR_QUEUES)]
     notes = [*notes, *rejected.notes, *_unused_input_notes(trace, arrives, host, own_machines=own_machines)]
     return PreparedTrace(trace, specs, machines, nodes, arrives, rejected.mask, end, notes, elastic)
 

@@ -24,7 +24,7 @@ from swarmlab.traces.dependencies import (
 )
 from swarmlab.traces.log_times import UNKNOWN, LogTimes
 from swarmlab.traces.tables import TextTable
-from swarmlab.traces.trace import ENDLESS, TraceJob
+from swarmlab.traces.trace import ENDLESS, ONLY_FOR_QUEUES, TraceJob
 
 
 def _to_text(cell: str) -> str:
@@ -106,7 +106,7 @@ class DetailColumns:
             table.headers.get(name, name) for name, least in _FOR_QUEUES.items() if len(values[name]) >= least
         ]:
             verb = "are" if names[1:] else "is"
-            table.remark(f"{', '.join(names)} {verb} not used, except by a queue such as slurm")
+            table.remark(f"{', '.join(names)} {verb} {ONLY_FOR_QUEUES}")
         if any(one.throttle and not one.array for one in known):
             table.remark(f"{table.headers.get('throttle', 'throttle')} is not used for jobs without an array")
         arrays: dict[tuple[str, int], list[int]] = {}

@@ -247,6 +247,8 @@ def machine_trace(
 MAX_LISTED = 100
 #: Maximum number of skipped rows in a note.
 LISTED_IN_NOTE = 5
+#: End of the note about columns that the simulation itself does not act on.
+ONLY_FOR_QUEUES = "not used, except by a queue such as slurm"
 
 
 class BadRow(api.Value, frozen=True):

@@ -129,8 +129,9 @@ function readArm(rows) {
 function countWaitingJobs(jobs) {
   const changes = [];
   for (const job of jobs) {
-    if (!job.size || (job.end !== null && !job.periods.size)) continue;
+    if (!job.size) continue;
     changes.push({ at: job.arrival, step: 1 });
+    if (job.end !== null && !job.periods.size) changes.push({ at: job.end, step: -1 });
     for (const [start, end] of job.periods) {
       changes.push({ at: start, step: -1 }, { at: end, step: end === job.end ? 0 : 1 });
     }

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from swarmlab.experiment.runs import RunResult
-from swarmlab.plugin import JobPeriod
+from swarmlab.plugin import JobPeriod, JobResult
 
 #: A chart has the periods that begin first. A page with two such runs takes about 10 MB.
 MOST_PERIODS = 50_000
@@ -102,7 +102,7 @@ def _arm_data(name: str, run: RunResult, resource: str) -> dict[str, object]:
     return {
         "name": name,
         "jobs": [
-            (job.job, job.user, *map(_short, (getattr(job, resource), job.arrival_seconds, job.end_seconds)))
+            (job.job, job.user, *map(_short, (getattr(job, resource), job.arrival_seconds, _left_at(job))))
             for job in jobs
         ],
         "boxes": [
@@ -110,6 +110,10 @@ def _arm_data(name: str, run: RunResult, resource: str) -> dict[str, object]:
             for one, bottom, height in boxes
         ],
     }
+
+
+def _left_at(job: JobResult) -> float | None:
+    return job.cancelled_seconds if job.end_seconds is None else job.end_seconds
 
 
 def _short(value: float | None) -> float | None:

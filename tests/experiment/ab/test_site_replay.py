@@ -74,6 +74,6 @@ def test_a_common_setting_of_a_queue_reaches_only_its_arms(tmp_path):
 
 def test_the_cycles_of_slurm_give_one_log_its_intervals(tmp_path):
     assert "(?)" in compare(tmp_path, *MORE_NODES).out
-    output = compare(tmp_path, *MORE_NODES, "--queue", "slurm").out
+    output = compare(tmp_path, *MORE_NODES[2:], "--queue", "slurm").out
     assert "(?)" not in output
     assert "began Slurm's cycles at other times" in output
