@@ -10,7 +10,7 @@ def swarmlab_schedule(turn):
     jobs = sorted(turn.running + turn.waiting, key=lambda job: job.max_size)
     sizes, left = {}, 1.0
     for place, job in enumerate(jobs):
-        task = max(need / total for need, total in zip(job.need, turn.total, strict=True) if total) / job.tasks
+        task = max(need / (total or 1e-9) for need, total in zip(job.need, turn.total, strict=True)) / job.tasks
         share = left / (len(jobs) - place)
         size = min(max(round(share / task), job.min_size), job.max_size, int(left / task + 1e-6))
         sizes[job] = size if size >= job.min_size else 0

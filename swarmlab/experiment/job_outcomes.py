@@ -18,7 +18,7 @@ from swarmlab.experiment.size_history import with_work_left
 from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.store import Snapshot
 from swarmlab.traces import ENDLESS, Trace
-from swarmlab.traces.trace import factorize
+from swarmlab.traces.trace import NO_JOB, factorize
 
 #: Share of the cluster with which a task counts that reserves nothing.
 _SMALLEST_SHARE = 1e-9
@@ -57,6 +57,17 @@ def _time_left(trace: Trace, times: TaskTimes, now: api.Duration, *, is_cut: boo
     is_waiting = np.where(times.is_work, times.ends, times.starts) == NOT_STARTED
     ahead = with_work_left(np.clip(times.ends - now, 0, np.maximum(trace.lifetime, 1)), times.sizes) * is_cut
     return np.where(is_waiting, np.maximum(waiting_work(trace, times), 1), ahead)
+
+
+def unserved_share(trace: Trace, times: TaskTimes, now: api.Duration, boot_time: int) -> float:
+    """Return `unserved`: the share of their running time until `now` that tasks without a job lost by late starts.
+
+    Such a task is not `unfinished` once it has started, however late. A wait for one boot and a minute is no loss.
+    """
+    lifetime = np.where(trace.lifetime == ENDLESS, now, trace.lifetime) * (trace.job == NO_JOB)
+    wanted = np.clip(now - trace.at - boot_time - api.MINUTE, 0, lifetime).astype(np.float64)
+    served = np.where(times.starts == NOT_STARTED, 0, now - times.starts)
+    return float(np.maximum(wanted - served, 0).sum() / max(wanted.sum(), 1))
 
 
 def pending_share(view: Snapshot) -> float:

@@ -17,7 +17,7 @@ MOVE_METRICS = frozenset({"moves"})
 #: Metrics that decide the verdict by default if the workload has jobs. Allocation would punish jobs that run faster.
 JUDGED_WITH_JOBS = frozenset({"completion_seconds_mean", "slowdown_mean", "unplaced", "rejected", "restarts", "moves"})
 #: Shares of work that was not done. They count against a candidate whatever the metrics and gates are.
-UNDONE_WORK = frozenset({"unfinished", "unfinished_work", "unplaced", "rejected"})
+UNDONE_WORK = frozenset({"unfinished", "unfinished_work", "unserved", "unplaced", "rejected"})
 #: Their smallest relevant difference.
 UNDONE_FLOOR = 0.001
 #: {first word of a metric: the metric that pays if the sizes of elastic jobs improve it}. Small jobs start early and
@@ -64,6 +64,7 @@ _METRICS: Mapping[str, MetricInfo] = {
     "pending": MetricInfo("lower", 0.1, False, "the wait of a task for a node ({})", " s"),
     "unfinished": MetricInfo("lower", UNDONE_FLOOR, False, "the share of unfinished jobs", " %", 100),
     "unfinished_work": MetricInfo("lower", UNDONE_FLOOR, False, "the unfinished share of the work", " %", 100),
+    "unserved": MetricInfo("lower", UNDONE_FLOOR, False, "the running time lost by late starts", " %", 100),
     "unplaced": MetricInfo("lower", UNDONE_FLOOR, True, "the share of tasks without a node at the end", " %", 100),
     "rejected": MetricInfo("lower", UNDONE_FLOOR, True, "the share of tasks that fit on no machine", " %", 100),
     "unmet": MetricInfo("lower", 0.0, True, "the number of failed expectations"),

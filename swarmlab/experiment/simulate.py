@@ -26,14 +26,14 @@ from swarmlab.experiment.job_metrics import (
     user_results,
     with_plugin_metrics,
 )
-from swarmlab.experiment.job_outcomes import class_results, pending_share, unfinished_metrics
+from swarmlab.experiment.job_outcomes import class_results, pending_share, unfinished_metrics, unserved_share
 from swarmlab.experiment.players.admission import find_rejected
 from swarmlab.experiment.players.elastic_work import ElasticJobs
 from swarmlab.experiment.players.job_gate import describe_missing
 from swarmlab.experiment.players.player import PreparedTrace, Watcher, WorkloadPlayer, create_player
 from swarmlab.experiment.players.trace_objects import node_of, task_spec
 from swarmlab.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD, describe_waiting
-from swarmlab.experiment.power.machine_labels import check_machines, is_metered
+from swarmlab.experiment.power.machine_labels import boot_time_of, check_machines, is_metered
 from swarmlab.experiment.recorded_waits import recorded_wait_notes
 from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ClusterSample, RunMetrics
@@ -197,6 +197,9 @@ def simulate_trace(
         decision_log.close()  # It does not depend on the metrics that are wanted, for which the run may go on.
         times = {f"decision_ms_p{share}": percentile(np.array(spans), share / 100) / 1e6 for share in (50, 99)}
         hours, node_periods = metrics.read_power()
+        if hours and (trace.job == NO_JOB).any():
+            boot_time = max(boot_time_of(machine.labels) for machine in machines)
+            hours = {**hours, "unserved": unserved_share(trace, player.progress.times, cluster.elapsed, boot_time)}
         more = {**hours, "rejected": int(prepared.rejected.sum()) / int(prepared.arrives.sum()), **times}
         result = metrics.result(decision_log.sha256, more, [*prepared.notes, *_idle_notes(run, player, cluster)], done)
         result = _with_work(replace(result, scene=scene.finish() if scene else None), trace, player, cluster)

@@ -38,8 +38,13 @@ def a_run(workload, cluster=ONE, idle=None, plugins=(), **settings):
 
 
 def load(run):
-    """Return the trace of a run. Services with the name `agent` belong to their nodes."""
+    """Return the trace of a run. Services with the name `agent` belong to their nodes, and each failure ends."""
     trace = open_trace(run.workload, run.seed)
+    last_events = {event.machine: event for event in trace.events}.values()
+    repairs = [
+        replace(event, at=trace.span + api.MINUTE, event="start") for event in last_events if event.event == "stop"
+    ]
+    trace = replace(trace, events=(*trace.events, *repairs))
     bound = {"labels": {NODE_BOUND: "true"}, "max_replicas": 1}
     return replace(trace, kinds=tuple(replace(one, **bound) if "agent" in one.name else one for one in trace.kinds))
 
@@ -145,6 +150,7 @@ def test_a_global_service_of_an_inventory_belongs_to_its_nodes():
 
 def test_consolidation_empties_nodes_beside_a_daemon_set(table):
     rows = [row for n in range(3) for row in (f"{10 + 20 * n},,2,web{n},0.5", f"{20 + 20 * n},60,1,,2")]
+    # The warm-up covers the hour in which a task may not return to its node.
     workload = table("arrival,lifetime,count,service,cpus", "0,,3,agent,1", *rows)
     run = a_run(workload, "3x4cpu/4GiB@boot_time=1s", None, (CONSOLIDATE,), horizon=3 * api.HOUR, warmup=2 * api.HOUR)
     runs = [run, replace(run, strategy=f"{CONSOLIDATE}:Consolidate")]
@@ -201,6 +207,21 @@ def test_invalid_settings(workload, cluster, error):
 def test_the_hook_beside_a_strategy_must_be_loaded():
     with pytest.raises(api.InvalidSpec, match="wanted: the file also as --plugin"):
         simulate(a_run(JOBS, strategy=f"{CONSOLIDATE}:Consolidate"))
+
+
+def test_services_that_start_just_before_the_end_do_not_win():
+    def late(power):
+        start = power.now - power.now % (24 * api.HOUR) + 110 * api.MINUTE
+        return PowerPlan(off=power.idle, retry_at=start) if power.now < start else PowerPlan(on=power.needed)
+
+    run = a_run("services:count=3,within=5m", "4x8cpu/32GiB@boot_time=1m", horizon=2 * api.HOUR)
+    awake, rules = simulate(run).metrics, ComparisonRules(measures=parse_measures(["node_hours"]))
+    for hook, verdict in (
+        (late, "worse"),
+        (lambda power: PowerPlan(on=power.needed, off=power.idle & ~power.needed), "better"),
+    ):
+        pairs = [(awake, with_hook(run, hook).metrics)] * 9
+        assert compare_arms("own", pairs, seen=[9], planned=9, rules=rules, has_horizon=True).verdict == verdict
 
 
 def test_a_live_cluster_refuses_the_hook():

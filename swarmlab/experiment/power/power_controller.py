@@ -12,6 +12,7 @@ from swarmlab.experiment.power.power_meter import occupancy_change
 from swarmlab.kubernetes.store_labels import is_node_bound
 from swarmlab.manager.moves import MOVE_TO
 from swarmlab.manager.scheduler.demand import group_key, is_active, occupies_node, to_group
+from swarmlab.manager.scheduler.filters import CONSTRAINTS, READY, RESOURCES
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.virtual_cluster import VirtualCluster, power_state
 from swarmlab.plugin import Flags, Ints, NodePower, Placement, PowerPlan, read_only
@@ -136,7 +137,10 @@ def _find_needed(pending: Iterable[api.Task], view: SchedulerView, unused: Flags
     A job counts even if only a part of it fits: a queue may hold back all other jobs until it has started.
     """
     left = unused.copy()
-    batches = groupby(filter(is_active, pending), lambda task: (task.annotations.labels.get(MOVE_TO), group_key(task)))
+    #: Needs that no node meets any more. A long queue has few different ones.
+    misfits: set[tuple[object, object]] = set()
+    tasks = (task for task in pending if (task.spec.resources, task.spec.placement) not in misfits and is_active(task))
+    batches = groupby(tasks, lambda task: (task.annotations.labels.get(MOVE_TO), group_key(task)))
     for (target, _), (first, *others) in batches:
         service = view.snapshot.service(first.service_id)
         group = view.register_group(to_group(f"needed:{first.id}", first, service, 1 + len(others)))
@@ -144,6 +148,11 @@ def _find_needed(pending: Iterable[api.Task], view: SchedulerView, unused: Flags
         if target:
             room = room * (np.arange(len(room)) == view.nodes.index(api.NodeId(target)))
         if not room.any():
+            if (
+                all(refusal.plugin in (READY, RESOURCES, CONSTRAINTS) for refusal in view.refusals(group))
+                and not target
+            ):
+                misfits.add((first.spec.resources, first.spec.placement))
             continue
         counts = np.zeros_like(room)
         counts[order] = np.diff(np.minimum(room[order].cumsum(), group.count), prepend=0)
