@@ -182,6 +182,16 @@ def test_a_queue_without_the_declaration_cannot_resize(table):
         run_workload(table(HEAD, ONE), "1x8cpu/8GiB", queue=str(queue))
 
 
+@pytest.mark.parametrize("name", ["hesrpt", "equal_shares", "marginal_gain"])
+def test_the_policies_go_on_after_all_machines_have_slept(table, name):
+    jobs = table(HEAD, ONE, "2,,900,400,400,1,1,1,8,5", "3,,990,80,80,1,1,1,8,5")
+    sleep = {"plugins": ["sleep"], "parameters": {"sleep.idle_seconds": 0}}
+    result = run_workload(jobs, "2x4cpu/8GiB@boot_time=1m", queue=policy(name), **sleep)
+    assert (result.jobs[1].start_seconds, result.metrics["unfinished"]) == (960, 0)
+    assert result.metrics["resizes"]
+    assert not result.metrics["restarts"]
+
+
 def test_a_limit_of_tasks_on_a_node_holds(table):
     jobs = table(f"{HEAD},max_replicas", "1,,0,100,100,1,1,1,8,,1")
     assert run_workload(jobs, "3x4cpu/8GiB", queue=scripted(2, 3, 1)).jobs[0].end_seconds == 70
