@@ -17,5 +17,5 @@ def swarmlab_schedule(turn, options):
         fullest_first = np.bincount(racks, turn.room(job)).argsort(kind="stable")
         if any(turn.start(job, on=racks == rack) for rack in fullest_first):
             continue
-        if turn.at(job.arrived + options["patient_locality.patience"] * SECOND):
+        if turn.at(job.eligible + options["patient_locality.patience"] * SECOND):
             turn.start(job)

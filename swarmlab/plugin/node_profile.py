@@ -35,7 +35,8 @@ def count_room(free: Ints, units: Units, most: int) -> Ints:
     for resource, need in enumerate(units):
         if need:
             np.minimum(room, free[resource] // need, out=room)
-    return np.maximum(room, 0, out=room)
+    np.maximum(room, 0, out=room)
+    return room
 
 
 class RoomSteps(NamedTuple):

@@ -7,6 +7,7 @@ from manager.scheduler.job_cluster import JobCluster
 
 from swarmlab import api
 from swarmlab.manager.scheduler.turn_draft import JOB_BUDGET
+from swarmlab.plugin import Plan, Strategy
 
 ON_FAILURE = api.RestartPolicy(condition=api.RestartCondition.ON_FAILURE, delay=api.seconds(5), max_attempts=1)
 SERVICE = {"replicated": api.ReplicatedService(1)}
@@ -346,3 +347,17 @@ def test_a_live_queue_chooses_and_reserves_nodes(tmp_path):
     for name in cluster.services:
         assert api.node_name(cluster.sim.view.node(cluster.tasks(name)[0].node_id)) == name[-2:]
     assert cluster.host.notes == ["hello"]
+
+
+def test_a_live_strategy_gets_the_round_that_it_requests():
+    class Patient(Strategy):
+        name, end = "patient", 0
+
+        def place(self, groups, view):
+            self.end = self.end or view.now + 20 * api.SECOND
+            return Plan(retry_at=self.end) if view.now < self.end else super().place(groups, view)
+
+    cluster = JobCluster("", 2, strategy=Patient)
+    cluster.submit("web", 100, mode=SERVICE)
+    cluster.run(30)
+    assert cluster.starts["web"] == [pytest.approx(20, abs=0.5)]
