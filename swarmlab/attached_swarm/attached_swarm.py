@@ -247,7 +247,11 @@ class AttachedSwarm(AttachedCluster):
         self.core.report(NodeRead(effect.node, effect.service, error))
 
     async def _write_service(self, effect: WriteService) -> None:
-        self.core.report(await self._connection.write_service(effect.service, effect.version, effect.spec))
+        self.core.report(
+            await self._connection.write_service(
+                effect.service, effect.version, effect.spec, rolls_back=effect.rolls_back
+            )
+        )
 
     async def _remove_task(self, effect: RemoveTask) -> None:
         assert self.swarmkit is not None, "the mover knows whether it is there"

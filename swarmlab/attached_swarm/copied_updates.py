@@ -8,11 +8,13 @@ rollbacks. So the mover takes the update back, and repeats it without them:
 |---|---|---|
 | by the owner | new, temporary | last good, temporary |
 | `to_reverted_spec` | last good, with the label `REPEAT` | new, temporary |
-| `find_repeat`, once all replicas run | new | last good, with the label `REPEAT` |
+| `to_due_spec`, once all replicas run | last good, with the new one in that label | last good, with the label |
+| `find_due_write` | last good | last good, with the new one in the label |
+| `find_due_write` | new | last good |
 
-Docker then makes the update with the owner's settings. The label has no effect on Docker. It shows any instance that
-the second write is missing. If a further update comes between the two writes, `merge_updates` combines both. A
-rollback between them cancels the update: `find_cancelled`.
+Docker then makes the update with the owner's settings. In each row, Docker has both versions, and the label shows any
+instance which write is next. If a further update comes before all replicas run, `merge_updates` combines both. A
+rollback cancels the update: `find_cancelled`. The last three writes follow each other at once.
 
 A task of the new version that has already replaced its predecessor is not taken back unless it fails: it may have
 migrated data. If it runs for the `monitor` of the service, the update goes on; only the tasks then have the last good
@@ -22,10 +24,11 @@ version.
 from collections.abc import Sequence
 from typing import NamedTuple
 
+import msgspec
+
 from swarmlab import api
 from swarmlab.attached_swarm.move_attempt import FAILURES
 from swarmlab.attached_swarm.spec_edits import (
-    REPEAT,
     Json,
     differs,
     find_label,
@@ -33,11 +36,13 @@ from swarmlab.attached_swarm.spec_edits import (
     has_older_tasks,
     has_repeat_label,
     is_running,
+    read_due_update,
     read_label,
     to_digest,
     to_owner_spec,
     to_placement_digest,
     update_state,
+    with_repeat_label,
 )
 
 
@@ -68,7 +73,7 @@ def to_reverted_spec(service: Json, tasks: Sequence[Json]) -> Json | None:
         or all(spec.get(key) == good.get(key) for key in ("TaskTemplate", "EndpointSpec"))
     ):
         return None
-    return {**good, "Labels": {**good["Labels"], REPEAT: "true"}}
+    return with_repeat_label(good)
 
 
 def find_cancelled(service: Json, tasks: Sequence[Json]) -> Json | None:
@@ -110,6 +115,28 @@ def find_repeat(service: Json) -> Json | None:
     before = service.get("PreviousSpec")
     is_reverted = has_repeat_label(service["Spec"]) and find_label(service["Spec"]) is None
     return to_owner_spec(before) if is_reverted and before is not None and find_label(before) is not None else None
+
+
+def to_due_spec(service: Json, update: Json) -> Json:
+    """Return the spec that begins the repetition of this update."""
+    return with_repeat_label(service["Spec"], msgspec.json.encode(update).decode())
+
+
+def find_due_write(service: Json) -> Json | None:
+    """Return the next spec of a repetition that has begun; None without one, or if the owner has written since."""
+    spec, before = service["Spec"], service.get("PreviousSpec")
+    if before is None or update_state(service).startswith("rollback"):
+        return None
+    if update := read_due_update(before):
+        return update if spec == to_owner_spec(before) else None
+    return to_owner_spec(spec) if read_due_update(spec) else None
+
+
+def is_overtaken(service: Json, due: Json) -> bool:
+    """Return whether a further update has come before the last write of the repetition that the spec `due` began."""
+    update = read_due_update(due)
+    is_next = service.get("PreviousSpec") == to_owner_spec(due)
+    return is_next and update is not None and differs(update["TaskTemplate"], service["Spec"]["TaskTemplate"])
 
 
 def is_overwritten(service: Json) -> bool:

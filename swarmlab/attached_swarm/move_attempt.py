@@ -9,6 +9,7 @@ write, and takes a task that appears later in a fitting slot for the new one. It
 | `TaskRemoval` | the removal of a task | the same holds |
 | `LoginProbe` | the spec `PROBE` | no new task has appeared for `PROBE_TIME` |
 | `ReplicaReturn` | the spec `RETURN` | each replica has a task on an allowed node; it never reports a failure |
+| `SlotRefill` | a rollback to the same spec | that is over, and each replica has a node; it never fails either |
 
 Each attempt has a timeout, so it ends as long as the service can be read. `to_attempt` needs only the temporary spec
 and the tasks, so any instance can follow a write of another one.
@@ -28,6 +29,7 @@ from swarmlab.attached_swarm.spec_edits import (
     has_owner_update,
     is_running,
     read_label,
+    update_state,
 )
 from swarmlab.docker_json import parse_enum
 from swarmlab.manager.moves import MOVE_TIMEOUT, START_FIRST, STOP_FIRST, FailureScope
@@ -82,6 +84,14 @@ class MoveAttempt(ABC):
         live = {task["ID"]: task for task in find_live(tasks)}
         return self.new in live and is_running(live[self.new]) and self.old not in live
 
+    def is_cut_short(self, tasks: Sequence[Json]) -> bool:
+        """Return whether SwarmKit has stopped the old task in favour of a new one that was to run first."""
+        old = next((task for task in tasks if task["ID"] == self.old), None)
+        if self.order != START_FIRST or old is None or old["Status"]["State"] in FAILURES:
+            return False
+        live = [task for task in find_live(tasks) if task.get("Slot") == self.slot]
+        return [task["ID"] for task in live] == [self.new] and not is_running(live[0]) and not has_stopped(live[0])
+
     def take_new(self, tasks: Sequence[Json]) -> Json | None:
         """Return the new task, and store where it is."""
         new = next((task for task in tasks if task["ID"] == self.new), None)
@@ -99,9 +109,8 @@ class MoveAttempt(ABC):
             if waited > BEGIN_TIMEOUT:
                 self.end(now, NOTHING_REPLACED, "service")
         elif new is None or has_stopped(new) or not find_live([new]):
-            why = api.Reason(
-                "other", "the new task is {}: {}", (status["State"], status.get("Err") or "it was stopped")
-            )
+            why = api.Reason("other", "the new task is {}: {}", (status["State"], status.get("Err") or "it has ended"))
+            why = why if status["State"] in FAILURES else api.Reason("other", "Docker has stopped the new task")
             self.end(now, why, "target" if status["State"] in FAILURES else "")
         elif waited > MOVE_TIMEOUT:
             self.end(now, api.Reason("other", "the new task did not run in time"), "target")
@@ -181,7 +190,7 @@ class TaskRemoval(MoveAttempt):
 
     def __init__(self, tasks: Sequence[Json], now: api.Instant, move: Move) -> None:
         super().__init__(None, STOP_FIRST, tasks, now)
-        self.old, self._source = move.task, move.source
+        self.old, self.source = move.task, move.source
         self._other_slots = {task.get("Slot") for task in find_live(tasks) if task["ID"] != move.task}
 
     def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:  # noqa: ARG002
@@ -193,7 +202,7 @@ class TaskRemoval(MoveAttempt):
         if added and not self.new:
             self.new = api.TaskId(min(added, key=lambda task: (task["Slot"], not has_stopped(task), task["ID"]))["ID"])
         new = self.take_new(tasks)
-        if self.target == self._source:
+        if self.target == self.source:
             self.end(now, _SAME_NODE, "target")
         elif self.has_arrived(tasks):
             self.end(now)
@@ -229,6 +238,20 @@ class ReplicaReturn(MoveAttempt):
         is_done = all((task.get("NodeID") or "") not in self._wrong_nodes for task in live)
         is_done = is_done and len(live) >= service["Spec"]["Mode"]["Replicated"]["Replicas"]
         if is_done or find_label(service["Spec"]) != self.label or api.between(self.begun_at, now) > BEGIN_TIMEOUT:
+            self.end(now)
+
+
+class SlotRefill(MoveAttempt):
+    """The start of replicas that their restart policy has given up; see `replica_returns`."""
+
+    def __init__(self, tasks: Sequence[Json], now: api.Instant) -> None:
+        super().__init__(None, STOP_FIRST, tasks, now)
+
+    def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
+        placed = [task for task in find_live(tasks) if task.get("NodeID")]
+        self.is_scheduled = len(placed) >= service["Spec"]["Mode"]["Replicated"]["Replicas"]
+        is_done = self.is_scheduled and update_state(service) != "rollback_started"
+        if is_done or api.between(self.begun_at, now) > BEGIN_TIMEOUT:
             self.end(now)
 
 

@@ -6,7 +6,7 @@ at any time, a write may fail after it has happened, and this program may be kil
 **The idea.** After a change of a service's placement, SwarmKit replaces the tasks whose nodes no longer fit. So the
 mover writes a temporary spec that excludes the source, steers the new task to the target, and waits a day between two
 tasks (`spec_edits`). SwarmKit replaces one task. The mover follows that (`move_attempt`), and restores the owner's
-spec. Only if other tasks of the service stay on the source, it marks that node, and excludes the mark (`node_marks`).
+spec. If that exclusion could stop a task too early, it marks the source, and excludes the mark instead (`node_marks`).
 With SwarmKit's control socket, a move that stops first may remove its task instead.
 
 **The words.** A *request* is the rebalancer's order to move one task. An *objection* is a reason not to begin it now,
@@ -27,6 +27,7 @@ again later.
 | | a temporary spec, as of another instance | refuses the request, follows that spec | `FOLLOWING` |
 | | an update that was taken back | refuses the request, repeats the update | `WAITING` |
 | | a failed move has cost a replica | writes `RETURN`, or `PROBE` before it | `FOLLOWING` |
+| | the same, and only a rollback brings it back | reads the target, to mark it | `MARKING` |
 | | a temporary spec as the one for rollbacks | writes the spec again, after any update | `WAITING` |
 | | no request, and no task to monitor | forgets the service | `WAITING` |
 | | an objection to the request | refuses it | `WAITING` |
@@ -37,6 +38,7 @@ again later.
 | | a write of the source or the target would disturb a task | refuses the request | `WAITING` |
 | | a mark is needed | marks the source | `MARKING` |
 | | the node cannot be marked | refuses the request | `WAITING` |
+| | the target of a failed move is marked | rolls back to the same spec | `FOLLOWING` |
 | | another mark, a temporary spec, or an objection | gives up its mark | `WAITING` |
 | | anything else | writes `EVICT` | `FOLLOWING` |
 | `FOLLOWING` | the write was overtaken by another | removes the mark | `WAITING` |
@@ -44,9 +46,11 @@ again later.
 | | the attempt has succeeded, or never will | removes the mark, reports any `MoveBegun` | `RESTORING` |
 | | the new task has a node | removes the mark, reports `MoveBegun` | `FOLLOWING` |
 | `RESTORING` | the old task is still stopping | waits, at most `UPDATE_TIMEOUT` | `RESTORING` |
+| | its own rollback has ended | writes the spec again, which clears that status | `RESTORING` |
 | | the temporary spec is gone, or is another one | | `SETTLING` |
 | | a rollback has brought a copied update back | writes the last good spec | `RESTORING` |
 | | an update has copied the temporary spec | waits for its first task, or takes it back | `RESTORING` |
+| | several tasks find no node because of the temporary spec | writes a spec that replaces one | `RESTORING` |
 | | no running task stops because of the write | writes the owner's spec | `RESTORING` |
 | | a new task that does not run would be kept | writes a spec that stops it | `RESTORING` |
 | `SETTLING` | one task in each slot, and the written nodes were read again | reports `MoveEnded` | `WAITING` |
@@ -56,7 +60,7 @@ A request that has not ended when its service returns to `WAITING` begins again:
 write, and up to `TRIES` times if SwarmKit has replaced no task.
 
 **Why it is correct.** The other tasks of the source survive, since that node is paused while it has the mark, and the
-mark goes as soon as the new task has a node; `node_marks` has the one exception. No move sets or removes a mark, or
+mark goes as soon as the new task has a node. No move sets or removes a mark, or
 changes the overlay networks of a node, while a temporary spec excludes the id of that node. Each write of a spec names
 the version that was read, so it never overwrites a change by the owner. After an error, the next reading shows whether
 the write has happened. All that is needed to end a move is in the label of the temporary spec. So an instance ends what
@@ -65,6 +69,7 @@ if no running task then stops for one that does not run, or if an update by the 
 
 **The tripwire.** The swarm may change between a reading and a write. So the tasks of a node are read again after its
 last write. If Docker has stopped a task that was not to move, the mover reports `TaskDisturbed` (`side_effects`).
+The spec for rollbacks stays temporary until then. So the next instance knows which nodes a killed one had yet to read.
 
 **Invariants.** A service has at most one request, and one reading or write under way (`is_busy`). It has an `attempt`
 exactly from `FOLLOWING` to `SETTLING`. An instance holds one mark at a time, and gives it up with the first reading
@@ -75,7 +80,7 @@ keep it and stop the old one. So it may if the owner changes the service while t
 node whose id is excluded, SwarmKit stops the old task before the new one runs.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -87,6 +92,7 @@ from swarmlab.attached_swarm.move_attempt import (
     NOTHING_REPLACED,
     LoginProbe,
     MoveAttempt,
+    SlotRefill,
     TaskEviction,
     TaskRemoval,
     has_stopped,
@@ -104,7 +110,15 @@ from swarmlab.attached_swarm.mover_messages import (
 )
 from swarmlab.attached_swarm.node_marks import MARK_TIME, NodeMarked, NodeMarks, NodeUnmarked
 from swarmlab.attached_swarm.promises import find_objection, is_removable
-from swarmlab.attached_swarm.service_move import MoveState, ServiceMove, report_begin, report_end, report_side_effects
+from swarmlab.attached_swarm.replica_returns import find_home, find_open_nodes, find_refill, find_return, is_undecided
+from swarmlab.attached_swarm.service_move import (
+    MoveState,
+    ServiceMove,
+    report_begin,
+    report_end,
+    report_side_effects,
+    report_stop,
+)
 from swarmlab.attached_swarm.spec_edits import (
     Json,
     count_live,
@@ -112,6 +126,7 @@ from swarmlab.attached_swarm.spec_edits import (
     find_excluded,
     find_label,
     find_live,
+    find_release,
     find_repair,
     find_undo,
     has_older_tasks,
@@ -119,21 +134,25 @@ from swarmlab.attached_swarm.spec_edits import (
     is_running,
     is_safe_to_restore,
     needs_probe,
+    read_due_update,
+    read_label,
+    to_digest,
     to_evict_spec,
     to_owner_spec,
     to_probe_spec,
-    to_return_spec,
+    update_state,
 )
 from swarmlab.component import DELAY_TIMER, DelayQueue, Effect, Event, PostEvent, Record, TimerFired
 from swarmlab.manager.bystanders import (
-    constraints_of,
     explain_node_write,
+    explain_pause,
     find_bystander,
     find_changed_overlay,
+    find_displaced,
     find_misplaced_sibling,
+    has_siblings,
     needs_mark,
 )
-from swarmlab.manager.constraint import unmet_constraints
 from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.moves import (
     MOVE_TIMEOUT,
@@ -150,7 +169,6 @@ from swarmlab.manager.moves import (
     TaskDisturbed,
 )
 from swarmlab.manager.orchestrator.slots import is_live
-from swarmlab.manager.rebalancer.rules import is_closed
 from swarmlab.manager.rebalancer.state import load_state
 from swarmlab.plugin import Move
 from swarmlab.store import EMPTY, BecameLeader, Committed
@@ -175,6 +193,7 @@ _LOST_UPDATE = (
     "an update of {} during a move was taken back for a moment, and a second update has overwritten it; deploy the "
     "service again"
 )
+_LOST_ROLLBACK = "it was deployed during a move, so a rollback does nothing; to go back, deploy the earlier version"
 #: Key of the delay queue for the next removal of a mark. The others are ids of services.
 _MARKS_KEY = ""
 
@@ -227,7 +246,7 @@ class SwarmMover:
             case ReturnRequested(move):
                 moving = self._move_of(move.service)
                 moving.failed[move.slot] = move
-                moving.returns_left = len(moving.failed)
+                moving.returns_left, moving.failed_at = len(moving.failed), now
                 yield from self._read(move.service)
             case RemainsRead(services, marks):
                 self._marks.on_read(marks, now)
@@ -243,6 +262,8 @@ class SwarmMover:
                 yield from self._on_written(self._services[service], event, now)
             case NodeRead(node, "", error):
                 self._marks.on_checked(node, now, has_failed=bool(error) and self._view.node(node) is not None)
+            case NodeRead(service=service) if self._services[service].failed_target:
+                yield from self._on_target_read(self._services[service], event, now)
             case NodeRead(service=service):
                 yield from self._on_source_read(self._services[service], event, now)
             case NodeMarked():
@@ -338,6 +359,7 @@ class SwarmMover:
         moving.state, moving.attempt, moving.is_own, moving.error = MoveState.WAITING, None, False, ""
         self._marks.check_later(() if moving.is_checking else moving.overlay_nodes, now)
         moving.updated_since, moving.overlay_nodes, moving.is_checking = None, (), False
+        moving.failed_target = api.NodeId("")
 
     def _on_read(self, moving: ServiceMove, read: ServiceRead, now: api.Instant) -> Iterator[Effect]:
         """Make the next step of the service's move."""
@@ -353,14 +375,12 @@ class SwarmMover:
             moving.failed.clear()
             yield from self._refuse(moving, why, "service")
         moving.error = ""
-        if side_effects.is_cut_short(service, tasks):
+        if side_effects.is_cut_short(service, tasks, moving.attempt):
             name = service["Spec"]["Name"]
-            yield PostEvent(
-                REBALANCER, TaskDisturbed(f"Docker has stopped a task of {name}: {side_effects.ROLLED_BACK}")
-            )
+            yield PostEvent(REBALANCER, TaskDisturbed(f"Docker has stopped a task of {name}: {side_effects.CUT_SHORT}"))
         steps = {
             MoveState.WAITING: self._wait,
-            MoveState.MARKING: self._evict,
+            MoveState.MARKING: self._refill if moving.failed_target else self._evict,
             MoveState.FOLLOWING: self._follow,
             MoveState.RESTORING: self._restore,
             MoveState.SETTLING: self._settle,
@@ -386,34 +406,32 @@ class SwarmMover:
     # --- the states
 
     def _wait(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
-        repeat = copied_updates.find_repeat(service)
-        if repeat is not None and moving.reverted is None:
-            moving.reverted = RevertedUpdate(now, to_owner_spec(service["Spec"]), repeat)
-        elif moving.reverted is not None and copied_updates.is_overwritten(service):
-            repeat = copied_updates.merge_updates(moving.reverted, service["Spec"])
-        if repeat is None and copied_updates.is_overwritten(service) and (moving.reverted or find_repair(service)):
-            yield PostEvent(REBALANCER, TaskDisturbed(_LOST_UPDATE.format(service["Spec"]["Name"])))
-        moving.reverted = None if repeat is None else moving.reverted
+        if due := copied_updates.find_due_write(service):
+            moving.reverted = None
+            moving.due = service["Spec"] if read_due_update(service["Spec"]) else service["PreviousSpec"]
+            yield from self._refuse(moving, _UPDATING)
+            yield self._write(moving, service, due)
+            return
+        repeat = yield from self._find_repeat(moving, service, now)
         if find_label(service["Spec"]) is not None:
             yield from self._refuse(moving, TASKS_CHANGED)
+            yield from self._look_back(moving, service["Spec"], tasks)
             moving.state, moving.attempt = MoveState.FOLLOWING, to_attempt(service["Spec"], tasks, now)
+            nodes = sorted(side_effects.find_move_nodes(service["Spec"], tasks))
+            moving.overlay_nodes = tuple(
+                node for node in nodes if find_changed_overlay(self._view, moving.id, node, (moving.id,))
+            )
         elif repeat is not None and moving.reverted is not None:
             yield from self._refuse(moving, _UPDATING)
             is_late = now > api.after(moving.reverted.at, UPDATE_TIMEOUT)
             if is_late or copied_updates.has_converged(service, tasks):
-                yield self._write(moving, service, repeat)
+                yield self._write(moving, service, copied_updates.to_due_spec(service, repeat))
             else:
                 self._read_later(moving, now, now)
-        elif moving.failed and (writes := self._bring_back(moving, service, tasks, now)):
-            yield writes
+        elif moving.failed and (requests := self._bring_back(moving, service, tasks, now)) is not None:
+            yield from requests
         elif has_remains(service) and not (moving.is_probed and moving.request is not None and moving.has_written):
-            if (spec := find_repair(service)) is not None:
-                yield self._write(moving, service, spec)
-            else:
-                yield from self._refuse(moving, _UPDATING)
-                self._readings.schedule(
-                    moving.id, api.after(now, POLL_INTERVAL if moving.has_written else RETRY_INTERVAL)
-                )
+            yield from self._remove_remains(moving, service, tasks, now)
         elif moving.request is None and now < moving.monitored_until:
             self._read_later(moving, now, now)
         elif moving.request is None:
@@ -424,6 +442,43 @@ class SwarmMover:
             yield from self._read(moving.id)
         else:
             yield from self._begin(moving, moving.request, service, tasks, now)
+
+    def _find_repeat(
+        self, moving: ServiceMove, service: Json, now: api.Instant
+    ) -> Generator[Effect, None, Json | None]:
+        """Return the spec of an update that was taken back, and waits for its repetition. Report one that is lost."""
+        repeat, is_overwritten = copied_updates.find_repeat(service), copied_updates.is_overwritten(service)
+        if repeat is not None and moving.reverted is None:
+            moving.reverted = RevertedUpdate(now, to_owner_spec(service["Spec"]), repeat)
+        elif moving.reverted is not None and is_overwritten and not read_due_update(service["Spec"]):
+            repeat = copied_updates.merge_updates(moving.reverted, service["Spec"])
+        is_lost = repeat is None and is_overwritten and (moving.reverted or find_repair(service))
+        if is_lost or (moving.due and copied_updates.is_overtaken(service, moving.due)):
+            yield PostEvent(REBALANCER, TaskDisturbed(_LOST_UPDATE.format(service["Spec"]["Name"])))
+        moving.reverted, moving.due = None if repeat is None else moving.reverted, None
+        return repeat
+
+    def _remove_remains(
+        self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant
+    ) -> Iterator[Effect]:
+        """Replace the spec for rollbacks, after any update, and once the nodes of its move have been read."""
+        spec, before = find_repair(service), service.get("PreviousSpec")
+        if spec is None:
+            yield from self._refuse(moving, _UPDATING)
+            self._readings.schedule(moving.id, api.after(now, POLL_INTERVAL if moving.has_written else RETRY_INTERVAL))
+        elif self._marks.written & side_effects.find_move_nodes(before, tasks):
+            self._read_later(moving, now, now)
+        else:
+            yield from self._look_back(moving, before, tasks)
+            if (parts := read_label(before or {})) and parts.digest not in ("", to_digest(spec["TaskTemplate"])):
+                yield Record("rollback-lost", {"service": moving.id, "why": _LOST_ROLLBACK})
+            yield self._write(moving, service, spec)
+
+    def _look_back(self, moving: ServiceMove, spec: Json | None, tasks: Sequence[Json]) -> Iterator[Effect]:
+        """Report what the move with this spec has stopped, if another instance has made it."""
+        if not moving.has_written and not load_state(self._view).halted:
+            for task in side_effects.find_unwatched_stops(self._view, spec, tasks):
+                yield from report_stop(self._view, task, side_effects.NODE_WRITTEN)
 
     def _begin(
         self, moving: ServiceMove, move: Move, service: Json, tasks: Sequence[Json], now: api.Instant
@@ -441,32 +496,46 @@ class SwarmMover:
         elif self._free_at(move, now) != now:
             moving.needs_turn = True
         else:
-            moving.state, moving.is_busy, moving.is_probed = MoveState.MARKING, True, True
-            moving.mark = f"{moving.id}.{service['Version']['Index']}"
-            self._marks.take_turn(moving.id)
-            yield ReadNode(move.source, moving.id)
+            moving.is_probed = True
+            yield self._take_turn(moving, service, move.source)
+
+    def _take_turn(self, moving: ServiceMove, service: Json, node: api.NodeId) -> Effect:
+        moving.state, moving.is_busy = MoveState.MARKING, True
+        moving.mark = f"{moving.id}.{service['Version']['Index']}"
+        self._marks.take_turn(moving.id)
+        return ReadNode(node, moving.id)
+
+    def _on_target_read(self, moving: ServiceMove, read: NodeRead, now: api.Instant) -> Iterator[Effect]:
+        """Mark the target of a failed move, if that disturbs no task."""
+        if read.error or find_bystander(self._view, read.node):
+            self._return_to_waiting(moving, now)
+            moving.is_busy = False
+            self._read_later(moving, now, now)
+        else:
+            yield self._marks.mark(read.node, moving.mark)
 
     def _on_source_read(self, moving: ServiceMove, read: NodeRead, now: api.Instant) -> Iterator[Effect]:
         """Mark the source if that is needed, and disturbs no task."""
         move = moving.request
         assert move is not None, "only a request reads its source"
-        marks = needs_mark(self._view, moving.id, move.source)
+        marks = self._needs_mark(move)
         why = api.Reason("other", "its node cannot be read: {}", (read.error,)) if read.error else None
         for node, overlay in self._find_node_writes(move).items():
             if why is None and (effect := find_bystander(self._view, node)):
                 why = explain_node_write(self._view, node, effect, overlay)
+        if why is None and marks:
+            why = explain_pause(self._view, move.source, find_displaced(self._view, move.source) - {moving.id})
         if why:
             self._return_to_waiting(moving, now)
             yield from self._refuse(moving, why)
         elif marks:
-            pauses = not side_effects.has_foreign_data(self._view, move)
-            yield self._marks.mark(move.source, moving.mark, pauses=pauses)
+            yield self._marks.mark(move.source, moving.mark)
             return
         moving.is_busy, moving.mark = False, ""
         yield from self._read(moving.id)
 
     def _probe(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Effect:
-        spec = to_probe_spec(service, tasks, self._open_nodes())
+        spec = to_probe_spec(service, tasks, find_open_nodes(self._view))
         return self._write_temporary(moving, service, tasks, spec, LoginProbe(spec, tasks, now))
 
     def _on_marked(self, moving: ServiceMove, event: NodeMarked, now: api.Instant) -> Iterator[Effect]:
@@ -477,6 +546,7 @@ class SwarmMover:
             return
         if event.error:
             yield Record("pause-failed", {"node": event.node, "error": event.error})
+            moving.failed.clear()
             yield from self._refuse(
                 moving, api.Reason("other", "its node cannot be marked: {}", (event.error,)), "service"
             )
@@ -493,11 +563,23 @@ class SwarmMover:
         if lacks_mark or find_label(service["Spec"]) is not None or self._find_objection(moving, move, service, tasks):
             self._return_to_waiting(moving, now)
             return
-        spec = to_evict_spec(service, tasks, self._open_nodes(), (move.source, move.to), move.order, moving.mark)
+        spec = to_evict_spec(
+            service, tasks, find_open_nodes(self._view), (move.source, move.to), move.order, moving.mark
+        )
         moving.tries, moving.overlay_nodes = moving.tries + 1, tuple(self._find_overlays(move))
         yield self._write_temporary(
             moving, service, tasks, spec, TaskEviction(spec, tasks, now, waits_for_room=move.releases)
         )
+
+    def _refill(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
+        move = find_refill(self._view, moving.failed.values(), service, tasks)
+        if move is None or has_remains(service) or service.get("PreviousSpec") != service["Spec"]:
+            self._return_to_waiting(moving, now)
+            return
+        moving.state, moving.attempt, moving.is_busy = MoveState.FOLLOWING, SlotRefill(tasks, now), True
+        nodes = find_open_nodes(self._view)
+        moving.overlay_nodes = tuple(node for node in nodes if find_changed_overlay(self._view, moving.id, node))
+        yield WriteService(moving.id, service["Version"]["Index"], service["Spec"], rolls_back=True)
 
     def _follow(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
         attempt = moving.attempt
@@ -522,6 +604,8 @@ class SwarmMover:
         reverted = copied_updates.to_reverted_spec(service, tasks)
         if not is_late and attempt.order == STOP_FIRST and self._is_old_task_stopping(attempt, tasks):
             self._read_later(moving, now, now)  # The task that follows the new one would not wait for it.
+        elif isinstance(attempt, SlotRefill) and update_state(service) == "rollback_completed":
+            yield self._write(moving, service, service["Spec"])  # Scripts take that status for a failed deployment.
         elif label is None or label != attempt.label:
             moving.state = MoveState.SETTLING
         elif good := copied_updates.find_cancelled(service, tasks):
@@ -532,6 +616,12 @@ class SwarmMover:
                 moving.reverted = RevertedUpdate(now, to_owner_spec(reverted), to_owner_spec(service["Spec"]))
                 yield self._write(moving, service, reverted)
             else:
+                self._read_later(moving, now, now)
+        elif not is_late and is_safe_to_restore(service, tasks) and (release := find_release(service, tasks)):
+            if update_state(service):
+                attempt.label = find_label(release)
+                yield self._write(moving, service, release)
+            else:  # SwarmKit has yet to act on the last write.
                 self._read_later(moving, now, now)
         # SwarmKit may keep the new task of an update although it never runs. That is up to the owner.
         elif is_safe_to_restore(service, tasks) or (is_late and has_older_tasks(service, tasks)):
@@ -546,7 +636,7 @@ class SwarmMover:
         attempt, is_own = moving.attempt, moving.is_own
         assert attempt is not None, "an attempt has ended"
         is_temporary = find_label(service["Spec"]) is not None
-        is_unchecked = is_own and attempt.why is None and self._awaits_check(moving, attempt, tasks, now)
+        is_unchecked = attempt.why is None and self._awaits_check(moving, attempt, tasks, now)
         timeout = UPDATE_TIMEOUT if is_unchecked and moving.overlay_nodes else BEGIN_TIMEOUT
         is_open = is_unchecked or bool(doubled_slots(tasks))
         if is_open and not is_temporary and now < api.after(attempt.ended_at or now, timeout):
@@ -555,6 +645,8 @@ class SwarmMover:
         self._return_to_waiting(moving, now)
         if isinstance(attempt, LoginProbe) and attempt.why is None:
             moving.is_probed = True
+        elif isinstance(attempt, SlotRefill):
+            moving.returns_left -= 1
         elif isinstance(attempt, LoginProbe) and not is_own:
             moving.failed.clear()
         elif is_own and (attempt.why != NOTHING_REPLACED or moving.tries >= TRIES or moving.side_effect):
@@ -562,64 +654,48 @@ class SwarmMover:
 
     def _awaits_check(self, moving: ServiceMove, attempt: MoveAttempt, tasks: Sequence[Json], now: api.Instant) -> bool:
         """Return whether a written node has yet to be read. The result of a move includes what its writes have done."""
-        if moving.request is None:
+        if not isinstance(attempt, TaskEviction | TaskRemoval):
             return False
-        if moving.request.source in moving.overlay_nodes and self._is_old_task_stopping(attempt, tasks):
+        if attempt.source in moving.overlay_nodes and self._is_old_task_stopping(attempt, tasks):
             return True
         self._marks.check_later(() if moving.is_checking else moving.overlay_nodes, now)
         moving.is_checking = True
-        return not self._marks.written.isdisjoint((moving.request.source, *moving.overlay_nodes))
+        return not self._marks.written.isdisjoint((attempt.source, *moving.overlay_nodes))
 
-    def _bring_back(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Effect | None:
-        """Return the next write that starts the replica of a failed move on its source; None if there is none.
+    def _bring_back(
+        self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant
+    ) -> list[Effect] | None:
+        """Return the next requests that start the replica of a failed move elsewhere; None if nothing is left to do.
 
         Of several such replicas on one node, SwarmKit chooses one for each write.
         """
-        spec = next(filter(None, (self._find_return(move, service, tasks) for move in moving.failed.values())), None)
-        if spec is None or moving.returns_left < 1:
+        view, moves = self._view, moving.failed.values() if moving.returns_left > 0 else ()
+        if is_undecided(moves, tasks) and now < api.after(moving.failed_at, BEGIN_TIMEOUT):
+            self._read_later(moving, now, now)
+            return []
+        if spec := next(filter(None, (find_return(view, move, service, tasks) for move in moves)), None):
+            if not moving.is_probed and needs_probe(service, tasks):
+                return [self._probe(moving, service, tasks, now)]
+            moving.returns_left -= 1
+            ends = sorted({node for move in moves for node in (move.to, find_home(view, move, tasks)) if node})
+            moving.overlay_nodes = tuple(node for node in ends if find_changed_overlay(view, moving.id, node))
+            return [self._write_temporary(moving, service, tasks, spec, to_attempt(spec, tasks, now))]
+        lost = find_refill(view, moves, service, tasks)
+        if lost is None:
             moving.failed.clear()
             return None
-        if not moving.is_probed and needs_probe(service, tasks):
-            return self._probe(moving, service, tasks, now)
-        moving.returns_left -= 1
-        ways = ((move.to, self._find_home(move, tasks)) for move in moving.failed.values())
-        ends = sorted({node for way in ways for node in way if node})
-        moving.overlay_nodes = tuple(node for node in ends if find_changed_overlay(self._view, moving.id, node))
-        return self._write_temporary(moving, service, tasks, spec, to_attempt(spec, tasks, now))
-
-    def _find_return(self, move: Move, service: Json, tasks: Sequence[Json]) -> Json | None:
-        """Return the spec that brings the replica of this move back; None if it needs none, or none does that."""
-        slot = [task for task in tasks if task.get("Slot") == move.slot]
-        # Without a live task, the restart policy has given up. SwarmKit then updates the slot's last task.
-        strays = find_live(slot) or [task for task in slot if task.get("NodeID") == move.to][:1]
-        # On another node than the target, a task that is starting may go on; one that waits for its restart may not.
-        is_late = any(task["DesiredState"] == "ready" or task.get("NodeID") in (move.to, "", None) for task in strays)
-        home = self._find_home(move, tasks)
-        can_write = service["Spec"]["TaskTemplate"].get("Placement") is not None
-        if len(strays) == 1 and is_late and not is_running(strays[0]) and home and can_write:
-            return to_return_spec(service, tasks, self._open_nodes(), strays[0], home)
-        return None
-
-    def _find_home(self, move: Move, tasks: Sequence[Json]) -> api.NodeId | None:
-        """Return the node for the replica of a failed move: its source, or else one with the fewest of the service."""
-        view, service, count = self._view, self._view.service(move.service), count_live(tasks)
-        if service is None or find_misplaced_sibling(view, service, move.to):
-            return None
-        failed = {move.to, *(each.target for each in load_state(view).failures if each.service == service.id)}
-        for node in sorted(view.nodes(), key=lambda node: (node.id != move.source, count[node.id], node.id)):
-            if (
-                api.node_takes_tasks(node)
-                and (node.id == move.source or not (node.id in failed or is_closed(node)))
-                and not unmet_constraints(constraints_of(service.spec.task), node)
-                and not (find_changed_overlay(view, service.id, node.id) and find_bystander(view, node.id))
-            ):
-                return node.id
-        return None
+        if has_remains(service) or service.get("PreviousSpec") != service["Spec"]:
+            return [self._write(moving, service, find_repair(service) or service["Spec"])]
+        if self._marks.free_at(lost.to, lost.source, now) != now or lost.to in self._excluded_nodes():
+            self._read_later(moving, now, now)
+            return []
+        moving.failed_target = lost.to
+        return [self._take_turn(moving, service, lost.to)]
 
     # --- facts
 
-    def _open_nodes(self) -> list[api.NodeId]:
-        return [node.id for node in self._view.nodes() if api.node_takes_tasks(node)]
+    def _needs_mark(self, move: Move) -> bool:
+        return needs_mark(self._view, move.service, move.source, move.order)
 
     def _excluded_nodes(self) -> set[api.NodeId]:
         return {each.excluded for each in self._services.values()}
@@ -628,13 +704,13 @@ class SwarmMover:
         """Return {source or target: an overlay network that the move takes from it, or brings to it}."""
         view, leaving = self._view, {key for key, each in self._services.items() if each.attempt} - {move.service}
         overlays = {move.to: find_changed_overlay(view, move.service, move.to, leaving)}
-        if not needs_mark(view, move.service, move.source):
+        if not has_siblings(view, move.service, move.source):
             overlays[move.source] = find_changed_overlay(view, move.service, move.source, {*leaving, move.service})
         return {node: name for node, name in overlays.items() if name}
 
     def _find_node_writes(self, move: Move) -> dict[api.NodeId, str]:
         """Return {node that is written for the move: the overlay network that causes this; empty: the mark does}."""
-        marked = {move.source: ""} if needs_mark(self._view, move.service, move.source) else {}
+        marked = {move.source: ""} if self._needs_mark(move) else {}
         return marked | self._find_overlays(move)
 
     def _removes(self, move: Move, service: Json) -> bool:

@@ -5,14 +5,15 @@ manual has the same table, in `docs/your-cluster/docker-swarm.md`.
 
 | effect | writes | who else acts on it | who may copy it | left after a kill |
 |---|---|---|---|---|
-| `MarkNode` | label, pause | `scheduler`, `jobs`; unpaused: as below | `docker node update` | a paused node |
-| `UnmarkNode` | the owner's node | `constraintenforcer`, `global` | nobody | no check of its effect |
+| `MarkNode` | label, pause | `scheduler`, `jobs` | `docker node update` | a paused node |
+| `UnmarkNode` | the owner's node | `constraintenforcer`, `global` | nobody | its check, for the next instance |
 | `WriteService` | `EVICT` | `update`, `restart`, `scheduler` | `docker service update` | few nodes, slow updates |
 | | `RETURN`, `PROBE` | the same | the same | the same |
 | | the owner's spec | `update` keeps one task of a slot | nobody | a temporary spec for rollbacks |
 | | the same again | nobody | nobody | nothing |
 | | the last good spec | `update` takes an update back | `docker service update` | an update that is not made |
-| | the copied update | `update`, with the owner's settings | nobody | a label without effect |
+| | the copied update | `update`, with the owner's settings | nobody | nothing |
+| | a rollback to the same spec | `replicated` fills lost slots | nobody | the status of a rollback |
 | `RemoveTask` | | `replicated` fills the slot; the agent deletes its volumes | nobody | nothing |
 
 Each write of a service replaces its spec for rollbacks. While a spec excludes a node, any change of that node lets
@@ -48,6 +49,8 @@ class WriteService(Effect, frozen=True):
     service: api.ServiceId
     version: int
     spec: Json
+    #: Request a rollback instead. The spec for rollbacks is equal to this one.
+    rolls_back: bool = False
 
 
 class RemoveTask(Effect, frozen=True):

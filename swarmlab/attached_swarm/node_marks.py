@@ -1,13 +1,12 @@
-"""Marks the node that one of several tasks of a service is to leave, for a moment.
+"""Marks the node that a task is to leave, for a moment.
 
-SwarmKit replaces a task if its node does not fit the constraints of its service. If the task is the only one of its
-service there, the temporary spec of a move excludes the id of the node, and the node is not written. Otherwise it
-excludes a label that the source gets, unless that write would disturb a task (`swarmlab.manager.bystanders`).
+SwarmKit replaces a task if its node does not fit the constraints of its service. If it may stop all tasks of the
+service there at once, the temporary spec of a move excludes the id of the node, and the node is not written. Otherwise
+it excludes a label that the source gets, unless that write would disturb a task (`swarmlab.manager.bystanders`).
 
 The label goes as soon as the new task has a node: SwarmKit's update goes on, and the other tasks of the source fit
 again. Until then, any change of the node would make SwarmKit stop all tasks of the service there, unless the node is
-paused. So it is paused with the label. The exception is a node on which Docker might want to restart a task with local
-data.
+paused. So it is paused with the label.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -39,7 +38,6 @@ class MarkNode(Effect, frozen=True):
 
     node: api.NodeId
     token: str
-    pauses: bool
 
 
 class UnmarkNode(Effect, frozen=True):
@@ -70,11 +68,11 @@ def find_mark(spec: dict[str, Any]) -> str:
     return f"{_EARLIER}{labels[PAUSED]}" if labels.get(PAUSED) else str(labels.get(SOURCE, ""))
 
 
-def to_marked_node(spec: dict[str, Any], token: str, *, pauses: bool) -> dict[str, Any] | None:
+def to_marked_node(spec: dict[str, Any], token: str) -> dict[str, Any] | None:
     """Return the spec with a mark; None if it has one. A node that its owner has paused or drained stays so."""
     if find_mark(spec):
         return None
-    if pauses and spec["Availability"] == "active":
+    if spec["Availability"] == "active":
         spec, token = {**spec, "Availability": "pause"}, f"{token}{_PAUSES}"
     return {**spec, "Labels": {**(spec.get("Labels") or {}), SOURCE: token}}
 
@@ -133,10 +131,10 @@ class NodeMarks:
         """Let no other move begin until `release`."""
         self.holder, self._node = service, api.NodeId("")
 
-    def mark(self, node: api.NodeId, token: str, *, pauses: bool) -> MarkNode:
+    def mark(self, node: api.NodeId, token: str) -> MarkNode:
         """Return the request for the mark of the move whose turn it is."""
         self._node, self._token = node, token
-        return MarkNode(node, token, pauses)
+        return MarkNode(node, token)
 
     def release(self, service: api.ServiceId, now: api.Instant) -> None:
         """End the turn of the service, if it is its turn, and remove its mark."""

@@ -1,13 +1,25 @@
 """What the Docker mover can promise for a service. Pure functions on Docker's JSON."""
 
 import json
+import re
 from collections.abc import Sequence
 from datetime import datetime
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
-from swarmlab.attached_swarm.spec_edits import BUSY, Json, find_live, has_older_tasks, has_remains, update_state
+from swarmlab.attached_swarm.spec_edits import (
+    BUSY,
+    Json,
+    find_live,
+    has_older_tasks,
+    has_remains,
+    to_owner_spec,
+    update_state,
+)
+from swarmlab.docker_json import service_from_json
+from swarmlab.manager.mounts import find_own_name, find_shared_writes
 from swarmlab.manager.moves import ORDER, START_FIRST, STOP_FIRST, MovePromise
+from swarmlab.plugin import MoveRules
 
 #: SwarmKit starts a new task a minute after its creation, even if the old one still stops. The old one gets its signal
 #: some seconds after that creation.
@@ -28,6 +40,13 @@ _LONG_GRACE = (
     f"its stop grace period, or set {ORDER}={START_FIRST} if two tasks may run together"
 )
 _COPIED_ORDER = "an update during the move would stop a second replica first, although its updates start first"
+#: What a deployment during a move costs, whatever the mover does; see `_find_deployment_risk`.
+_ROLLED_BACK = (
+    "if a deployment of its stack is rolled back during a move, Docker may stop the old task before the new one runs"
+)
+_TWO_MISSING = "a deployment during a move would stop a second replica, since both stop first"
+_STACK = "com.docker.stack.namespace"
+_SLOT = re.compile(r"\{\{[^}]*\.Slot\b")
 
 
 def make_promise(
@@ -42,7 +61,7 @@ def make_promise(
         rollback_time: How long automatic moves leave a service alone after a deployment.
         can_remove: SwarmKit's control socket is there, and the service's image is known to declare no volume.
     """
-    spec = service["Spec"]
+    spec = to_owner_spec(service["Spec"])
     removes = can_remove and is_removable(spec)
     refused = {START_FIRST: _USES_SLOT} if _uses_slot(spec) else {}
     grace = (spec["TaskTemplate"].get("ContainerSpec") or {}).get("StopGracePeriod")
@@ -53,18 +72,31 @@ def make_promise(
         recent = f"it was updated less than {rollback_time // api.MINUTE} minutes ago, and may be rolled back"
         recent += "; 'swarmlab attach --rollback-time' sets this time"
     copies_order = not removes and _has_safer_updates(spec)
-    on_request = f"{_COPIED_ORDER}; move it with 'swarmlab rebalance apply', or remove its label {ORDER}"
+    container, labels = spec["TaskTemplate"].get("ContainerSpec") or {}, spec.get("Labels") or {}
+    writes = bool(container.get("Mounts")) and find_shared_writes(service_from_json(service).spec.task) is not None
+    risk, on_request = _find_deployment_risk(spec, writes=writes), recent
+    if copies_order:
+        on_request = f"{_COPIED_ORDER}; move it with 'swarmlab rebalance apply', or remove its label {ORDER}"
+    elif risk and labels.get(MoveRules.POLICY) != "auto" and labels.get(ORDER) != STOP_FIRST:
+        on_request = (
+            f"{risk}; move it with 'swarmlab rebalance apply', or accept that with the label {MoveRules.POLICY}=auto"
+        )
+    own_name = find_own_name(container.get("Hostname") or "", *(container.get("Env") or ())) if writes else ""
     wait = _find_check_interval(spec)
     notes = {
         "updated a short time ago; after a move, 'docker service rollback' does nothing": bool(recent),
         _COPIED_ORDER: copies_order,
+        risk: bool(risk),
+        f"{own_name} changes with the move, so the new task misses any data that is kept under that name": bool(
+            own_name
+        ),
         "a new task may start before the old one has ended": removes,
         "a new registry login after the move restarts the moved task once": not removes,
         f"a new task may serve only after its first health check, in {format_duration(wait)}": wait >= _LONG_CHECK,
     }
     return MovePromise(
         objection=str(find_objection(service, tasks, removes=removes) or ""),
-        only_on_request=on_request if copies_order else recent,
+        only_on_request=on_request,
         refused_orders=refused,
         # The order of its updates does not count: stop-first is Docker's default.
         default_order=START_FIRST,
@@ -111,6 +143,25 @@ def find_objection(service: Json, tasks: Sequence[Json], *, removes: bool = Fals
     return None
 
 
+def _find_deployment_risk(spec: Json, *, writes: bool) -> str:
+    """Return how a deployment during a move lacks one more replica than without it; empty if it does not.
+
+    `docker stack deploy` replaces the whole spec, and Docker acts on it before the mover can. `writes`: to a mount.
+    """
+    update, labels = spec.get("UpdateConfig") or {}, spec.get("Labels") or {}
+    has_several = spec["Mode"].get("Replicated", {}).get("Replicas", 0) > 1
+    if update.get("Order") != START_FIRST:
+        if not has_several:  # The deployment stops the only replica by itself.
+            return ""
+        if labels.get(ORDER, STOP_FIRST if writes else START_FIRST) == STOP_FIRST:
+            return _TWO_MISSING
+    return _ROLLED_BACK if _is_rolled_back(update, labels) and labels.get(ORDER) != STOP_FIRST else ""
+
+
+def _is_rolled_back(update: Json, labels: Json) -> bool:
+    return update.get("FailureAction") == "rollback" and _STACK in labels
+
+
 def _has_safer_updates(spec: Json) -> bool:
     """Return whether the updates of several replicas start first, while their moves stop first."""
     orders = (spec.get("UpdateConfig") or {}).get("Order"), (spec.get("Labels") or {}).get(ORDER)
@@ -126,7 +177,7 @@ def _find_check_interval(spec: Json) -> api.Duration:
 
 
 def _uses_slot(spec: Json) -> bool:
-    return ".Task.Slot" in json.dumps(spec["TaskTemplate"])
+    return bool(_SLOT.search(json.dumps(spec["TaskTemplate"])))
 
 
 def _deployed_at(service: Json) -> api.Instant | None:

@@ -48,9 +48,12 @@ class ServiceMove(Struct):
     request: Move | None = None
     planned_tasks: set[str] = field(default_factory=set)
     tries: int = 0
-    #: {slot: its failed move}, whose replicas are to return; and how many writes are left for that.
+    #: {slot: its failed move}, whose replicas are to return; how many writes are left for that, and since when.
     failed: dict[int, Move] = field(default_factory=dict)
     returns_left: int = 0
+    failed_at: api.Instant = api.Instant(0)
+    #: In `MARKING`: the target of such a move, which is marked while its slot is filled; empty: a request marks.
+    failed_target: api.NodeId = api.NodeId("")
     #: What follows the last write, from `FOLLOWING` to `SETTLING`; and whether it is that of `request`.
     attempt: MoveAttempt | None = None
     is_own: bool = False
@@ -71,6 +74,8 @@ class ServiceMove(Struct):
     #: to be repeated.
     updated_since: api.Instant | None = None
     reverted: RevertedUpdate | None = None
+    #: The spec that has begun the repetition, until that is over.
+    due: Json | None = None
     #: Another task that Docker has stopped because of the move.
     side_effect: str = ""
     #: The node whose id the temporary spec excludes. No other move writes it, since that would stop the old task.
@@ -99,9 +104,12 @@ def report_end(
     if attempt.new and (not had_target or attempt.target != had_target):
         yield from report_begin(view, moving, attempt)
     why, scope = attempt.why, attempt.scope
+    is_wanted = any(task.get("Slot") == attempt.slot and task["DesiredState"] != "remove" for task in tasks)
     if attempt.has_arrived(tasks) and attempt.target != move.source:
         why, scope = None, ""
-    elif why is not None and attempt.old and not any(is_running(task) for task in _of_slot(attempt, tasks)):
+    elif (
+        why is not None and attempt.old and is_wanted and not any(is_running(task) for task in _of_slot(attempt, tasks))
+    ):
         why = api.Reason(why.code, "{}; the replica is missing until it has started again", (why,))
     if moving.side_effect:
         result = "" if why == NOTHING_REPLACED else f"{why or 'the task has moved'}, and "
@@ -142,20 +150,27 @@ def report_side_effects(
             cause = side_effects.NODE_WRITTEN
         if not cause:
             continue
-        fields = {"service": task.service_id, "slot": task.slot, "task": task.id, "node": task.node_id}
-        yield Record("task-replaced", {**fields, "why": cause})
-        if cause == side_effects.RENEWED_AFTER_MOVE:  # The owner's write has stopped it, as the plan has said.
-            continue
-        node = view.node(task.node_id)
-        place = f"on {api.node_name(node) if node is not None else task.node_id}"
-        name = task.service_annotations.name or task.service_id
-        yield PostEvent(REBALANCER, TaskDisturbed(f"Docker has stopped a task of {name} {place}: {cause}"))
+        yield from report_stop(view, task, cause)
         if moving is not None and (attempt := moving.attempt) is not None:
-            which = f"of slot {task.slot} {place}"
+            which = f"of slot {task.slot} on {_to_node_name(view, task)}"
             first = f"Docker has stopped the task {which}: {cause}"
             moving.side_effect = f"{moving.side_effect}; also that {which}" if moving.side_effect else first
             if attempt.ended_at is None and not attempt.new:
                 attempt.end(now, NOTHING_REPLACED)
+
+
+def report_stop(view: Snapshot, task: api.Task, cause: str) -> Iterator[Effect]:
+    """Report a task that was not to move, and halt further moves."""
+    fields = {"service": task.service_id, "slot": task.slot, "task": task.id, "node": task.node_id}
+    yield Record("task-replaced", {**fields, "why": cause})
+    if cause != side_effects.RENEWED_AFTER_MOVE:  # The owner's write has stopped that one, as the plan has said.
+        name, node = task.service_annotations.name or task.service_id, _to_node_name(view, task)
+        yield PostEvent(REBALANCER, TaskDisturbed(f"Docker has stopped a task of {name} on {node}: {cause}"))
+
+
+def _to_node_name(view: Snapshot, task: api.Task) -> str:
+    node = view.node(task.node_id)
+    return api.node_name(node) if node is not None else task.node_id
 
 
 def _find_cause(change: api.Change, task: api.Task, view: Snapshot, moving: ServiceMove | None) -> str:

@@ -1,41 +1,28 @@
 """What a move in a Docker Swarm may do to other tasks than the one that moves."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.attached_swarm.move_attempt import MoveAttempt
 from swarmlab.attached_swarm.node_marks import SOURCE
 from swarmlab.attached_swarm.spec_edits import EVICT, EXCLUDED, Json, find_live, is_running, read_label, update_state
 from swarmlab.manager.bystanders import constraints_of
 from swarmlab.manager.constraint import unmet_constraints
-from swarmlab.manager.mounts import find_local_volumes
-from swarmlab.manager.moves import START_FIRST
-from swarmlab.manager.orchestrator.slots import is_live
-from swarmlab.plugin import Move
+from swarmlab.manager.moves import MOVE_TIMEOUT, START_FIRST
+from swarmlab.manager.orchestrator.slots import created_at, is_live
 from swarmlab.store import Snapshot
 
 NODE_CHANGED = "its node changed while the temporary spec of a move excluded it"
 TEMPORARY_SPEC = "it was replaced for the temporary spec of a move"
 NODE_WRITTEN = "its node was written for a move at that time"
-ROLLED_BACK = "a rollback has brought the temporary spec of a move back, before the new task ran"
+CUT_SHORT = "the service or Docker's leader changed during its move, before the new task ran"
 RENEWED_AFTER_MOVE = "a move has started it, and Docker replaces such a task once when the registry login changes"
 
 #: The error of a task that SwarmKit rejects when its node changes.
 _REJECTED = "no longer meets constraints"
 _RUNNING, _SHUTDOWN = api.TaskState.RUNNING, api.TaskState.SHUTDOWN
-
-
-def has_foreign_data(view: Snapshot, move: Move) -> bool:
-    """Return whether Docker might restart a task with local data elsewhere if the source of the move were paused."""
-    return any(
-        task.service_id != move.service
-        and task.slot
-        and is_live(task)
-        and find_local_volumes(task)
-        and not _is_pinned(task)
-        for task in view.tasks_on(move.source)
-    )
 
 
 def find_cause(change: api.Change, view: Snapshot, *, is_moving: bool) -> str:
@@ -69,16 +56,50 @@ def may_follow_node_write(change: api.Change, view: Snapshot) -> bool:
         return _REJECTED in task.status.err
     if not isinstance(task, api.Task) or not isinstance(old, api.Task) or not is_live(old):
         return False
+    return old.status.state != api.TaskState.REJECTED and _is_stopped_by_check(task, view)
+
+
+def find_move_nodes(spec: Json | None, tasks: Sequence[Json]) -> set[api.NodeId]:
+    """Return the source and the target of the move that has this temporary spec; none for any other spec."""
+    parts = read_label(spec or {})
+    if spec is None or parts is None:
+        return set()
+    return {
+        api.NodeId(node) for node in (parts.source, *(task.get("NodeID") for task in _created_for(spec, tasks))) if node
+    }
+
+
+def find_unwatched_stops(view: Snapshot, spec: Json | None, tasks: Sequence[Json]) -> Iterator[api.Task]:
+    """Yield the tasks that a check of their node has stopped during the move that has this temporary spec.
+
+    The instance that made the move may have been killed before it saw them. All times are those of Docker's leader.
+    """
+    new = (view.task(task["ID"]) for task in _created_for(spec, tasks)) if spec is not None else ()
+    begins = [created_at(task) for task in new if task is not None]
+    for node in sorted(find_move_nodes(spec, tasks)):
+        for task in view.tasks_on(node):
+            is_during = any(0 <= (task.meta.updated_at or 0) - at <= MOVE_TIMEOUT for at in begins)
+            if is_during and _is_stopped_by_check(task, view):
+                yield task
+
+
+def _created_for(spec: Json, tasks: Sequence[Json]) -> list[Json]:
+    return [task for task in tasks if task["Spec"].get("Placement") == spec["TaskTemplate"].get("Placement")]
+
+
+def _is_stopped_by_check(task: api.Task, view: Snapshot) -> bool:
     if task.status.state == api.TaskState.REJECTED:
-        return old.status.state != task.status.state and _REJECTED in task.status.err
+        return _REJECTED in task.status.err
     service = view.service(task.service_id)
     is_global = service is not None and api.mode_of(service.spec) == api.Mode.GLOBAL
     is_stopped = task.desired_state == _SHUTDOWN and (task.status.state <= _RUNNING or task.status.state == _SHUTDOWN)
     return is_global and is_stopped and api.hosts_tasks(view.node(task.node_id))
 
 
-def is_cut_short(service: Json, tasks: Sequence[Json]) -> bool:
-    """Return whether a rollback to the spec of a start-first move has left a replica with only its starting task."""
+def is_cut_short(service: Json, tasks: Sequence[Json], attempt: MoveAttempt | None) -> bool:
+    """Return whether a start-first move has only its starting task left. A rollback to its spec may follow its end."""
+    if attempt is not None and attempt.is_cut_short(tasks):
+        return True
     parts, placement = read_label(service["Spec"]), service["Spec"]["TaskTemplate"].get("Placement")
     if parts is None or (parts.kind, parts.order) != (EVICT, START_FIRST) or "rollback" not in update_state(service):
         return False
@@ -104,8 +125,3 @@ def _fits(task: api.Task, service: api.Service, node: api.Node) -> bool:
     has_same_ports = before is None or before.endpoint == service.spec.endpoint
     is_same = task.spec == replace(spec, placement=task.spec.placement) and has_same_ports
     return is_same and not unmet_constraints(constraints_of(spec), node)
-
-
-def _is_pinned(task: api.Task) -> bool:
-    texts = (each.replace(" ", "").lower() for each in constraints_of(task.spec))
-    return any(text.startswith(("node.id==", "node.hostname==")) for text in texts)

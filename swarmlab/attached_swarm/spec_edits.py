@@ -32,6 +32,8 @@ Json = dict[str, Any]
 RESTORE = "swarmlab.move.restore"
 #: Label of the spec with which an update was taken back; see `copied_updates`.
 REPEAT = "swarmlab.move.repeat"
+#: Its value until the repetition is due. Then it is the spec of that update, as JSON.
+NOT_DUE = "true"
 #: Kinds of temporary specs. That of earlier releases excludes the id of the source, which has to stay paused.
 EVICT, RETURN, PROBE, EARLIER = "evict", "return", "probe", ""
 #: No second task is replaced before this is over.
@@ -160,6 +162,20 @@ def find_undo(service: Json, tasks: Sequence[Json]) -> Json | None:
     return None
 
 
+def find_release(service: Json, tasks: Sequence[Json]) -> Json | None:
+    """Return a spec that replaces one of several tasks to which a temporary placement leaves no node, or None.
+
+    They are new replicas or restarts. With the owner's spec, each would wait until the one before it runs.
+    """
+    spec = to_owner_spec(service["Spec"])
+    placement = spec["TaskTemplate"].get("Placement")
+    stuck = [task for task in find_live(tasks) if not task.get("NodeID") and task["Spec"].get("Placement") != placement]
+    if placement is None or len(stuck) < 2 or has_older_tasks(service, tasks):
+        return None
+    most = placement.get("MaxReplicas") or 0
+    return _with_parts({**service, "Spec": spec}, TemporaryParts("", 0, (most, most), None, STOP_FIRST, RETURN))
+
+
 def _to_temporary(
     service: Json, tasks: Sequence[Json], nodes: Iterable[str], target: str, parts: TemporaryParts
 ) -> Json:
@@ -168,21 +184,29 @@ def _to_temporary(
     Constraints close the nodes without a task of the service. Those with one must fit, or it would be replaced:
     `MaxReplicas` closes them if they have more tasks than the target.
     """
+    most, count = service["Spec"]["TaskTemplate"]["Placement"].get("MaxReplicas") or 0, count_live(tasks)
+    there = count[target] + 1 if target else 1
+    closed = tuple(sorted(node for node in nodes if node != target and not count[node]))
+    return _with_parts(
+        service, msgspec.structs.replace(parts, max_replicas=(min(most or there, there), most), closed=closed)
+    )
+
+
+def _with_parts(service: Json, parts: TemporaryParts) -> Json:
     spec: Json = copy.deepcopy(service["Spec"])
-    placement, count = spec["TaskTemplate"]["Placement"], count_live(tasks)
-    most, there = placement.get("MaxReplicas") or 0, count[target] + 1 if target else 1
+    placement = spec["TaskTemplate"]["Placement"]
     parts = msgspec.structs.replace(
         parts,
         version=service["Version"]["Index"],
-        max_replicas=(min(most or there, there), most),
         update=_FOR_LATER_RELEASES,
-        closed=tuple(sorted(node for node in nodes if node != target and not count[node])),
         before=spec.get("UpdateConfig"),
         digest=to_digest(spec["TaskTemplate"]),
         placement_digest=to_placement_digest(spec),
     )
-    placement["Constraints"] = [*(placement.get("Constraints") or ()), *parts.constraints]
-    placement["MaxReplicas"] = parts.max_replicas[0]
+    if parts.constraints:
+        placement["Constraints"] = [*(placement.get("Constraints") or ()), *parts.constraints]
+    if parts.max_replicas[0]:
+        placement["MaxReplicas"] = parts.max_replicas[0]
     spec["UpdateConfig"] = {**(spec.get("UpdateConfig") or {}), **parts.temporary_update}
     spec["Labels"] = {**(spec.get("Labels") or {}), RESTORE: msgspec.json.encode(parts).decode()}
     return spec
@@ -209,10 +233,23 @@ def has_repeat_label(spec: Json | None) -> bool:
     return REPEAT in ((spec or {}).get("Labels") or {})
 
 
+def with_repeat_label(spec: Json, text: str = NOT_DUE) -> Json:
+    """Return the spec with this value of the label `REPEAT`."""
+    return {**spec, "Labels": {**spec["Labels"], REPEAT: text}}
+
+
+def read_due_update(spec: Json | None) -> Json | None:
+    """Return the spec in the label `REPEAT`; None if it has none."""
+    try:
+        return msgspec.json.decode(((spec or {}).get("Labels") or {}).get(REPEAT, ""), type=Json)
+    except msgspec.MsgspecError:
+        return None
+
+
 def has_remains(service: Json) -> bool:
     """Return whether a move has left temporary parts in the spec, or in the one that a rollback would restore."""
-    is_temporary = find_label(service["Spec"]) is not None or has_repeat_label(service["Spec"])
-    return is_temporary or find_label(service.get("PreviousSpec")) is not None
+    specs = service["Spec"], service.get("PreviousSpec")
+    return any(find_label(spec) is not None or has_repeat_label(spec) for spec in specs)
 
 
 def to_owner_spec(spec: Json) -> Json:
@@ -263,7 +300,10 @@ def find_repair(service: Json) -> Json | None:
     """
     if find_label(service["Spec"]) is not None:
         return to_owner_spec(service["Spec"])
-    return to_owner_spec(service["Spec"]) if has_remains(service) and update_state(service) not in BUSY else None
+    if not has_remains(service) or update_state(service) in BUSY:
+        return None
+    # As the spec for rollbacks, one with a due update would have that repeated.
+    return with_repeat_label(service["Spec"]) if read_due_update(service["Spec"]) else to_owner_spec(service["Spec"])
 
 
 def is_safe_to_restore(service: Json, tasks: Sequence[Json]) -> bool:

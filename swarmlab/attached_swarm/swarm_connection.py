@@ -79,11 +79,14 @@ class SwarmConnection:
         tasks = await self.engine.request("GET", PATHS[api.Task], chosen)
         return {api.Task: tasks, **await self.read((api.Node, api.Service))}
 
-    async def write_service(self, service: api.ServiceId, version: int, spec: Mapping[str, Any]) -> ServiceWritten:
+    async def write_service(
+        self, service: api.ServiceId, version: int, spec: Mapping[str, Any], *, rolls_back: bool = False
+    ) -> ServiceWritten:
         """Write a spec, if the service still has the version that was read."""
         path, body = f"{_path_of(service)}/update", msgspec.json.encode(spec)
+        query = {"version": str(version)} | ({"rollback": "previous"} if rolls_back else {})
         try:
-            await self.engine.request("POST", path, {"version": str(version)}, body)
+            await self.engine.request("POST", path, query, body)
         except EngineApiError as error:
             if error.status == _FORBIDDEN:
                 return ServiceWritten(service, f"{error}{_WRITES}")
@@ -94,9 +97,7 @@ class SwarmConnection:
 
     async def mark_node(self, effect: MarkNode) -> NodeMarked:
         """Mark the source of a move."""
-        spec, error = await self._edit_node(
-            effect.node, lambda old: to_marked_node(old, effect.token, pauses=effect.pauses)
-        )
+        spec, error = await self._edit_node(effect.node, lambda old: to_marked_node(old, effect.token))
         return NodeMarked(effect.node, find_mark(spec or {}), error)
 
     async def unmark_node(self, effect: UnmarkNode) -> NodeUnmarked:

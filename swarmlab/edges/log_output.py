@@ -49,7 +49,7 @@ _WARNINGS = frozenset(
             "nodes-not-ready",
             "other-cluster-moved",
         ),
-        *("port-taken", "routes-unconfirmed", "restore-failed", "pause-failed", "task-replaced"),
+        *("port-taken", "routes-unconfirmed", "restore-failed", "pause-failed", "task-replaced", "rollback-lost"),
         *("move-request-failed", "object-skipped"),
     }
 )

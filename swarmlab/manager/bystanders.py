@@ -8,6 +8,7 @@ SwarmKit checks a node after each write of it, whatever has changed. So a write 
 | | | tasks whose reservations, with those of finished jobs, exceed the node | `_find_overbooked` |
 | | | tasks with a generic resource that the node has lost | `_find_lost_resource` |
 | | `global`, `reconcileOneNode` | outdated global tasks, whatever the state of their update | `_find_outdated` |
+| a paused node | `restart` | a task with local data that fails just then, and starts elsewhere | `find_displaced` |
 | the placement of a service | `update` | any of its tasks that breaks its constraints | `find_misplaced_sibling` |
 
 The mover writes a node to mark it. SwarmKit's `allocator` writes one when it gets its first task on an overlay network,
@@ -24,7 +25,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.constraint import unmet_constraints
-from swarmlab.manager.moves import is_being_updated
+from swarmlab.manager.mounts import find_local_volumes
+from swarmlab.manager.moves import START_FIRST, is_being_updated
 from swarmlab.manager.orchestrator.slots import age_key, created_at, has_stopped, is_live
 from swarmlab.store import Snapshot
 
@@ -37,9 +39,44 @@ _NEW_LEADER = (
 )
 
 
-def needs_mark(view: Snapshot, service: api.ServiceId, node: api.NodeId) -> bool:
+def has_siblings(view: Snapshot, service: api.ServiceId, node: api.NodeId) -> bool:
     """Return whether a constraint that excludes the node would hit several tasks of the service."""
     return sum(task.service_id == service and is_live(task) for task in view.tasks_on(node)) > 1
+
+
+def needs_mark(view: Snapshot, service: api.ServiceId, node: api.NodeId, order: str) -> bool:
+    """Return whether a constraint that excludes the node for a whole move might stop a task that has to keep running.
+
+    That is the old task of a move that starts first, too, if an overlay network of others may reach or leave the node.
+    """
+    if has_siblings(view, service, node):
+        return True
+    others = (
+        each for each in view.services() if each.id != service and (each.spec.task.networks or each.spec.networks)
+    )
+    is_exposed = order == START_FIRST and api.node_takes_tasks(view.node(node))
+    return is_exposed and any(_to_overlays(view.tasks_of(each.id)) for each in others)
+
+
+def find_displaced(view: Snapshot, node_id: api.NodeId) -> set[api.ServiceId]:
+    """Return the services with local data on the node that Docker would restart there, but elsewhere during a pause."""
+    node = view.node(node_id)
+    if node is None or not api.node_takes_tasks(node):
+        return set()
+    with_data = (task for task in view.tasks_on(node_id) if task.slot and _is_active(task) and find_local_volumes(task))
+    return {task.service_id for task in with_data if _is_displaced(view, task, node)}
+
+
+def explain_pause(view: Snapshot, node_id: api.NodeId, displaced: Iterable[api.ServiceId]) -> api.Reason | None:
+    """Return the objection to a mark of the node; None without a service of `find_displaced`."""
+    node, names = view.node(node_id), [api.name_of(each) for each in map(view.service, displaced) if each is not None]
+    if node is None or not names:
+        return None
+    text = (
+        "its move has to pause {}, and Docker would restart {} elsewhere, without its data, if it failed just then; "
+        "keep that service with its data, by a constraint or by max-replicas-per-node"
+    )
+    return api.Reason("policy", text, (api.node_name(node), min(names)))
 
 
 def find_changed_overlay(view: Snapshot, service: api.ServiceId, node: api.NodeId, leaving: Container[str] = ()) -> str:
@@ -48,7 +85,7 @@ def find_changed_overlay(view: Snapshot, service: api.ServiceId, node: api.NodeI
     `leaving`: services whose tasks do not count, since they may leave the node.
     """
     own = _to_overlays([*filter(is_live, view.tasks_of(service))] or view.tasks_of(service))
-    live = (task for task in view.tasks_on(node) if is_live(task) and not has_stopped(task))
+    live = (task for task in view.tasks_on(node) if _is_active(task))
     staying = (task for task in live if task.service_id not in leaving)
     return min(own - _to_overlays(staying), default="") if own else ""
 
@@ -87,6 +124,37 @@ def find_misplaced_sibling(view: Snapshot, service: api.Service, source: api.Nod
 def constraints_of(spec: api.TaskSpec) -> tuple[str, ...]:
     """Return the placement constraints of the spec."""
     return spec.placement.constraints if spec.placement is not None else ()
+
+
+def _is_active(task: api.Task) -> bool:
+    return is_live(task) and not has_stopped(task)
+
+
+def _is_displaced(view: Snapshot, task: api.Task, home: api.Node) -> bool:
+    """Of the nodes with room, the scheduler takes one with the fewest tasks of the service, then with the fewest."""
+    service = view.service(task.service_id)
+    placement = (service.spec.task.placement if service is not None else None) or api.Placement()
+
+    def others_on(node: api.Node) -> list[api.Task]:
+        return [each for each in view.tasks_on(node.id) if _is_active(each) and each.id != task.id]
+
+    def rank(tasks: Sequence[api.Task]) -> tuple[int, int]:
+        return sum(each.service_id == task.service_id for each in tasks), len(tasks)
+
+    at_home, can_leave = rank(others_on(home)), False
+    for node in view.nodes():
+        if node.id == home.id or not api.node_takes_tasks(node) or unmet_constraints(placement.constraints, node):
+            continue
+        tasks = others_on(node)
+        has_room = all(
+            sum(amount(_reservation(each)) for each in (task, *tasks)) <= amount(_resources(node))
+            for amount in map(attrgetter, _AMOUNTS)
+        )
+        if has_room and not 0 < placement.max_replicas <= rank(tasks)[0]:
+            if rank(tasks) <= at_home and not placement.preferences:
+                return False
+            can_leave = True
+    return can_leave
 
 
 def _find_misplaced(view: Snapshot, node: api.Node, tasks: Sequence[api.Task]) -> Iterator[str]:

@@ -1,6 +1,7 @@
 """The process beside a cluster that others keep running: what it has for a Docker Swarm and for Kubernetes."""
 
 import asyncio
+import os
 from abc import abstractmethod
 from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping
 from contextlib import AsyncExitStack, closing
@@ -19,7 +20,13 @@ from swarmlab.edges.loop_driver import FailureSignal, LiveClock, LoopTimers
 from swarmlab.edges.plugins.plugin_process import PluginProcess
 from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.manager.rebalancer.settings import AUTO, PLAN, TRIAL
-from swarmlab.manager.rebalancer.state import configure_start, encode_failures, encode_state, restore_state
+from swarmlab.manager.rebalancer.state import (
+    add_failures,
+    configure_start,
+    encode_failures,
+    encode_state,
+    restore_state,
+)
 from swarmlab.metrics.registry import MetricsSnapshot
 from swarmlab.node import Ports
 from swarmlab.plugin import Host
@@ -31,7 +38,7 @@ from swarmlab.serving.event_log import EventLog
 from swarmlab.serving.lab_service import LabService, lab_handler
 from swarmlab.serving.monitoring import metrics_server
 from swarmlab.serving.page_source import page_source
-from swarmlab.store import Committed
+from swarmlab.store import Committed, Snapshot
 
 #: How long the end of the process waits for moves under way. The next start ends those that are left.
 #: What a killed instance has left takes more than 30 s: 10 s for its move, and 20 s for its node.
@@ -51,7 +58,7 @@ class AttachmentConfig(SchedulingConfig, frozen=True, kw_only=True):
     socket: Path
     #: Stores the settings, budgets and plans of the rebalancer. None: this is for one command, so they cannot change.
     state_dir: Path | None = None
-    #: Without `state_dir`: the folder that keeps only the failed moves, so that the next command does not repeat them.
+    #: The folder in which single commands keep only their failed moves and a halt, for the next process.
     failures_dir: Path | None = None
     #: Move tasks without a request.
     auto: bool = False
@@ -173,28 +180,36 @@ class AttachedCluster(StackedContext):
     def _restore_state(self, stack: AsyncExitStack) -> None:
         """Load the state of the rebalancer, and save it after each change."""
         store, config = self.core.store, self.config
-        file, encode = config.state_dir and config.state_dir / _STATE_FILE, encode_state
-        if file is None and config.failures_dir is not None and (cluster := store.view.cluster()) is not None:
-            file, encode = config.failures_dir / f"failed-moves-{quote(cluster.id, safe='')}.json", encode_failures
-        if file is not None:
-            saved = file.read_bytes() if file.exists() else b""
-            if saved:
-                try:
-                    store.commit(restore_state(store.view, saved))
-                except api.StateError as error:
-                    raise api.StateError(f"{file}: {error}; without the file, its settings are the defaults") from error
+        #: {file: what it keeps of the state}
+        files: dict[Path, Callable[[Snapshot], bytes]] = {}
+        if config.state_dir is not None:
+            files[config.state_dir / _STATE_FILE] = encode_state
+            self._load(config.state_dir / _STATE_FILE, restore_state)
+        if config.failures_dir is not None and (cluster := store.view.cluster()) is not None:
+            file = config.failures_dir / f"failed-moves-{quote(cluster.id, safe='')}.json"
+            # A service may have no home, or one that it cannot enter.
+            if config.state_dir is None or os.access(file, os.W_OK):
+                files[file] = encode_failures
+                self._load(file, add_failures)
+        saved = {file: file.read_bytes() if file.exists() else b"" for file in files}
 
-            def save(committed: Committed) -> None:
-                nonlocal saved
-                state = encode(committed.view)
-                if state != saved:
+        def save(committed: Committed) -> None:
+            for file, encode in files.items():
+                if (state := encode(committed.view)) != saved[file]:
                     file.parent.mkdir(0o700, parents=True, exist_ok=True)
                     replace_file(file, state)
-                    saved = state
+                    saved[file] = state
 
-            stack.callback(store.watch(None, save).cancel)
+        stack.callback(store.watch(None, save).cancel)
         mode = TRIAL if self.config.trial else AUTO if self.config.auto else PLAN
         store.commit(configure_start(store.view, {**self.config.settings, "mode": mode}))
+
+    def _load(self, file: Path, restore: Callable[[Snapshot, bytes], api.Changes]) -> None:
+        if file.exists() and (saved := file.read_bytes()):
+            try:
+                self.core.store.commit(restore(self.core.store.view, saved))
+            except api.StateError as error:
+                raise api.StateError(f"{file}: {error}; without the file, its settings are the defaults") from error
 
 
 def _no_receiver(to: str, message: Any, _: int) -> None:

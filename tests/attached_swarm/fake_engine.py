@@ -51,7 +51,9 @@ async def model_engine(folder: Path, swarm: SwarmKitModel) -> AsyncIterator[str]
         nodes = [{**node, "Version": {"Index": 1}} for node in swarm.read_nodes()]
         match kind, rest:
             case "services", [key, "update"]:
-                swarm.write(key, int(request.query["version"]), await request.json())
+                swarm.write(
+                    key, int(request.query["version"]), await request.json(), rolls_back="rollback" in request.query
+                )
             case "nodes", [key, "update"]:
                 swarm.write_node(key, await request.json())
             case "services" | "nodes", _:

@@ -50,7 +50,8 @@ class ModelledScenario:
         swarm.create(name, service.replicas - second, second, 0, **template)
         pace = {"Parallelism": 1, "Order": service.order, "Delay": 2 * api.SECOND, "Monitor": 2 * api.SECOND}
         swarm.services[name]["Spec"] |= {
-            "Labels": service.to_stack_file(FIRST)["services"]["app"]["deploy"]["labels"],
+            "Labels": service.to_stack_file(FIRST)["services"]["app"]["deploy"]["labels"]
+            | {"com.docker.stack.namespace": service.stack},
             "UpdateConfig": {**pace, "FailureAction": service.failure_action},
             "RollbackConfig": pace,
         }

@@ -56,7 +56,7 @@ class ServiceApi(Protocol):
     def read(self, service: str) -> tuple[Json | None, tuple[Json, ...]]:
         """Return the service, or None if it is gone, and its tasks."""
 
-    def write(self, service: str, version: int, spec: Json) -> None:
+    def write(self, service: str, version: int, spec: Json, *, rolls_back: bool = False) -> None:
         """Replace the spec. Raises `OutdatedVersionError`."""
 
     def remove_task(self, task: str) -> bool:
@@ -91,16 +91,16 @@ def carry_out(effect: Effect, swarm: ServiceApi, mirror: SwarmMirror, now: api.I
             return NodeRead(node, service)
         case RemoveTask(service, task):
             return ServiceWritten(service) if swarm.remove_task(task) else ServiceWritten(service, "gone", True)
-        case WriteService(service, version, spec):
+        case WriteService(service, version, spec, rolls_back):
             try:
-                swarm.write(service, version, spec)
+                swarm.write(service, version, spec, rolls_back=rolls_back)
             except OutdatedVersionError as error:
                 return ServiceWritten(service, str(error), overtaken=True)
             return ServiceWritten(service)
     assert isinstance(effect, MarkNode | UnmarkNode)
     old = next(each["Spec"] for each in swarm.read_nodes() if each["ID"] == effect.node)
     is_mark = isinstance(effect, MarkNode)
-    new = to_marked_node(old, effect.token, pauses=effect.pauses) if is_mark else to_owner_node(old, effect.token)
+    new = to_marked_node(old, effect.token) if is_mark else to_owner_node(old, effect.token)
     if new is not None:
         swarm.write_node(effect.node, new)
     return NodeMarked(effect.node, find_mark(new or {})) if is_mark else NodeUnmarked(effect.node)

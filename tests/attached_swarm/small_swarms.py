@@ -63,6 +63,7 @@ class SmallSwarm:
         self.services: dict[str, ServiceFacts] = {}
         for number in range(rng.randint(5, 9)):
             self._create(f"s{number}")
+        self._create_members(random.Random(f"members {seed}"))
         self._create_bystanders(random.Random(f"bystanders {seed}"))
         self._allows_single = rng.random() < 0.85
         self._settings = {"mode": "auto", "cooldown": "20s", "drift": "20s", "halt-after": "9"}
@@ -109,6 +110,15 @@ class SmallSwarm:
         self.services[name] = ServiceFacts(kind, image, copy.deepcopy(spec))
         if replicas > 1 and rng.random() < 0.2:
             swarm.log_in(name, "renewed")
+
+    def _create_members(self, rng: random.Random) -> None:
+        """Now and then, create a database with one task on each node. Docker restarts each of them on its own node."""
+        if rng.random() < 0.1:
+            swarm = self.swarm
+            swarm.create("members", *[1] * len(swarm.nodes), ContainerSpec={"Image": "db", "Mounts": MOUNTS["volume"]})
+            self.services["members"] = ServiceFacts(
+                "volume", ImageModel(), copy.deepcopy(swarm.services["members"]["Spec"])
+            )
 
     def _create_bystanders(self, rng: random.Random) -> None:
         """Create services that never move, and that nobody touches. Some of them suffer from a write of their node."""
@@ -233,8 +243,8 @@ class SmallSwarm:
         for node, since in self._paused_since.items():
             if now - since > LONGEST_PAUSE and not self._kills:
                 raise HarmError(f"others are delayed: {node} is paused")
-            here = (task for task in swarm.containers.values() if task["NodeID"] == node)
-            if not self._losses and any(self._is_settled_data(task) for task in here):
+            here = [task for task in swarm.containers.values() if task["NodeID"] == node] if since == now else ()
+            if not self._losses and any(self._is_settled_data(task) and self._is_displaced(task) for task in here):
                 raise HarmError(f"others are displaced: {node} is paused, and has data")
         down = [name for name in self.services if self._is_taken_down(name)]
         if len(down) > 1:
@@ -267,6 +277,18 @@ class SmallSwarm:
             (task["Slot"], task["Status"]["State"]) == (slot, "failed") for task in self.swarm.tasks_of(name)
         )
         return has_failed and any(task.get("NodeID") == stop["NodeID"] for task in waiting for stop in stops[-1:])
+
+    def _is_displaced(self, task: Json) -> bool:
+        """Return whether Docker would restart the task on its node for certain, if that were not paused."""
+        swarm = self.swarm
+        others = [
+            each for each in swarm.tasks.values() if each is not task and each["DesiredState"] in ("ready", "running")
+        ]
+        own = Counter(each["NodeID"] for each in others if each["ServiceID"] == task["ServiceID"])
+        every = Counter(each["NodeID"] for each in others)
+        ranks = {node: (own[node], every[node]) for node in swarm.nodes if node not in swarm.down}
+        at_home = ranks.pop(task["NodeID"])
+        return at_home < min(ranks.values())
 
     def _is_settled_data(self, task: Json) -> bool:
         facts = self.services.get(task["ServiceID"])

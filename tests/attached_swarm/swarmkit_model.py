@@ -182,11 +182,14 @@ class SwarmKitModel:
             for node, spec in self.node_specs.items()
         ]
 
-    def write(self, service: str, version: int, spec: Json) -> None:
+    def write(self, service: str, version: int, spec: Json, *, rolls_back: bool = False) -> None:
         """Replace the spec. Raises `OutdatedVersionError`."""
         found = self.services[service]
         if found["Version"]["Index"] != version:
             raise OutdatedVersionError(f"update out of sequence: {version}, wanted: {found['Version']['Index']}")
+        if rolls_back:
+            self.roll_back(service)
+            return
         if spec["TaskTemplate"].get("Placement") is None and any(
             task["Spec"].get("Placement") is not None for task in self.tasks_of(service)
         ):
@@ -363,8 +366,11 @@ class SwarmKitModel:
         for task in self.live(name):
             slots.setdefault(task["Slot"], []).append(task)
         for task in sorted(self.tasks_of(name), key=lambda task: task["CreatedAt"], reverse=True):
-            # The last task of a slot whose restarts are used up stays, until an update finds it dirty.
-            if task["Spec"].get("RestartPolicy", {}).get("MaxAttempts") and task["Status"]["State"] == "failed":
+            # The last task of a slot whose restarts are used up stays, until an update finds it dirty, or a rollback.
+            is_given_up = (
+                task["Spec"].get("RestartPolicy", {}).get("MaxAttempts") and task["Status"]["State"] == "failed"
+            )
+            if is_given_up and self._state(name) != "rollback_started":
                 slots.setdefault(task["Slot"], [task])
         wanted = service["Spec"]["Mode"]["Replicated"]["Replicas"]
         seen: Counter[str] = Counter()
@@ -503,6 +509,7 @@ class SwarmKitModel:
 
     def _stop_container(self, task: Json, cause: str) -> None:
         self._due.pop(task["ID"], None)
+        task["UpdatedAt"] = format_time(self.now)
         if task["ID"] in self.containers:
             self._ends.setdefault(task["ID"], self.now + api.seconds(self.image_of(task).stop))
             if cause and task["Status"]["State"] == "running":

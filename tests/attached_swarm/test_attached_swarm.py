@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from attached_swarm.fake_engine import model_engine
 from attached_swarm.swarmkit_model import ImageModel, SwarmKitModel
+from msgspec.structs import replace
 from waiting import PATIENCE_SECONDS
 
 from swarmlab import api
@@ -16,6 +17,7 @@ from swarmlab.attached_swarm import AttachedConfig, AttachedSwarm, SwarmConnecti
 from swarmlab.edges.docker import Engine
 from swarmlab.edges.grpc.client import Client
 from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
+from swarmlab.manager.rebalancer.state import resume, state_changes
 from swarmlab.plugin import FaultPolicy
 
 BROKEN = """
@@ -203,3 +205,16 @@ async def _is_shadowing(client: Client) -> bool:
 
 async def _has_compared(client: Client, tasks: int) -> bool:
     return [one.tasks for one in await client.shadows()] == [tasks]
+
+
+async def test_attach_keeps_the_halt_of_a_single_command_until_it_is_resumed(tmp_path: Path) -> None:
+    config = AttachedConfig(socket=tmp_path / "control.sock", failures_dir=tmp_path / "run")
+    async with model_engine(tmp_path, SwarmKitModel("a", "b")) as address:
+        command = replace(config, docker=address)
+        async with AttachedSwarm(command) as swarm:
+            swarm.core.store.commit(state_changes(swarm.core.view, lambda state: replace(state, halted="a stop")))
+        async with AttachedSwarm(replace(command, state_dir=tmp_path / "state", auto=True)) as swarm:
+            assert swarm.core.rebalance_status().halted == "a stop"
+            swarm.core.store.commit(resume(swarm.core.view)[0])
+        async with AttachedSwarm(command) as swarm:
+            assert swarm.core.rebalance_status().halted == ""

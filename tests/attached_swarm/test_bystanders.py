@@ -10,6 +10,7 @@ from swarmlab import api
 from swarmlab.manager.rebalancer.state import encode_failures, resume
 
 NEVER = {"swarmlab.rebalance": "never"}
+DATA = {"ContainerSpec": {"Image": "db", "Mounts": [{"Type": "volume", "Source": "db", "Target": "/db"}]}}
 OVERLAY = {"Networks": [{"Target": "front"}]}
 
 
@@ -215,7 +216,7 @@ def test_no_overlay_network_comes_to_a_node_whose_check_would_stop_a_task() -> N
 def test_the_last_task_of_an_overlay_network_stays_on_such_a_node() -> None:
     swarm = SwarmKitModel("a", "b")
     for name in ("mail", "wiki"):
-        swarm.services[swarm.create(name, 1, 0, **OVERLAY)]["Spec"]["UpdateConfig"] = {"Order": "start-first"}
+        swarm.create(name, 1, 0, **OVERLAY)
     _stay(swarm, "ledger", 5, 0, Placement={"Constraints": ["node.labels.disk==ssd"]})
     attached = _attach(swarm, allow="one-replica")
     assert _stopped(swarm) in (["mail"], ["wiki"])
@@ -252,6 +253,74 @@ def test_the_removal_of_a_killed_instances_mark_is_watched_too() -> None:
     _run_until_marked(swarm, _attach(swarm, 0))
     swarm.create_global("agent", "paused")
     assert "a task of agent on a" in _attach(swarm, mode="plan").core.rebalance_status().halted
+
+
+@pytest.mark.parametrize("hazard", [_lost_label, lambda swarm: swarm.create_global("agent", "paused")])
+@pytest.mark.parametrize("start", [0, 5])
+def test_a_kill_just_after_the_mark_hides_no_stop(hazard: Callable[[SwarmKitModel], object], start: int) -> None:
+    swarm = SwarmKitModel("a", "b")
+    swarm.images["v2"] = ImageModel(start)
+    swarm.create("site", 2, 0)
+    killed = _attach(swarm, 0)
+    _run_until_marked(swarm, killed)
+    hazard(swarm)
+    killed.PERIOD = api.HOUR
+    killed.refresh()
+    killed.run(0.8)
+    assert (swarm.marked, killed.core.rebalance_status().halted) == ({}, "")
+    assert "its node was written for a move" in _attach(swarm, mode="plan").core.rebalance_status().halted
+    assert _attach(swarm, 5, mode="plan").core.rebalance_status().halted == "", "it is reported once"
+
+
+@pytest.mark.parametrize("kill_at", [0.25, 2])
+@pytest.mark.parametrize("replicas", [1, 3])
+def test_the_overlay_of_another_service_stops_no_task_of_a_killed_move(replicas: int, kill_at: float) -> None:
+    swarm = SwarmKitModel("a", "b")
+    swarm.images["slow"] = ImageModel(start=30)
+    swarm.create("mail", replicas, 0, ContainerSpec={"Image": "slow"})
+    swarm.services["mail"]["Spec"]["Labels"]["swarmlab.rebalance.allow"] = "one-replica"
+    _stay(swarm, "proxy", 3, 0, **OVERLAY)
+    _stay(swarm, "ledger", 1, 0, **DATA)
+    killed = _attach(swarm, 0.5, mode="plan")
+    killed.core.rebalance_apply(api.RebalanceOrder())
+    killed.run(kill_at)
+    swarm.remove("proxy")
+    swarm.change_node("a")
+    _attach(swarm, mode="plan")
+    assert (swarm.spread("mail"), swarm.fewest["mail"]) == ((replicas - 1, 1), replicas)
+
+
+@pytest.mark.parametrize("placement", [{}, {"MaxReplicas": 1}])
+def test_no_pause_sends_a_restart_away_from_its_data(placement: Json) -> None:
+    swarm = SwarmKitModel("a", "b")
+    swarm.create("site", 2, 0)
+    _stay(swarm, "ledger", 1, 1, Placement=placement, **DATA)
+    stays = "has to pause a, and Docker would restart ledger elsewhere" in _reasons(_attach(swarm, 20))
+    assert (stays, swarm.spread("site")) == ((False, (1, 1)) if placement else (True, (2, 0)))
+
+
+def test_a_mark_ends_within_the_restart_delay_of_a_bystander() -> None:
+    swarm = SwarmKitModel("a", "b")
+    swarm.create("site", 6, 0)
+    _stay(swarm, "ledger", 1, 0, Placement={"Constraints": ["node.id==a"]}, RestartPolicy={"Delay": api.SECOND})
+    attached = _attach(swarm, 0)
+    _run_until_marked(swarm, attached)
+    swarm.crash(swarm.live("ledger")[0])
+    attached.run(1.01)
+    assert swarm.spread("ledger") == (1, 0)
+
+
+@pytest.mark.parametrize("is_fragile", [False, True])
+def test_a_replica_that_is_given_up_beside_a_sibling_returns_unless_that_stops_a_task(is_fragile: bool) -> None:
+    swarm = SwarmKitModel("a", "b")
+    swarm.images["v2"] = ImageModel(dies_on={"a": 20})
+    swarm.create("site", 1, 3, RestartPolicy={"Condition": "any", "MaxAttempts": 1, "Delay": api.SECOND})
+    attached = _attach(swarm, 10)
+    if is_fragile:
+        _lost_label(swarm)
+    attached.run(60)
+    assert (swarm.spread("site"), _stopped(swarm), swarm.marked) == ((1, 3 - is_fragile), ["site"], {})
+    assert (swarm.services["site"]["UpdateStatus"], attached.core.rebalance_status().halted) == (None, "")
 
 
 def test_a_change_of_an_excluded_node_halts_all_moves() -> None:

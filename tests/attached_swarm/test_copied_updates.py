@@ -6,6 +6,7 @@ import pytest
 from attached_swarm.mover_harness import AttachedHarness
 from attached_swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
 
+from swarmlab import api
 from swarmlab.attached_swarm.copied_updates import find_repeat, to_reverted_spec
 from swarmlab.attached_swarm.spec_edits import find_label, has_remains, to_owner_spec
 
@@ -60,7 +61,7 @@ def test_a_broken_update_ends_as_without_a_move(order: str, action: str, delay: 
     attached = _deploy_during_a_move(swarm, "bad", delay)
     attached.run(60)
     assert (_spec(swarm), has_remains(swarm.services["shop"])) == (_spec(control), False)
-    assert to_owner_spec(swarm.services["shop"]["PreviousSpec"]) == good
+    assert swarm.services["shop"]["PreviousSpec"] in (None, good)  # Docker's own rollback leaves none.
     # A move that stops first lacks a replica itself.
     assert swarm.fewest["shop"] >= control.fewest["shop"] - (order == "stop-first")
     assert len(_images(swarm)) >= control.fewest["shop"]
@@ -99,6 +100,80 @@ def test_the_next_instance_repeats_an_update_that_a_killed_one_has_taken_back() 
     swarm.roll_back("shop")
     AttachedHarness(swarm, {"mode": "plan"}).run(90)
     assert (_images(swarm), has_remains(swarm.services["shop"])) == (["good"] * 5, False)
+
+
+def _run_into_the_repetition(swarm: SwarmKitModel, writes: int) -> AttachedHarness:
+    attached = _deploy_during_a_move(swarm, "next")
+    _run_until_reverted(swarm, attached)
+    for _ in range(writes):
+        before = _spec(swarm)
+        while _spec(swarm) is before:
+            attached.run(0.01)
+    return attached
+
+
+@pytest.mark.parametrize("writes", range(4))
+def test_wherever_the_repetition_is_killed_a_rollback_finds_the_owners_spec(writes: int) -> None:
+    swarm = _create(0, "start-first", "rollback")
+    good = copy.deepcopy(_spec(swarm))
+    _run_into_the_repetition(swarm, writes)
+    later = AttachedHarness(swarm, {"mode": "plan"})
+    later.run(90)
+    assert (_images(swarm), swarm.services["shop"]["PreviousSpec"]) == (["next"] * 5, good)
+    assert later.core.rebalance_status().halted == ""
+
+
+@pytest.mark.parametrize("writes", [1, 2])
+@pytest.mark.parametrize("image", ["third", "good"])
+def test_an_update_or_a_rollback_within_the_repetition_wins_and_is_reported(image: str, writes: int) -> None:
+    swarm = _create(0, "start-first", "rollback")
+    attached = _run_into_the_repetition(swarm, writes)
+    swarm.roll_back("shop") if image == "good" else _deploy(swarm, image)
+    attached.run(90)
+    assert (_images(swarm), has_remains(swarm.services["shop"])) == ([image] * 5, False)
+    assert "a second update has overwritten it" in attached.core.rebalance_status().halted
+
+
+def test_a_stack_that_is_deployed_during_a_move_is_told_that_it_has_no_rollback() -> None:
+    swarm = _create(0, "start-first", "pause")
+    spec = copy.deepcopy(_spec(swarm))
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    attached.run(4)
+    spec["TaskTemplate"]["ContainerSpec"]["Image"] = "next"
+    swarm.write("shop", swarm.services["shop"]["Version"]["Index"], spec)
+    attached.run(90)
+    assert (_images(swarm), len(attached.fields_of("rollback-lost"))) == (["next"] * 5, 1)
+
+
+@pytest.mark.parametrize("is_accepted", [False, True])
+@pytest.mark.parametrize(("order", "risk"), [("start-first", "is rolled back"), ("stop-first", "a second replica")])
+def test_a_move_that_a_deployment_makes_dearer_needs_a_request_or_a_label(
+    order: str, risk: str, is_accepted: bool
+) -> None:
+    swarm = SwarmKitModel("a", "b")
+    swarm.create(
+        "shop", 2, 0, ContainerSpec={"Image": "v2", "Mounts": [{"Type": "bind", "Source": "/nas", "Target": "/d"}]}
+    )
+    _spec(swarm)["UpdateConfig"] = {"Parallelism": 1, "Order": order, "FailureAction": "rollback"}
+    _spec(swarm)["Labels"] = {"com.docker.stack.namespace": "s"} | (
+        {"swarmlab.rebalance": "auto"} if is_accepted else {}
+    )
+    attached = AttachedHarness(swarm, {"mode": "auto", "shared": "/nas"})
+    plan = attached.core.rebalance_plan(api.RebalanceOrder())
+    assert (len(plan.moves), risk in str(plan)) == (1, True)
+    attached.run(20)
+    assert swarm.spread("shop") == ((1, 1) if is_accepted else (2, 0))
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_replicas_that_are_added_during_a_move_start_together_and_an_early_stop_halts(seed: int) -> None:
+    swarm = _create(seed, "start-first", "pause")
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    attached.run(4)
+    swarm.edit("shop", lambda spec: spec["Mode"]["Replicated"].update(Replicas=10))
+    attached.run(8)
+    assert len(_images(swarm)) == 10
+    assert bool(attached.core.rebalance_status().halted) == (swarm.fewest["shop"] < 5)
 
 
 def test_a_second_update_before_the_repetition_is_combined_with_the_first() -> None:
@@ -153,7 +228,7 @@ def test_a_wrong_constraint_can_be_rolled_back() -> None:
     attached.run(4)
     swarm.edit("shop", lambda spec: spec["TaskTemplate"]["Placement"]["Constraints"].append("node.labels.dsik==ssd"))
     attached.run(90)
-    assert (to_owner_spec(swarm.services["shop"]["PreviousSpec"]), swarm.fewest["shop"]) == (good, 5)
+    assert (swarm.services["shop"]["PreviousSpec"], swarm.fewest["shop"]) == (good, 5)
 
 
 def test_a_constraint_that_the_owner_has_corrected_is_not_written_again() -> None:

@@ -17,14 +17,15 @@ def test_no_scenario_does_harm(seed: int) -> None:
 
 #: {rule: (the harm without it, the first seed that shows this, its function)}. Later seeds are tried, too.
 RULES = {
-    "copied updates": ("a broken deployment", 4, (copied_updates, "to_reverted_spec")),
-    "copied orders": ("a good deployment costs replicas", 28, (promises, "_has_safer_updates")),
+    "copied updates": ("a broken deployment", 5, (copied_updates, "to_reverted_spec")),
+    "copied orders": ("a good deployment costs replicas", 76, (promises, "_has_safer_updates")),
+    "rollbacks need a label": ("a broken deployment costs replicas", 111, (promises, "_is_rolled_back")),
     "overlay networks": ("a bystander restarts", 24, (bystanders, "_to_overlays")),
     "marks are removed": ("bystanders wait", 4, (NodeMarks, "release")),
     "specs are restored": ("something is left", 14, (spec_edits, "_restore_update")),
     "late failures": ("a replica is lost", 14, (rebalancer, "find_held_moves")),
     "failures after a kill": ("a replica is lost", 43, (rebalancer, "find_lost_replicas")),
-    "rollbacks are reported": ("a stop is not reported", 57, (side_effects, "is_cut_short")),
+    "rollbacks are reported": ("a stop is not reported", 153, (side_effects, "is_cut_short")),
 }
 
 

@@ -12,7 +12,7 @@ from attached_swarm.swarmkit_model import Json, SwarmKitModel
 from swarmlab import api
 from swarmlab.attached_swarm import mover as mover_module
 from swarmlab.attached_swarm import mover_messages, node_marks
-from swarmlab.attached_swarm.copied_updates import find_repeat
+from swarmlab.attached_swarm.copied_updates import find_due_write, find_repeat
 from swarmlab.attached_swarm.mover import NOT_ALONE
 from swarmlab.attached_swarm.mover_messages import NodeRead, ReadNode, ServiceRead, ServiceWritten, WriteService
 from swarmlab.attached_swarm.service_move import ServiceMove
@@ -315,7 +315,7 @@ def test_a_spec_that_cannot_be_restored_is_reported() -> None:
     while not (mover.writes and mover.is_writing):
         if not mover.act() and not swarm.step():
             swarm.pass_time(*mover.timers.values())
-    mover.requests.clear()
+    mover.requests.remove(next(each for each in mover.requests if isinstance(each, WriteService)))
     mover.step(ServiceWritten(api.ServiceId(web), "secret not found"))
     assert mover.records[-1] == ("restore-failed", {"service": web, "error": "secret not found"})
     _settle(swarm, mover)
@@ -407,6 +407,9 @@ class _ServiceOwner:
                 team = str(self._rng.random())
                 self._edit(lambda spec: spec["Labels"].update(team=team))
 
+    def resume_update(self) -> None:
+        self._edit(lambda _: None)
+
     def accept_change_of(self, node: str) -> None:
         """Accept what the manual warns of: a change of an excluded node stops the task that is to leave it."""
         tasks = self._swarm.tasks_of(self._service)
@@ -414,7 +417,8 @@ class _ServiceOwner:
 
     def _edit(self, change: Callable[[Json], object]) -> None:
         # An update that was taken back is lost if its instance is killed, or if this one changes the same field.
-        if find_repeat(self._swarm.services[self._service]) is not None:
+        service = self._swarm.services[self._service]
+        if find_repeat(service) or find_due_write(service):
             self.spec = None
         self._swarm.edit(self._service, change)
         if self.spec is not None:
@@ -467,8 +471,8 @@ def test_whatever_happens_no_running_task_is_lost(seed: int) -> None:
         faulty.clear()
     while swarm.step():
         pass
-    for name in swarm.services:
-        swarm.edit(name, lambda spec: None)  # resumes a paused update
+    for owner in owners:
+        owner.resume_update()
     _settle(swarm, *movers)
     for name, owner in zip(placements, owners, strict=True):
         assert swarm.fewest[name] >= owner.fewest

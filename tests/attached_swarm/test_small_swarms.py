@@ -3,7 +3,7 @@
 import pytest
 from attached_swarm.small_swarms import HarmError, SmallSwarm
 
-from swarmlab.attached_swarm import mover, promises, side_effects, spec_edits
+from swarmlab.attached_swarm import mover, promises, spec_edits
 from swarmlab.attached_swarm.mirror import SwarmMirror
 from swarmlab.attached_swarm.node_marks import NodeMarks
 from swarmlab.manager import bystanders
@@ -47,20 +47,20 @@ RULES = {
     "writers stop first": ("two writers", 2, (rules, "find_shared_writes", _nothing)),
     "long stops": ("two writers", 1, (promises, "LONGEST_GRACE", 10**18)),
     "old tasks end first": ("two writers", 20, (mover.SwarmMover, "_is_old_task_stopping", _nothing)),
-    "replicas return": ("a replica is not brought back", 14, (mover, "to_return_spec", _nothing)),
+    "replicas return": ("a replica is not brought back", 14, (mover, "find_return", _nothing)),
     "delay": ("the delay does not hold", 14, (plan_executor.PlanExecutor, "_find_rests", lambda *_: [])),
     "monitor": ("the monitor does not hold", 29, (plan_executor, "_has_failed", _nothing)),
     "short pauses": ("others are delayed", 14, (mover.SwarmMover, "_follow", _mark_until_the_end)),
-    "no pause beside data": ("others are displaced", 1, (side_effects, "has_foreign_data", _nothing)),
+    "no pause beside data": ("others are displaced", 167, (bystanders, "_is_displaced", _nothing)),
     "failures are kept": ("a failed move is repeated", 7, (RebalancerState, "with_failure", lambda state, **_: state)),
     "true results": ("the result is not true", 1, (PlanExecution, "set_begun", _as_planned)),
     "logins": ("a needless restart", 7, (mover, "needs_probe", _nothing)),
     "specs are restored": ("a spec is changed", 1, (spec_edits, "_restore_update", lambda now, _: now)),
     "reservations": ("a bystander is stopped (enforcer)", 5, (bystanders, "_find_overbooked", lambda *_: ())),
     "constraints": ("a bystander is stopped (enforcer)", 0, (bystanders, "_find_misplaced", lambda *_: ())),
-    "global updates": ("a bystander is stopped (global)", 4, (bystanders, "_find_outdated", lambda *_: ())),
+    "global updates": ("a bystander is stopped (global)", 8, (bystanders, "_find_outdated", lambda *_: ())),
     "one service down": ("services are down together", 14, (plan_executor, "takes_service_down", _nothing)),
-    "marks are removed": ("a node is changed", 38, (NodeMarks, "_stale_times", lambda *_: {})),
+    "marks are removed": ("a node is changed", 87, (NodeMarks, "_stale_times", lambda *_: {})),
 }
 
 

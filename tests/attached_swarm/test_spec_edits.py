@@ -210,7 +210,12 @@ def test_objections(change: Callable[[Json], None], reason: str) -> None:
 
 @pytest.mark.parametrize(
     ("container", "removable"),
-    [({}, True), ({"Mounts": [{"Source": "data"}]}, False), ({"Hostname": "db{{.Task.Slot}}"}, False)],
+    [
+        ({}, True),
+        ({"Mounts": [{"Type": "volume", "Source": "data"}]}, False),
+        ({"Hostname": "db{{.Task.Slot}}"}, False),
+        ({"Env": ["ID={{with .Task}}{{.Slot}}{{end}}"]}, False),
+    ],
 )
 def test_only_tasks_that_stop_first_and_share_nothing_are_removed(container: Json, removable: bool) -> None:
     """A removal writes nothing, so it needs no Placement and leaves the rollback as it is."""
@@ -270,13 +275,12 @@ def test_the_spec_is_restored_while_swarmkit_keeps_the_running_task(new: Json, s
     assert is_safe_to_restore(service, tasks)
 
 
-@pytest.mark.parametrize("pauses", [False, True])
 @pytest.mark.parametrize("availability", ["active", "pause", "drain"])
-def test_a_node_is_as_before_after_its_mark(availability: str, pauses: bool) -> None:
+def test_a_node_is_as_before_after_its_mark(availability: str) -> None:
     before = {"Labels": {"zone": "a"}, "Role": "worker", "Availability": availability}
-    marked = to_marked_node(before, "a", pauses=pauses)
-    assert marked["Availability"] == ("pause" if pauses and availability == "active" else availability)
-    assert (to_marked_node(marked, "b", pauses=pauses), to_owner_node(marked, "b")) == (None, None)
+    marked = to_marked_node(before, "a")
+    assert marked["Availability"] == ("pause" if availability == "active" else availability)
+    assert (to_marked_node(marked, "b"), to_owner_node(marked, "b")) == (None, None)
     assert to_owner_node(marked, "a") == before
     assert to_owner_node({**marked, "Availability": "drain"}, "a") == {**before, "Availability": "drain"}
 

@@ -67,7 +67,7 @@ async def test_a_proxy_may_forbid_to_pause_nodes(tmp_path: Path) -> None:
     node = {"Version": {"Index": 1}, "Spec": {"Availability": "active"}}
     async with engine(tmp_path, n1=(200, node), update=(403, {"message": "Forbidden"})) as address:
         connection = await connect_swarm(address)
-        paused = await connection.mark_node(MarkNode(api.NodeId("n1"), "token", pauses=True))
+        paused = await connection.mark_node(MarkNode(api.NodeId("n1"), "token"))
         assert paused.error == "Forbidden; a proxy has to allow POST /nodes/ID/update and /services/ID/update"
         assert not (await connection.unmark_node(UnmarkNode(api.NodeId("n1"), "token"))).error
         await connection.close()

@@ -118,3 +118,10 @@ def test_a_crash_of_a_later_version_fails_no_move() -> None:
     attached.run(100)
     assert attached.core.rebalance_status().failures == ()
     assert swarm.services["shop"]["PreviousSpec"]["TaskTemplate"]["ContainerSpec"]["Image"] == "v2"
+
+
+def test_the_plan_names_a_variable_that_may_lead_to_other_shared_data() -> None:
+    swarm, mount = SwarmKitModel("a", "b"), {"Type": "bind", "Source": "/nas", "Target": "/d"}
+    swarm.create("shop", 2, 0, ContainerSpec={"Image": "v2", "Env": ["DATA=/d/{{.Node.Hostname}}"], "Mounts": [mount]})
+    plan = AttachedHarness(swarm, {"mode": "plan", "shared": "/nas"}).core.rebalance_plan(api.RebalanceOrder())
+    assert "{{.Node.Hostname}} changes with the move" in str(plan)

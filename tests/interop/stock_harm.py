@@ -5,17 +5,21 @@ All hosts have the file system of this machine, so a bind mount is storage that 
 
 import base64
 import contextlib
+import itertools
 import json
 import signal
 import sys
 import time
 from collections.abc import Callable, Iterator
 from datetime import datetime
+from pathlib import Path
 
 from fleet.earlier_release import unpack_release
 from interop.hosts import end, until
+from interop.stock_relay import DockerRelay
 from interop.stock_stage import SLOW, Stage, attached
 from interop.stock_swarm import IMAGE, QUICK
+from interop.swarmlab_host import SWARMLAB
 
 from swarmlab.attached_swarm.spec_edits import find_label
 
@@ -165,6 +169,53 @@ def a_replica_comes_back_and_its_move_is_not_repeated(stage: Stage) -> None:
         stage.says(stage.settled_plan(*words[2:]), "1 move")
     stage.spec("wiki")
     swarm.docker("service", "rm", "wiki")
+
+
+def a_replica_comes_back_beside_a_sibling(stage: Stage) -> None:
+    swarm, third = stage.swarm, stage.hosts["worker3"]
+    stage.steps.step("two tasks move to one node, and the restart policy gives one of them up")
+    stage.create("web", 6, "--restart-max-attempts=1", "--restart-delay=1s")
+    spec = stage.spec("web")
+    with attached(swarm.manager, "sibling", "--auto") as swarmlab:
+        until(lambda: "2 of 2 moves made" in swarmlab("rebalance", "status"), what="web has moved")
+        before = swarm.placement("web").keys()
+        for _ in range(2):
+            swarm.wait_spread("web", 2, 2, 2)
+            running = swarm.placement("web")
+            third.docker("kill", third.docker("ps", "-qlf", "name=web"))
+            until(lambda old=running: swarm.placement("web") != old, what="Docker sees the crash")
+        until(lambda: swarm.spread("web") in ((3, 2, 1), (2, 3, 1)), what="the replica runs on another node")
+    stage.steps.checked(len(before & swarm.placement("web").keys()) == 5, "the five other tasks have stayed")
+    stage.steps.checked(stage.spec("web") == spec and not stage.read("web").get("UpdateStatus"), "nothing is left")
+    stage.check_nodes_unmarked()
+    swarm.docker("service", "rm", "web")
+
+
+def a_kill_after_the_mark_hides_no_stop(stage: Stage) -> None:
+    swarm, manager, writes = stage.swarm, stage.swarm.manager, itertools.count()
+    stage.steps.step("a node loses a label while it is marked, and swarmlab is killed as it removes the mark")
+    stage.docker("node", "update", "--label-add", "disk=ssd", "worker1")
+    stage.create_on("worker1", "db", "--constraint", "node.labels.disk==ssd", *SLEEP)
+    with stage.third_worker_drained():
+        stage.docker(
+            "service", "create", "--name=web", "--replicas=2", "--constraint=node.hostname!=worker2", *QUICK, *SLEEP
+        )
+        swarm.wait_spread("web", 2, 0, 0)
+    stage.wait_plan(stage.swarmlab, 1)
+    source, path = stage.node("worker1"), manager.home / "relay.sock"
+
+    def on_write(key: str, is_done: bool) -> None:
+        if key == source and is_done:
+            end(process, signal.SIGKILL) if next(writes) else swarm.docker("node", "update", "--label-rm=disk", source)
+
+    with DockerRelay(path, Path(manager.docker_host.removeprefix("unix://")), on_write).serving():
+        own = {"XDG_RUNTIME_DIR": str(manager.home / "killed"), "DOCKER_HOST": f"unix://{path}"}
+        process = manager.start(SWARMLAB, "rebalance", "apply", log="swarmlab.log", env=own)
+        until(lambda: process.poll() == -signal.SIGKILL, what="the kill")
+    stage.swarmlab("rebalance", "status", check=False)
+    stage.says(stage.swarmlab("doctor", check=False), "Docker has stopped a task of db on worker1")
+    stage.swarmlab("rebalance", "resume")
+    swarm.docker("service", "rm", "web", "db")
 
 
 def delay_and_monitor_hold(stage: Stage) -> None:
@@ -322,6 +373,8 @@ CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     a_slow_move_delays_no_other_service,
     a_share_has_one_writer,
     a_replica_comes_back_and_its_move_is_not_repeated,
+    a_replica_comes_back_beside_a_sibling,
+    a_kill_after_the_mark_hides_no_stop,
     delay_and_monitor_hold,
     a_renewed_login_replaces_nothing_unreported,
     a_task_goes_to_the_planned_node,

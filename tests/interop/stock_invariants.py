@@ -3,8 +3,9 @@
 What Docker does by itself is no harm. It replaces the tasks of a lost node. A new leader writes all nodes, and begins
 each update again.
 
-The manual names two cases in which Docker stops tasks on the source of a move before a new one runs. swarmlab prevents
-neither, so they are counted in `early_stops`, and are a harm only if swarmlab does not halt.
+The moving replica may be missing only if its owner accepts that with a label: `swarmlab.rebalance.order=stop-first`,
+or `swarmlab.rebalance=auto` if a deployment is rolled back. The second case is counted in `early_stops`, and swarmlab
+has to halt. `stock_limits` shows why Docker leaves no choice.
 """
 
 import json
@@ -126,8 +127,9 @@ class StockInvariants:
                 yield f"{cause} costs replicas: {service.name} lacks {missing}, wanted: at most {allowed}"
 
     def _find_early_stop(self, service: MovingService, swarm: SwarmReading) -> None:
-        """Store the one replica whose move a rollback has cut short, and those whose node somebody else has changed."""
-        changes_nodes = any(self._changes_nodes(each) for each in self._scenario.services if each != service)
+        """Store the one replica whose move a rollback has cut short, if its owner has accepted that."""
+        if not service.accepts_rollbacks:
+            return
         events = {(each.kind, each.argument) for each in self._scenario.events if each.written == service.name}
         rolls_back = ("deploy", BROKEN) in events and service.failure_action == "rollback"
         served = {task["Slot"] for task in swarm.running(service.name)}
@@ -135,14 +137,8 @@ class StockInvariants:
             if task["Slot"] in served:
                 continue
             rolls_back = rolls_back and all(name != service.name for name, _ in self.early_stops)
-            if changes_nodes and "no longer meets constraints" in task["Status"].get("Err", ""):
-                self.early_stops[service.name, task["Slot"]] = "early stops by a changed node"
-            elif rolls_back and service.name in self.deployed and task["Spec"]["Placement"].get("Constraints"):
+            if rolls_back and service.name in self.deployed and task["Spec"]["Placement"].get("Constraints"):
                 self.early_stops[service.name, task["Slot"]] = "early stops by a rollback"
-
-    def _changes_nodes(self, service: MovingService) -> bool:
-        """Return whether its overlay network may reach or leave a node without a move."""
-        return service.has_overlay and bool(service.name in self.deployed or service.fatal_worker or self.lost)
 
     def find_paused(self, swarm: SwarmReading) -> list[str]:
         """Return the services whose owners have yet to roll a broken deployment back."""
@@ -153,7 +149,7 @@ class StockInvariants:
         """Yield what must not be in the end."""
         is_watched = not (self.has_new_leader or self.was_killed or self._scenario.manager in self.lost)
         has_failures = self.lost or self.has_new_leader or BROKEN in self.deployed.values()
-        if has_halted and not has_failures and not any(map(self._changes_nodes, self._scenario.services)):
+        if has_halted and not has_failures:
             yield "swarmlab halts without a cause"
         if self.early_stops and is_watched and not has_halted:
             yield f"a stop is not reported: {self.early_stops}"
@@ -173,9 +169,7 @@ class StockInvariants:
         spec, previous = swarm.services[name]["Spec"], swarm.services[name].get("PreviousSpec")
         first = self._first.services[name]["Spec"]
         for each in filter(None, (spec, previous)):
-            # The manual names the one label that the version for rollbacks may keep.
-            ignored = "swarmlab.move.repeat" if each is previous else ""
-            if _to_settings(each, ignored) != _to_settings(first):
+            if _to_settings(each) != _to_settings(first):
                 yield f"something is left: {name} has {_to_settings(each)}"
         if swarm.update_state(name) in ("updating", "rollback_started"):
             yield f"an update does not end: {name}"
@@ -207,7 +201,6 @@ def _lacks_moved_replica(service: MovingService, swarm: SwarmReading) -> bool:
     return bool({task["Slot"] for task in moved} - {task["Slot"] for task in swarm.running(service.name)})
 
 
-def _to_settings(spec: Json, ignored_label: str = "") -> str:
+def _to_settings(spec: Json) -> str:
     """Return the parts of a spec that a move edits."""
-    labels = {key: text for key, text in spec["Labels"].items() if key != ignored_label}
-    return json.dumps([labels, spec["TaskTemplate"]["Placement"], spec["UpdateConfig"]], sort_keys=True)
+    return json.dumps([spec["Labels"], spec["TaskTemplate"]["Placement"], spec["UpdateConfig"]], sort_keys=True)

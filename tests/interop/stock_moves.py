@@ -10,7 +10,16 @@ from attached_swarm.mover_harness import MoverHarness
 from attached_swarm.swarmkit_model import Json, OutdatedVersionError
 from docker import APIClient
 from docker.errors import APIError, NotFound
-from interop import stock_attach, stock_clients, stock_harm, stock_refusals, stock_remedies, stock_rules, stock_stopping
+from interop import (
+    stock_attach,
+    stock_clients,
+    stock_harm,
+    stock_limits,
+    stock_refusals,
+    stock_remedies,
+    stock_rules,
+    stock_stopping,
+)
 from interop.hosts import PATIENCE_SECONDS, until
 from interop.stock_stage import Stage
 from interop.stock_stage import stage as stage
@@ -40,10 +49,12 @@ class ManagerApi:
         self.fewest[service] = min(self.fewest.get(service, running), running)
         return data, tasks
 
-    def write(self, service: str, version: int, spec: Json) -> None:
+    def write(self, service: str, version: int, spec: Json, *, rolls_back: bool = False) -> None:
         """Replace the spec. Raises `OutdatedVersionError`."""
         url = self._client._url("/services/{0}/update", service)
-        answer = self._client._post_json(url, data=spec, params={"version": version})
+        answer = self._client._post_json(
+            url, data=spec, params={"version": version, "rollback": "previous" if rolls_back else None}
+        )
         try:
             self._client._raise_for_status(answer)
         except APIError as error:
@@ -270,5 +281,6 @@ CHAPTERS: tuple[Callable[[Stage], None], ...] = (
         for module in (stock_attach, stock_stopping, stock_rules, stock_refusals, stock_harm, stock_remedies)
         for chapter in module.CHAPTERS
     ),
+    *stock_limits.CHAPTERS,
     stock_clients.services_of_all_clients,
 )

@@ -25,6 +25,8 @@ class MovingService(NamedTuple):
     has_overlay: bool
     #: Its tasks fail on this worker after their monitor, and are restarted once; empty: nowhere.
     fatal_worker: str = ""
+    #: Its owner accepts with a label that a rollback during a move may cost the moving replica.
+    accepts_rollbacks: bool = False
 
     @property
     def name(self) -> str:
@@ -34,6 +36,7 @@ class MovingService(NamedTuple):
         # Without a delay, Docker may begin the second task before it acts on the failure of the first.
         pace = {"parallelism": 1, "order": self.order, "delay": "2s", "monitor": "2s"}
         limit = {"condition": "on-failure", "max_attempts": 1, "delay": "1s"}
+        labels = {"swarmlab.rebalance.order": self.move_order, "swarmlab.rebalance.allow": "one-replica"}
         service = {
             "image": IMAGE,
             "command": ["sh", "-c", _PROGRAM.replace("$", "$$")],
@@ -43,7 +46,7 @@ class MovingService(NamedTuple):
             "deploy": {
                 "replicas": self.replicas,
                 "endpoint_mode": "dnsrr",  # Virtual addresses need IPVS, which not every kernel has.
-                "labels": {"swarmlab.rebalance.order": self.move_order, "swarmlab.rebalance.allow": "one-replica"},
+                "labels": labels | ({"swarmlab.rebalance": "auto"} if self.accepts_rollbacks else {}),
                 "update_config": {**pace, "failure_action": self.failure_action},
                 "rollback_config": pace,
                 "restart_policy": limit if self.fatal_worker else {"delay": "8s"},
@@ -109,4 +112,6 @@ def draw_scenario(seed: int) -> StockScenario:
     if rng.random() < 0.5:
         events.append(draw_event("crash", "", "node"))
     worker, manager = rng.choice((WORKERS[0], *WORKERS)), rng.choice(("manager", "manager2", "manager3"))
-    return StockScenario(tuple(services), fragile, worker, rng.random() < 0.5, tuple(events), manager)
+    has_loose_database = rng.random() < 0.5
+    services = [each._replace(accepts_rollbacks=rng.random() < 0.75) for each in services]
+    return StockScenario(tuple(services), fragile, worker, has_loose_database, tuple(events), manager)

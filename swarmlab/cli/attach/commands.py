@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
 from swarmlab import api
-from swarmlab.cli.connection.paths import socket_path, state_directory
+from swarmlab.cli.connection.paths import runtime_directory, socket_path, state_directory
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.output.formats import count_text
 from swarmlab.cli.parser import call_with_flags, labels
@@ -51,7 +51,7 @@ async def _swarm(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIt
     from swarmlab.attached_swarm import AttachedConfig, AttachedSwarm
 
     state_dir = state_directory(options.state_dir or str(state_directory() / "attached"))
-    config = call_with_flags(AttachedConfig, options, state_dir=state_dir, **shared)
+    config = call_with_flags(AttachedConfig, options, state_dir=state_dir, failures_dir=runtime_directory(), **shared)
     async with AttachedSwarm(config) as swarm:
         _say(f"attached to {swarm.description}, socket {config.socket}")
         if swarm.swarmkit is not None:

@@ -28,9 +28,12 @@ from swarmlab.api.quantities import format_duration
 from swarmlab.kubernetes.rules import pod_rules
 from swarmlab.manager.bystanders import (
     explain_node_write,
+    explain_pause,
     find_bystander,
     find_changed_overlay,
+    find_displaced,
     find_misplaced_sibling,
+    has_siblings,
     needs_mark,
 )
 from swarmlab.manager.mounts import find_shared_writes, mounts_engine_socket
@@ -142,6 +145,7 @@ class SlotRules(MoveRules):
         self._promises: dict[api.ServiceId, MovePromise] = {}
         #: Caches of what the mover's writes would disturb: those of a node, and all for the move of a service from it.
         self._node_effects: dict[api.NodeId, str] = {}
+        self._displaced: dict[api.NodeId, set[api.ServiceId]] = {}
         self._effects: dict[tuple[api.ServiceId, api.NodeId], api.Reason | None] = {}
 
     # --- services
@@ -262,11 +266,15 @@ class SlotRules(MoveRules):
         if key not in self._effects:
             edits = self.promise_of(service.id).edits_placement
             why = find_misplaced_sibling(view, service, node) if edits else None
-            if why is None and (effect := self._find_bystander(node)):
-                if needs_mark(view, service.id, node):
-                    why = explain_node_write(view, node, effect) if edits else None
-                elif overlay := find_changed_overlay(view, service.id, node, (service.id,)):
-                    why = explain_node_write(view, node, effect, overlay)
+            if node not in self._displaced:
+                self._displaced[node] = find_displaced(view, node)
+            effect, displaced = self._find_bystander(node), self._displaced[node] - {service.id}
+            if why is None and (effect or displaced):
+                if edits and needs_mark(view, service.id, node, self.order_of(service)):
+                    why = explain_node_write(view, node, effect) if effect else explain_pause(view, node, displaced)
+                elif effect and not has_siblings(view, service.id, node):
+                    overlay = find_changed_overlay(view, service.id, node, (service.id,))
+                    why = explain_node_write(view, node, effect, overlay) if overlay else None
             self._effects[key] = why
         return self._effects[key]
 

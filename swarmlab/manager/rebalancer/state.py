@@ -7,7 +7,7 @@ of that object fail, such as those of the key rotation or of an operator.
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
-from functools import lru_cache
+from functools import lru_cache, reduce
 from typing import Any
 
 import msgspec
@@ -198,11 +198,21 @@ def encode_failures(view: Snapshot) -> bytes:
 
 def restore_state(view: Snapshot, data: bytes) -> api.Changes:
     """Return the changes that save the state that `encode_state` returned. Raises `StateError` if it is damaged."""
+    return state_changes(view, lambda _: _decode_saved(data))
+
+
+def add_failures(view: Snapshot, data: bytes) -> api.Changes:
+    """Return the changes that add what `encode_failures` returned to the state. Raises `StateError` as above."""
+    kept = _decode_saved(data)
+    state = reduce(RebalancerState.with_failure, kept.failures, load_state(view))
+    return state_changes(view, lambda _: replace(state, halted=state.halted or kept.halted))
+
+
+def _decode_saved(data: bytes) -> RebalancerState:
     try:
-        state = msgspec.json.decode(data, type=RebalancerState)
+        return _decode(data)
     except msgspec.DecodeError as error:
         raise api.StateError(f"the state of the rebalancer cannot be decoded: {error}") from error
-    return state_changes(view, lambda _: state)
 
 
 def state_changes(view: Snapshot, change: Callable[[RebalancerState], RebalancerState]) -> api.Changes:

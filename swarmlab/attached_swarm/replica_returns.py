@@ -1,0 +1,111 @@
+"""How the replica of a failed move comes back in a Docker Swarm. Pure functions.
+
+| on the target | the replica | write |
+|---|---|---|
+| no other task of the service | does not run | `RETURN`, which excludes the target |
+| another one, which an exclusion would stop | waits for its restart | none: Docker starts it |
+| | is given up by its restart policy | a rollback to the same spec, while the target is marked |
+
+During a rollback, SwarmKit fills each slot without a live task, whatever the restart policy says.
+"""
+
+from collections.abc import Collection, Sequence
+
+from swarmlab import api
+from swarmlab.attached_swarm.move_attempt import has_stopped
+from swarmlab.attached_swarm.spec_edits import (
+    BUSY,
+    Json,
+    count_live,
+    find_live,
+    has_older_tasks,
+    is_running,
+    to_return_spec,
+    update_state,
+)
+from swarmlab.manager.bystanders import (
+    constraints_of,
+    find_bystander,
+    find_changed_overlay,
+    find_displaced,
+    find_misplaced_sibling,
+)
+from swarmlab.manager.constraint import unmet_constraints
+from swarmlab.manager.rebalancer.rules import is_closed
+from swarmlab.manager.rebalancer.state import load_state
+from swarmlab.plugin import Move
+from swarmlab.store import Snapshot
+
+
+def find_open_nodes(view: Snapshot) -> list[api.NodeId]:
+    """Return the nodes that take tasks."""
+    return [node.id for node in view.nodes() if api.node_takes_tasks(node)]
+
+
+def is_undecided(moves: Collection[Move], tasks: Sequence[Json]) -> bool:
+    """Return whether SwarmKit has yet to decide if the replica of one of these moves restarts, or on which node."""
+    slots = {move.slot for move in moves}
+    return any(
+        (task["DesiredState"] == "running" and has_stopped(task))
+        or not (task.get("NodeID") or task["Status"].get("Err"))
+        for task in find_live(tasks)
+        if task.get("Slot") in slots
+    )
+
+
+def find_return(view: Snapshot, move: Move, service: Json, tasks: Sequence[Json]) -> Json | None:
+    """Return the spec that brings the replica of this move back; None if it needs none, or none does that."""
+    slot = [task for task in tasks if task.get("Slot") == move.slot]
+    # Without a live task, the restart policy has given up. SwarmKit then updates the slot's last task.
+    strays = find_live(slot) or [task for task in slot if task.get("NodeID") == move.to][:1]
+    # On another node than the target, a task that is starting may go on; one that waits for its restart may not.
+    is_late = any(task["DesiredState"] == "ready" or task.get("NodeID") in (move.to, "", None) for task in strays)
+    home = find_home(view, move, tasks)
+    can_write = service["Spec"]["TaskTemplate"].get("Placement") is not None
+    if len(strays) == 1 and is_late and not is_running(strays[0]) and home and can_write:
+        return to_return_spec(service, tasks, find_open_nodes(view), strays[0], home)
+    return None
+
+
+def find_home(view: Snapshot, move: Move, tasks: Sequence[Json]) -> api.NodeId | None:
+    """Return the node for the replica of a failed move: its source, or else one with the fewest of the service."""
+    service, count = view.service(move.service), count_live(tasks)
+    if service is None or find_misplaced_sibling(view, service, move.to):
+        return None
+    failed = {move.to, *(each.target for each in load_state(view).failures if each.service == service.id)}
+    for node in sorted(
+        _find_fitting(view, service), key=lambda node: (node.id != move.source, count[node.id], node.id)
+    ):
+        is_allowed = node.id == move.source or not (node.id in failed or is_closed(node))
+        if is_allowed and not _is_disturbed(view, service, node):
+            return node.id
+    return None
+
+
+def find_refill(view: Snapshot, moves: Collection[Move], service: Json, tasks: Sequence[Json]) -> Move | None:
+    """Return one of these moves whose replica is given up, if a rollback starts only theirs and stops no task."""
+    owners, filled = view.service(service["ID"]), {task.get("Slot") for task in find_live(tasks)}
+    lost = [move for move in moves if move.slot not in filled]
+    if owners is None or not lost or len(filled) + len(lost) != service["Spec"]["Mode"]["Replicated"]["Replicas"]:
+        return None
+    if update_state(service) in BUSY or has_older_tasks(service, tasks):
+        return None
+    target = lost[0].to
+    others = [node for node in _find_fitting(view, owners) if node.id != target]
+    is_harmful = (
+        find_misplaced_sibling(view, owners, api.NodeId(""))
+        or find_bystander(view, target)
+        or find_displaced(view, target) - {owners.id}
+        or any(_is_disturbed(view, owners, node) for node in others)
+    )
+    return lost[0] if others and not is_harmful else None
+
+
+def _find_fitting(view: Snapshot, service: api.Service) -> list[api.Node]:
+    constraints = constraints_of(service.spec.task)
+    return [node for node in view.nodes() if api.node_takes_tasks(node) and not unmet_constraints(constraints, node)]
+
+
+def _is_disturbed(view: Snapshot, service: api.Service, node: api.Node) -> bool:
+    """Return whether the arrival of a task of the service would stop another task of the node."""
+    return bool(find_changed_overlay(view, service.id, node.id) and find_bystander(view, node.id))

@@ -1,0 +1,94 @@
+"""What Docker does by itself, without swarmlab: the facts behind the limits in the manual, and behind the model."""
+
+import contextlib
+from collections.abc import Callable
+
+from interop.hosts import until
+from interop.stock_stage import Stage
+from interop.stock_swarm import IMAGE, QUICK
+
+#: Its tasks never get healthy on the third worker. So a replacement there stays under way.
+STUCK = ("--env=NODE={{.Node.Hostname}}", "--health-cmd=test $NODE != worker3", "--health-interval=1s")
+STUCK += ("--health-retries=9999",)
+
+
+def _update(stage: Stage, *flags: str) -> None:
+    stage.docker("service", "update", "--detach", "--no-resolve-image", *flags, "web")
+
+
+def _begin_replacement(stage: Stage) -> None:
+    _update(stage, "--constraint-add=node.hostname!=worker1", "--replicas-max-per-node=1")
+    until(lambda: "starting" in [task["Status"]["State"] for task in stage.swarm.live_tasks("web")], what="a start")
+
+
+def a_rollback_keeps_a_task_that_does_not_run(stage: Stage) -> None:
+    stage.steps.step("a broken update while a task is replaced; updates and rollbacks start first")
+    stage.create("web", 2, *STUCK, "--update-order=start-first", "--rollback-order=start-first")
+    _begin_replacement(stage)
+    _update(stage, "--args=missing", "--replicas-max-per-node=0", "--update-failure-action=rollback")
+    until(lambda: stage.swarm.spread("web") == (0, 1, 0), what="Docker stops the old task")
+    stage.steps.checked("rollback" in stage.read("web")["UpdateStatus"]["State"], "the rollback has cost one replica")
+    stage.swarm.docker("service", "rm", "web")
+
+
+def an_update_does_not_count_missing_replicas(stage: Stage) -> None:
+    stage.steps.step("updates that stop first, while one of two replicas is missing")
+    stage.create("web", 2, *STUCK)
+    _begin_replacement(stage)
+
+    def stops_the_other() -> bool:  # Docker begins with a slot of its choice.
+        _update(stage, "--force", "--health-cmd=false")
+        return not stage.swarm.placement("web")
+
+    until(stops_the_other, what="Docker stops the replica that runs")
+    stage.swarm.docker("service", "rm", "web")
+
+
+def the_version_for_rollbacks_cannot_be_written(stage: Stage) -> None:
+    stage.steps.step("a request with a spec for rollbacks")
+    stage.create("web", 2)
+    service = stage.read("web")
+    spec, query = service["Spec"], {"version": service["Version"]["Index"]}
+    body = {**spec, "PreviousSpec": {**spec, "Labels": {"version": "earlier"}}}
+    with contextlib.closing(stage.swarm.api()) as client:
+        client.post(f"{client.base_url}/services/web/update", params=query, json=body).raise_for_status()
+    stage.steps.checked(stage.read("web")["PreviousSpec"] == spec, "Docker takes the spec before the request")
+    stage.swarm.docker("service", "rm", "web")
+
+
+def only_a_pause_protects_excluded_tasks(stage: Stage) -> None:
+    swarm = stage.swarm
+    stage.steps.step("a node changes while a constraint excludes it")
+    stage.create("web", 2, *STUCK, "--update-order=start-first")
+    stage.docker("node", "update", "--availability=pause", "worker1")
+    _begin_replacement(stage)
+    stage.docker("node", "update", "--label-add=rack=1", "worker1")
+    stage.docker("service", "create", "--name=db", *QUICK, "--constraint=node.hostname==worker1", IMAGE, "sleep", "999")
+    until(lambda: any(task["Status"].get("Err") for task in swarm.live_tasks("db")), what="db waits for the node")
+    stage.steps.checked(swarm.spread("web") == (1, 1, 0), "the paused node keeps its task")
+    stage.docker("node", "update", "--availability=active", "--label-rm=rack", "worker1")
+    until(lambda: swarm.spread("web") == (0, 1, 0), what="the active node loses it")
+    swarm.docker("service", "rm", "web", "db")
+
+
+def a_rollback_to_the_same_spec_fills_a_lost_slot(stage: Stage) -> None:
+    swarm = stage.swarm
+    stage.steps.step("a replica that its restart policy has given up")
+    stage.create("web", 2, "--restart-condition=none")
+    swarm.hosts["worker1"].docker("kill", swarm.hosts["worker1"].docker("ps", "-qlf", "name=web"))
+    swarm.wait_spread("web", 0, 1, 0)
+    kept = swarm.placement("web").keys()
+    _update(stage)
+    stage.steps.checked(len(swarm.live_tasks("web")) == 1, "a write of the same spec starts nothing")
+    stage.docker("service", "rollback", "--detach", "web")
+    until(lambda: kept < swarm.placement("web").keys(), what="the replica is back, and the other one has stayed")
+    swarm.docker("service", "rm", "web")
+
+
+CHAPTERS: tuple[Callable[[Stage], None], ...] = (
+    a_rollback_to_the_same_spec_fills_a_lost_slot,
+    a_rollback_keeps_a_task_that_does_not_run,
+    an_update_does_not_count_missing_replicas,
+    the_version_for_rollbacks_cannot_be_written,
+    only_a_pause_protects_excluded_tasks,
+)
