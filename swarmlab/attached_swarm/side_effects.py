@@ -44,7 +44,9 @@ def find_cause(change: api.Change, view: Snapshot, *, is_moving: bool) -> str:
     if task.desired_state != _SHUTDOWN or task.status.state not in (_RUNNING, _SHUTDOWN):
         return ""
     if is_moving:
-        return TEMPORARY_SPEC
+        # If the move is undone after both of its tasks have run, the new one is spare.
+        older = (each for each in view.tasks_of(service.id) if created_at(each) < created_at(task))
+        return "" if any(each.slot == task.slot and _serves(each) for each in older) else TEMPORARY_SPEC
     is_new_write = (service.meta.updated_at or 0) > (task.meta.created_at or 0)
     return RENEWED_AFTER_MOVE if is_new_write and _has_temporary_placement(task, service) else ""
 

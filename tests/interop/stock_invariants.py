@@ -1,7 +1,7 @@
 """The invariants of `stock_search`. They are judged on Docker's JSON alone, and none of them has a time in seconds.
 
 What Docker does by itself is no harm. It replaces the tasks of a lost node. A new leader writes all nodes, and begins
-each update again.
+each update again. That may cost the moving replica, but no other one unless the service is being deployed.
 
 The moving replica may be missing only if its owner accepts that with a label: `swarmlab.rebalance.order=stop-first`,
 or `swarmlab.rebalance=auto` if a deployment is rolled back. The second case is counted in `early_stops`, and swarmlab
@@ -119,10 +119,11 @@ class StockInvariants:
             # A move and an update that stop first lack one replica each.
             is_moving = service.move_order == "stop-first" and _lacks_moved_replica(service, swarm)
             allowed = is_moving + bool(version and service.order == "stop-first")
+            allowed = max(allowed, int(self.has_new_leader))
             if self._count_missing(service, swarm) > allowed:
                 self._find_early_stop(service, swarm)
             missing = self._count_missing(service, swarm)
-            if missing > allowed and not service.fatal_worker and not self.has_new_leader:
+            if missing > allowed and not service.fatal_worker and not (self.has_new_leader and version):
                 cause = f"a {version} deployment" if version else "a move"
                 yield f"{cause} costs replicas: {service.name} lacks {missing}, wanted: at most {allowed}"
 
