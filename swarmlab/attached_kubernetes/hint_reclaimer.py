@@ -24,8 +24,8 @@ from swarmlab import api
 from swarmlab.attached_kubernetes.asking_pod import was_rejected
 from swarmlab.attached_kubernetes.messages import ActingChanged, KubernetesAnswer, PodsSeen, patch_request
 from swarmlab.attached_kubernetes.mirror import pod_name
-from swarmlab.attached_kubernetes.placing_writes import MOST_SENT
 from swarmlab.attached_kubernetes.preemptions import PREEMPTION_TIME, is_victim
+from swarmlab.attached_kubernetes.write_queue import MOST_SENT
 from swarmlab.component import Effect, Event, Record, SetTimer, TimerFired
 from swarmlab.kubernetes.decoding import ObjectDecoder
 from swarmlab.kubernetes.objects import KubernetesValue, Pod

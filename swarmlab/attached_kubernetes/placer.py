@@ -27,15 +27,8 @@ from swarmlab.attached_kubernetes.messages import (
     PodsSeen,
 )
 from swarmlab.attached_kubernetes.mirror import PodRole, age_key, pod_name
-from swarmlab.attached_kubernetes.placing_writes import (
-    HELD,
-    PendingNote,
-    PlacingWrite,
-    WriteQueue,
-    to_decision_request,
-    to_note_request,
-)
-from swarmlab.attached_kubernetes.pod_writer import is_refusal
+from swarmlab.attached_kubernetes.placing_writes import HELD, PendingNote, to_decision_request, to_note_request
+from swarmlab.attached_kubernetes.write_queue import PodWrite, WriteQueue, is_refusal
 from swarmlab.component import Effect, Event, Record, SetTimer, TimerFired
 from swarmlab.kubernetes.objects import Pod
 from swarmlab.kubernetes.store_labels import BY_BINDING, BY_HINT, PLACED_BY
@@ -47,8 +40,6 @@ from swarmlab.plugin import Host
 from swarmlab.store import EMPTY, BecameLeader, Committed
 
 WAITING, OFFERED, DECIDED, OPENING, WRITTEN, CLAIMED, REFUSED, PAUSED = PlacingStep
-#: Pause before a write is repeated: after an error that may pass, and after a refusal.
-RETRY, BACKOFF = api.SECOND, api.Duration(10 * api.SECOND)
 _TIMER = "due"
 _NUMBERS = re.compile(r"[0-9]+")
 
@@ -188,13 +179,14 @@ class PodPlacer:
         if self.pods.pop(uid, None) is not None:
             for table in (self._arrived, self._binding, self._deadlines):
                 table.pop(uid, None)
+            self._writes.forget(uid)
             self._admission.remove(uid)
 
     def _on_acting(self, acting: ActingChanged, now: api.Instant) -> None:
         was, self._acting = self._acting, acting
         if acting.is_acting and not was.is_acting:
             # Pods that are late after a failure get a moment for a hint.
-            soonest = api.after(now, min(RETRY, self._deadline))
+            soonest = api.after(now, min(api.SECOND, self._deadline))
             self._deadlines = {uid: max(at, soonest) for uid, at in self._deadlines.items()}
         if acting.is_acting != was.is_acting:
             for uid, asking in self.pods.items():
@@ -202,12 +194,13 @@ class PodPlacer:
                     self._take_back(asking)
 
     def _is_sent(self, uid: str) -> bool:
-        return PlacingWrite("bind", uid) in self._writes.sent or PlacingWrite("hint", uid) in self._writes.sent
+        return PodWrite("bind", uid).tag in self._writes.sent or PodWrite("hint", uid).tag in self._writes.sent
 
     def _take_back(self, asking: AskingPod) -> None:
         """Let the pod wait again, without its decision."""
         uid = self._set_aside(asking, WAITING)
         self._arrived[uid] = None
+        self._writes.forget(uid)
 
     def _set_aside(self, asking: AskingPod, step: PlacingStep) -> str:
         """End the offer of a pod, and return its uid."""
@@ -282,7 +275,7 @@ class PodPlacer:
         if task.node_id:
             asking.step, asking.node = DECIDED, task.node_id
             self._release(asking)
-            self._writes.add(PlacingWrite("hint" if asking.way == BY_HINT else "bind", task.id))
+            self._writes.add(PodWrite("hint" if asking.way == BY_HINT else "bind", task.id))
             if asking.way == BY_BINDING:
                 self._binding[task.id] = None
             return
@@ -328,13 +321,13 @@ class PodPlacer:
         is_new = self._set_note(asking, note)
         if asking.way == BY_HINT and (is_new or not asking.is_held):
             asking.is_held = True
-            self._writes.add(PlacingWrite("hold", asking.pod.metadata.uid))
+            self._writes.add(PodWrite("hold", asking.pod.metadata.uid))
 
     def _release(self, asking: AskingPod) -> None:
         """End a hold. The deadline applies again."""
         if asking.is_held:
             asking.is_held = False
-            self._writes.add(PlacingWrite("hold", asking.pod.metadata.uid))
+            self._writes.add(PodWrite("hold", asking.pod.metadata.uid))
 
     def _set_note(self, asking: AskingPod, note: PendingNote) -> bool:
         """Store why the pod has no node. Write it, and return True, if more than its numbers have changed."""
@@ -343,9 +336,9 @@ class PodPlacer:
             return False
         uid = asking.pod.metadata.uid
         if asking.way == BY_BINDING:
-            self._writes.add(PlacingWrite("condition", uid))
+            self._writes.add(PodWrite("condition", uid))
         if old is None or old.reason != note.reason:
-            self._writes.add(PlacingWrite("event", uid))
+            self._writes.add(PodWrite("event", uid))
         return True
 
     def _open_late_gates(self, now: api.Instant) -> None:
@@ -370,12 +363,12 @@ class PodPlacer:
 
     def _open_without_hint(self, asking: AskingPod, reason: str) -> None:
         self._release(asking)
-        self._writes.add(PlacingWrite("open", self._set_aside(asking, OPENING)))
+        self._writes.add(PodWrite("open", self._set_aside(asking, OPENING)))
         self.counts[reason] += 1
 
     # --- writes
 
-    def _to_request(self, write: PlacingWrite, now: api.Instant) -> KubernetesRequest | None:
+    def _to_request(self, write: PodWrite, now: api.Instant) -> KubernetesRequest | None:
         asking = self.pods.get(write.uid)
         if asking is None:
             return None
@@ -390,8 +383,7 @@ class PodPlacer:
         return None
 
     def _on_answer(self, answer: KubernetesAnswer, now: api.Instant) -> None:
-        write = PlacingWrite.from_tag(answer.tag)
-        self._writes.sent.discard(write)
+        write, _ = self._writes.on_answer(answer, now)
         asking, status = self.pods.get(write.uid), answer.status
         # The pod is gone, is bound, or has changed. The watch shows how.
         is_overtaken = status in (404, 409)
@@ -414,14 +406,14 @@ class PodPlacer:
         elif write.kind == "bind" and is_refused:
             self._set_aside(asking, PAUSED)
             self._set_note(asking, PendingNote("Waiting", answer.error))
-            self._writes.retry(write, api.after(now, BACKOFF))
+            self._writes.retry(write)
         elif write.kind != "event":
-            self._writes.retry(write, api.after(now, BACKOFF if is_refused else RETRY))
+            self._writes.retry(write)
 
-    def _on_success(self, write: PlacingWrite, asking: AskingPod) -> None:
+    def _on_success(self, write: PodWrite, asking: AskingPod) -> None:
         if write.kind == "hint":
             asking.step, asking.is_hinted = OPENING, True
-            self._writes.add(PlacingWrite("open", write.uid))
+            self._writes.add(PodWrite("open", write.uid))
         elif write.kind in ("bind", "open"):
             self._on_written(asking)
 

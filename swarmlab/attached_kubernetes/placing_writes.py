@@ -1,8 +1,6 @@
-"""The placer's writes: their requests, and the queue that sends them in order and repeats them."""
+"""The requests of the placer."""
 
-import heapq
-from collections.abc import Callable, Iterator
-from typing import Literal, NamedTuple, cast
+from typing import Literal, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -16,32 +14,11 @@ from swarmlab.attached_kubernetes.messages import (
     patch_request,
     pod_path,
 )
+from swarmlab.attached_kubernetes.write_queue import PodWrite
 from swarmlab.kubernetes.objects import Pod
 
 #: Annotation of a pod that swarmlab holds at the gate on purpose: the reason.
 HELD = "swarmlab.io/held"
-#: Most requests under way. They cannot be taken back, so there are few.
-MOST_SENT = 16
-
-#: The first three decide a pod's node. The others say why it has none: in an annotation, a condition, an event.
-WriteKind = Literal["bind", "hint", "open", "hold", "condition", "event"]
-_DECISIVE = ("bind", "hint", "open")
-
-
-class PlacingWrite(NamedTuple):
-    """A write that a pod needs. Its content follows from the pod's state at the time it is sent."""
-
-    kind: WriteKind
-    uid: str
-
-    @property
-    def tag(self) -> str:
-        return f"{self.kind} {self.uid}"
-
-    @classmethod
-    def from_tag(cls, tag: str) -> "PlacingWrite":
-        kind, _, uid = tag.partition(" ")
-        return cls(cast("WriteKind", kind), uid)
 
 
 class PendingNote(NamedTuple):
@@ -51,46 +28,7 @@ class PendingNote(NamedTuple):
     text: str
 
 
-class WriteQueue:
-    """Writes that are not answered yet. Open gates come first, then the other decisions, then the reasons."""
-
-    def __init__(self) -> None:
-        self._lines: tuple[dict[PlacingWrite, None], ...] = ({}, {}, {})
-        self.sent: set[PlacingWrite] = set()
-        self._retries: list[tuple[api.Instant, PlacingWrite]] = []
-
-    def add(self, write: PlacingWrite) -> None:
-        """Queue the write, unless it is queued."""
-        self._lines[0 if write.kind == "open" else 1 if write.kind in _DECISIVE else 2][write] = None
-
-    def retry(self, write: PlacingWrite, at: api.Instant) -> None:
-        """Queue the write at that time."""
-        heapq.heappush(self._retries, (at, write))
-
-    @property
-    def next_retry(self) -> api.Instant | None:
-        return self._retries[0][0] if self._retries else None
-
-    def pop_requests(
-        self, now: api.Instant, to_request: Callable[[PlacingWrite], KubernetesRequest | None]
-    ) -> Iterator[KubernetesRequest]:
-        """Yield the requests to send now. `to_request` returns None for a write that is no longer needed."""
-        while self._retries and self._retries[0][0] <= now:
-            self.add(heapq.heappop(self._retries)[1])
-        for line in self._lines:
-            again = []
-            while line and len(self.sent) < MOST_SENT:
-                write = next(iter(line))
-                del line[write]
-                if write in self.sent:
-                    again.append(write)
-                elif (request := to_request(write)) is not None:
-                    self.sent.add(write)
-                    yield request
-            line.update(dict.fromkeys(again))
-
-
-def to_decision_request(write: PlacingWrite, pod: Pod, node: str) -> KubernetesRequest:
+def to_decision_request(write: PodWrite, pod: Pod, node: str) -> KubernetesRequest:
     """Return the request of a binding, a hint or an open gate."""
     if write.kind == "hint":
         return hint_request(write.tag, pod, node)
@@ -104,9 +42,7 @@ def to_decision_request(write: PlacingWrite, pod: Pod, node: str) -> KubernetesR
     return replace(open_gate_request(write.tag, pod), needs_lease=False)
 
 
-def to_note_request(
-    write: PlacingWrite, pod: Pod, note: PendingNote | None, now: api.Instant
-) -> KubernetesRequest | None:
+def to_note_request(write: PodWrite, pod: Pod, note: PendingNote | None, now: api.Instant) -> KubernetesRequest | None:
     """Return the request that says why the pod has no node. Without a note, only its annotation is removed."""
     if write.kind == "hold":
         return patch_request(write.tag, pod, {"metadata": {"annotations": {HELD: note and note.text}}})

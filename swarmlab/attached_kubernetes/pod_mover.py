@@ -29,7 +29,7 @@ reported as `NewTaskFailed`. A preemption that a move may have caused halts all 
 A pod that fails between the last event of the watch and the eviction is caught only by a disruption budget.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 
 from msgspec.structs import replace
@@ -42,6 +42,7 @@ from swarmlab.attached_kubernetes.messages import (
     ActingChanged,
     KindUnreadable,
     KubernetesAnswer,
+    KubernetesRequest,
     ObjectsSeen,
     PodsSeen,
     event_request,
@@ -52,10 +53,10 @@ from swarmlab.attached_kubernetes.move_promises import NOT_ACTING, PromiseWriter
 from swarmlab.attached_kubernetes.pod_claims import RESERVING_TIME, PodClaims, ViewFunction, find_lack
 from swarmlab.attached_kubernetes.pod_index import OwnerKey, PodFacts, PodIndex
 from swarmlab.attached_kubernetes.pod_move import ANSWER_TIME, MoveSurroundings, Obstacle, PodMove
-from swarmlab.attached_kubernetes.pod_writer import PodWrite, PodWriter, is_refusal
 from swarmlab.attached_kubernetes.preemptions import PreemptionMonitor
 from swarmlab.attached_kubernetes.released_pods import HASH, ReleaseNote
 from swarmlab.attached_kubernetes.workload_index import BUDGETS, DEPLOYMENTS, REPLICA_SETS, SERVICES, WorkloadIndex
+from swarmlab.attached_kubernetes.write_queue import PodWrite, WriteKind, WriteQueue, is_refusal
 from swarmlab.component import CancelTimer, Effect, Event, PostEvent, Propose, Proposed, Record, SetTimer, TimerFired
 from swarmlab.kubernetes.objects import Pod
 from swarmlab.manager.moves import (
@@ -81,6 +82,8 @@ from swarmlab.store import EMPTY, BecameLeader, Committed
 _TIMER = "moves"
 #: Tag of the requests that create events. They are not repeated.
 _EVENT = "event"
+#: The names of writes in the log, where they differ from their kinds.
+_LOGGED = {"open": "open the gate", "mark": "mark as surplus", "unmark": "remove the mark"}
 _STOPPED = Obstacle(api.Reason("other", "the program that makes the moves was stopped"))
 _TAKEN_BACK = Obstacle(api.Reason("other", "somebody else has given the old pod back to its ReplicaSet"))
 _OWNER_RIGHT = (
@@ -106,7 +109,9 @@ class PodMover:
     def __init__(self, to_view: ViewFunction, *, acts: bool = True) -> None:
         self._to_view, self._acts = to_view, acts
         self._pods, self._workloads, self._view = PodIndex(), WorkloadIndex(), EMPTY
-        self._promises, self._writer = PromiseWriter(self._pods, self._workloads), PodWriter()
+        self._promises, self._writes = PromiseWriter(self._pods, self._workloads), WriteQueue()
+        #: The requests that this step needs. Each step derives them from the pods again.
+        self._requests: dict[PodWrite, KubernetesRequest] = {}
         #: {uid of the old pod: its move}
         self._moves: dict[str, PodMove] = {}
         self._claims = PodClaims(self._pods, self._workloads)
@@ -125,7 +130,7 @@ class PodMover:
     def is_idle(self) -> bool:
         """Whether nothing of a move is left to do, as far as this instance may do it."""
         has_work = bool(self._moves or self._claims or self._surplus)
-        is_sending = self._unanswered_events > 0 or not self._writer.is_idle
+        is_sending = self._unanswered_events > 0 or bool(self._writes.sent)
         return not is_sending and not self._reports and not (has_work and self._is_acting)
 
     @property
@@ -151,14 +156,15 @@ class PodMover:
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects = list(self._on_event(event, now))
-        self._due = []
+        self._due, self._requests = [], {}
         if self._is_acting:
             effects += self._report_late_failures(now)
         for moving in list(self._moves.values()):
             effects += self._advance(moving, now)
         if self._is_acting:
             effects += self._return_failed_pods(now)
-            effects += self._remove_marks(now)
+            self._remove_marks(now)
+        effects += self._writes.pop_requests(now, self._requests.get)
         effects += self._claims.hand_back(self._moves.values(), now)
         self._due += self._claims.deadlines
         return [*effects, *self._store_promises(), *self._set_timer(now)]
@@ -187,7 +193,7 @@ class PodMover:
                     self._on_pod(self._pods.add(pod), now)
                 for facts in filter(None, map(self._pods.remove, gone)):
                     self._promises.mark_owner(facts.owner)
-                    self._writer.forget(facts.uid)
+                    self._writes.forget(facts.uid)
                     if facts.uid in event.ended:
                         self._on_ended(replace(facts, has_ended=True))
                 self._claims.on_pods(event, new, self._moves.values(), now)
@@ -281,31 +287,39 @@ class PodMover:
         return None if self._around.is_up(move.to) else Obstacle(api.Reason("target", "the target takes no tasks"))
 
     def _on_answer(self, answer: KubernetesAnswer, now: api.Instant) -> Iterator[Effect]:
-        uid, (write, is_new_error) = answer.tag, self._writer.on_answer(answer, now)
+        (kind, uid), is_new_error = self._writes.on_answer(answer, now)
         moving = self._moves.get(uid) or next((each for each in self._moves.values() if each.new == uid), None)
         is_refused = is_refusal(answer)
-        if is_new_error:
-            yield Record("move-request-failed", {"task": uid, "request": write.value, "error": answer.error})
+        if is_new_error and answer.status not in (404, 409, 429):
+            yield Record(
+                "move-request-failed", {"task": uid, "request": _LOGGED.get(kind, kind), "error": answer.error}
+            )
         if moving is None:
             return
-        match write:
-            case PodWrite.RELEASE if is_refused:
+        match kind:
+            case "release" if is_refused:
                 remedy = _OWNER_RIGHT if "cannot set an ownerRef" in answer.error else ""
                 why = api.Reason("other", "the pod cannot be released: {}{}", (answer.error, remedy))
                 moving.failure = Obstacle(why, "service")
-            case PodWrite.RELEASE if not answer.error:
+            case "release" if not answer.error:
                 moving.is_written = True
-            case PodWrite.HINT if is_refused:
+            case "hint" if is_refused:
                 moving.hint_error = answer.error
-            case PodWrite.EVICT:
+            case "evict":
                 moving.eviction_error, moving.is_evicted = answer.error, not answer.error
-            case PodWrite.MARK if is_refused:
+            case "mark" if is_refused:
                 moving.skips_mark = True
-            case PodWrite.RESTORE if is_refused:
+            case "restore" if is_refused:
                 # The admission plugin OwnerReferencesPermissionEnforcement asks for a further right to block.
                 moving.is_restore_refused = True
 
     # --- the steps of a move
+
+    def _write(self, kind: WriteKind, pod: PodFacts, to_request: Callable[[str, Pod], KubernetesRequest]) -> None:
+        if not self._writes.is_writing(pod.uid):
+            write = PodWrite(kind, pod.uid)
+            self._requests[write] = to_request(write.tag, pod.to_pod())
+            self._writes.add(write)
 
     def _advance(self, moving: PodMove, now: api.Instant) -> Iterator[Effect]:
         old = self._pods.get(moving.move.task)
@@ -331,19 +345,19 @@ class PodMover:
         has_room = new is not None and self._check_target(moving, new, now) and new.uid in self._claims
         obstacle = self._judge(moving, now)
         if new is not None and has_room and moving.failure is None:
-            yield from self._send_to_target(moving, new, now)
+            self._send_to_target(moving, new, now)
         if old is None or is_leaving:
             if moving.failure is not None:
                 yield from self._end(moving, moving.failure, now)
         elif moving.failure is not None:
-            yield from self._undo(moving, old, new, now)
+            self._undo(moving, old, new)
         elif (obstacle is None or obstacle.evicts) and not moving.is_evicted:
-            yield from self._writer.write(PodWrite.EVICT, old, released_pods.evict_request, now)
+            self._write("evict", old, released_pods.evict_request)
 
     def _release(self, moving: PodMove, old: PodFacts | None, now: api.Instant) -> Iterator[Effect]:
         replicas = self._pods.replicas_of(moving.owner)
         moving.earlier = frozenset(replicas)
-        if self._writer.is_writing(moving.move.task):
+        if self._writes.is_writing(moving.move.task):
             return
         deadline = api.after(moving.begun_at, ANSWER_TIME)
         failure = moving.failure
@@ -363,7 +377,7 @@ class PodMover:
             others = released_pods.to_others(each.name for each in replicas.values() if each.uid != old.uid)
             note = replace(moving.note, others=others)
             request = partial(released_pods.release_request, note=note, deployment=deployment.metadata.name)
-            yield from self._writer.write(PodWrite.RELEASE, old, request, now)
+            self._write("release", old, request)
 
     def _follow_replacement(self, moving: PodMove, now: api.Instant) -> PodFacts | None:
         """Return the new pod; None before it has come, and after it is gone."""
@@ -385,7 +399,7 @@ class PodMover:
     def _judge(self, moving: PodMove, now: api.Instant) -> Obstacle | None:
         """Return what keeps the move from its end, and set its failure if that has lasted too long."""
         obstacle = moving.failure or moving.find_obstacle(self._around, now)
-        is_evicting = moving.is_evicted or self._writer.is_writing(moving.move.task)
+        is_evicting = moving.is_evicted or self._writes.is_writing(moving.move.task)
         if obstacle is None or moving.failure is not None:
             return obstacle
         deadline = moving.deadline_of(obstacle, self._workloads, now)
@@ -397,10 +411,10 @@ class PodMover:
         self._due += filter(None, (deadline, moving.available_at(self._around)))
         return obstacle
 
-    def _undo(self, moving: PodMove, old: PodFacts, new: PodFacts | None, now: api.Instant) -> Iterator[Effect]:
+    def _undo(self, moving: PodMove, old: PodFacts, new: PodFacts | None) -> None:
         surplus = new if self._around.serves(old) else old
         if surplus is not None and not (surplus.is_surplus or surplus.is_stopping or moving.skips_mark):
-            yield from self._writer.write(PodWrite.MARK, surplus, released_pods.mark_surplus_request, now)
+            self._write("mark", surplus, released_pods.mark_surplus_request)
             return
         request = partial(
             released_pods.restore_request,
@@ -408,7 +422,7 @@ class PodMover:
             replica_set_uid=moving.find_replica_set_uid(self._workloads),
             blocks=not moving.is_restore_refused,
         )
-        yield from self._writer.write(PodWrite.RESTORE, old, request, now)
+        self._write("restore", old, request)
 
     def _check_target(self, moving: PodMove, new: PodFacts, now: api.Instant) -> bool:
         """Return whether the target is known to suit the new pod. If it does not, set the `lack` of the move."""
@@ -425,15 +439,15 @@ class PodMover:
             )
         return not moving.lack
 
-    def _send_to_target(self, moving: PodMove, new: PodFacts, now: api.Instant) -> Iterator[Effect]:
+    def _send_to_target(self, moving: PodMove, new: PodFacts, now: api.Instant) -> None:
         if new.nominated != moving.note.target:
             moving.hinted_at = None
-            yield from self._writer.write(PodWrite.HINT, new, partial(hint_request, node=moving.note.target), now)
+            self._write("hint", new, partial(hint_request, node=moving.note.target))
             return
         moving.hinted_at = moving.hinted_at or now
         self._due.append(opens_at := api.after(moving.hinted_at, RESERVING_TIME))
         if now >= opens_at:
-            yield from self._writer.write(PodWrite.OPEN, new, open_gate_request, now)
+            self._write("open", new, open_gate_request)
 
     def _report_late_failures(self, now: api.Instant) -> Iterator[Effect]:
         for pod, move, why in self._cooling.pop_failures({each.new for each in self._moves.values()}, now):
@@ -457,7 +471,7 @@ class PodMover:
                     yield from self._advance(moving, now)
             self._due.append(cooling.return_at)
 
-    def _remove_marks(self, now: api.Instant) -> Iterator[Effect]:
+    def _remove_marks(self, now: api.Instant) -> None:
         """Remove the marks of the surplus pods that their ReplicaSet has kept."""
         for uid, deadline in list(self._surplus.items()):
             pod = self._pods.get(uid)
@@ -469,7 +483,7 @@ class PodMover:
                 self._due.append(latest)
                 wanted = replica_set.spec.replicas if replica_set is not None else 0
                 if now >= latest or len(self._pods.replicas_of(pod.owner)) <= wanted:
-                    yield from self._writer.write(PodWrite.UNMARK, pod, released_pods.unmark_surplus_request, now)
+                    self._write("unmark", pod, released_pods.unmark_surplus_request)
 
     # --- reports
 
@@ -545,7 +559,7 @@ class PodMover:
         yield from (PostEvent(REBALANCER, report) for report in reports)
 
     def _set_timer(self, now: api.Instant) -> Iterator[Effect]:
-        at = min((each for each in (*self._due, *self._writer.pop_retry_times()) if each > now), default=None)
+        at = min((each for each in (*self._due, self._writes.next_retry or now) if each > now), default=None)
         if at != self._timer:
             self._timer = at
             yield CancelTimer(_TIMER) if at is None else SetTimer(_TIMER, at)

@@ -12,7 +12,8 @@ from swarmlab import api
 from swarmlab.attached_kubernetes.admission import WINDOW
 from swarmlab.attached_kubernetes.kubernetes_core import ClusterChanges
 from swarmlab.attached_kubernetes.messages import ActingChanged
-from swarmlab.attached_kubernetes.placing_writes import HELD, MOST_SENT
+from swarmlab.attached_kubernetes.placing_writes import HELD
+from swarmlab.attached_kubernetes.write_queue import MOST_SENT
 from swarmlab.kubernetes.store_labels import HINT
 from swarmlab.plugin import Plan, Strategy
 from swarmlab.traces.formats.kubernetes import to_trace
