@@ -44,6 +44,8 @@ class HarmInvariants:
         #: Moves that have begun, and those whose old pod was evicted.
         self.releases = self.evictions = 0
         self.violations: dict[str, None] = {}
+        #: {node: its zone}
+        self.zones: dict[str, str] = {}
         self._ungated: set[str] = set()
 
     def pods_of(self, app: str) -> list[Json]:
@@ -78,6 +80,14 @@ class HarmInvariants:
                     self.replacements[old] = name_of(pod)
         elif target_of(pod) and not target_of(before):
             self.releases += 1
+            self._check_zones(pod)
             self.replacements[name_of(pod)] = ""
         elif target_of(before) and not target_of(pod):
             self.replacements.pop(name_of(pod), None)
+
+    def _check_zones(self, released: Json) -> None:
+        """A move must not take the last pod out of a zone, unless it leads to an empty one, or the pod has failed."""
+        app, source, target = app_of(released), *map(self.zones.get, (node_of(released), target_of(released)))
+        others = {self.zones.get(node_of(each)) for each in self.pods_of(app) if each is not released and serves(each)}
+        if name_of(released) not in self.lost and source not in others and target in others:
+            self.violations[f"a move takes the last pod of {app} from the zone {source} to {target}"] = None

@@ -2,7 +2,8 @@
 
 A case has bystanders, three Deployments that may move, and some rounds. In a round, nodes are drained and return, so
 that `attach --auto` moves pods. Events hit these moves. Then each Deployment must get all its replicas back, and no pod
-may have anything of swarmlab. `harm_invariants` has what must hold meanwhile.
+may have anything of swarmlab. Only a row of failed plans may halt the moves; they are then resumed. `harm_invariants`
+has what must hold meanwhile.
 """
 
 import random
@@ -42,6 +43,10 @@ class HarmStage(Protocol):
     def start(self) -> None: ...
     def kill(self) -> None: ...
     def stop(self) -> None: ...
+    def resume(self) -> None: ...
+
+    def find_halt(self) -> str:
+        """Return why the rebalancer has halted; empty if it has not."""
 
     def add_bystanders(self, case: "HarmCase") -> None:
         """Create the bystanders that only this stage can run."""
@@ -95,9 +100,12 @@ class HarmCase:
     def _set_up(self) -> None:
         stage, rng = self._stage, self._rng
         stage.create(*(node(name, labels={ZONE: name[0], "pool": "zones"}) for name in NODES))
+        self._seen.zones = {name: name[0] for name in NODES}
         stage.start()
         gates = [{"name": GATE}, {"name": OTHER_GATE}]
-        stage.create(deployment("plain", 2, **IN_ZONES), pod("queued", labels={"app": "queued"}, schedulingGates=gates))
+        stage.create(deployment("plain", 2, **IN_ZONES))
+        for name in (f"queued{number + 1}" for number in range(ROUNDS + 1)):
+            stage.create(pod(name, labels={"app": name}, schedulingGates=gates, **IN_ZONES))
         stage.add_bystanders(self)
         for app, more in (("web", {}), ("api", URGENT), ("shop", {})):
             rolling = {"maxSurge": 1, "maxUnavailable": rng.randrange(2)}
@@ -126,6 +134,13 @@ class HarmCase:
             self._repairs.pop()()
         self._converge()
         self._return_swarmlab()
+        self._check_halt()
+
+    def _check_halt(self) -> None:
+        if why := self._stage.find_halt():
+            assert why.startswith("moves failed in"), f"swarmlab has halted: {why}"
+            self.history.append("resume")
+            self._stage.resume()
 
     def _pause(self) -> None:
         """Reach a random step of a move: the first ones take milliseconds, and the last one comes after 5 s."""
@@ -175,11 +190,15 @@ class HarmCase:
 
     def _leave(self) -> None:
         """End swarmlab for good, in the middle of its moves."""
+        self._round += 1
         self._begin_moves()
         self._pause()
         is_killed = self._rng.random() < 0.3 and self._stage.has_watchdog
         self.history.append("kill_for_good" if is_killed else "stop_for_good")
         (self._stage.kill if is_killed else self._stage.stop)()
+        if is_killed:
+            self.open_second_gate()
+            self._repairs.pop()()
         self._converge()
 
     # --- the events
@@ -219,22 +238,34 @@ class HarmCase:
         self._seen.floors[app] = min(replicas, self._seen.floors[app])
         self._apply(app, {"replicas": replicas})
 
-    def crash_moved_pod(self) -> None:
-        """It never gets ready again. That happens before the old pod is evicted, or after."""
-        pods, is_late = self._seen.pods, self._rng.random() < 0.7
+    def crash_early(self) -> None:
+        """A new pod fails as soon as it is ready."""
+        self._crash(is_late=False)
+
+    def crash_late(self) -> None:
+        """A new pod fails after the old one is gone."""
+        self._crash(is_late=True)
+
+    def _crash(self, *, is_late: bool) -> None:
+        """It never gets ready again, with or without a restart."""
+        pods = self._seen.pods
 
         def find_moved() -> Json | None:
             moves = self._seen.replacements.items()
-            moved = (pods[new] for old, new in moves if new in pods and not (is_late and old in pods))
+            moved = (pods[new] for old, new in moves if new in pods and is_late != (old in pods))
             return next((each for each in moved if serves(each) and app_of(each) in self._untouched), None)
 
-        self._stage.run(0 if self._is_gone else _MOVE_SECONDS, find_moved)
+        self._stage.run(0 if self._is_gone else _MOVE_SECONDS * (1 + is_late), find_moved)
+        if is_late:
+            self._pause()
         if (moved := find_moved()) is None:
             self.history.pop()
             return
+        # To a successor of swarmlab, an early one without a restart is a slow start: the old pod serves for minutes.
+        is_silent = is_late and self._rng.random() < 0.5
         self._untouched.remove(app_of(moved))
         self._seen.lost[name_of(moved)], self._has_crash = app_of(moved), True
-        self._stage.patch("Pod", name_of(moved), {"status": _UNREADY | _CRASHED})
+        self._stage.patch("Pod", name_of(moved), {"status": _UNREADY | ({} if is_silent else _CRASHED)})
 
     def lose_node(self) -> None:
         """The source or the target of a move dies. Its pods turn unready and are deleted, as the controllers do it."""
@@ -271,6 +302,23 @@ class HarmCase:
         if len(zones) < len(ZONES):
             self._seen.violations[f"the gate has put {app} into the zones {dict(zones)}"] = None
 
+    def spread_over_zones(self) -> None:
+        """Nothing disturbs the first moves. They must bring each Deployment back into all zones."""
+
+        def find_narrow() -> str:
+            zones = {
+                app: {node_of(one)[0] for one in self._seen.pods_of(app) if serves(one)} for app in self._untouched
+            }
+            return ", ".join(f"the moves leave {app} in {sorted(own)}" for app, own in zones.items() if own < {*ZONES})
+
+        self._expect(lambda: find_narrow() or self._find_unconverged())
+
+    def open_second_gate(self) -> None:
+        """A queue admits a pod. swarmlab or the watchdog must open the last gate."""
+        name = f"queued{self._round}"
+        self._stage.patch("Pod", name, {"spec": {"schedulingGates": [{"name": OTHER_GATE, "$patch": "delete"}]}})
+        self._repairs.append(lambda: self.wait_for_replicas(name, 1))
+
     def miss_claim(self) -> None:
         """A gated pod can never start. An ordinary one needs the same room."""
         self._return_swarmlab()
@@ -301,18 +349,22 @@ class HarmCase:
 
 
 EVENTS = (
-    *("deploy_good_version", "deploy_broken_version", "scale", "crash_moved_pod", "lose_node"),
+    *("deploy_good_version", "deploy_broken_version", "scale", "crash_early", "lose_node", "open_second_gate"),
     *("kill_swarmlab", "restart_swarmlab", "report_nameless_image", "add_deployment", "miss_claim", "take_room"),
 )
 
 
 def draw_rounds(seed: int) -> list[list[str]]:
     """Return the events of each round. They depend on the seed alone."""
-    rng, rounds = random.Random(f"rounds {seed}"), []
+    rng = random.Random(f"rounds {seed}")
+    rounds = [["spread_over_zones"]] if rng.random() < 0.3 else []
+    late = rng.randrange(len(rounds), ROUNDS)
     while len(rounds) < ROUNDS:
         events = rng.sample(EVENTS, 3)
+        if len(rounds) == late:  # It comes first, since most other events end the moves.
+            events[0] = "crash_late"
         # After the death of a node, the pod that crashes may be one that its Deployment needs anyway.
-        if not {"crash_moved_pod", "lose_node"} <= set(events):
+        if "lose_node" not in events or {"crash_early", "crash_late"}.isdisjoint(events):
             rounds.append(events)
     return rounds
 

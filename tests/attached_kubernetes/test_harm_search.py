@@ -5,9 +5,12 @@ from collections.abc import Callable
 
 import pytest
 from attached_kubernetes.harm_invariants import HarmInvariants
-from attached_kubernetes.harm_search import HarmCase
+from attached_kubernetes.harm_search import HarmCase, draw_rounds
 from attached_kubernetes.kubernetes_model import Json, name_of
 from attached_kubernetes.move_harness import MoveHarness
+
+from swarmlab.attached_kubernetes.asking_pod import way_of
+from swarmlab.manager.rebalancer.state import resume
 
 _PACKAGE = "swarmlab.attached_kubernetes"
 
@@ -47,6 +50,13 @@ class ModelHarmStage:
         self.run(60, lambda: not core.is_moving)
         self.kill()
 
+    def find_halt(self) -> str:
+        return self.harness.process.core.rebalance_status().halted
+
+    def resume(self) -> None:
+        core = self.harness.process.core
+        core.store.commit(resume(core.view)[0])
+
     def add_bystanders(self, case: HarmCase) -> None:
         """The model has only Deployments and bare pods."""
 
@@ -69,15 +79,24 @@ def test_nothing_but_the_moved_pod_changes(seed: int) -> None:
     assert stage.invariants.releases
 
 
+def halt_at_once(*_: object, **__: object) -> str:
+    return "plans undo each other"
+
+
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("rule", "without", "number", "harm"),
+    ("rule", "without", "event", "harm"),
     [
-        ("workload_table.DEFAULT_SPREAD", "unused", 7, "into the zones"),
-        ("hint_reclaimer.HintReclaimer._reclaim", lambda *_: (), 1, "waits beside an empty node"),
-        ("cooling_pods.CoolingPods.add", lambda *_: None, 10, "does not get its replicas"),
+        (f"{_PACKAGE}.workload_table.DEFAULT_SPREAD", "unused", "add_deployment", "into the zones"),
+        (f"{_PACKAGE}.workload_table.DEFAULT_SPREAD", "unused", "spread_over_zones", "the moves leave"),
+        (f"{_PACKAGE}.workload_table.DEFAULT_SPREAD", "unused", "crash_late", "takes the last pod"),
+        (f"{_PACKAGE}.hint_reclaimer.HintReclaimer._reclaim", lambda *_: (), "miss_claim", "beside an empty node"),
+        (f"{_PACKAGE}.cooling_pods.CoolingPods.add", lambda *_: None, "crash_late", "does not get its replicas"),
+        (f"{_PACKAGE}.placer.way_of", lambda pod: way_of(pod) if pod.owner.name else "", "open_second_gate", "queued1"),
+        ("swarmlab.manager.rebalancer.oscillation.OscillationDetector.check", halt_at_once, "scale", "has halted"),
     ],
 )
-def test_the_search_finds_the_harm_of_a_missing_rule(rule, without, number, harm, monkeypatch) -> None:
-    monkeypatch.setattr(f"{_PACKAGE}.{rule}", without)
-    assert harm in " ".join(HarmCase(ModelHarmStage(number), number).find_harm())
+def test_the_search_finds_the_harm_of_a_missing_rule(rule, without, event, harm, monkeypatch) -> None:
+    monkeypatch.setattr(rule, without)
+    seeds = (seed for seed in range(100) if event in draw_rounds(seed)[0])
+    assert any(harm in " ".join(HarmCase(ModelHarmStage(seed), seed).find_harm()) for seed in seeds)

@@ -26,6 +26,7 @@ from attached_kubernetes.harm_search import IN_ZONES, NODES, URGENT, HarmCase
 from attached_kubernetes.kubernetes_model import BROKEN_IMAGE, Json, merge, name_of, node_of
 from attached_kubernetes.move_witness import MoveWitness
 from interop.attach_process import AttachProcess
+from interop.kubernetes_moves import swarmlab
 from kubernetes_plane import MANIFEST, KubernetesPlane, RequestRefused, deployment
 
 #: Shorter than in the manifest, and longer than a successor needs for the Lease.
@@ -86,6 +87,9 @@ class RealHarmStage:
         self._plane.kubectl("apply", "--validate=false", "-f", "-", stdin=json.dumps(workload))
 
     def patch(self, kind: str, name: str, change: Json) -> None:
+        if "$patch" in (text := json.dumps(change)):
+            self._plane.kubectl("patch", kind, name, "--patch", text)
+            return
         with ignoring_gone():
             self._plane.patch(f"{kind.lower()}s{'/status' * ('status' in change)}", name, change)
 
@@ -111,6 +115,12 @@ class RealHarmStage:
     def stop(self) -> None:
         self.attach.__exit__(None)
         self.kill()
+
+    def find_halt(self) -> str:
+        return json.loads(swarmlab(self.attach.environment, "rebalance", "status", "-o", "json")).get("halted", "")
+
+    def resume(self) -> None:
+        swarmlab(self.attach.environment, "rebalance", "resume", "--kube")
 
     def add_bystanders(self, case: HarmCase) -> None:
         """A finished Job, a DaemonSet in a paused update, a database, and a slow rollout. All have the gate."""
@@ -187,6 +197,7 @@ def nothing_but_the_moved_pod_changes(plane: KubernetesPlane) -> None:
     print(f"  in all: {', '.join(f'{name} {count}' for name, count in sorted(counts.items()))}")
     assert not failed, f"the search has found harm; SWARMLAB_SEARCH_SEED={','.join(failed)} repeats these cases"
     assert counts["begun"], "no move has begun, so the search has shown nothing"
+    assert counts["crash_late"] >= counts["cases"] // 2, "too few moves have ended for the late crashes"
 
 
 CHAPTERS = (nothing_but_the_moved_pod_changes,)
