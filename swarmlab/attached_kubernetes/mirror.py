@@ -162,7 +162,7 @@ class KubernetesMirror:
 
     def _to_task(self, pod: Pod, old: api.Task | None) -> api.Task:
         """Return the task of a pod. It has units only if it keeps those of `old`."""
-        workload, slot, _, _, spec = self._workloads.members[pod.metadata.uid]
+        workload, slot, _, _, spec, _ = self._workloads.members[pod.metadata.uid]
         hinted = old.node_id if old is not None and old.annotations.labels.get(PLACED_BY) == BY_HINT else ""
         old = old if old is not None and (old.service_id, old.spec) == (workload.id, spec) else None
         role = None if pod.spec.node_name else self._role_of(pod.metadata.uid)

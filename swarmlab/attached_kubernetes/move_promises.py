@@ -26,6 +26,7 @@ from swarmlab.manager.moves import (
     to_promise_resource,
 )
 from swarmlab.plugin import MoveRules
+from swarmlab.plugin.move_rules import NODE_ADDRESS
 from swarmlab.store import Snapshot
 
 ROLLOUT = "a rollout of its Deployment is under way"
@@ -57,9 +58,15 @@ def find_protection(pod: PodFacts, workloads: WorkloadIndex) -> str:
     if unread := [name for (namespace, _), (name, _) in workloads.unreadable.items() if namespace == pod.namespace]:
         return f"the {min(unread)} cannot be read, and may be about it"
     services = [each for each in workloads.services.group((pod.namespace, "")) if each.selects(pod.labels)]
-    if services:
-        name = min(each.metadata.name for each in services)
-        return f"the Service {name} selects it by {HASH}, and would lose it during a move"
+    for service in sorted(services, key=lambda each: each.metadata.name):
+        name = service.metadata.name
+        if HASH in service.spec.selector:
+            return f"the Service {name} selects it by {HASH}, and would lose it during a move"
+        if not pod.can_leave_address:
+            return (
+                f"the Service {name} has {service.spec.local_policy} Local, so it answers only on the nodes of its "
+                f"pods; in the pod template, {MoveRules.ALLOW}={NODE_ADDRESS} lets it move"
+            )
     budgets = workloads.budgets_of(pod.namespace, pod.labels)
     released = {key: value for key, value in pod.labels.items() if key != HASH} | {RELEASED: "true"}
     later = workloads.budgets_of(pod.namespace, released)
@@ -87,14 +94,11 @@ def _find_shortage(budget: DisruptionBudget) -> str:
     return ""
 
 
-def _find_misplaced_label(deployment: Deployment) -> str:
-    """Return a label of the Deployment itself with which its owner may have meant to forbid moves."""
-    labels, annotations = deployment.metadata.labels, deployment.metadata.annotations
-    for key, annotation, harmless in (
-        (MoveRules.POLICY, annotations.policy, "auto"),
-        (MoveRules.STATEFUL, annotations.stateful, "false"),
-    ):
-        if value := next((each for each in (labels.get(key), annotation) if each not in (None, harmless)), None):
+def _find_misplaced_label(deployment: Deployment, replica_set: ReplicaSet) -> str:
+    """Return a label about moves that the Deployment itself has, and its pods have not."""
+    harmless = {(MoveRules.POLICY, "auto"), (MoveRules.STATEFUL, "false")}
+    for key, value in deployment.metadata.move_labels:
+        if (key, value) not in harmless.union(replica_set.spec.template.metadata.move_labels):
             return f"its Deployment says {key}={value}; labels about moves belong into the pod template"
     return ""
 
@@ -130,12 +134,14 @@ def make_promise(
     gates = (gate.get("name") for gate in replica_set.spec.template.spec.scheduling_gates)
     if other := next((name for name in gates if name != GATE), None):
         return replace(_COMMON, objection=f"its template has the further gate {other}, which may hold a new pod back")
-    if why := _find_objection(pod, pods, workloads, replica_set, deployment, is_moving=is_moving, is_return=is_return):
-        return replace(promise, objection=why)
     replicas = pods.replicas_of(pod.owner)
-    protected = {uid: replicas[uid].objection for uid in sorted(replicas) if replicas[uid].objection}
+    protected = dict(_find_protected(replicas, workloads))
     if protected and len(protected) == len(replicas):
         return replace(promise, objection=next(iter(protected.values())))
+    if pod.uid in protected:
+        pod = replicas[min(replicas.keys() - protected.keys())]
+    if why := _find_objection(pod, pods, workloads, replica_set, deployment, is_moving=is_moving, is_return=is_return):
+        return replace(promise, objection=why)
     return replace(
         promise,
         staying_tasks=protected,
@@ -145,6 +151,17 @@ def make_promise(
         notes=(_NO_PROBE,) * (not replica_set.spec.template.spec.has_probe)
         + (_UNAVAILABLE,) * deployment.needs_all_replicas,
     )
+
+
+def _find_protected(replicas: Mapping[str, PodFacts], workloads: WorkloadIndex) -> Iterator[tuple[str, str]]:
+    """Yield (uid, why) of the replicas that must stay. A Service or a budget may select single ones, as a leader."""
+    last, why = None, ""
+    for uid in sorted(replicas):
+        pod = replicas[uid]
+        if last != (pod.labels, pod.can_leave_address):
+            last, why = (pod.labels, pod.can_leave_address), find_protection(pod, workloads)
+        if pod.objection or why:
+            yield uid, pod.objection or why
 
 
 def _find_objection(
@@ -162,7 +179,7 @@ def _find_objection(
         return "its Deployment or ReplicaSet is being deleted"
     if HASH not in replica_set.spec.selector.match_labels or HASH in deployment.spec.selector.match_labels:
         return f"its ReplicaSet does not differ from its Deployment by the label {HASH}, so no pod can leave it"
-    if why := _find_misplaced_label(deployment) or find_protection(pod, workloads):
+    if why := _find_misplaced_label(deployment, replica_set):
         return why
     if workloads.is_rolling(deployment, replica_set):
         return ROLLOUT
@@ -222,7 +239,8 @@ class PromiseWriter:
             ):
                 self.mark_owner(replica_set.key)
         for service, pod in self._samples.items() if any(selecting.values()) else ():
-            if any(each.selects(pod.labels) for each in selecting.get(pod.namespace, ())):
+            replicas = self._pods.replicas_of(pod.owner).values()
+            if any(each.selects(one.labels) for each in selecting.get(pod.namespace, ()) for one in replicas):
                 self._stale[service] = None
 
     def pop_changes(self, view: Snapshot, moving: Mapping[OwnerKey, object], only_on_request: str) -> api.Changes:

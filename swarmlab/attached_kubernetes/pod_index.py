@@ -61,6 +61,8 @@ class PodFacts(api.Value, frozen=True, kw_only=True):
     #: Why it must stay; and whether that is a reason of this pod alone.
     objection: str = ""
     is_protected: bool = False
+    #: Its owner accepts that it loses an address of its node.
+    can_leave_address: bool = False
     version: str = ""
     #: As before its release.
     labels: Labels = _NOTHING
@@ -122,7 +124,7 @@ def to_facts(seen: Pod) -> PodFacts:
         return PodFacts(uid=metadata.uid, name=metadata.name, namespace=namespace, objection=why)
     refusals = {each.type: each for each in pod.status.conditions if each.status == "False"}
     scheduled, ready = refusals.get("PodScheduled"), refusals.get("Ready")
-    objection, protection = _find_objection(pod), _find_protection(pod) or ("" if pod is seen else _find_veto(pod))
+    objection, protection = _find_objection(pod), _find_protection(pod) or find_veto(pod)
     costs = {key: str(metadata.annotations[key]) for key in (SURPLUS, DELETION_COST) if key in metadata.annotations}
     return PodFacts(
         uid=metadata.uid,
@@ -131,6 +133,7 @@ def to_facts(seen: Pod) -> PodFacts:
         replica_set=sys.intern(owner.uid),
         objection=objection or protection,
         is_protected=bool(protection) and not objection,
+        can_leave_address=NODE_ADDRESS in _read_allowed(pod),
         version=metadata.resource_version,
         labels=metadata.labels,
         node=sys.intern(pod.spec.node_name),
@@ -169,10 +172,13 @@ def _find_objection(pod: Pod) -> str:
     return _BOUND_BY_SWARMLAB if pod.spec.scheduler_name == SCHEDULER_NAME else _find_tie(pod)
 
 
+def _read_allowed(pod: Pod) -> tuple[str, ...]:
+    return split_list(str(pod.metadata.annotations.get(MoveRules.ALLOW, pod.metadata.labels.get(MoveRules.ALLOW, ""))))
+
+
 def _find_tie(pod: Pod) -> str:
     """Return an address or a path that a new pod would not have, and that its service does not show."""
-    key, spec = MoveRules.ALLOW, pod.spec
-    allowed = split_list(str(pod.metadata.annotations.get(key, pod.metadata.labels.get(key, ""))))
+    key, spec, allowed = MoveRules.ALLOW, pod.spec, _read_allowed(pod)
     if spec.host_network and NODE_ADDRESS not in allowed:
         return f"it is on the network of its host; in its pod template, {key}={NODE_ADDRESS} lets it move"
     lasting = {each.get("name") for each in spec.volumes if "nfs" in each or "hostPath" in each}
@@ -190,9 +196,9 @@ def _find_protection(pod: Pod) -> str:
     return ""
 
 
-def _find_veto(pod: Pod) -> str:
-    """Return the label that forbids moves of a released pod. Before the release, the rebalancer reads these labels."""
-    for key, harmless in ((MoveRules.POLICY, ("auto", "plan")), (MoveRules.STATEFUL, ("false",))):
+def find_veto(pod: Pod) -> str:
+    """Return the label or annotation of swarmlab that forbids moves of this pod; empty if it has none."""
+    for key, harmless in ((MoveRules.POLICY, ("auto", "plan")), (MoveRules.STATEFUL, ("false", "0", "no"))):
         for value in (pod.metadata.labels.get(key), pod.metadata.annotations.get(key)):
             if value is not None and str(value).lower() not in harmless:
                 return f"it has {key}={value}"

@@ -282,7 +282,7 @@ class PodMover:
         if pod is None or pod.is_stopping:
             return Obstacle(TASK_GONE)
         promise = make_promise(pod, self._pods, self._workloads, is_moving=is_moving, is_return=is_return)
-        if why := promise.objection or pod.objection or promise.refused_orders.get(move.order):
+        if why := promise.objection or promise.staying_tasks.get(pod.uid) or promise.refused_orders.get(move.order):
             return Obstacle(api.Reason("policy", "{}", (why,)))
         return None if self._around.is_up(move.to) else Obstacle(api.Reason("target", "the target takes no tasks"))
 

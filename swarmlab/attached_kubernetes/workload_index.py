@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Generic, TypeVar
 
 from msgspec import field
+from msgspec.structs import fields
 
 from swarmlab import api
 from swarmlab.attached_kubernetes.messages import GATE, KindUnreadable, ObjectsSeen
@@ -26,17 +27,38 @@ class WorkloadAnnotations(KubernetesValue, frozen=True, kw_only=True):
     revision: str = field(default="", name="deployment.kubernetes.io/revision")
     policy: str | None = field(default=None, name="swarmlab.rebalance")
     stateful: str | None = field(default=None, name="swarmlab.stateful")
+    allow: str | None = field(default=None, name="swarmlab.rebalance.allow")
+    order: str | None = field(default=None, name="swarmlab.rebalance.order")
+    shared: str | None = field(default=None, name="swarmlab.rebalance.shared")
 
 
-class WorkloadMeta(KubernetesValue, frozen=True, kw_only=True):
+_MOVE_FIELDS = [each for each in fields(WorkloadAnnotations) if each.encode_name.startswith("swarmlab.")]
+
+
+class TemplateMeta(KubernetesValue, frozen=True, kw_only=True):
+    """Labels and annotations."""
+
+    labels: Labels = field(default_factory=dict)
+    annotations: WorkloadAnnotations = WorkloadAnnotations()
+
+    @property
+    def move_labels(self) -> list[tuple[str, str]]:
+        """(key, value) of those that are about moves."""
+        return [
+            (each.encode_name, value)
+            for each in _MOVE_FIELDS
+            for value in (self.labels.get(each.encode_name), getattr(self.annotations, each.name))
+            if value is not None
+        ]
+
+
+class WorkloadMeta(TemplateMeta, frozen=True, kw_only=True):
     """Name and origin of an object."""
 
     name: str
     namespace: str = "default"
     uid: str = ""
     generation: int = 0
-    labels: Labels = field(default_factory=dict)
-    annotations: WorkloadAnnotations = WorkloadAnnotations()
     deletion_timestamp: str | None = None
     owner_references: tuple[OwnerReference, ...] = ()
 
@@ -91,6 +113,7 @@ class TemplateSpec(KubernetesValue, frozen=True, kw_only=True):
 class PodTemplate(KubernetesValue, frozen=True, kw_only=True):
     """The template of the pods of a ReplicaSet."""
 
+    metadata: TemplateMeta = TemplateMeta()
     spec: TemplateSpec = TemplateSpec()
 
 
@@ -181,16 +204,27 @@ class KubernetesServiceSpec(KubernetesValue, frozen=True, kw_only=True):
     """The pods of a Service."""
 
     selector: Labels = field(default_factory=dict)
+    type: str = "ClusterIP"
+    external_traffic_policy: str = "Cluster"
+    internal_traffic_policy: str = "Cluster"
+
+    @property
+    def local_policy(self) -> str:
+        """The field by which only the nodes of its pods answer; empty if all do, or a load balancer finds them."""
+        if self.external_traffic_policy == "Local" and self.type != "LoadBalancer":
+            return "externalTrafficPolicy"
+        return "internalTrafficPolicy" if self.internal_traffic_policy == "Local" else ""
 
 
 class KubernetesService(WorkloadObject, frozen=True, kw_only=True):
-    """A Service. Only those that select by the hash have a group."""
+    """A Service. Only those that select by the hash, or have a `local_policy`, have a group."""
 
     spec: KubernetesServiceSpec = KubernetesServiceSpec()
 
     @property
     def group(self) -> OwnerKey | None:
-        return (self.metadata.namespace, "") if HASH in self.spec.selector else None
+        keeps_pods = HASH in self.spec.selector or (self.spec.selector and self.spec.local_policy)
+        return (self.metadata.namespace, "") if keeps_pods else None
 
     def selects(self, labels: Labels) -> bool:
         """Return whether it sends requests to a pod with these labels."""

@@ -3,10 +3,12 @@
 Equal pods of a controller are one service. So are replicas that differ only in their requests, as after a resize in
 place, in images or tolerations, or in labels that no term is about, as after the election of a leader. Each task has
 the requests of its own pod. The service has the spec of the newest pod, which is most likely that of the template.
+A label that keeps a single replica in place does not reach the service: the mover names that pod in its promise.
 """
 
 import hashlib
 import heapq
+from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple
 from zlib import crc32
@@ -15,15 +17,37 @@ import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.attached_kubernetes.pod_index import find_veto
 from swarmlab.kubernetes.objects import Labels, Pod
 from swarmlab.kubernetes.pod_terms import NO_KNOWLEDGE, SPREAD_BY_DEFAULT, shared_labels, to_pod_rules
 from swarmlab.kubernetes.store_labels import DEFAULT_SPREAD, INVALID_LABELS, NODE_BOUND, WORKLOAD
-from swarmlab.kubernetes.workloads import family_key, to_service_spec, workload_key, workload_name
+from swarmlab.kubernetes.workloads import POLICY_LABELS, family_key, to_service_spec, workload_key, workload_name
 from swarmlab.manager.controlapi.services import find_invalid_labels
-from swarmlab.plugin import parse_switch
+from swarmlab.plugin import MoveRules, parse_switch
 
 #: The version of all services and of all bound tasks. With different ones, a service would count as being updated.
 SPEC_VERSION = api.Version(1)
+
+
+class PodPolicy(NamedTuple):
+    """The `POLICY_LABELS` of a pod. Its service has the smallest: the strictest one of the pods that may move."""
+
+    has_veto: bool = False
+    #: 0: on request only; 1: the default; 2: also with `only-labelled`.
+    freedom: int = 1
+    labels: tuple[tuple[str, str], ...] = ()
+
+
+_DEFAULT_POLICY = PodPolicy()
+
+
+def _to_policy(pod: Pod) -> PodPolicy:
+    places = pod.metadata.labels, pod.metadata.annotations
+    labels = {key: str(place[key]) for key in POLICY_LABELS for place in places if key in place}
+    if not labels:
+        return _DEFAULT_POLICY
+    freedom = {None: 1, "auto": 2}.get(labels.get(MoveRules.POLICY), 0)
+    return PodPolicy(bool(find_veto(pod)), freedom, tuple(labels.items()))
 
 
 class LiveWorkload:
@@ -52,6 +76,7 @@ class LiveWorkload:
         self.created = self.newest = created
         #: Numbers of all its pods, and of those that count as replicas.
         self.pods = self.replicas = 0
+        self.policies = Counter[PodPolicy]()
         self._free_slots: list[int] = []
         self._next_slot = 1
 
@@ -91,6 +116,10 @@ class LiveWorkload:
 
     def to_service(self) -> api.Service:
         """Return the service. It wants the pods that exist: their controller creates and removes them."""
+        labels = {key: value for key, value in self.annotations.labels.items() if key not in POLICY_LABELS}
+        labels.update(min(+self.policies).labels)
+        if labels != self.annotations.labels:
+            self.annotations = replace(self.annotations, labels=labels)
         spec, status = replace(self.spec, annotations=self.annotations, replicated=None), None
         if self.kind == "DaemonSet":
             spec = replace(spec, global_=api.GlobalService())
@@ -115,6 +144,7 @@ class WorkloadMember(NamedTuple):
     #: The `workload_key` of the pod, and the spec of its task.
     key: bytes
     task: api.TaskSpec
+    policy: PodPolicy
 
 
 class WorkloadTable:
@@ -150,6 +180,7 @@ class WorkloadTable:
         if old is not None and old.workload is workload:
             slot = old.slot
             workload.replicas -= old.is_replica
+            workload.policies[old.policy] -= 1
         else:
             self.remove(uid)
             slot = workload.take_slot()
@@ -165,8 +196,9 @@ class WorkloadTable:
             self._relabelled[uid] = pod, created
         workload.replicas += is_replica
         new = self.members[uid] = WorkloadMember(
-            workload, slot, is_replica, workload.key if key == workload.key else key, task
+            workload, slot, is_replica, workload.key if key == workload.key else key, task, _to_policy(pod)
         )
+        workload.policies[new.policy] += 1
         if new != old:
             self._changed[workload.id] = workload
 
@@ -221,6 +253,7 @@ class WorkloadTable:
         if old is not None:
             old.workload.pods -= 1
             old.workload.replicas -= old.is_replica
+            old.workload.policies[old.policy] -= 1
             old.workload.release_slot(old.slot)
             self._changed[old.workload.id] = old.workload
 

@@ -37,6 +37,9 @@ GANG = "swarmlab.gang"
 _SWITCHES = ("", "false", "no", "0", "true", "yes", "1")
 #: Stands for an empty value, which a constraint cannot name. No label of Kubernetes has this value.
 EMPTY = "-"
+_POLICY = "swarmlab.rebalance"
+#: Settings that keep a pod where it is. Users also give them to single replicas.
+POLICY_LABELS = (_POLICY, "swarmlab.stateful")
 _KEY_ENCODER = msgspec.json.Encoder(order="deterministic")
 
 
@@ -71,6 +74,8 @@ def _node_labels(node: KubernetesNode) -> dict[str, str]:
         while name in labels or (name == "zone" and key != ZONE) or (name.startswith(IMAGE) and name[-1] != "_"):
             name += "_"
         labels[sys.intern(name)] = own[key] or EMPTY
+    if _POLICY in node.metadata.annotations:
+        labels.setdefault(_POLICY, str(node.metadata.annotations[_POLICY]))
     for image in node.status.images:
         for name in image.names:
             labels[sys.intern(f"{IMAGE}{name}")] = sys.intern(str(max(image.size_bytes, 0)))
@@ -112,7 +117,7 @@ def workload_key(pod: Pod, known: ClusterKnowledge = NO_KNOWLEDGE) -> bytes:
 def family_key(pod: Pod) -> bytes:
     """Return the `workload_key` without what may change in a running pod: requests, images, ordinary labels.
 
-    Tolerations may, too. They count only if kube-scheduler does not check the node.
+    `POLICY_LABELS` and tolerations may, too. Tolerations count only if kube-scheduler does not check the node.
     """
     containers, init_containers = (
         tuple(replace(each, resources=Requirements(), image="") for each in some)
@@ -120,8 +125,9 @@ def family_key(pod: Pod) -> bytes:
     )
     spec = replace(pod.spec, containers=containers, init_containers=init_containers, resources=Requirements())
     spec = spec if spec.scheduler_name == "swarmlab" else replace(spec, tolerations=())
-    labels = {key: value for key, value in pod.metadata.labels.items() if _is_setting(key)}
-    return workload_key(Pod(metadata=replace(pod.metadata, labels=labels), spec=spec))
+    labels = {key: value for key, value in pod.metadata.labels.items() if _is_setting(key) and key not in POLICY_LABELS}
+    annotations = {key: value for key, value in pod.metadata.annotations.items() if key not in POLICY_LABELS}
+    return workload_key(Pod(metadata=replace(pod.metadata, labels=labels, annotations=annotations), spec=spec))
 
 
 def _unmounted(containers: tuple[Container, ...]) -> tuple[Container, ...]:

@@ -89,6 +89,55 @@ def test_what_does_not(fields: Json) -> None:
     assert len(harness.model.evicted) == 1
 
 
+def service(**spec: object) -> Json:
+    return {"kind": "Service", "metadata": {"name": "web"}, "spec": {"selector": {"app": "web"}, **spec}}
+
+
+@pytest.mark.parametrize("field", ["externalTrafficPolicy", "internalTrafficPolicy"])
+def test_a_service_that_answers_only_on_the_nodes_of_its_pods_keeps_them(field: str) -> None:
+    local = {"type": "NodePort", field: "Local"}
+    assert f"the Service web has {field} Local" in why_staying(uneven(service(**local)))
+    for harness in (
+        uneven(service(**local), annotations={ALLOW: "node-address"}),
+        uneven(service(**local, selector={})),
+        uneven(service(type="LoadBalancer", externalTrafficPolicy="Local")),
+    ):
+        harness.start()
+        assert len(harness.plan().moves) == 1
+
+
+@pytest.mark.parametrize("number", range(3))
+def test_a_budget_for_the_leader_keeps_that_pod_alone(number: int) -> None:
+    harness = uneven()
+    harness.start()
+    leader = harness.model.all("Pod")[number]
+    harness.model.patch("Pod", name_of(leader), {"metadata": {"labels": {"role": "leader"}}})
+    harness.run(1)
+    harness.model.create(budget(selector={"matchLabels": {"role": "leader"}}, maxUnavailable=0))
+    harness.run(1)
+    [move] = harness.plan().moves
+    assert move.task != leader["metadata"]["uid"]
+
+
+@pytest.mark.parametrize("place", ["labels", "annotations"])
+def test_a_closed_node_gets_no_pod(place: str) -> None:
+    harness = uneven()
+    harness.start()
+    harness.model.patch("Node", "n3", {"metadata": {place: {"swarmlab.rebalance": "never"}}})
+    harness.run(1)
+    assert not harness.plan().moves
+
+
+@pytest.mark.parametrize("setting", [{ALLOW: "volumes"}, {ORDER: "start-first"}, {"swarmlab.rebalance": "plan"}])
+def test_a_label_of_the_deployment_must_be_in_its_template_too(setting: Json) -> None:
+    misplaced, both = uneven(), uneven(annotations=setting)
+    for harness in (misplaced, both):
+        harness.model.patch("Deployment", "web", {"metadata": {"labels": setting}})
+        harness.start()
+    assert "belong into the pod template" in why_staying(misplaced)
+    assert len(both.plan().moves) == 1
+
+
 def test_notes_name_lost_data_and_a_missing_probe_but_no_image() -> None:
     spare = {"strategy": {"rollingUpdate": {"maxUnavailable": 1}}}
     harness = uneven(**mounting({"emptyDir": {}}), annotations={ALLOW: "volumes"}, spec=spare)

@@ -7,6 +7,8 @@ from attached_kubernetes.placer_harness import PlacerHarness, owned
 from kubernetes_builders import node, pod
 
 LEADER = {"metadata": {"labels": {"role": "leader"}}}
+PINNED = {"metadata": {"labels": {"swarmlab.rebalance": "never"}}}
+STATEFUL, STATELESS = ({"metadata": {"annotations": {"swarmlab.stateful": word}}} for word in ("true", "no"))
 RESIZED = {"spec": {"containers": pod("web", "300m")["spec"]["containers"]}}
 DEBUGGED = {
     "spec": {
@@ -27,14 +29,14 @@ def replica(number, *size, **fields):
     return owned(pod(f"db-{number}", *size, **fields), "ReplicaSet", "db")
 
 
-@pytest.mark.parametrize("patch", [LEADER, RESIZED, DEBUGGED])
+@pytest.mark.parametrize("patch", [LEADER, RESIZED, DEBUGGED, PINNED, STATEFUL, STATELESS])
 @pytest.mark.parametrize("number", range(3))
 @pytest.mark.parametrize("is_running", [True, False])
 def test_a_deployment_with_a_differing_pod_gets_even(patch, number, is_running):
     harness = uneven()
     if is_running:
         harness.start()
-    harness.model.patch("Pod", name_of(harness.model.all("Pod")[number]), patch)
+    harness.model.patch("Pod", name := name_of(harness.model.all("Pod")[number]), patch)
     harness.run(1)
     core = (harness.process if is_running else harness.start()).core
     assert [each.spec.replicated.replicas for each in core.view.services()] == [3]
@@ -42,6 +44,22 @@ def test_a_deployment_with_a_differing_pod_gets_even(patch, number, is_running):
     harness.run(LONG)
     check_tidy(harness)
     assert harness.model.serving() == AFTER
+    assert name in harness.model.objects["Pod"] or patch not in (PINNED, STATEFUL)
+
+
+def test_the_service_has_the_strictest_policy_of_the_pods_that_may_move():
+    harness = uneven()
+    core = harness.start().core
+    for policies, wanted in (
+        (("auto", "never", "auto"), "auto"),
+        (("auto", None, "plan"), "plan"),
+        (("never", "never", "never"), "never"),
+        (("never", "auto", None), None),
+    ):
+        for each, policy in zip(harness.model.all("Pod"), policies, strict=True):
+            harness.model.patch("Pod", name_of(each), {"metadata": {"labels": {"swarmlab.rebalance": policy}}})
+        harness.run(1)
+        assert [each.spec.annotations.labels.get("swarmlab.rebalance") for each in core.view.services()] == [wanted]
 
 
 def test_a_term_of_another_namespace_splits_nothing():

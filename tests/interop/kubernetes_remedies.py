@@ -1,17 +1,21 @@
-"""The remedies of `doctor`, `explain` and a plan work as typed, after `attach` was killed in the middle of a move."""
+"""The remedies of `doctor`, `explain` and a plan work as typed."""
 
 import json
 import re
 import shlex
+import subprocess
+import sys
 
 from attached_kubernetes.move_witness import wait_for_counts
 from interop.attach_process import AttachProcess
 from interop.kubernetes_moves import find_events, safe_deployment, set_cordon, swarmlab, type_remedy
-from kubernetes_plane import KubernetesPlane, deployment, node, pod
+from interop.kubernetes_search import watchdog
+from kubernetes_plane import GATE, MANIFEST, KubernetesPlane, deployment, node, pod
 from waiting import wait_until
 
 
 def the_commands_of_doctor_and_of_a_plan_work(plane: KubernetesPlane) -> None:
+    """`attach` was killed in the middle of a move."""
     plane.create(node("n1"), node("n2", unschedulable=True), node("down"))
     plane.set_ready("down", False)
     plane.create_namespace("shop")
@@ -48,34 +52,132 @@ def the_commands_of_doctor_and_of_a_plan_work(plane: KubernetesPlane) -> None:
     print("  after a failed move, the remedy of the plan allows it again")
 
 
+def mounting(volume: dict, **mount: object) -> dict:
+    container = pod("")["spec"]["containers"][0] | {"volumeMounts": [{"name": "data", "mountPath": "/data", **mount}]}
+    return {"containers": [container], "volumes": [{"name": "data", **volume}]}
+
+
+def patch_template(plane: KubernetesPlane, app: str, **template: object) -> None:
+    plane.patch("deployments", app, {"spec": {"template": template}})
+
+
 def the_settings_that_a_plan_names_let_pods_move(plane: KubernetesPlane) -> None:
-    plane.create(node("n1"), node("n2", unschedulable=True))
-    mounting = [pod("")["spec"]["containers"][0] | {"volumeMounts": [{"name": "data", "mountPath": "/data"}]}]
-    recreated = deployment("recreated", 2, gated=True)
-    recreated["spec"]["strategy"] = {"type": "Recreate"}
-    cached = deployment("cached", 2, gated=True, containers=mounting, volumes=[{"name": "data", "emptyDir": {}}])
+    plane.create(node("n1"), node("n2", cpu=64, memory="256Gi", unschedulable=True))
+    folder, nfs = {"hostPath": {"path": "/srv"}}, {"nfs": {"server": "nas", "path": "/"}}
+    allow, order = r"(swarmlab.rebalance.allow)=([\w-]+)", r"(swarmlab.rebalance.order)=([\w-]+)"
+    #: {Deployment: (its fields, the annotation in its reason)}
+    annotated = {
+        "recreated": ({}, order),
+        "writer": (mounting(nfs), order),
+        "cached": (mounting({"emptyDir": {}}), r"(\S+/safe-to-evict)=(\w+)"),
+        "scratch": (mounting({"emptyDir": {}}), allow),
+        "folder": (mounting(folder, readOnly=True), allow),
+        "shared": (mounting(folder, readOnly=True), r"(?=.*(swarmlab.rebalance.shared)).*\((/srv)\)"),
+        "named": (mounting(nfs, readOnly=True, subPathExpr="$(NODE)"), allow),
+        "host": ({"hostNetwork": True}, allow),
+        "local": ({}, allow),
+        "single": ({"replicas": 1}, allow),
+    }
+    ungated = {"plain": {}, "bound": {"schedulerName": "swarmlab"}}
+    flagged = {"flags": {"replicas": 1, **mounting({"hostPath": {"path": "/nas"}}, readOnly=True)}}
+    apps = {app: fields for app, (fields, _) in annotated.items()} | ungated | flagged
+    count = sum(fields.get("replicas", 2) for fields in apps.values())
     with AttachProcess(plane) as attach:
         swarmlab(attach.environment, "rebalance", "set", "min-age=0s")
-        plane.create(recreated, cached, deployment("plain", 2))
-        plane.wait_for_pods(6)
+        plane.create(*(deployment(app, gated=app not in ungated, **{"replicas": 2} | apps[app]) for app in apps))
+        plane.patch("deployments", "recreated", {"spec": {"strategy": {"type": "Recreate", "rollingUpdate": None}}})
+        plane.kubectl("expose", "deployment", "local", "--port=80", "--type=NodePort")
+        plane.patch("services", "local", {"spec": {"externalTrafficPolicy": "Local"}})
+        plane.wait_for_pods(count)
         set_cordon(plane, "n2", False)
         plan = swarmlab(attach.environment, "rebalance", "plan", "--kube")
         print(*(f"  {line}" for line in plan.splitlines()), sep="\n")
         set_cordon(plane, "n2", True)
-        for app, pattern, template in (
-            ("recreated", r"(swarmlab.rebalance.order)=([\w-]+)", r"metadata: {annotations: {\1: '\2'}}"),
-            ("cached", r"(\S+/safe-to-evict)=(\w+)", r"metadata: {annotations: {\1: '\2'}}"),
-            ("plain", r"'(schedulingGates: .*?)'", r"spec: {\1}"),
-        ):
-            setting = re.search(pattern, plan)
-            assert setting is not None, plan
-            plane.kubectl("patch", "deployment", app, "--patch", f"spec: {{template: {{{setting.expand(template)}}}}}")
-            plane.kubectl("rollout", "status", "deployment", app, "--timeout=100s")
-        plane.wait_for_pods(6)
+        for app, (_, pattern) in annotated.items():
+            # Several reasons may share the way out, which then follows them.
+            text = re.split(rf"(?m)^  (?:\w+, )*{app}[,:]", plan)[1].replace("\n", " ")
+            patch_template(plane, app, metadata={"annotations": dict(re.findall(pattern, text)[:1])})
+        gate = re.findall("'(schedulingGates: .*?)'", plan)[0]
+        for app in ungated:
+            plane.kubectl(
+                "patch", "deployment", app, f"-pspec: {{template: {{spec: {{{gate}, schedulerName: null}}}}}}"
+            )
+        plane.kubectl("rollout", "status", "deployment", "--timeout=100s")
+        plane.wait_for_pods(count)
         set_cordon(plane, "n2", False)
-        swarmlab(attach.environment, "rebalance", "apply", "--kube", "--wait")
-        for app in ("recreated", "cached", "plain"):
-            wait_for_counts(plane, app, 1, 1)
+        for flags, moved in (((), apps.keys() - flagged), (("--allow=one-replica", "--shared=/nas"), apps.keys())):
+            plan = swarmlab(attach.environment, "rebalance", "plan", "--kube", *flags)
+            command = shlex.split(plan.rpartition("To make these moves: swarmlab")[2])
+            swarmlab(attach.environment, *command, "--wait", "--timeout=3m")
+            pods = plane.list("pods", fieldSelector="spec.nodeName=n2")
+            assert {each["metadata"]["labels"]["app"] for each in pods} == moved, plan
 
 
-CHAPTERS = (the_settings_that_a_plan_names_let_pods_move, the_commands_of_doctor_and_of_a_plan_work)
+def wait_for_remedies(environment: dict[str, str], *checks: str) -> str:
+    """Wait until only these checks of `doctor` find something, beside those of late pods. Return the remedies."""
+    findings: list[dict] = []
+
+    def has_them() -> bool:
+        command = [sys.executable, "-m", "swarmlab", "doctor", "--kube", "-o", "json"]
+        output = subprocess.run(command, env=environment, capture_output=True, check=False).stdout
+        findings[:] = (each for each in json.loads(output) if each.get("remedy"))
+        return {each["check"] for each in findings} - {"services", "tasks"} == set(checks)
+
+    wait_until(has_them, lambda: findings, 2)
+    remedies = "\n".join(f"  {each['check']}: {each['remedy']}" for each in findings)
+    print(remedies or "  doctor finds nothing")
+    return remedies
+
+
+def the_remedies_for_waiting_pods_start_them(plane: KubernetesPlane) -> None:
+    alone = plane.environment() | {"XDG_RUNTIME_DIR": str(plane.directory)}
+    disk, gates = mounting({"csi": {"driver": "disk"}}), {"schedulingGates": [{"name": GATE}]}
+    plane.create(node("n1"), deployment("gated", gated=True), deployment("bound", schedulerName="swarmlab"))
+    plane.create(deployment("disk", schedulerName="swarmlab", **disk))
+    wait_for_remedies(alone, "gate", "binding", "unmodelled")
+    patch_template(plane, "bound", spec={"schedulerName": None})
+    patch_template(plane, "disk", spec={"schedulerName": None, **gates})
+    plane.apply_manifest()
+    with watchdog(plane, MANIFEST):
+        plane.wait_for_pods(3)
+    with AttachProcess(plane) as attach:
+        plane.create(deployment("typo", schedulingGates=[{"name": "swarmlab/placement"}]))
+        plane.create(deployment("ssd", gated=True, nodeSelector={"disk": "ssd"}))
+        assert GATE in wait_for_remedies(attach.environment, "gate")
+        patch_template(plane, "typo", spec=gates)
+        text = swarmlab(attach.environment, "explain", "--kube", "deployment/ssd")
+        plane.kubectl("get", "pod", re.findall(r"for example default/(\S+):", text)[0])
+        plane.kubectl(
+            "label", "node", *re.findall(r"fits on node (\S+) but for this: the node selector (\S+)", text)[0]
+        )
+        plane.wait_for_pods(5)
+        plane.create(deployment("big", cpu=9, gated=True))
+        plane.wait_for_pods(6, lambda each: not each["spec"].get("schedulingGates"))
+        [cpu] = re.findall(r"reservation is <= (\S+)", swarmlab(attach.environment, "explain", "--kube", "big"))
+        plane.kubectl("set", "resources", "deployment/big", f"--requests=cpu={cpu}")
+        plane.wait_for_pods(6)
+        wait_for_remedies(attach.environment)
+
+
+def the_remedies_for_missing_rights_end_the_findings(plane: KubernetesPlane) -> None:
+    plane.create(node("n1"), pod("web", gated=True))
+    user = plane.user("list,watch pods,nodes,replicasets,deployments,services,poddisruptionbudgets")
+    with AttachProcess(plane, "--deadline=2s", kubeconfig=user) as attach:
+        remedies = wait_for_remedies(attach.environment, "server", "rights", "lease", "gate", "hints")
+        events = type_remedy(attach.environment, remedies, "events")
+        assert "write-failed" in events, events
+        assert "gates-late" in events, events
+    with AttachProcess(plane, "--read-only", kubeconfig=user) as attach:
+        wait_for_remedies(attach.environment, "gate")
+    plane.apply_manifest()
+    with AttachProcess(plane, kubeconfig=plane.service_account("swarmlab", "swarmlab")) as attach:
+        plane.wait_for_pods(1)
+        wait_for_remedies(attach.environment)
+
+
+CHAPTERS = (
+    the_remedies_for_waiting_pods_start_them,
+    the_remedies_for_missing_rights_end_the_findings,
+    the_settings_that_a_plan_names_let_pods_move,
+    the_commands_of_doctor_and_of_a_plan_work,
+)

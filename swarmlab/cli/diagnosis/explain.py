@@ -9,7 +9,7 @@ from textwrap import wrap
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.cli.connection.client import Client, connect, find_node, find_tasks
+from swarmlab.cli.connection.client import Client, connect, find_node, find_tasks, names_of
 from swarmlab.cli.connection.kube_flag import with_kube_flag
 from swarmlab.cli.diagnosis.arguments import NODES
 from swarmlab.cli.diagnosis.docker_remedies import with_docker_commands
@@ -48,6 +48,8 @@ async def explain(options: argparse.Namespace) -> None:
                     if task.id not in tasks:
                         tasks[task.id] = task
                         found.append(await client.explain(task.id))
+        if pods is not None and options.output in ("table", "wide"):
+            found = [await _with_pod_names(client, one) for one in found]
     if not show_data((one.task_id for one in found if isinstance(one, api.Explanation)), found, options.output):
         limit = NODES if options.nodes is None else options.nodes
         tasks, found = printable_texts(tasks), printable_texts(found)
@@ -84,6 +86,15 @@ async def _explain_service(client: Client, service: api.Service) -> api.ServiceE
     problems = find_problems(service, tasks, api.Instant(time.time_ns()), lost)
     texts = [problem.detail for problem in problems if not problem.waits]
     return replace(explanation, summary="; ".join([*texts, explanation.summary, *port_hints(service, tasks, nodes)]))
+
+
+async def _with_pod_names(client: Client, explanation: AnyExplanation) -> AnyExplanation:
+    """Return the explanation with names for the uids of its waiting pods, since kubectl takes no uid."""
+    if not isinstance(explanation, api.ServiceExplanation) or not explanation.waiting:
+        return explanation
+    names = await names_of(client, [one.task_id for one in explanation.waiting])
+    waiting = tuple(replace(one, task_id=names[one.task_id]) for one in explanation.waiting)
+    return replace(explanation, waiting=waiting)
 
 
 async def _tasks(client: Client, word: str) -> Sequence[api.Task]:

@@ -104,6 +104,16 @@ def _gates_of(task: api.Task) -> set[str]:
 
 
 def _gate(facts: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
+    misspelt = [
+        (task.annotations.name, gate)
+        for task in facts.tasks
+        for gate in _gates_of(task) - {_GATE}
+        if "swarmlab" in gate
+    ]
+    if misspelt:
+        pod, gate = min(misspelt)
+        text = f"{pod} waits at the gate {gate}, which neither swarmlab nor its watchdog opens"
+        return [problem(text, f"name the gate {_GATE} in its template", severe=True)]
     later = sorted(task.annotations.name for task in facts.tasks if _gates_of(task) > {_GATE})
     if later and not (status.gated_count or status.is_acting or status.lease_holder):
         text = f"pods have the gate {_GATE} beside another one, and no instance acts: {_pods(later, len(later))}"

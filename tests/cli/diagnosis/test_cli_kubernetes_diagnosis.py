@@ -103,6 +103,13 @@ def test_a_pod_with_two_gates_needs_an_instance_or_the_watchdog() -> None:
     assert [[check for check, _, _ in problems(each, tasks=tasks)] for each in (ACTING, READING)] == [[], ["gate"]]
 
 
+def test_a_misspelt_gate_is_an_error() -> None:
+    status = api.TaskStatus(state=api.TaskState.NEW, err=f"{AT_GATES}swarmlab.io/placment")
+    [(check, level, text)] = problems(ACTING, tasks=(replace(a_task(a_service("web"), 1), status=status),))
+    assert (check, level) == ("gate", ERROR)
+    assert "the gate swarmlab.io/placment, which neither" in text
+
+
 def test_remedies_have_the_flag_and_the_context_of_the_command() -> None:
     remedy = "'swarmlab explain a/w0', 'swarmlab attach --kube', 'swarmlab rebalance resume' or 'swarmlab events'"
     wanted = "'swarmlab explain a/w0 {0}', 'swarmlab attach {0}', 'swarmlab rebalance resume {0}' or 'swarmlab events'"
