@@ -1,11 +1,13 @@
 """The backfill scheduler: a job may start out of order if it delays none of the jobs that were tested before it."""
 
 import math
-from collections import Counter, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Hashable, Iterator
 from itertools import islice
 
-from swarmlab.plugin import MINUTE, SECOND, Turn
+import numpy as np
+
+from swarmlab.plugin import MINUTE, SECOND, Ints, Turn
 
 from .config import SlurmPartition
 from .job import SlurmJob
@@ -29,8 +31,8 @@ class BackfillCycle:
 
     def __init__(self, turn: Turn, table: SlurmJobTable) -> None:
         self._turn, self._table, self._parameters = turn, table, table.config.parameters
-        #: Tested jobs whose reservations are yet to be made, in order.
-        self._deferred: deque[SlurmJob] = deque()
+        #: Tested jobs whose reservations are yet to be made, in order, for each `SlurmPartition.island`.
+        self._deferred: dict[int, deque[SlurmJob]] = defaultdict(deque)
         #: Tested jobs that have not started, of each array and partition.
         self._of_arrays: Counter[tuple[str, SlurmPartition]] = Counter()
         self._of_partitions: Counter[SlurmPartition] = Counter()
@@ -45,7 +47,7 @@ class BackfillCycle:
                 if not starts_left:
                     return
                 continue
-            self._deferred.append(job)
+            self._deferred[job.partition.island].append(job)
             if job.array:
                 self._of_arrays[job.array, job.partition] += 1
 
@@ -69,22 +71,23 @@ class BackfillCycle:
 
     def _keeps_room(self, job: SlurmJob) -> bool:
         """Return whether a job has room beside the reservations of all jobs before it."""
-        batch = 1
-        while self._turn.room(job.queued).sum() >= job.queued.tasks:
-            if not self._deferred:
+        batch, deferred = 1, self._deferred[job.partition.island]
+        while _is_enough(self._turn.room(job.queued), job.queued.tasks):
+            if not deferred:
                 return True
-            for _ in range(min(batch, len(self._deferred))):
-                self._reserve(self._deferred.popleft())
-            batch += 1
+            for _ in range(min(batch, len(deferred))):
+                self._reserve(deferred.popleft())
+            batch += 2
         return False
 
     def _reserve(self, job: SlurmJob) -> None:
         parameters, partition = self._parameters, job.partition
         if (
-            self._table.can_reserve(job, self._turn.now)
+            job.queued.started is None
+            and self._table.can_reserve(job, self._turn.now)
             and "noreserve" not in job.qos.flags
             and self._of_partitions[partition] < (parameters["bf_job_part_count_reserve"] or math.inf)
-            # A job with several partitions reserves in the first of them.
+            # A job has one reservation, so one with several partitions reserves in only one of them.
             and not len(job.queued.nodes)
         ):
             self._of_partitions[partition] += self._turn.reserve_nodes(
@@ -94,3 +97,8 @@ class BackfillCycle:
                 resolution=parameters["bf_resolution"] * SECOND,
                 timer=False,
             )
+
+
+def _is_enough(room: Ints, tasks: int) -> bool:
+    nodes = np.count_nonzero(room)  # Several times faster than the sum.
+    return bool(nodes >= tasks or (nodes and room.sum() >= tasks))

@@ -74,6 +74,8 @@ class SlurmPartition:
             return 0 if text.lower() in ("unlimited", "infinite") else parse_count(f"{key} of partition {name}", text)
 
         self.name, self.values, self.nodes = name, values, nodes
+        #: Partitions that share nodes, also through others, have the same number.
+        self.island = 0
         # Old versions have one setting for both.
         self.tier = count("PriorityTier", values.get("priority", "1"))
         self.job_factor = count("PriorityJobFactor", values.get("priority", "1"))
@@ -136,6 +138,13 @@ class SlurmConfig:
         self.cluster = SlurmPartition("", {}, np.array(order), table)
         defaults = [one for one in self.partitions.values() if one.values.get("default", "").lower() == "yes"]
         self.default_partition = defaults[-1] if defaults else self.cluster
+        # Without a default partition, a job may use all nodes.
+        islands = np.arange(len(table)) * bool(defaults)
+        used = [partition for partition in self.partitions.values() if len(partition.nodes)]
+        for partition in used:
+            islands[np.isin(islands, islands[partition.nodes])] = islands[partition.nodes[0]]
+        for partition in used:
+            partition.island = int(islands[partition.nodes[0]])
 
     def text(self, name: str) -> str:
         """Return one of `SETTINGS`."""

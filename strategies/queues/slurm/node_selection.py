@@ -12,6 +12,8 @@ from .limits import SlurmLimits
 def select_nodes(turn: Turn, job: SlurmJob, nodes: Ints, config: SlurmConfig, limits: SlurmLimits) -> Ints | None:
     """Return as many of these nodes, which are sorted by weight, as the job needs; None if too few have room."""
     room, tasks = turn.room(job.queued), job.queued.tasks
+    if not np.count_nonzero(room):
+        return None
     nodes = limits.restrict(job, nodes[room[nodes] > 0])
     last = int(room[nodes].cumsum().searchsorted(tasks))
     if last >= len(nodes) - 1:
