@@ -54,6 +54,8 @@ def bind_to_site(
     bound = [replace(machine, labels=labels) for machine, labels in zip(machines, binding.labels, strict=True)]
     own = tuple(bound) if tuple(machines) == trace.machines else trace.machines
     notes = [note for note in notes if not _OUTDATED.search(note)] + binding.list_notes()
+    if any(one.resources.generic for one in machines) and not any(kind.resources.generic for kind in kinds):
+        notes.append("The site has GPUs, but no job has any; sacct shows them if AccountingStorageTRES has gres/gpu")
     return replace(trace, kinds=tuple(kinds), kind=kind_of_task, machines=own), bound, notes
 
 

@@ -8,7 +8,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from swarmlab.plugin import Option, Turn, hookimpl
+from swarmlab.plugin import InvalidSpec, Option, PluginError, Turn, hookimpl
 
 from .config import OF_SITE, PARAMETERS, SETTINGS
 from .controller import SlurmController
@@ -32,5 +32,8 @@ def swarmlab_add_options() -> Sequence[Option]:
 def swarmlab_schedule(turn: Turn, options: Mapping[str, Any]) -> None:
     """Decide as the Slurm of `--cluster` would: multifactor priority, limits, the main scheduler and backfill."""
     if "slurm" not in turn.data:
-        turn.data["slurm"] = SlurmController(turn, options)
+        try:
+            turn.data["slurm"] = SlurmController(turn, options)
+        except InvalidSpec as error:
+            raise PluginError("slurm", "", str(error)) from None
     turn.data["slurm"].run_turn(turn)

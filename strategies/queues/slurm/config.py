@@ -9,7 +9,7 @@ import numpy as np
 
 from swarmlab.plugin import Ints, InvalidSpec, NodeTable
 
-from .values import MODELLED_TRES, parse_count, parse_list, parse_time, parse_tres
+from .values import MODELLED_TRES, parse_count, parse_list, parse_time, parse_tres, to_natural_key
 
 #: Value of an option that overrides nothing.
 OF_SITE = "site"
@@ -125,7 +125,7 @@ class SlurmConfig:
         weights, names = table.label("node.labels.slurm.weight"), table.hostnames
         self.node_weights = np.array([int(weight or 1) for weight in weights])
         #: The place of each node in the order of the names.
-        self.node_places = np.argsort(np.argsort(list(map(_natural_key, names)), kind="stable"))
+        self.node_places = np.argsort(np.argsort(list(map(to_natural_key, names)), kind="stable"))
         order = np.lexsort((self.node_places, self.node_weights)).tolist()
         members: dict[str, list[int]] = {name: [] for name in site["partitions"]}
         for node, listed in zip(order, table.label("node.labels.slurm.partitions")[order], strict=True):
@@ -197,8 +197,3 @@ def _check_overrides(overrides: Mapping[str, str], settings: Mapping[str, str]) 
         for item, value in parse_list(overrides.get(name, "")).items():
             if not is_modelled(item) and of_site.get(item) != value:
                 raise InvalidSpec(f"slurm.{name} sets {item}, which is not modelled")
-
-
-def _natural_key(name: str) -> str:
-    """Return a key by which c9 comes before c10."""
-    return re.sub("[0-9]+", lambda digits: digits[0].zfill(20), name)

@@ -4,7 +4,7 @@ from swarmlab.plugin import QueuedJob
 
 from .accounting import SlurmAccounting
 from .config import SlurmConfig, SlurmPartition
-from .values import Tres
+from .values import Tres, to_natural_key
 
 
 class SlurmJob:
@@ -35,7 +35,7 @@ class SlurmJob:
         #: The part of its priority that does not change, and the whole.
         self.fixed_priority, self.priority = 0.0, 0
         #: The queue is sorted by this key: tier, priority, submission and job id.
-        self.rank: tuple[int, int, int, int, str] = (0, 0, 0, 0, "")
+        self.rank: tuple[int, int, int, str] = 0, 0, queued.arrived, to_natural_key(queued.name)
 
     def _bill(self, config: SlurmConfig) -> float:
         parts = {name: weight * self.tres.get(name, 0) for name, weight in self.partition.billing.items()}

@@ -110,7 +110,7 @@ class SlurmJobTable:
         parameters = self.config.parameters
         return (
             job.priority >= parameters["bf_min_prio_reserve"]
-            and now - job.queued.eligible >= parameters["bf_min_age_reserve"] * SECOND
+            and now - (job.queued.eligible or now) >= parameters["bf_min_age_reserve"] * SECOND
             and not self.limits.lacks_nodes(job)
         )
 

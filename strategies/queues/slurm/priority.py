@@ -48,7 +48,7 @@ class MultifactorPriority:
                 job.priority = max(priority, job.priority if only_grows else 1)
             else:
                 job.priority = 2**32 - queued.details.nice
-            job.rank = -job.partition.tier, -job.priority, queued.arrived, len(queued.name), queued.name
+            job.rank = -job.partition.tier, -job.priority, queued.arrived, job.rank[3]
 
     def _normalize(self, name: str, value: float, highest: float) -> float:
         if "no_normal_all" in self._config.flags or f"no_normal_{name}" in self._config.flags:

@@ -214,6 +214,7 @@ def test_notes_name_what_is_assumed_or_not_modelled(replay):
         "FORCE:2 of p",
         "PreemptType",
         "bf_busy_nodes",
+        "AccountingStorageTRES",
         "Licenses",
         "GrpTRESMins",
         "gone",

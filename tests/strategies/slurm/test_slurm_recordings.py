@@ -31,12 +31,20 @@ def real_waits(name):
 
 
 @cache
-def replay(seed, cluster=SITE / "slurm.conf", queue="slurm", **settings):
+def replay(seed, cluster=SITE / "slurm.conf", **settings):
     settings |= {"associations": SITE / "associations.txt", "qos": SITE / "qos.txt"}
-    parameters = {f"slurm.{key}": str(value) for key, value in settings.items() if queue == "slurm"}
+    parameters = {f"slurm.{key}": str(value) for key, value in settings.items()}
     log = str(SITE / "sacct.txt")
     return simulate(
-        Run(workload=log, cluster=str(cluster), strategy="spread", queue=queue, parameters=parameters, seed=seed)
+        Run(
+            workload=log,
+            cluster=str(cluster),
+            strategy="spread",
+            queue="slurm",
+            parameters=parameters,
+            seed=seed,
+            plugins=("power",),
+        )
     )
 
 
@@ -53,6 +61,14 @@ def test_waits_are_about_as_close_to_slurm_as_another_run_of_slurm():
     assert simulated.mean() == pytest.approx(real.mean(), rel=0.1)
     assert abs(simulated[:, None] - real).mean() < between_real + 0.1 * real.mean()
     assert (simulated[0] != simulated[1]).any()
+
+
+def test_use_and_energy_are_those_of_the_log_on_the_nodes_of_the_site():
+    rows, metrics = read_rows(SITE / "sacct.txt"), replay(0).metrics
+    seconds = [(np.datetime64(row["End"]) - np.datetime64(row["Start"])).astype(int) for row in rows]
+    work = np.dot(seconds, [int(row["AllocCPUS"]) for row in rows])
+    assert metrics["use_cpu"] == pytest.approx(work / 160 / metrics["makespan_seconds"], rel=0.001)
+    assert metrics["energy_kwh"] == pytest.approx(work * 10 / 3.6e6, rel=0.001)
 
 
 @pytest.mark.long
