@@ -125,3 +125,11 @@ def test_the_plan_names_a_variable_that_may_lead_to_other_shared_data() -> None:
     swarm.create("shop", 2, 0, ContainerSpec={"Image": "v2", "Env": ["DATA=/d/{{.Node.Hostname}}"], "Mounts": [mount]})
     plan = AttachedHarness(swarm, {"mode": "plan", "shared": "/nas"}).core.rebalance_plan(api.RebalanceOrder())
     assert "{{.Node.Hostname}} changes with the move" in str(plan)
+
+
+def test_a_single_replica_that_stops_slowly_is_told_both_obstacles() -> None:
+    swarm = SwarmKitModel("a", "b")
+    for name in ("mail", "wiki"):
+        swarm.create(name, 1, 0, ContainerSpec={"Image": "v2", "StopGracePeriod": 90 * api.SECOND})
+    reasons = _reasons(AttachedHarness(swarm, {"mode": "plan"}))
+    assert ("grace period" in reasons, "also needs --allow one-replica" in reasons) == (True, True)

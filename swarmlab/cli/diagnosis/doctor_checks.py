@@ -113,7 +113,7 @@ def _nodes(facts: ClusterFacts) -> CheckResult:
     if len(stopped) < len(down):
         program = "Docker" if facts.is_attached else "the node process"
         remedies.append(f"check that {program} runs there and can connect to port 2377 of a manager")
-    remedies.append("'swarmlab node rm' removes a node that will not return")
+    remedies.append("'swarmlab node rm NODE' removes a node that will not return")
     text = f"{len(down)} of {len(facts.nodes)} nodes are not ready: {some_names(down)}"
     return [problem(text, "; ".join(remedies))]
 
@@ -311,7 +311,7 @@ def _move_problems(status: api.RebalanceStatus, names: Mapping[str, str]) -> Ite
         yield problem(
             f"services do not move, since their images cannot be read and may declare volumes: {services}",
             "pull the images on the manager of a Docker Swarm; if they keep no data, label the services "
-            "swarmlab.rebalance.allow=unknown-image",
+            "swarmlab.rebalance.allow=unknown-image, those of a stack under deploy.labels",
         )
 
 
@@ -368,7 +368,7 @@ def _services(facts: ClusterFacts) -> CheckResult:
         problem(one.text, one.remedy, severe=one.severe)
         for service in sorted(facts.services, key=api.name_of)
         for one in find_problems(service, tasks[service.id], facts.now, lost)
-    ] or "all have their tasks, and no update has failed"
+    ] or "none has lost tasks, and no update has failed"
 
 
 def _ports(facts: ClusterFacts) -> CheckResult:
@@ -401,6 +401,8 @@ def _metrics(facts: ClusterFacts) -> CheckResult:
         return [problem(text, "open the port in the firewall, or correct the node label swarmlab.metrics")]
     if facts.metrics:
         return f"served at {some_names(tuple(facts.metrics))}"
+    if facts.is_attached and facts.kubernetes is None:
+        return "disabled; 'swarmlab attach' serves them, unless it has --metrics off"
     return "disabled; --metrics ADDR at the start enables them"
 
 

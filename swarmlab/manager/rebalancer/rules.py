@@ -177,9 +177,11 @@ class SlotRules(MoveRules):
             return api.Reason("policy", "it is a job: {}; {}", (sign, _JOB_WAY_OUT))
         if promise.objection:
             return api.Reason("policy", "{}", (promise.objection,))
-        if why:
+        refusal = promise.refused_orders.get(self.order_of(found)) if promise.refused_orders else None
+        if why and not (refusal and promise.edits_placement):
             return why
-        if promise.refused_orders and (refusal := promise.refused_orders.get(self.order_of(found))):
+        if refusal:
+            refusal += f"; as the only replica, it also needs --allow {ONE_REPLICA}" if why else ""
             return self._find_local_data(service) or api.Reason("policy", "{}", (refusal,))
         if failure := self._failures.get(service.id, {}).get(api.NodeId("")):
             return api.Reason("policy", "a move has failed: {}; 'swarmlab rebalance resume' allows another", (failure,))
