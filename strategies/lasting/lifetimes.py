@@ -58,7 +58,7 @@ class _TaskClass(NamedTuple):
 class LifetimeForecast:
     """Forecast for one view. Creating it reads all tasks.
 
-    Tasks of global services are left out: they run on every node, so they keep none in use.
+    Tasks that belong to their node, as of a global service or a DaemonSet, are left out: they keep none in use.
     """
 
     def __init__(self, view: ClusterView) -> None:
@@ -66,9 +66,9 @@ class LifetimeForecast:
         active = [
             (task, at) for task in view.all_tasks() if task.active and (at := nodes.index(task.node_id)) is not None
         ]
-        #: Active tasks of each node, with those of global services.
+        #: Active tasks of each node, with those that belong to it.
         self.counts = np.bincount([at for _, at in active], minlength=len(nodes))
-        active = [(task, at) for task, at in active if not _is_global(services.get(task.service))]
+        active = [(task, at) for task, at in active if not _is_node_bound(services.get(task.service))]
         #: Tasks that keep nodes in use, and the index of the node of each.
         self.tasks: Sequence[TaskView] = [task for task, _ in active]
         self.nodes: Ints = np.array([at for _, at in active], np.int64)
@@ -143,8 +143,8 @@ def expected_seconds(chances: Floats) -> Floats:
     return found
 
 
-def _is_global(service: ServiceView | None) -> bool:
-    return service is not None and service.mode == "global"
+def _is_node_bound(service: ServiceView | None) -> bool:
+    return service is not None and service.is_node_bound
 
 
 def size_of(reservation: Reservation) -> Hashable:

@@ -10,6 +10,7 @@ from swarmlab_strategies.lasting.lifetimes import AHEAD, LifetimeForecast
 
 from swarmlab import api
 from swarmlab.api import HOUR, MINUTE, SECOND, TaskState
+from swarmlab.kubernetes.store_labels import NODE_BOUND
 from swarmlab.manager.moves import MOVE_SINCE
 from swarmlab.plugin import Host, Moves, PluginError, Scores, Trigger, hookimpl
 from swarmlab.plugin.loading import load_installed
@@ -91,8 +92,8 @@ def test_running_tasks_count_for_the_ages_that_they_have_passed() -> None:
     assert np.interp(600, AHEAD, chances) == pytest.approx(0.75, abs=0.02)
 
 
-def test_a_global_service_keeps_no_node_in_use() -> None:
-    agent = a_service("agent", mode="global")
+@pytest.mark.parametrize("agent", [a_service("agent", mode="global"), a_service("agent", labels={NODE_BOUND: "true"})])
+def test_tasks_that_belong_to_their_node_keep_none_in_use(agent: api.Service) -> None:
     view = cluster(HISTORY, agent, running(agent, "n1", since=99 * HOUR), running(NIGHTLY, "n2")).seen()
     assert LifetimeForecast(view).empty[:, 10].round(1).tolist() == [1, 0, 1]
 
