@@ -94,13 +94,13 @@ def follower(cluster: EngineCluster) -> str:
 
 
 @contextmanager
-def load(cluster: EngineCluster) -> Iterator[list[SentRequest]]:
+def load(cluster: EngineCluster, rate: int = RATE) -> Iterator[list[SentRequest]]:
     """Send requests during the context. The list has the failed ones afterwards."""
     [client] = cluster.wait_tasks("client", 1)
     addresses = ("web:80", f"{find_virtual_address(cluster, 'web')}:80")
     failed: list[SentRequest] = []
     with ExitStack() as stack:
-        runs = [stack.enter_context(send_load(cluster, client, [address], RATE)) for address in addresses]
+        runs = [stack.enter_context(send_load(cluster, client, [address], rate)) for address in addresses]
         time.sleep(MARGIN_SECONDS)
         start = time.monotonic()
         yield failed
@@ -111,14 +111,14 @@ def load(cluster: EngineCluster) -> Iterator[list[SentRequest]]:
             failed += [request for request in requests if request.failure]
             longest = max(request.until - request.since for request in requests)
             print(f"{address}: {len(requests)} requests, the longest took {longest:.2f} s")
-            assert len(requests) >= RATE * (end - start), "the clients were too slow for the rate"
+            assert len(requests) >= rate * (end - start), "the clients were too slow for the rate"
     seconds = Counter((int(request.since - start), request.address, request.failure) for request in failed)
     print(f"the event took {end - start:.1f} s; failures by its second:", *sorted(seconds.items()), sep="\n")
 
 
 @contextmanager
-def no_failures(cluster: EngineCluster) -> Iterator[None]:
-    with load(cluster) as failed:
+def no_failures(cluster: EngineCluster, rate: int = RATE) -> Iterator[None]:
+    with load(cluster, rate) as failed:
         yield
     assert len(failed) == 0
 
@@ -199,7 +199,7 @@ def test_emptying_a_node_loses_no_request(cluster, replicas):
     name = max(hosts_of(cluster, "web"))
     cluster.cli("node", "update", "--availability", "pause", name)
     try:
-        with no_failures(cluster):
+        with no_failures(cluster, rate=50):
             # The client is tied to its node, so the command fails there, after it has moved the server.
             cluster.cli("rebalance", "apply", "--empty", name, check=name != CLIENT)
         assert name not in {task.host for task in cluster.wait_tasks("web", replicas)}

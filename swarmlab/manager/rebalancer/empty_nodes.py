@@ -146,8 +146,9 @@ class _SpareSearch:
             choice = self._targets.extend(view, hosted[node], emptied, ranks)
             if choice.left:
                 [move], emptied[place], ranks[place] = choice.left, False, 0
-                origin = "" if move.source == node else "it would come from a node that goes, and "
-                obstacles[node] = replace(move, why=f"{origin}{move.why}")
+                own = next((each for each in self._wanted[node] if each.service == move.service), None)
+                origin = "" if own else "it would come from a node that goes, and "
+                obstacles[node] = replace(own or move, why=f"{origin}{move.why}")
                 continue
             view = choice.view
             for move in choice.moves:
