@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
-from swarmlab.component import CancelTimer, Effect, PostEvent, Proposed, Record, SetTimer
+from swarmlab.component import Effect, PostEvent, Proposed, Record
 from swarmlab.manager.moves import (
     STOP_FIRST,
     TASKS_CHANGED,
@@ -43,6 +43,7 @@ from swarmlab.manager.rebalancer.plan_execution import (
     WAITS,
     PlanExecution,
 )
+from swarmlab.manager.rebalancer.plan_timing import RebalancerTimer
 from swarmlab.manager.rebalancer.planner import MoveChecks, VettedPlan
 from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.state import (
@@ -62,8 +63,6 @@ ANSWER_TIMEOUT = api.Duration(5 * api.SECOND)
 RECOVERY_TIME = api.Duration(2 * api.MINUTE)
 #: Ended plans of this term whose moves are kept.
 MAX_EXECUTIONS = 10
-#: The second timer fires at the next end of a `monitor` or a `delay`.
-ANSWER_TIMER, PACE_TIMER = "answer", "pace"
 #: Reasons why moves that wait are left.
 TOO_FEW_RUNNING = api.Reason(
     "other", "it would have to stop first, but too few other replicas of its service are running"
@@ -185,7 +184,7 @@ class PlanExecutor:
         self.execution = None
         self.executions.append(execution)
         moved, failed, left = execution.count(MOVED), execution.count(FAILED), execution.count(LEFT)
-        yield CancelTimer(ANSWER_TIMER)
+        yield RebalancerTimer.ANSWER.cancel()
         yield Record("rebalance-done", {"plan": execution.number, "moved": moved, "failed": failed, "left": left})
         record = execution.to_record()
         self.state_writer.enqueue(lambda state: state.with_plan(record))
@@ -297,7 +296,7 @@ class PlanExecutor:
         at = min((end for end in ends if end > context.now), default=None)
         if at is not None and at != self._pace_timer:
             self._pace_timer = at
-            yield SetTimer(PACE_TIMER, at)
+            yield RebalancerTimer.PACE.set_at(at)
 
     def on_proposal_result(self, event: Proposed, context: VettingContext) -> Iterator[Effect]:
         """Request the moves that were saved. After an error, propose again later."""
@@ -311,7 +310,7 @@ class PlanExecutor:
                 yield from self._finish(self._at_mover.pop(move.task), LEFT, context.state.blocking_reason)
         elif saved:
             yield PostEvent(self._mover, MovesRequested(tuple(saved)))
-            yield SetTimer(ANSWER_TIMER, api.after(context.now, ANSWER_TIMEOUT))
+            yield RebalancerTimer.ANSWER.set_at(api.after(context.now, ANSWER_TIMEOUT))
         yield from self.continue_plan(context)
 
     # --- reports of the mover

@@ -1,4 +1,8 @@
-"""The rebalancer component: decides when to plan moves, and runs one plan at a time."""
+"""The rebalancer component: decides when to plan moves, and runs one plan at a time.
+
+It connects four parts. `PendingTriggers` collects the changes that may call for moves. `PlanTiming`, which has the
+table of states, decides when a plan is due. `plan_moves` makes that plan, and `PlanExecutor` carries it out.
+"""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -8,7 +12,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
-from swarmlab.component import CancelTimer, Effect, Event, Proposed, Record, SetTimer, TimerFired
+from swarmlab.component import Effect, Event, Proposed, Record, TimerFired
 from swarmlab.manager.moves import (
     ORCHESTRATOR,
     PROMISE_KIND,
@@ -27,6 +31,7 @@ from swarmlab.manager.orchestrator.slots import has_stopped
 from swarmlab.manager.rebalancer.oscillation import OscillationDetector
 from swarmlab.manager.rebalancer.plan_execution import MOVED, UNDER_WAY
 from swarmlab.manager.rebalancer.plan_executor import PlanExecutor, find_held_moves, find_lost_replicas
+from swarmlab.manager.rebalancer.plan_timing import PlanTiming, RebalancerTimer
 from swarmlab.manager.rebalancer.planner import VettedPlan, plan_moves
 from swarmlab.manager.rebalancer.room import MAKE_ROOM, plan_room
 from swarmlab.manager.rebalancer.rules import SlotRules, VettingContext
@@ -38,15 +43,9 @@ from swarmlab.manager.scheduler.view import to_service_view
 from swarmlab.plugin import Host, PluginError, Trigger
 from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
 
-#: Each trigger restarts the settle timer, but a plan waits for at most this many settle times in all. It is also the
-#: least time between two plans without a trigger.
-MAX_SETTLE_PERIODS = 10
-
 #: Time between two requests for samples of the usage.
 USAGE_INTERVAL = api.Duration(15 * api.SECOND)
 
-_SETTLE, _STABLE, _USAGE = "settle", "stable", "usage"
-_DRIFT, _SCHEDULE, _HOURS, _LATER, _ROOM = "drift", "schedule", "hours", "later", "room"
 #: Settings that decide which tasks may move.
 _WIDENING = ("allow", "shared", "only-labelled")
 _UPDATING = (api.UpdateState.UPDATING, api.UpdateState.ROLLBACK_STARTED)
@@ -129,20 +128,7 @@ class Rebalancer:
         self._waiting = RoomQueue()
         #: The rebalance strategy at the last change of the cluster object.
         self._rebalance_strategy = self._host.registry.rebalance_strategy
-        #: Whether to plan without a trigger; and whether the only reason is the end of the last plan.
-        self._replan = False
-        self._chained = False
-        #: Moves of the last plan are not allowed yet. Plan again once they are.
-        self._postponed = False
-        #: The time of that timer, which later plans do not cancel.
-        self._postponed_until: api.Instant | None = None
-        #: The trigger of a plan that the strategy is still computing.
-        self._deferred_trigger: Trigger | None = None
-        #: The time of the first pending trigger.
-        self._first_trigger_at: api.Instant | None = None
-        self._planned_at: api.Instant | None = None
-        #: Whether the drift timer is set.
-        self._drift_timer_set = False
+        self._timing = PlanTiming(self._settle)
         #: Nodes and services that blocked moves of the last plan. If a task ends there, a new plan may succeed.
         self._blocking: frozenset[api.NodeId | api.ServiceId] = frozenset()
 
@@ -188,7 +174,7 @@ class Rebalancer:
     def memory(self) -> PlanningMemory:
         """What another rebalancer needs to plan at the same times as this one."""
         losses = self._triggers.arrivals.losses.times
-        return PlanningMemory(self._planned_at, self._blocking, self._postponed_until, losses)
+        return PlanningMemory(self._timing.planned_at, self._blocking, self._timing.postponed_until, losses)
 
     @property
     def has_pending_plan(self) -> bool:
@@ -196,7 +182,7 @@ class Rebalancer:
         return (
             self.is_automatic
             and not self.state.blocking_reason
-            and (self._triggers.has_pending or self._replan or self._postponed)
+            and (self._triggers.has_pending or self._timing.needs_replan or self._timing.is_postponed)
         )
 
     def vetting_context(self, trigger: Trigger, now: api.Instant) -> VettingContext:
@@ -252,12 +238,11 @@ class Rebalancer:
             yield from self._check_lost_replicas(now)
         if self.is_automatic:
             if self._continues is None:
-                self._replan = True
-                yield SetTimer(_SETTLE, api.after(now, self._settle))
+                yield from self._timing.replan(now)
             else:
-                self._planned_at, self._blocking, self._postponed_until, _ = self._continues
-                if self._postponed_until is not None and self._postponed_until > now:
-                    yield SetTimer(_LATER, self._postponed_until)
+                self._timing.planned_at, self._blocking, self._timing.postponed_until, _ = self._continues
+                if self._timing.postponed_until is not None and self._timing.postponed_until > now:
+                    yield RebalancerTimer.LATER.set_at(self._timing.postponed_until)
             yield from self._set_schedule_timer(now)
         if self.flapping or self._triggers.arrivals.arrived:
             yield from self._set_stable_timer()
@@ -269,41 +254,41 @@ class Rebalancer:
         if self._host.real_time and self._host.hooks.usages:
             self._host.usage(now)
             yield from fault_records(self._host)
-            yield SetTimer(_USAGE, api.after(now, USAGE_INTERVAL))
+            yield RebalancerTimer.USAGE.set_at(api.after(now, USAGE_INTERVAL))
 
     def _on_timer(self, timer: str, now: api.Instant) -> Iterator[Effect]:
         match timer:
-            case "settle" | "hours":
+            case RebalancerTimer.SETTLE | RebalancerTimer.HOURS:
                 yield from self._plan(now)
-            case "answer":
+            case RebalancerTimer.ANSWER:
                 context = self.vetting_context(Trigger("manual"), now)
                 yield from self._run_executor(self.plan_executor.fail_unanswered(context), now)
-            case "usage":
+            case RebalancerTimer.USAGE:
                 yield from self._read_usage(now)
-            case "pace":
+            case RebalancerTimer.PACE:
                 context = self.vetting_context(Trigger("drift"), now)
                 yield from self._run_executor(self.plan_executor.continue_plan(context), now)
-            case "stable":
+            case RebalancerTimer.STABLE:
                 before = self.flapping
                 self._triggers.arrivals.release_stable_nodes(now)
                 self._save_flapping(before)
                 yield from self._set_stable_timer()
                 yield from self._start_settle_timer(now)
-            case "drift":
+            case RebalancerTimer.DRIFT:
                 if self._triggers.drifted:
                     self._triggers.add("drift")
                     yield from self._start_settle_timer(now)
-            case "schedule":
+            case RebalancerTimer.SCHEDULE:
                 self._triggers.add("schedule")
                 yield from self._set_schedule_timer(now)
                 yield from self._start_settle_timer(now)
-            case "later":
+            case RebalancerTimer.LATER:
                 yield from self._plan_again(now)
-            case "room":
+            case RebalancerTimer.ROOM:
                 self._waiting.next_turn = None
                 yield from self._make_room(now)
-            case _:
-                # "retry": `step` proposes pending state changes after each event.
+            case RebalancerTimer.RETRY:
+                # `step` proposes pending state changes after each event.
                 self.plan_executor.state_writer.proposals.resume()
 
     def _on_commit(self, changes: Sequence[api.Change], now: api.Instant) -> Iterator[Effect]:
@@ -408,15 +393,10 @@ class Rebalancer:
         """Set the timers for new triggers. Cancel the settle timer if the triggers are gone."""
         if self._triggers.has_pending:
             yield from self._start_settle_timer(now)
-        elif due and not self._replan:
-            self._first_trigger_at = None
-            yield CancelTimer(_SETTLE)
-        if self._triggers.drifted and not self._drift_timer_set:
-            self._drift_timer_set = True
-            at = now if self._planned_at is None else self._planned_at
-            yield SetTimer(
-                _DRIFT, api.after(max(at, api.Instant(now - self.state.settings.drift)), self.state.settings.drift)
-            )
+        elif due:
+            yield from self._timing.on_triggers_gone()
+        if self._triggers.drifted:
+            yield from self._timing.on_drift(now, self.state.settings.drift)
 
     def _reload_state(self, now: api.Instant) -> Iterator[Effect]:
         """Load the state from the store, where an operator may have changed it."""
@@ -431,7 +411,7 @@ class Rebalancer:
         elif before.blocking_reason and not self.state.blocking_reason:
             self._oscillation = OscillationDetector()
             yield Record("rebalance-resumed", {})
-            self._replan = self._replan or self.is_automatic
+            self._timing.needs_replan |= self.is_automatic
             yield from self._start_settle_timer(now)
         elif len(self.state.failures) < len(before.failures):
             yield from self._plan_again(now)
@@ -443,7 +423,7 @@ class Rebalancer:
             if before.settings.return_wait != self.state.settings.return_wait:
                 yield from self._set_stable_timer()
             if self.is_automatic and (mode != self.mode or any(new[key] != old[key] for key in _WIDENING)):
-                self._replan = True
+                self._timing.needs_replan = True
             yield from self._start_settle_timer(now)
         if before.settings != self.state.settings or before.blocking_reason != self.state.blocking_reason:
             yield from self._set_room_timer(api.after(now, self._settle))
@@ -451,34 +431,23 @@ class Rebalancer:
     # --- when to plan
 
     def _start_settle_timer(self, now: api.Instant) -> Iterator[Effect]:
-        """Restart the settle timer, up to the limit of `MAX_SETTLE_PERIODS`."""
-        if self.is_automatic and (self._triggers.has_pending or self._replan):
-            self._first_trigger_at = now if self._first_trigger_at is None else self._first_trigger_at
-            yield SetTimer(
-                _SETTLE,
-                min(api.after(now, self._settle), api.after(self._first_trigger_at, MAX_SETTLE_PERIODS * self._settle)),
-            )
+        if self.is_automatic:
+            yield from self._timing.settle(now, has_triggers=self._triggers.has_pending)
 
     def _plan_again(self, now: api.Instant) -> Iterator[Effect]:
-        """Plan again without a trigger, at least `MAX_SETTLE_PERIODS` settle times after the last plan."""
-        if self._replan or not self.is_automatic:
-            return
-        self._replan = True
-        at = api.after(now, self._settle)
-        if self._planned_at is not None:
-            at = max(at, api.after(self._planned_at, MAX_SETTLE_PERIODS * self._settle))
-        yield SetTimer(_SETTLE, at)
+        if self.is_automatic:
+            yield from self._timing.replan(now)
 
     def _set_stable_timer(self) -> Iterator[Effect]:
         at = self._triggers.arrivals.next_release_time
-        yield CancelTimer(_STABLE) if at is None else SetTimer(_STABLE, at)
+        yield RebalancerTimer.STABLE.cancel() if at is None else RebalancerTimer.STABLE.set_at(at)
 
     def _set_schedule_timer(self, now: api.Instant) -> Iterator[Effect]:
         at = self.state.settings.next_scheduled(now) if self.is_automatic else None
         if at is not None:
-            yield SetTimer(_SCHEDULE, at)
+            yield RebalancerTimer.SCHEDULE.set_at(at)
         elif self.state.settings != RebalancerSettings():
-            yield CancelTimer(_SCHEDULE)
+            yield RebalancerTimer.SCHEDULE.cancel()
 
     def _save_flapping(self, before: tuple[api.NodeId, ...]) -> None:
         now = self.flapping
@@ -490,13 +459,13 @@ class Rebalancer:
         before = self._waiting.next_turn
         if self._makes_room and (before is None or at < before):
             self._waiting.next_turn = at
-            yield SetTimer(_ROOM, at)
+            yield RebalancerTimer.ROOM.set_at(at)
 
     # --- a plan
 
     def _make_room(self, now: api.Instant) -> Iterator[Effect]:
         """Make room for the next waiting tasks. Those of one service or gang have their turn at a time."""
-        settings, soon = self.state.settings, api.after(now, MAX_SETTLE_PERIODS * self._settle)
+        settings, soon = self.state.settings, api.after(now, self._timing.limit)
         if not self._makes_room or self.state.blocking_reason:
             return
         if self._is_busy:
@@ -532,20 +501,17 @@ class Rebalancer:
     def _plan(self, now: api.Instant) -> Iterator[Effect]:
         if (
             self._is_busy
-            or not (self._triggers.has_pending or self._replan)
+            or not (self._triggers.has_pending or self._timing.needs_replan)
             or not self.is_automatic
             or self.state.blocking_reason
         ):
             return
         if not self.state.settings.is_open(now):
-            yield SetTimer(_HOURS, self.state.settings.next_opening(now))
+            yield RebalancerTimer.HOURS.set_at(self.state.settings.next_opening(now))
             return
-        chained = self._chained and not self._triggers.drifted and not self._triggers.has_external
-        trigger = self._triggers.pop_trigger() or self._deferred_trigger or Trigger("drift")
-        self._deferred_trigger = None
-        self._triggers.drifted = self._drift_timer_set = False
-        self._replan, self._chained, self._first_trigger_at, self._planned_at = False, False, None, now
-        self._postponed = False
+        chained = self._timing.is_chained and not self._triggers.drifted and not self._triggers.has_external
+        trigger = self._timing.begin_plan(self._triggers.pop_trigger(), now)
+        self._triggers.drifted = False
         try:
             strategy = self._host.registry.find_rebalance_strategy()
         except PluginError as error:
@@ -558,8 +524,7 @@ class Rebalancer:
             self._on_plan(PlanWithContext(context, plan))
         yield from fault_records(self._host, plan.faults)
         if plan.again:
-            self._deferred_trigger, self._replan, self._chained = trigger, True, chained
-            yield SetTimer(_SETTLE, api.after(now, plan.again))
+            yield self._timing.defer(trigger, api.after(now, plan.again), is_chained=chained)
             return
         self._blocking = self._blocking_objects(plan, trigger)
         halted = self._oscillation.check(plan, self.state.settings.halt_after, chained=chained)
@@ -571,7 +536,8 @@ class Rebalancer:
                 lambda state: state if state.blocking_reason else replace(state, halted=halted)
             )
             return
-        yield from self._set_later_timer(plan, now)
+        if plan.next_movable is not None:
+            yield self._timing.postpone(plan.next_movable, now)
         if begins:
             yield from self._run_executor(self.plan_executor.begin(plan, self.vetting_context(trigger, now)), now)
         else:
@@ -579,7 +545,7 @@ class Rebalancer:
 
     def _on_plan_requested(self, plan: VettedPlan, now: api.Instant) -> Iterator[Effect]:
         trigger = Trigger("manual")
-        self._planned_at = now
+        self._timing.planned_at = now
         yield self._plan_record(trigger, plan, begins=bool(plan.moves))
         if plan.moves:
             yield from self._run_executor(self.plan_executor.begin(plan, self.vetting_context(trigger, now)), now)
@@ -623,17 +589,10 @@ class Rebalancer:
             and (execution.count(MOVED) or execution.has_lasting_failure)
             and self.is_automatic
         ):
-            # After a failure, other nodes or tasks may do. Such plans count as failed ones, not as oscillation.
-            self._replan, self._chained = True, not execution.has_lasting_failure
+            # After a failure, other nodes or tasks may do.
+            self._timing.on_plan_ended(has_failed=execution.has_lasting_failure)
         if busy and not self.plan_executor.is_busy:
             yield from self._start_settle_timer(now)
-
-    def _set_later_timer(self, plan: VettedPlan, now: api.Instant) -> Iterator[Effect]:
-        """Set a timer for the first move that needs nothing but time."""
-        if plan.next_movable is not None:
-            self._postponed = True
-            self._postponed_until = max(plan.next_movable, api.after(now, MAX_SETTLE_PERIODS * self._settle))
-            yield SetTimer(_LATER, self._postponed_until)
 
     def _blocking_objects(self, plan: VettedPlan, trigger: Trigger) -> frozenset[api.NodeId | api.ServiceId]:
         rules = SlotRules(self.vetting_context(trigger, api.Instant(0)))
