@@ -345,7 +345,8 @@ async def _ended(client: Client, number: int, options: argparse.Namespace) -> ap
             return report
         if time.monotonic() >= deadline:
             progress.close()
-            late = ", ".join(result.task for result in report.results if result.outcome not in _ENDED)
+            names = await names_of(client)
+            late = ", ".join(names.of_move(result) for result in report.results if result.outcome not in _ENDED)
             waited = api.format_duration(options.timeout)
             raise CommandError(
                 f"plan {number} still runs after {waited}: {_counts(report)}; not moved yet: {late}", Exit.TIMED_OUT
