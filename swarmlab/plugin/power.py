@@ -71,7 +71,7 @@ def validate_power_plan(given: object, power: NodePower, nodes: NodeTable) -> Po
         (off & power.on & ~power.idle, "although it has tasks, wanted: nodes of power.idle"),
     ):
         if wrong.any():
-            raise InvalidResult(f"switches {nodes.hostnames[wrong.argmax()]} off {why}")
+            raise InvalidResult(f"switches {nodes.hostnames[int(wrong.argmax())]} off {why}")
     if at is not None and not (isinstance(at, Real) and power.now < at < power.now + _LONGEST_TIMER):
         raise InvalidResult(f"its retry_at is {at!r:.60}, wanted: an instant in the ten years after power.now, or None")
     at = None if at is None else math.ceil(at) if isinstance(at, float) else int(at)
