@@ -73,6 +73,7 @@ class ClusterAdapter:
 
     def __init__(self, cluster: SimCluster) -> None:
         self.cluster, self.heap, self.host, self.ids = cluster, cluster.heap, cluster.host, cluster.manager._ids
+        self.is_metered, self.switching_until = False, cluster.heap.now
 
     @property
     def view(self) -> Any:

@@ -267,7 +267,7 @@ def test_swarm_becomes_a_trace() -> None:
     )
     assert trace.events == tuple(MachineEvent(at=0, machine=place, event="stop") for place in (1, 2))  # type: ignore[arg-type]
     assert trace.kinds == (
-        TaskKind(name="agent", max_replicas=1, labels={"team": "a"}, service=True),
+        TaskKind(name="agent", max_replicas=1, labels={"team": "a", "swarmlab.kube.node-bound": "true"}, service=True),
         TaskKind(
             name="web",
             resources=Resources(S // 2, 1 << 20),
