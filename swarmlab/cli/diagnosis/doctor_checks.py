@@ -291,7 +291,8 @@ def _plugins(facts: ClusterFacts) -> CheckResult:
             times = f"{fault.faults} times" if fault.faults > 1 else "once"
             text = f"{plugin.name}: {fault.hook} failed {times}, last error: {fault.error}"
             text += "; the cluster does not call it for now" if left_out else ""
-            remedy = f"correct it and run 'swarmlab plugin reload {plugin.name}'; 'swarmlab plugin check' tests it"
+            check = f"swarmlab plugin check {plugin.origin if plugin.origin.endswith('.py') else plugin.name}"
+            remedy = f"correct it and run 'swarmlab plugin reload {plugin.name}'; '{check}' tests it"
             if plugin.origin == SHIPPED_STRATEGIES:
                 remedy = f"'spread' decides meanwhile; choose another strategy with '{_strategy_command(facts)}'"
             found.append(problem(text, remedy, severe=left_out))

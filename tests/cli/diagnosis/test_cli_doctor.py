@@ -220,3 +220,4 @@ def test_a_slow_shipped_strategy_has_another_remedy_than_that_of_a_user() -> Non
     ]
     assert ["strategy set" in remedy for remedy in remedies] == [True, False]
     assert ["plugin reload fgd" in remedy for remedy in remedies] == [False, True]
+    assert "'swarmlab plugin check /home/me/mine.py'" in remedies[1]
