@@ -1,17 +1,21 @@
 """Writes the pages made from the code: `python docs/write_pages.py`. With --check it only reports differences."""
 
+import inspect
 import json
 import re
 import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+import msgspec
 import yaml
 
 from swarmlab.cli.commands import COMMANDS, SECTIONS, Command
 from swarmlab.cli.parser import Parser
 from swarmlab.metrics.catalogue import GROUPS, Label, Series
 from swarmlab.settings import SERVICE_SETTINGS
+from swarmlab.sim.scenarios import scenario
+from swarmlab.sim.scenarios.scenario_loader import MANAGER_FAULTS
 
 DOCS = Path(__file__).resolve().parent
 GRAFANA = DOCS.parent / "grafana"
@@ -22,6 +26,20 @@ EXPORTED_BY = {
     "run": "runs and shadows",
     "attach": "`swarmlab attach`",
     "arm": "the leader, shadows and runs",
+}
+
+
+SCENARIO_HEADINGS: dict[type[scenario.ScenarioObject], str] = {
+    scenario.Scenario: "The file",
+    scenario.NodeEntry: "Nodes",
+    scenario.ServiceEntry: "Services",
+    scenario.UpdateEntry: "Updates and rollbacks",
+    scenario.RestartEntry: "Restarts",
+    scenario.TaskEntry: "Tasks",
+    scenario.EventEntry: "Events",
+    scenario.Expectation: "Expectations",
+    scenario.GroupEntry: "Several managers",
+    scenario.LoadEntry: "Clients",
 }
 
 
@@ -112,6 +130,33 @@ def _label(label: Label) -> str:
     return f"`{label.name}`: {', '.join(label.values) or label.of}"
 
 
+def scenarios_page() -> str:
+    """Return docs/reference/scenario-files.md. The text before its first table is written in the page itself."""
+    page = (DOCS / "reference/scenario-files.md").read_text(encoding="utf-8")
+    parts = [page.partition("\n## ")[0].rstrip()]
+    for entry, heading in SCENARIO_HEADINGS.items():
+        parts += [f"## {heading}", _table(("key, with its default", "meaning"), _scenario_keys(entry))]
+    return "\n\n".join(parts)
+
+
+def _scenario_keys(entry: type[scenario.ScenarioObject]) -> Iterator[tuple[str, str]]:
+    comments = {name: text for text, name in re.findall(r"((?:    #: .*\n)+)    (\w+):", inspect.getsource(entry))}
+    for field in msgspec.structs.fields(entry):
+        if field.name not in comments:
+            raise ValueError(f"{entry.__name__}.{field.name} has no comment; wanted `#: its meaning` above it")
+        meaning = " ".join(comments[field.name].replace("#:", "").split())
+        if entry is scenario.EventEntry and field.name in MANAGER_FAULTS:
+            meaning = meaning.removesuffix(".") + ". Needs several managers."
+        key = f"`{field.encode_name}`"
+        if field.default not in ("", ()) and isinstance(field.default, str | int | float | tuple):
+            default = json.dumps(field.default)
+            key = f"`{field.encode_name}: {default}`"
+        for inner, heading in SCENARIO_HEADINGS.items():
+            if inner.__name__ in str(field.type):
+                key = f"[{key}](#{heading.lower().replace(' ', '-')})"
+        yield key + (" (required)" if field.required else ""), meaning
+
+
 def _table(head: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> str:
     lines = [head, ("---",) * len(head), *rows]
     return "\n".join(f"| {' | '.join(map(_escaped, line))} |" for line in lines)
@@ -121,7 +166,11 @@ def _escaped(cell: str) -> str:
     return cell.replace("|", "\\|")
 
 
-PAGES = {"reference/commands.md": commands_page, "reference/prometheus-metrics.md": metrics_page}
+PAGES = {
+    "reference/commands.md": commands_page,
+    "reference/prometheus-metrics.md": metrics_page,
+    "reference/scenario-files.md": scenarios_page,
+}
 
 
 def main(arguments: list[str]) -> int:

@@ -44,6 +44,7 @@ ROWS = {
     "local_cluster": 10,
     "experiment": 11,
     "bench": 11,
+    "laboratory": 12,
     "reproduce": 12,
     "testing": 12,
     "strategy_search": 13,

@@ -1,7 +1,7 @@
 """Scenario files: a cluster, its services, timed events and expectations.
 
 A scenario is YAML. Its keys are the fields of `Scenario`, with `-` for `_`. Durations are texts such as "1m30s", sizes
-texts such as "512MiB", CPUs decimal numbers.
+texts such as "512MiB", CPUs decimal numbers. `docs/write_pages.py` copies each field's comment into the manual.
 """
 
 from collections.abc import Iterator, Mapping
@@ -26,12 +26,19 @@ class ScenarioObject(msgspec.Struct, frozen=True, kw_only=True, rename="kebab", 
 class NodeEntry(ScenarioObject, frozen=True, kw_only=True):
     """Node, or `count` nodes called NAME1, NAME2 and so on."""
 
+    #: Host name.
     name: str = "w"
+    #: Number of equal nodes, which are called NAME1, NAME2 and so on.
     count: int | None = None
+    #: CPUs of each node.
     cpus: float = 4
+    #: Memory of each node.
     memory: str = "8GiB"
+    #: Generic resources, such as `gpu=2`.
     generic: str = ""
+    #: Labels, which constraints read as `node.labels.KEY`.
     labels: Mapping[str, str] = field(default_factory=dict)
+    #: Labels, which constraints read as `engine.labels.KEY`.
     engine_labels: Mapping[str, str] = field(default_factory=dict)
 
     def names(self) -> tuple[str, ...]:
@@ -56,11 +63,17 @@ class NodeEntry(ScenarioObject, frozen=True, kw_only=True):
 class UpdateEntry(ScenarioObject, frozen=True, kw_only=True):
     """Update or rollback settings of a service."""
 
+    #: Tasks that are replaced at once; 0: all.
     parallelism: int = 1
+    #: Pause between two replacements.
     delay: str = "0s"
+    #: A new task that fails within this time counts against the update.
     monitor: str = "5s"
+    #: `stop-first` or `start-first`.
     order: str = "stop-first"
+    #: `pause`, `continue` or `rollback`.
     failure_action: str = "pause"
+    #: Share of the tasks that may fail without that action.
     max_failure_ratio: float = 0.0
 
     def config(self) -> api.UpdateConfig:
@@ -77,9 +90,13 @@ class UpdateEntry(ScenarioObject, frozen=True, kw_only=True):
 class RestartEntry(ScenarioObject, frozen=True, kw_only=True):
     """Restart policy of a service."""
 
+    #: `any`, `on-failure` or `none`.
     condition: str = "any"
+    #: Pause before a restart.
     delay: str = "5s"
+    #: Most restarts of a replica; 0: no limit.
     max_attempts: int = 0
+    #: Time in which the attempts count; 0s: for ever.
     window: str = "0s"
 
     def policy(self) -> api.RestartPolicy:
@@ -94,13 +111,21 @@ class RestartEntry(ScenarioObject, frozen=True, kw_only=True):
 class TaskEntry(ScenarioObject, frozen=True, kw_only=True):
     """Durations and failures of tasks. Durations may have a sigma: "200ms~0.5"."""
 
+    #: Random time to prepare a task, as for pulling its image.
     prepare: str = "200ms~0.3"
+    #: Random time to start it.
     start: str = "100ms~0.3"
+    #: Random time to stop it.
     stop: str = "100ms~0.3"
+    #: Random time after which it exits. Without this key, it runs until it is stopped.
     run: str | None = None
+    #: Exit code at the end of `run`.
     exit_code: int = 0
+    #: Probability that the preparation fails.
     prepare_fails: float = 0.0
+    #: Probability that the start fails.
     start_fails: float = 0.0
+    #: Probability that a started task exits at once with code 1.
     run_fails: float = 0.0
 
     def model(self) -> TaskModel:
@@ -128,23 +153,37 @@ class TaskEntry(ScenarioObject, frozen=True, kw_only=True):
 class ServiceEntry(ScenarioObject, frozen=True, kw_only=True):
     """Service with the behaviour of its tasks."""
 
+    #: `replicated`, `global`, `replicated-job` or `global-job`.
     mode: str = "replicated"
+    #: Number of tasks, or of completions for a replicated job.
     replicas: int = 1
+    #: Tasks of a replicated job that run at once.
     max_concurrent: int = 1
+    #: Name of the image. Change it for a rolling update.
     image: str = "app:1"
+    #: CPUs that each task reserves.
     cpus: float = 0
+    #: Memory that each task reserves.
     memory: str = "0"
+    #: Generic resources that each task reserves, such as `gpu=1`.
     generic: str = ""
+    #: Labels of the service.
     labels: Mapping[str, str] = field(default_factory=dict)
+    #: List of constraints, such as `node.labels.zone==a`.
     constraints: tuple[str, ...] = ()
+    #: List of placement preferences, such as `node.labels.zone`.
     spread_over: tuple[str, ...] = ()
+    #: Most tasks on one node; 0: no limit.
     max_replicas_per_node: int = 0
-    #: Host ports of each task.
+    #: List of the host ports of each task.
     host_ports: tuple[int, ...] = ()
+    #: Restart policy.
     restart: RestartEntry = RestartEntry()
+    #: Settings of updates.
     update: UpdateEntry | None = None
+    #: Settings of rollbacks.
     rollback: UpdateEntry | None = None
-    #: Behaviour of tasks with this image; None: that of the scenario.
+    #: Behaviour of the service's tasks with this image, in place of the scenario's `tasks`.
     tasks: TaskEntry | None = None
 
     @property
@@ -237,13 +276,16 @@ class Expectation(ScenarioObject, frozen=True, kw_only=True):
     reason: Mapping[str, str] = field(default_factory=dict)
     #: {service: completed tasks}
     completed: Mapping[str, int] = field(default_factory=dict)
-    #: {service: state of its update, such as "completed" or "paused"}
+    #: {service: state of its update}: `updating`, `paused`, `completed`, `rollback-started`, `rollback-paused` or
+    #: `rollback-completed`.
     update: Mapping[str, str] = field(default_factory=dict)
     #: Successful moves since the start.
     moves: int | None = None
+    #: Upper limit of the successful moves.
     moves_at_most: int | None = None
-    #: Number of moves of the last `rebalance-plan`, and whether the last `rebalance-apply` was accepted.
+    #: Number of moves in the last `rebalance-plan`.
     planned: int | None = None
+    #: Whether the last `rebalance-apply` was accepted.
     applied: bool | None = None
     #: Whether the rebalancer has halted itself.
     halted: bool | None = None
@@ -256,25 +298,32 @@ class Expectation(ScenarioObject, frozen=True, kw_only=True):
 class EventEntry(ScenarioObject, frozen=True, kw_only=True):
     """Timed event with exactly one action."""
 
+    #: Time since the start.
     at: str
-    #: Nodes: `stop` cuts the power and `start` restores it; `kill` ends only the agent and `revive` starts it again.
+    #: Cuts the power of this node.
     stop: str | None = None
+    #: Restores the power of this node.
     start: str | None = None
+    #: Ends only the agent of this node.
     kill: str | None = None
+    #: Starts the agent of this node again.
     revive: str | None = None
+    #: Adds nodes.
     join: NodeEntry | None = None
-    #: Disconnects a node. With several managers also a manager from the others; or sides such as "m1 w1 | m2 m3 w2";
-    #: or one direction, "m1 > m2 m3". Workers on no side stay connected to all.
+    #: Disconnects this machine. With several managers, it also takes sides, as in `m1 w1 | m2 m3 w2`, or one direction,
+    #: as in `m1 > m2 m3`. Workers on no side stay connected to all.
     partition: str | None = None
+    #: Ends a partition, and takes the same values.
     heal: str | None = None
     #: Breaks the node's connection; both ends notice at once.
     hang_up: str | None = None
     #: Stops the manager's process, or that of the leader, and restarts it after this duration.
     restart_manager: str | None = None
-    #: These need several managers, which are called m1, m2 and so on. Power fails and returns.
+    #: Cuts the power of this manager.
     manager_down: str | None = None
+    #: Restores the power of this manager.
     manager_up: str | None = None
-    #: The leader's machine has no power for this duration. Repeated `times` times, at intervals of `every`.
+    #: Cuts the power of the leader for this duration.
     kill_leader: str | None = None
     #: The leader transfers its leadership; the text is the reason.
     hand_over: str | None = None
@@ -284,37 +333,52 @@ class EventEntry(ScenarioObject, frozen=True, kw_only=True):
     freeze: Mapping[str, str] | None = None
     #: Adds a manager with this name, or promotes a demoted one again.
     promote: str | None = None
+    #: Demotes this manager.
     demote: str | None = None
+    #: Drains this node.
     drain: str | None = None
+    #: Keeps new tasks off this node.
     pause: str | None = None
+    #: Makes this node active again.
     activate: str | None = None
+    #: Removes this node from the cluster.
     remove_node: str | None = None
     #: {node: {label: value, or null to remove it}}
     label: Mapping[str, Mapping[str, str | None]] | None = None
     #: {node: new memory}
     memory: Mapping[str, str] | None = None
-    #: Services.
+    #: Creates services: {name: service}.
     deploy: Mapping[str, ServiceEntry] | None = None
+    #: Replaces services: {name: service}. Omitted keys return to their defaults.
     update: Mapping[str, ServiceEntry] | None = None
+    #: {service: replicas}
     scale: Mapping[str, int] | None = None
+    #: Rolls this service back.
     rollback: str | None = None
+    #: Removes this service.
     remove: str | None = None
-    #: The rebalancer: `set` changes settings; `pause` has a reason; `resume` ends a pause or halt; `plan` plans
-    #: with a strategy (empty: the current one); `apply` carries out the last plan (`planned`) or a new one (`now`).
+    #: {setting of the rebalancer: value as a text}
     rebalance_set: Mapping[str, str] | None = None
+    #: Pauses the rebalancer; the text is the reason.
     rebalance_pause: str | None = None
+    #: Ends a pause or halt of the rebalancer. Takes any text.
     rebalance_resume: str | None = None
+    #: Plans moves with this strategy, or with the current one if the text is empty.
     rebalance_plan: str | None = None
+    #: Carries out the last plan (`planned`) or a new one (`now`).
     rebalance_apply: str | None = None
-    #: Resets the counter of restarts.
+    #: Resets the counter of `restarts`. Takes any text.
     mark: str | None = None
-    #: Ends random failures and random delays of the network and of commits. Only tasks of jobs still end by themselves.
+    #: Ends random failures, and random delays of the network and of commits. Only tasks of jobs still end by
+    #: themselves. Takes any text.
     calm: str | None = None
+    #: Checks the state of the cluster.
     expect: Expectation | None = None
-    #: Stops and starts this node `times` times, at intervals of `every`.
+    #: Stops and starts this node repeatedly.
     flap: str | None = None
-    #: Default: 10 for `flap`, 1 for `kill-leader`.
+    #: How often `flap` (by default 10) or `kill-leader` (1) occurs.
     times: int | None = None
+    #: Interval between these occurrences.
     every: str = "30s"
 
     @property
@@ -332,16 +396,19 @@ class EventEntry(ScenarioObject, frozen=True, kw_only=True):
 class GroupEntry(ScenarioObject, frozen=True, kw_only=True):
     """Network, disks and Raft settings of several managers."""
 
+    #: Random time that a message between managers takes.
     delay: str = "1ms~0.3"
-    #: Probabilities that a message is lost, or arrives twice.
+    #: Probability that a message is lost.
     loses: float = 0.0
+    #: Probability that a message arrives twice.
     duplicates: float = 0.0
-    #: Time until a write is durable.
+    #: Random time until a write is durable.
     disk: str = "2ms~0.5"
-    #: Log entries between two snapshots (0: the cluster's setting), and entries kept after one for slow followers.
+    #: Log entries between two snapshots; 0: the cluster's setting.
     snapshot_every: int = 0
+    #: Entries that are kept after a snapshot for slow followers.
     slow_entries: int = 500
-    #: The clocks of the managers run at different rates: at full speed, down to 1 / `slowest_clock` of it.
+    #: The clock of a manager runs slower by up to this factor.
     slowest_clock: float = 1.0
 
     def model(self) -> "GroupModel":
@@ -375,8 +442,9 @@ class GroupEntry(ScenarioObject, frozen=True, kw_only=True):
 class LoadEntry(ScenarioObject, frozen=True, kw_only=True):
     """Clients that read and write through any manager. Their history must be linearizable."""
 
+    #: Number of clients.
     clients: int = 3
-    #: Pause of a client between two requests.
+    #: Random pause of a client between two requests.
     pace: str = "500ms~0.5"
     #: When they stop. Each manager is then read once more.
     until: str
@@ -385,27 +453,41 @@ class LoadEntry(ScenarioObject, frozen=True, kw_only=True):
 class Scenario(ScenarioObject, frozen=True, kw_only=True):
     """Content of a scenario file."""
 
+    #: What the scenario shows.
     description: str
     #: Origin: a thread, a paper, a requirement.
     source: str = ""
     #: Strategies that the scenario is written for; the first one is the default.
     strategies: tuple[str, ...] = ("spread",)
+    #: List of the workers at the start.
     nodes: tuple[NodeEntry, ...] = ()
+    #: Services at the start: {name: service}.
     services: Mapping[str, ServiceEntry] = field(default_factory=dict)
+    #: List of events.
     events: tuple[EventEntry, ...] = ()
     #: Virtual time at which the run ends.
     until: str
+    #: Interval of the workers' heartbeats.
     heartbeat: str = "5s"
+    #: Time for which a node must be up before the rebalancer moves tasks to it.
     settle: str = "1s"
+    #: Old tasks that are kept for each replica.
     history: int = 5
+    #: Random time that a message between a worker and a manager takes.
     delay: str = "1ms~0.3"
+    #: Probability that such a message breaks its connection.
     breaks: float = 0.0
+    #: Random time that a commit takes, with one manager.
     commit_delay: str = "0s"
+    #: Probability that a commit is dropped, with one manager.
     commit_drops: float = 0.0
-    #: With several managers, Raft commits, and `commit-delay` and `commit-drops` have no effect.
+    #: Number of managers, 1 to 7. Several are called m1, m2 and so on, and commit through Raft.
     managers: int = 1
+    #: Network, disks and Raft settings of several managers.
     group: GroupEntry = GroupEntry()
+    #: Clients that read and write through several managers. Their history must be linearizable.
     load: LoadEntry | None = None
+    #: Behaviour of all tasks.
     tasks: TaskEntry = TaskEntry()
     #: Ignore events that the cluster rejects, or that occur while no manager is up.
     lenient: bool = False

@@ -1,0 +1,41 @@
+"""The reference is complete: it has each key of scenarios, each export for authors, and each package."""
+
+import re
+
+import pytest
+from docs.manual import ROOT
+
+from swarmlab import laboratory, plugin, testing
+from swarmlab.sim.scenarios.scenario import ScenarioObject
+
+REFERENCE = ROOT / "docs/reference"
+#: Exports of `swarmlab.plugin` for programs that host plugins. Any other export counts as one for authors.
+FOR_HOSTS = {
+    *("CHOSEN_BY", "NODE_POOL", "POOL_LABELS", "QUEUE_PREFIX", "STRATEGY_LABEL", "CallCancelled", "Catalog", "Choice"),
+    *("Choices", "DeadlineExceeded", "DeadlineRunner", "FaultPolicy", "PlanEvaluation", "StrategyInfo", "StrategyPlan"),
+    *("are_opposed", "by_label", "choices_of", "hookspec", "parse_choice", "pool_of", "reload_plugins", "with_choice"),
+    "with_default_plugins",
+}
+
+
+@pytest.mark.parametrize("entry", ScenarioObject.__subclasses__(), ids=lambda entry: entry.__name__)
+def test_each_object_of_scenarios_has_a_table_with_all_its_keys(entry) -> None:
+    sections = (REFERENCE / "scenario-files.md").read_text().split("\n## ")
+    tables = [tuple(re.findall(r"(?m)^\| \[?`([\w-]+)", section)) for section in sections]
+    assert entry.__struct_encode_fields__ in tables
+
+
+@pytest.mark.parametrize("module", [laboratory, plugin, testing], ids=lambda module: module.__name__)
+def test_each_export_for_authors_is_in_the_reference(module) -> None:
+    text = (REFERENCE / "python.md").read_text() + (REFERENCE / "plugin-api.md").read_text()
+    documented = set(re.findall(r"`(?:@|swarmlab\.plugin\.)?(\w+)[`(]", text))
+    assert not set(module.__all__) - FOR_HOSTS - documented
+
+
+def test_the_architecture_names_each_package_and_only_paths_that_exist() -> None:
+    text = (REFERENCE / "architecture.md").read_text()
+    packages = [path.parent.name for path in ROOT.glob("swarmlab/*/__init__.py")]
+    assert not [name for name in packages if f"`{name}`" not in text]
+    paths = re.findall(r"`((?:swarmlab|strategies|tests)/[\w/.]+)`", text)
+    assert paths
+    assert not [path for path in paths if not (ROOT / path).exists()]
