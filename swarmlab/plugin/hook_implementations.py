@@ -11,12 +11,12 @@ import pluggy
 from swarmlab.api import PluginError, summarize_exception
 from swarmlab.plugin import hookspecs
 from swarmlab.plugin.hookspecs import Option
-from swarmlab.plugin.turn import QueueState
+from swarmlab.plugin.queue_runner import QueueRunner
 from swarmlab.plugin.validation import check_api, source_location, validate_options
 
 #: Attribute that pluggy sets on functions marked with `hookimpl`.
 _MARK = "swarmlab_impl"
-#: Arguments of `QueueState.run_turn`.
+#: Arguments of `QueueRunner.run_turn`.
 QUEUE_ARGUMENTS = ("update", "placer", "options")
 
 
@@ -116,7 +116,7 @@ class HookImplementations(NamedTuple):
     gangs: tuple[HookFunction, ...]
     #: The options that were set.
     given: Mapping[str, Any]
-    #: Each takes the arguments of `QueueState.run_turn`.
+    #: Each takes the arguments of `QueueRunner.run_turn`.
     queues: tuple[HookFunction, ...] = ()
     speeds: tuple[HookFunction, ...] = ()
     metrics: tuple[HookFunction, ...] = ()
@@ -137,8 +137,8 @@ def _to_queue(hook: HookFunction, plugin: object) -> HookFunction:
     """Return a function with the jobs of one cluster. One that stands for another process has them there."""
     if hook.arguments == QUEUE_ARGUMENTS:
         return hook
-    state = QueueState(hook.function, hook.arguments, is_simulation_only=is_simulation_only(plugin))
-    return HookFunction(hook.plugin, state.run_turn, QUEUE_ARGUMENTS)
+    runner = QueueRunner(hook.function, hook.arguments, is_simulation_only=is_simulation_only(plugin))
+    return HookFunction(hook.plugin, runner.run_turn, QUEUE_ARGUMENTS)
 
 
 def collect_hook_implementations(plugins: Mapping[str, Any], parameters: Mapping[str, Any]) -> HookImplementations:

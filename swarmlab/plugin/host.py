@@ -47,6 +47,7 @@ from swarmlab.plugin.loading import (
 from swarmlab.plugin.nodes import Samples
 from swarmlab.plugin.plan_evaluator import NO_EVALUATION, PlanEvaluator
 from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan, validate_power_plan
+from swarmlab.plugin.queue_runner import MOST_QUICK_TURNS
 from swarmlab.plugin.registry import (
     NO_SOURCES,
     PluginRegistry,
@@ -59,7 +60,6 @@ from swarmlab.plugin.run_times import RunTimeHistory
 from swarmlab.plugin.shortcuts import PlanShortcuts, find_shortcuts
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult, PlacedJob
 from swarmlab.plugin.strategy import Strategy
-from swarmlab.plugin.turn import MOST_QUICK_TURNS
 from swarmlab.plugin.validation import (
     InvalidResult,
     check_type,

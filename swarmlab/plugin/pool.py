@@ -16,7 +16,7 @@ from swarmlab.plugin.nodes import NodeTable
 from swarmlab.plugin.pool_nodes import PoolNodeTable
 from swarmlab.plugin.validation import InvalidResult
 
-#: The function `QueueState.run_turn` of a queue.
+#: The function `QueueRunner.run_turn` of a queue.
 TurnFunction = Callable[[TurnUpdate, JobPlacer, Mapping[str, Any]], int | None]
 #: Real time after which a call begins no further turn, so that its deadline is nearly that of a single turn.
 TIME_SLICE = 20 * api.MILLISECOND

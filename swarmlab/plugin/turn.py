@@ -1,12 +1,9 @@
 """Turn of a queue: it decides which jobs start and stop now. It runs in the process of the queue."""
 
 import random
-from bisect import bisect_left, bisect_right, insort
-from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime, timedelta
-from operator import attrgetter
-from typing import Any, NamedTuple
+from typing import Any
 
 from msgspec.structs import replace
 
@@ -16,227 +13,20 @@ from swarmlab.plugin.decisions import Ints
 from swarmlab.plugin.job_sizes import to_size
 from swarmlab.plugin.jobs import (
     UNKNOWN_RUN_TIME,
-    ClusterPlacer,
     JobPlacer,
-    JobState,
     QueuedJob,
-    QueueTimes,
     ResourceAmounts,
-    RunFacts,
-    TurnReport,
     TurnUpdate,
-    Units,
     to_amounts,
 )
 from swarmlab.plugin.nodes import NodeTable
-from swarmlab.plugin.queue_nodes import NodeChoice, QueueNodes
+from swarmlab.plugin.queue_nodes import NodeChoice
+from swarmlab.plugin.queue_state import QueueState
 
-#: Number of ended jobs that are kept of each user.
-HISTORY = 100
-#: Limit for timers: so many turns in a row, each less than a millisecond after the last, in which no job has changed.
-MOST_QUICK_TURNS = 10_000
 _LONGEST_TIMER = UNKNOWN_RUN_TIME // 2
 #: An instant in 1970 is a duration by mistake.
 _YEAR = 365 * 24 * api.HOUR
 _MIXED = "a turn has both reserve_nodes and reserve or renew_reservations, wanted: one kind of reservations"
-_END = attrgetter("_end")
-
-
-class KeptProfile(NamedTuple):
-    """The profile at the end of a turn, and all that it follows from."""
-
-    profile: AvailabilityProfile
-    free: Units
-    releases: list[tuple[int, int]]
-    bookings: dict[str, tuple[int, int, int]]
-
-
-class QueueState:
-    """Jobs of a queue between its turns.
-
-    Args:
-        function: The implementation of `swarmlab_schedule`.
-        arguments: Names of the arguments that it takes.
-        is_simulation_only: The declaration of its plugin.
-    """
-
-    def __init__(
-        self, function: Callable[..., Any], arguments: Sequence[str], *, is_simulation_only: bool = False
-    ) -> None:
-        self._is_simulation_only = is_simulation_only
-        self._function, self._arguments = function, arguments
-        self._takes_only_turn = tuple(arguments) == ("turn",)
-        self.times = QueueTimes(lambda job: self.nodes.nodes_of(job))
-        self.data: dict[Any, Any] = {}
-        self._nodes: QueueNodes | None = None
-        self._facts: RunFacts | None = None
-        self._rng: random.Random | None = None
-        self._quick_turns = 0
-        #: Cache for a queue that renews its reservations.
-        self.last_profile: KeptProfile | None = None
-        #: {name: job}, in the order in which they began to wait or run.
-        self.waiting: dict[str, QueuedJob] = {}
-        self.running: dict[str, QueuedJob] = {}
-        #: {user: latest ended jobs}, and {user: units of the running ones} once the queue has read them.
-        self.ended: dict[str, deque[QueuedJob]] = {}
-        self._held: dict[str, Units] | None = None
-
-    def run_turn(self, update: TurnUpdate, placer: JobPlacer, options: Mapping[str, Any]) -> int | None:
-        """Call the queue. Return the time of its timer, if it has set one."""
-        is_quick = not update.jobs and update.now - self.times.now < api.MILLISECOND
-        self._quick_turns = self._quick_turns + 1 if is_quick else 0
-        if self._quick_turns > MOST_QUICK_TURNS:
-            raise ValueError(f"{MOST_QUICK_TURNS:,} timers in a row were less than 1 ms apart; times are nanoseconds")
-        self.times.now, self.times.placer = update.now, placer
-        if update.is_whole:
-            self.times.releases = self._nodes = None
-        elif self._nodes is not None:
-            self._nodes.begin_turn(update.now, placer)
-        ended = []
-        if update.held:
-            self._apply_held(update.held)
-        for state in update.jobs:
-            if state.has_ended:
-                ended.append(self._end(state))
-            else:
-                self._apply(state)
-        if update.is_whole:
-            self._keep_only([state.name for state in update.jobs if not state.has_ended])
-        kind = (ReportingTurn if update.is_whole else ClusterTurn) if update.has_nodes else Turn
-        turn = kind(self, update, placer, ended)
-        if self._takes_only_turn:
-            result = self._function(turn)
-        else:
-            given = {"turn": turn, "options": options}
-            result = self._function(*[given[name] for name in self._arguments])
-        if result is not None:
-            raise TypeError(f"swarmlab_schedule returned {type(result).__name__}, wanted: None; call turn.start(job)")
-        if turn._has_renewed and turn._profile is not None and self.times.releases is not None and not update.is_whole:
-            self.last_profile = KeptProfile(turn._profile, turn._free, self.times.releases.copy(), turn._bookings)
-        if isinstance(turn, ReportingTurn):
-            turn._report()
-        return turn._next_turn() if turn._timers or turn._period_end else None
-
-    @property
-    def nodes(self) -> QueueNodes:
-        """The nodes in the present turn."""
-        if self._nodes is None:
-            self._nodes = QueueNodes(self.waiting, self.running, self.list_releases)
-            self._nodes.begin_turn(self.times.now, self.times.placer)
-        return self._nodes
-
-    @property
-    def facts(self) -> RunFacts:
-        self._facts = self._facts or self.times.placer.run_facts()
-        return self._facts
-
-    @property
-    def rng(self) -> random.Random:
-        self._rng = self._rng or random.Random(f"queue {self.facts.seed}")
-        return self._rng
-
-    def require_simulation(self, call: str) -> None:
-        """Raise ValueError unless the plugin has the declaration for which a live cluster refuses it at the start."""
-        if not self._is_simulation_only:
-            raise ValueError(f"{call} works only in simulations, wanted: `is_simulation_only = True` in the queue")
-
-    def _apply_held(self, states: Iterable[JobState]) -> None:
-        held, dependents = self.times.held, self.times.dependents
-        for state in states:
-            name, needed = state.name, dict.fromkeys(need.job for need in state.details.needs)
-            if state.eligible is None and not state.has_ended:
-                held[name] = QueuedJob(state, self.times)
-                for other in needed:
-                    dependents.setdefault(other, {})[name] = held[name]
-            elif job := held.pop(name, None):
-                for other in needed:
-                    del dependents[other][name]
-                if not state.has_ended:
-                    self.waiting[name] = job
-
-    def _end(self, state: JobState) -> QueuedJob:
-        """Move a job to the ended ones."""
-        job = self.running.pop(state.name, None)
-        if job is not None:
-            self.release(job)
-        else:
-            job = self.waiting.pop(state.name, None) or QueuedJob(state, self.times)
-        job._apply(state)
-        if not state.ran:  # It was cancelled, and says nothing about the run times of its user.
-            return job
-        if job.user not in self.ended:
-            self.ended[job.user] = deque(maxlen=HISTORY)
-        self.ended[job.user].append(job)
-        return job
-
-    def _apply(self, state: JobState) -> None:
-        """Update a job. One that still waits or runs keeps its place."""
-        name = state.name
-        job = self.running.get(name) or self.waiting.get(name)
-        if job is None:
-            job = QueuedJob(state, self.times)
-        else:
-            if job.started is not None:
-                self.release(job)
-            job._apply(state)
-        if state.started is None:
-            self.running.pop(name, None)
-            self.waiting[name] = job
-        else:
-            self.waiting.pop(name, None)
-            self.running[name] = job
-            self.hold(job)
-
-    def _keep_only(self, names: Sequence[str]) -> None:
-        """Drop all other jobs, and give these this order."""
-        running = {name: self.running.pop(name) for name in names if name in self.running}
-        for job in self.running.values():
-            self.release(job)
-        self.running, self.waiting = running, {name: self.waiting[name] for name in names if name in self.waiting}
-
-    def hold(self, job: QueuedJob) -> None:
-        """Add a job that runs to what its user holds, and to the expected ends."""
-        times = self.times
-        if self._held is not None:
-            _add_units(self._held, job, 1)
-        if self._nodes is not None:
-            self._nodes.on_change(job.name)
-        left = job._estimate - (job._ran if job.started is None else job.ran)
-        if left <= 0:  # Such an end may move with the time.
-            left, times.releases = job.remaining, None
-        job._end = times.now + left
-        if times.releases is not None:
-            insort(times.releases, (job._end, job._amount))
-
-    def release(self, job: QueuedJob) -> None:
-        """Undo `hold`."""
-        releases = self.times.releases
-        if self._held is not None:
-            _add_units(self._held, job, -1)
-        if self._nodes is not None:
-            self._nodes.on_change(job.name)
-        if releases is not None:
-            del releases[bisect_left(releases, (job._end, job._amount))]
-
-    def held_by(self, user: str) -> Units:
-        """Return the units of the running jobs of a user."""
-        if self._held is None:
-            self._held = {}
-            for job in self.running.values():
-                _add_units(self._held, job, 1)
-        return self._held.get(user, (0, 0, 0))
-
-    def list_releases(self) -> list[tuple[int, int]]:
-        """Return the expected ends of the running jobs for an `AvailabilityProfile`."""
-        times = self.times
-        if times.releases is not None and not (times.releases and times.releases[0][0] <= times.now):
-            return times.releases
-        for job in self.running.values():
-            job._end = times.now + job.remaining
-        releases = sorted([(job._end, job._amount) for job in self.running.values()])
-        is_moving = any(job.ran >= max(job._estimate, job.requested or 0) for job in self.running.values())
-        times.releases = None if is_moving else releases
-        return releases
 
 
 class Turn:
@@ -418,7 +208,7 @@ class Turn:
         That begins `at` this time, by default at the earliest one by the estimates of the running jobs and the other
         reservations. With `timer`, the queue has a turn then.
         """
-        name = job.name if type(job) is QueuedJob else _name_of(job)
+        name = job.name if type(job) is QueuedJob else name_of(job)
         if self._state.waiting.get(name) is not job:
             return False
         profile, bookings, start = self._profile or self._create_profile(), self._bookings, None
@@ -476,7 +266,7 @@ class Turn:
             raise ValueError(_MIXED)
         if not resolution >= 1:
             raise ValueError(f"resolution={resolution!r}, wanted: nanoseconds, at least 1")
-        if self._state.waiting.get(_name_of(job)) is not job:
+        if self._state.waiting.get(name_of(job)) is not job:
             return False
         start = self._state.nodes.reserve(job, on, within, int(resolution))
         self._holds_nodes, self._state.last_profile = True, None
@@ -561,10 +351,10 @@ class Turn:
         return first if first is not None and first - self.now < _LONGEST_TIMER else None
 
     def _runs(self, job: QueuedJob) -> bool:
-        return self._state.running.get(_name_of(job)) is job
+        return self._state.running.get(name_of(job)) is job
 
     def _check_present(self, job: QueuedJob) -> QueuedJob:
-        if self._state.waiting.get(_name_of(job)) is not job and not self._runs(job):
+        if self._state.waiting.get(name_of(job)) is not job and not self._runs(job):
             raise ValueError(f"job {job.name} is not in the queue, wanted: one of turn.waiting or turn.running")
         return job
 
@@ -653,151 +443,8 @@ class Turn:
         return fits
 
 
-class ClusterTurn(Turn):
-    """Turn in a cluster of several nodes, or in a live one.
-
-    Free resources may be scattered over the nodes, or on nodes that a job cannot use. So the first reservation of a
-    turn is checked on the nodes: it begins when the strategy could place the job, and no later start takes that room.
-    """
-
-    _placer: ClusterPlacer
-
-    def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
-        super().__init__(state, update, placer, ended)
-        #: Shapes for which the nodes have no room. Only the stop of a job can change that.
-        self._misfits: set[int] = set()
-        #: {shape that would take the nodes of the first reservation: the time until that begins}. A start, a stop and
-        #: a change of that reservation clear them.
-        self._displacing: dict[int, int] = {}
-        #: The job whose reservation is checked on the nodes.
-        self._first = ""
-        #: The running jobs that end before it begins; None after a change.
-        self._ending: list[str] | None = None
-        #: {job: the job whose reservation it would delay}
-        self._delays: dict[str, str] = {}
-
-    def reserve(self, job: QueuedJob, at: int | None = None, *, timer: bool = True) -> bool:
-        if _name_of(job) == self._first:
-            self._clear_caches()
-        return super().reserve(job, at, timer=timer)
-
-    def preempt(self, job: QueuedJob) -> None:
-        if self._runs(job) and self._placer.may_preempt(job.name):
-            super().preempt(job)
-
-    def _find_start(self, job: QueuedJob, duration: int, profile: AvailabilityProfile) -> int | None:
-        start = super()._find_start(job, duration, profile)
-        if start is None or self._bookings:
-            return start
-        running = sorted(self._state.running.values(), key=_END)
-        least = bisect_right(running, start, key=_END)
-        count = self._placer.count_ends(job.name, [other.name for other in running], least)
-        if count is None:
-            return None
-        self._first = job.name
-        self._clear_caches()
-        return running[count - 1]._end if count > least else start
-
-    def _refuses_shape(self, job: QueuedJob) -> bool:
-        if job._shape in self._misfits:
-            return True
-        gap = self._displacing.get(job._shape)
-        return gap is not None and job._estimate - job._ran > gap and job.reserved is None
-
-    def _place(self, job: QueuedJob, victims: list[str]) -> bool:
-        booking = self._bookings.get(self._first)
-        if booking is None or job.name == self._first or self.now + job.remaining <= booking[0]:
-            is_placed: bool | None = self._placer.start(job.name, victims)
-        elif not victims and job._shape in self._displacing:
-            return False
-        else:
-            if self._ending is None:
-                self._ending = [name for name, other in self._state.running.items() if other._end <= booking[0]]
-            is_placed = self._placer.start_beside(job.name, victims, self._first, self._ending)
-        if is_placed:
-            self._clear_caches()
-            return True
-        if is_placed is None:
-            self._delays[job.name] = self._first
-        if job._shape and not victims and self._placer.has_refused_shape():
-            if booking is not None and is_placed is None:
-                self._displacing[job._shape] = booking[0] - self.now
-            else:
-                self._misfits.add(job._shape)
-        return False
-
-    def _stop(self, job: QueuedJob) -> None:
-        self._misfits.clear()
-        self._clear_caches()
-        super()._stop(job)
-
-    def _undo_stop(self, job: QueuedJob) -> None:
-        self._clear_caches()
-        super()._undo_stop(job)
-
-    def _clear_caches(self) -> None:
-        self._displacing.clear()
-        self._ending = None
-
-
-class ReportingTurn(ClusterTurn):
-    """Turn in a live cluster, which shows why each job waits."""
-
-    def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
-        super().__init__(state, update, placer, ended)
-        #: The jobs that were tried, as an ordered set.
-        self._tried: dict[str, None] = {}
-
-    def start(
-        self,
-        job: QueuedJob,
-        instead_of: Iterable[QueuedJob] = (),
-        size: int | None = None,
-        on: NodeChoice | None = None,
-    ) -> bool:
-        self._tried[_name_of(job)] = None
-        return super().start(job, instead_of, size, on)
-
-    def start_each(self, jobs: Iterable[QueuedJob]) -> None:
-        for job in jobs:
-            self.start(job)
-
-    def reserve(self, job: QueuedJob, at: int | None = None, *, timer: bool = True) -> bool:
-        self._tried[_name_of(job)] = None
-        return super().reserve(job, at, timer=timer)
-
-    def renew_reservations(self) -> None:
-        super().renew_reservations()
-        self._tried |= dict.fromkeys(self._bookings)
-
-    def _keeps_reservations(self, job: QueuedJob, victims: Sequence[QueuedJob]) -> bool:
-        keeps = super()._keeps_reservations(job, victims)
-        if not keeps and self._profile is not None:
-            self._profile.bottleneck = None  # The report needs each such refusal, so `start` must not skip this check.
-            self._delays[job.name] = next((name for name in self._bookings if name != job.name), "")
-        return keeps
-
-    def _start_on(self, job: QueuedJob, instead_of: Iterable[QueuedJob], on: NodeChoice | None) -> bool:
-        has_started = super()._start_on(job, instead_of, on)
-        if not has_started and (holder := self._state.nodes.find_holder(job, on)):
-            self._delays[job.name] = holder
-        return has_started
-
-    def _report(self) -> None:
-        waiting = self._state.waiting
-        order = tuple(name for name in {**self._tried, **dict.fromkeys(waiting)} if name in waiting)
-        reservations = {name: start for name, (start, _, _) in self._bookings.items()}
-        if self._holds_nodes:
-            reservations = {name: job.reserved for name, job in waiting.items() if job.reserved and len(job.nodes)}
-        self._placer.report(TurnReport(order=order, reservations=reservations, delays=self._delays))
-
-
-def _add_units(held: dict[str, Units], job: QueuedJob, sign: int) -> None:
-    before, units = held.get(job.user, (0, 0, 0)), job._units
-    held[job.user] = before[0] + sign * units[0], before[1] + sign * units[1], before[2] + sign * units[2]
-
-
-def _name_of(job: object) -> str:
+def name_of(job: object) -> str:
+    """Return the name of a job. Raises TypeError for anything else."""
     if not isinstance(job, QueuedJob):
         raise TypeError(f"{job!r} is no job, wanted: one of turn.waiting or turn.running")
     return job.name

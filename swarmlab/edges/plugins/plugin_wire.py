@@ -17,7 +17,7 @@ from swarmlab import api
 from swarmlab.plugin import CallCancelled, ClusterView, Moves, NodeTable, Option, Placement, Plan, hookspecs
 from swarmlab.plugin.jobs import JobPlacer
 from swarmlab.plugin.pool import PoolLoop
-from swarmlab.plugin.turn import QueueState
+from swarmlab.plugin.queue_runner import QueueRunner
 from swarmlab.plugin.validation import InvalidResult
 
 #: Extension types of msgpack: an array of numbers, and one of strings.
@@ -144,7 +144,7 @@ def types_of(function: Callable[..., Any]) -> tuple[tuple[Any, ...], Any]:
 
 def hook_signature(hook: str) -> Callable[..., Any]:
     """Return the function whose annotations are the types of a hook's call. A turn itself stays in the process."""
-    own: dict[str, Callable[..., Any]] = {"swarmlab_schedule": QueueState.run_turn, ADVANCE_POOL: PoolLoop.advance}
+    own: dict[str, Callable[..., Any]] = {"swarmlab_schedule": QueueRunner.run_turn, ADVANCE_POOL: PoolLoop.advance}
     found: Callable[..., Any] = own.get(hook) or getattr(hookspecs, hook)
     return found
 
