@@ -10,6 +10,7 @@ from typing import NamedTuple
 import numpy as np
 from msgspec.structs import replace
 
+from swarmlab import api
 from swarmlab.traces.formats.slurm_conf import FEATURES, GPU_KINDS, PARTITIONS
 from swarmlab.traces.formats.slurm_conf_text import expand_hosts
 from swarmlab.traces.machines import SLURM_SITE
@@ -37,6 +38,8 @@ class NodeRequest(NamedTuple):
     is_exclusive: bool
     #: The machines on which it ran at the beginning of the log.
     recorded: tuple[int, ...]
+    #: Bytes that a node must have, if the job reserves none.
+    least_memory: int = 0
 
 
 def bind_to_site(
@@ -57,6 +60,10 @@ def bind_to_site(
     if any(one.resources.generic for one in machines) and not any(kind.resources.generic for kind in kinds):
         notes.append("The site has GPUs, but no job has any; sacct shows them if AccountingStorageTRES has gres/gpu")
     return replace(trace, kinds=tuple(kinds), kind=kind_of_task, machines=own), bound, notes
+
+
+def _count_gpus(resources: api.Resources) -> int:
+    return sum(one.discrete_resource_spec.value for one in resources.generic if one.discrete_resource_spec)
 
 
 class SiteBinding:
@@ -107,9 +114,15 @@ class SiteBinding:
         if resources.memory_bytes and not (counts_memory and any(memory > 1 << 20 for _, memory in sizes)):
             why = "SelectTypeParameters has no Memory, or the nodes have no RealMemory"
             self._notes[f"Partitions whose jobs reserve no memory, since {why}"].add(name or "all")
+            # It still excludes smaller nodes. But a job without a request may show all the memory of its node.
+            least = min((memory for _, memory in sizes if memory >= resources.memory_bytes), default=0)
+            if least > resources.memory_bytes and not request.recorded and any(memory < least for _, memory in sizes):
+                return self.bind(kind, request._replace(least_memory=least))
             resources = replace(resources, memory_bytes=0)
-        if request.recorded and any(
-            cpus < resources.nano_cpus or size < resources.memory_bytes for cpus, size in sizes
+        gpus = _count_gpus(resources)
+        if any(
+            own.nano_cpus < resources.nano_cpus or own.memory_bytes < resources.memory_bytes or _count_gpus(own) < gpus
+            for own in (self._machines[node].resources for node in request.recorded)
         ):
             return self.bind(kind, request._replace(recorded=()))
         if request.is_exclusive or self._is_linear or partition.get("oversubscribe", "").lower() == "exclusive":
@@ -142,6 +155,7 @@ class SiteBinding:
                 self._notes[f"Features and kinds of GPUs that are ignored, since {why}"].add(text)
         if request.recorded and nodes.issuperset(request.recorded):
             nodes = set(request.recorded)
+        nodes = {node for node in nodes if self._machines[node].resources.memory_bytes >= request.least_memory}
         words = re.findall("[A-Za-z0-9_]+", " ".join([*request.partitions, request.features, request.gpu_kind]))
         label = ".".join([f"slurm.set{len(self._sets) + 1}", *words])
         for node in nodes:

@@ -138,3 +138,9 @@ def test_a_log_that_begins_in_the_middle(setting, write):
     with pytest.raises(InvalidSpec, match="before its last submission"):
         open_trace(f"{log}?begin=2030-01-01")
     assert "begin" not in open_trace(write(HEAD, *later)).about
+
+
+def test_a_bar_in_the_constraints_does_not_begin_the_submit_line(write):
+    line = row(1, 0, 0, 0, 9, options="-C intel|amd --nice=5").replace("|sbatch", "|intel|amd|sbatch")
+    [job] = open_trace(write(HEAD.replace("|SubmitLine", "|Constraints|SubmitLine"), line)).jobs
+    assert (job.details.features, job.details.nice) == ("intel|amd", 5)

@@ -21,6 +21,8 @@ _FORMS = {
     "state": r"[A-Z_]{4,}( by .*)?",
     "alloctres|reqtres": r"\S+=\S+|",
     "user|account|partition|qos|group": r"[\w.,@-]*",
+    "submitline": r"(\S*/)?(sbatch|srun|salloc)\b.*|",
+    "workdir": "/.*|",
 }
 
 
@@ -92,8 +94,10 @@ def _join_free_text(cells: list[str], free: Sequence[int], forms: Sequence[re.Pa
         surplus = len(cells) - len(forms)
         if surplus <= 0:
             break
+        # Of two free texts side by side, only the beginning of the second shows the border.
+        others = range(place + 1, min(max(following, place + 2), len(forms)))
         for more in range(surplus if place == free[-1] else 0, surplus + 1):
-            if all(forms[other].fullmatch(cells[other + more]) for other in range(place + 1, following)):
+            if all(forms[other].fullmatch(cells[other + more]) for other in others):
                 cells[place : place + more + 1] = ["|".join(cells[place : place + more + 1])]
                 break
     return cells

@@ -1,17 +1,26 @@
 """Reads the options of Slurm's jobs from the column `SubmitLine`, and from the other columns that show them."""
 
 import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from functools import lru_cache
+from itertools import compress
 
 from swarmlab.traces.tables import TextTable
 
 _SHORT = {"d": "dependency", "a": "array", "p": "partition", "C": "constraint", "G": "gpus"}
+_SHORT |= {"w": "nodelist", "F": "nodefile", "x": "exclude", "L": "licenses"}
 _LONG = (*_SHORT.values(), "nice", "exclusive", "gres", "gpus-per-node", "gpus-per-task", "wrap")
+#: Options that change where or when Slurm starts a job.
+_NOT_MODELLED = (
+    *("nodelist", "nodefile", "exclude", "licenses", "reservation", "time-min", "deadline", "contiguous", "switches"),
+    *("prefer", "priority"),
+)
 #: Options that the next word does not belong to.
 _SWITCH = re.compile(
     r"-[HOQWEIKXZklsuv]+|--(parsable|hold|exclusive|nice|(no-)?requeue|wait|quiet|verbose|contiguous|overcommit|pty|x11"
-    r"|oversubscribe|no-kill|no-shell|spread-job|use-min-nodes|get-user-env|ignore-pbs|reboot|propagate|label|unbuffered)"
+    r"|oversubscribe|no-kill|no-shell|spread-job|use-min-nodes|get-user-env|ignore-pbs|reboot|propagate|label|unbuffered"
+    r"|preserve-env|multi-prog|overlap|exact|(no-)?bell|immediate|kill-on-bad-exit|kill-command)"
 )
 _CONDITIONS = re.compile(r"((after(ok|any|notok|corr|burstbuffer)?(:[0-9_*]+(\+[0-9]{1,7})?)+|singleton)([,?]|$))+")
 _GPU_KIND = re.compile(r"gpu:([^:=,]*[^:=,0-9][^:=,]*)")
@@ -26,8 +35,14 @@ def add_options(table: TextTable) -> None:
 
     lines = table.texts("submitline")
     options = list(map(_read_options, lines))
-    for column in _read_options(""):
+    for column in ("dependencies", "throttle", "nice", "exclusive", "features", "gpu_kind"):
         add(column, [own[column] for own in options])
+    # A plugin of the site, or an administrator, may have sent a job to another partition than those that it requested.
+    pairs = zip((own["queues"] for own in options), table.peek("queue"), strict=True)
+    add("queues", [asked if actual in ("", *asked.split(",")) else "" for asked, actual in pairs])
+    if unused := Counter(name for own in compress(options, table.good.tolist()) for name in own["unused"].split()):
+        counts = ", ".join(f"--{name} ({count:,})" for name, count in sorted(unused.items()))
+        table.remark(f"options of jobs that are not modelled: {counts}")
     add("array", [job.partition("_")[0] * ("_" in job) for job in table.texts("jobid")])
     # AllocTRES has the kind that a job got, even if any would have done.
     columns = ("reqtres",) if "reqtres" in table else ("reqgres", "alloctres")
@@ -41,7 +56,7 @@ def add_options(table: TextTable) -> None:
 
 @lru_cache(1 << 10)
 def _read_options(line: str) -> Mapping[str, str]:
-    """Return {column: cell}. The kind of GPU is "*" if the line requests GPUs of any kind."""
+    """Return {column: cell}, and the "unused" options. The kind of GPU is "*" if any kind will do."""
     options = _split_options(line)
     needs, nice = options.get("dependency", ""), options.get("nice", "0") or "100"
     if re.fullmatch("[0-9][0-9_,]*", needs):
@@ -49,7 +64,11 @@ def _read_options(line: str) -> Mapping[str, str]:
     throttle = options.get("array", "").partition("%")[2]
     gpus = ",".join(f"gpu:{value}" for name, value in options.items() if name.startswith("gpus"))
     gpus += "," + options.get("gres", "")
+    unused = [name for name in _NOT_MODELLED if name in options]
+    if options.get("exclusive") in ("user", "mcs", "topo"):
+        unused.append(f"exclusive={options['exclusive']}")
     return {
+        "unused": " ".join(unused),
         "dependencies": needs if _CONDITIONS.fullmatch(needs) else "",
         "throttle": throttle if throttle.isdecimal() else "",
         "nice": nice if re.fullmatch("[-+]?[1-9][0-9]*", nice) else "",
