@@ -21,11 +21,12 @@ LIMITS = {
     "MaxWall": ("job", "Wall"),
 }
 _NOT_MODELLED = (
-    *("GrpSubmit", "GrpTRESMins", "GrpWall", "LimitFactor", "MaxSubmit", "MaxSubmitPA", "MaxSubmitPU", "MaxTRESMins"),
+    *("GrpSubmit", "GrpTRESMins", "GrpWall", "MaxSubmit", "MaxSubmitPA", "MaxSubmitPU", "MaxTRESMins"),
     *("MaxTRESPerNode", "MinPrioThres", "MinTRES", "Preempt", "UsageThres"),
     *("GrpCPUs", "GrpMem", "GrpNodes", "MaxCPUs", "MaxCPUsPU", "MaxNodes", "MaxNodesPU"),
 )
-_QOS_FLAGS = ("denyonlimit", "noreserve", "overpartqos", "partitionmaxnodes", "partitiontimelimit")
+_KNOWN = {column.lower() for column in (*LIMITS, *_NOT_MODELLED)}
+_QOS_FLAGS = ("denyonlimit", "noreserve", "overpartqos", "partitionmaxnodes", "partitionminnodes", "partitiontimelimit")
 #: Maximum depth of the tree.
 MOST_LEVELS = 100
 _NO_ROW = ExportRow("", {})
@@ -42,11 +43,12 @@ class LimitOwner:
         for column in filter(row.get, LIMITS):
             what, text = f"{row.where}: {column}", row.get(column)
             if "TRES" in column:
-                self.limits |= {(column, tres): most for tres, most in parse_tres(what, text).items()}
+                self.limits |= {(column, tres): most for tres, most in parse_tres(what, text).items() if most >= 0}
             else:
                 self.limits[column, ""] = parse_time(what, text) if "Wall" in column else parse_count(what, text)
         self.unmodelled = [
             *filter(row.get, _NOT_MODELLED),
+            *(column for column in row.cells if column.startswith(("grp", "max", "min")) and column not in _KNOWN),
             *(f"{column} of {tres}" for column, tres in self.limits if tres and not MODELLED_TRES.fullmatch(tres)),
         ]
 
@@ -57,6 +59,7 @@ class SlurmQos(LimitOwner):
     def __init__(self, name: str, row: ExportRow) -> None:
         super().__init__(f"QOS {name}", row)
         self.usage_factor = parse_factor(f"{row.where}: UsageFactor", row.get("UsageFactor", "1"))
+        self.limit_factor = parse_factor(f"{row.where}: LimitFactor", row.get("LimitFactor", "1")) or 1
         self.flags = parse_list(row.get("Flags"))
         flags = filter(None, row.get("Flags").split(","))
         self.unmodelled += [f"Flags={flag}" for flag in flags if flag.lower() not in _QOS_FLAGS]
@@ -103,11 +106,21 @@ class SlurmAccounting:
         self.root = self.associations["root", "", ""]
         #: {user: first account}, for a log without accounts.
         self._accounts = {user: account for account, user, _ in reversed(self.associations) if user}
+        self._read_usage(shares)
+
+    def _read_usage(self, shares: Sequence[ExportRow]) -> None:
+        """Set `first_usage`. Only `sshare -m` shows which of a user's partitions a row is about."""
+        has_partitions = any(row.get("Partition") for row in shares)
+        meant: dict[tuple[str, str, str], list[Association]] = {}
+        for (account, user, partition), association in self.associations.items():
+            meant.setdefault((account, user, partition if has_partitions else ""), []).append(association)
         for row in shares:
-            account, user, partition = _to_key(row)
-            association = self.find(account, user, partition) if user else self.associations.get((account, "", ""))
-            if association:
-                association.first_usage += parse_factor(f"{row.where}: RawUsage", row.get("RawUsage", "0"))
+            key, usage = _to_key(row), parse_factor(f"{row.where}: RawUsage", row.get("RawUsage", "0"))
+            associations = meant.get(key) or ([self.find(*key)] if row.get("User") else [])
+            for association in associations:
+                association.first_usage += usage / len(associations)
+            if len(associations) > 1:
+                self.notes.append("A user's partitions get equal parts of the usage; `sshare -m` shows that of each")
 
     def _build_tree(self, rows: Sequence[ExportRow], parents: Mapping[str, str]) -> None:
         described = {_to_key(row): row for row in rows}

@@ -48,12 +48,13 @@ PARAMETERS = {
     "partition_job_depth": (0, 0),
     "sched_interval": (60, -1),
     "sched_max_job_start": (0, 0),
+    "sched_min_interval": (2, 0),
 }
 _FLAGS = re.compile(
     "accrue_always|calculate_running|depth_oblivious|(no_)?fair_tree|incr_only|max_tres(_gres)?"
     "|no_normal_(all|assoc|part|qos|tres)|small_relative_to_time"
 )
-_SELECT_PARAMETERS = re.compile("cr_(cpu|core)(_memory)?|cr_memory|cr_lln|none")
+_SELECT_PARAMETERS = re.compile("cr_(cpu|core)(_memory)?|cr_lln|none")
 #: Settings that are not modelled, of the cluster or of a partition.
 _NOT_MODELLED = (
     *("BurstBufferType", "CompleteWait", "Epilog", "EpilogSlurmctld", "ExclusiveTopo", "ExclusiveUser"),
@@ -82,17 +83,22 @@ class SlurmPartition:
         #: 0: no limit.
         self.max_cpus_per_node, self.max_nodes = count("MaxCPUsPerNode", "0"), count("MaxNodes", "0")
         self.max_time = parse_time(f"MaxTime of partition {name}", values.get("maxtime", ""))
+        self.min_nodes = count("MinNodes", "0")
+        #: {setting such as AllowQos: its names}. A list of allowed names switches that of denied ones off.
+        self.access: dict[str, set[str]] = {}
+        for names in (("AllowAccounts", "DenyAccounts"), ("AllowQos", "DenyQos")):
+            for key in names:
+                if listed := set(parse_list(values.get(key.lower(), ""))) - {"all"}:
+                    self.access[key] = listed
+                    break
         self.qos = values.get("qos", "").lower()
         self.is_least_loaded_first = values.get("lln", "").lower() == "yes"
         weights = values.get("tresbillingweights", "")
         self.billing = parse_tres(f"TRESBillingWeights of partition {name}", weights, is_weight=True)
         gpus = table.generic_total("gpu")[nodes]
-        self.tres = {
-            "cpu": float(table.cpu_total[nodes].sum()) / 10**9,
-            "mem": float(table.memory_total[nodes].sum()) / 2**20,
-            "node": float(len(nodes)),
-            "gres/gpu": float(gpus.sum()),
-        }
+        #: {resource: the amount of each node}
+        self.sizes = {"cpu": table.cpu_total[nodes] / 10**9, "mem": table.memory_total[nodes] / 2**20, "gres/gpu": gpus}
+        self.tres = {"node": float(len(nodes)), **{name: float(each.sum()) for name, each in self.sizes.items()}}
         for kinds, number in zip(table.label("node.labels.model")[nodes], gpus.tolist(), strict=True):
             for kind in parse_list(kinds):
                 self.tres[f"gres/gpu:{kind}"] = self.tres.get(f"gres/gpu:{kind}", 0) + number
@@ -184,6 +190,10 @@ class SlurmConfig:
                 if own != value and not _HARMLESS.fullmatch(own):
                     yield f"{name}={own} of {partition.name}"
         yield from (name for name in parse_list(self.text("SchedulerParameters")) if name not in PARAMETERS)
+        if self.parameters["assoc_limit_stop"]:
+            yield "assoc_limit_stop during backfill"
+        if self.tres_weights.get("billing"):
+            yield "the weight of billing"
         yield from (f"PriorityFlags={flag.upper()}" for flag in self.flags if not _FLAGS.fullmatch(flag))
         yield from (name.upper() for name in self.select_parameters if not _SELECT_PARAMETERS.fullmatch(name))
         weighted = {*self.tres_weights, *(name for partition in self.partitions.values() for name in partition.billing)}

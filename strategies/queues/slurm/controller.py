@@ -74,16 +74,17 @@ class SlurmController:
         if self._follow_arrivals(turn) or turn.just_ended or turn.free != self._free:
             self._has_event = parameters["sched_interval"] > 0
             self._request_passes(now)
-        running = len(table.running)
+        running, table.limits.has_timed_hold = len(table.running), False
         if self._main.pop_due(now):
             run_main_scheduler(turn, table)
             self._has_event = False
         elif self._has_event and turn.at(self._next_short_pass):
             run_main_scheduler(turn, table, parameters["default_queue_depth"])
-            self._has_event, self._next_short_pass = False, now + parameters["batch_sched_delay"] * SECOND
+            pause = max(parameters["batch_sched_delay"], parameters["sched_min_interval"] // 10**6)
+            self._has_event, self._next_short_pass = False, now + pause * SECOND
         if self._backfill.pop_due(now):
             BackfillCycle(turn, table).run()
-        if len(table.running) > running:
+        if len(table.running) > running or table.limits.has_timed_hold:
             self._request_passes(now + 1)
         self._free = turn.free
         if table.queue:

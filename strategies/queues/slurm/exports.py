@@ -6,7 +6,8 @@ from typing import NamedTuple
 from swarmlab.plugin import InvalidSpec
 
 #: {part of a header: the part that replaces it}. The headers follow the names in `format=`.
-_SHORT = {" ": "", "peruser": "pu", "peraccount": "pa", "perjob": "", "duration": "", "parname": "parentname"}
+_SHORT = {" ": "", "peruser": "pu", "peraccount": "pa", "peracct": "pa", "perjob": "", "duration": ""}
+_SHORT |= {"parname": "parentname", "submitjobs": "submit", "threshold": "thres"}
 
 
 class ExportRow(NamedTuple):
@@ -14,7 +15,7 @@ class ExportRow(NamedTuple):
 
     #: FILE:LINE
     where: str
-    #: {header in lower case: cell}, without the empty cells.
+    #: {header in lower case: cell}, without the empty cells, and without -1, with which `sacctmgr` clears a value.
     cells: dict[str, str]
     #: Blanks before the account, which show its place in the tree.
     depth: int = 0
@@ -45,7 +46,7 @@ def read_export(file: str, command: str, *columns: str) -> list[ExportRow]:
             raise InvalidSpec(f"{file}:{number}: {len(parts)} cells, wanted: {len(headers)}, as in the header")
         cells = dict(zip(headers, parts, strict=True))
         account = cells.get("account", "")
-        filled = {name: cell.strip() for name, cell in cells.items() if cell.strip()}
+        filled = {name: cell.strip() for name, cell in cells.items() if cell.strip() not in ("", "-1")}
         rows.append(ExportRow(f"{file}:{number}", filled, len(account) - len(account.lstrip())))
     if len(clusters := sorted({row.get("Cluster") for row in rows})) > 1:
         raise InvalidSpec(f"{file}: rows of the clusters {', '.join(clusters)}, wanted: one, as with cluster=NAME")

@@ -1,5 +1,7 @@
 """A job in one of its partitions."""
 
+import numpy as np
+
 from swarmlab.plugin import QueuedJob
 
 from .accounting import SlurmAccounting
@@ -36,6 +38,13 @@ class SlurmJob:
         self.fixed_priority, self.priority = 0.0, 0
         #: The queue is sorted by this key: tier, priority, submission and job id.
         self.rank: tuple[int, int, int, str] = 0, 0, queued.arrived, to_natural_key(queued.name)
+
+    def can_ever_fit(self) -> bool:
+        """Return whether its partition has enough nodes of its size, and its kind of GPU."""
+        partition, nodes = self.partition, self.tres["node"]
+        is_large = np.all([each >= self.tres[name] // nodes for name, each in partition.sizes.items()], axis=0)
+        kinds = (name for name in self.tres if name.startswith("gres/gpu:"))
+        return bool(is_large.sum() >= nodes) and all(self.tres[name] <= partition.tres.get(name, 0) for name in kinds)
 
     def _bill(self, config: SlurmConfig) -> float:
         parts = {name: weight * self.tres.get(name, 0) for name, weight in self.partition.billing.items()}

@@ -10,7 +10,7 @@ from .accounting import SlurmAccounting
 from .config import SlurmConfig
 from .fair_share import FairShare
 from .job import SlurmJob
-from .limits import SlurmLimits
+from .limits import SlurmLimits, list_broken_rules
 from .node_selection import select_nodes
 from .priority import MultifactorPriority
 
@@ -48,6 +48,9 @@ class SlurmJobTable:
         names = queued.details.queues or queued.queue.split(",")
         partitions = [config.partitions[name] for name in names if name in config.partitions]
         jobs = [SlurmJob(queued, one, config, self._accounting) for one in partitions or [config.default_partition]]
+        if len(jobs) > 1:
+            jobs = [job for job in jobs if job.can_ever_fit()] or jobs
+            jobs = [job for job in jobs if not any(list_broken_rules(job))] or jobs
         if len(self._accounting.associations) > known:
             self._fair_share.set_factors()
         if queued.requested is None and jobs[0].partition.max_time:

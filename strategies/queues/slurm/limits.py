@@ -57,18 +57,26 @@ class SlurmLimits:
         self._counters: dict[Hashable, LimitCounter] = defaultdict(LimitCounter)
         self._on_nodes: dict[Hashable, Ints] = defaultdict(lambda: np.zeros(len(config.cluster.nodes), np.int64))
         self._claims: dict[SlurmJob, JobClaims] = {}
+        #: Set when a limit on run minutes holds a job back. Such a hold ends without any event.
+        self.has_timed_hold = False
 
     def add(self, job: SlurmJob) -> None:
-        """Find the limits of a job. One that exceeds a limit by itself did run, so it waits only until it is alone."""
+        """Find the limits of a job.
+
+        One that exceeds a limit by itself did run, so it waits only until it is alone. A limit of 0 holds no job back:
+        it has closed the account after its jobs ran.
+        """
         claims = self._claims[job] = JobClaims([], [], [], [])
-        queued, partition = job.queued, job.partition
+        queued = job.queued
         for owner, column, tres, most in self._list_limits(job) if self._is_enforced else ():
             scope, measure = LIMITS[column]
             amount = job.tres.get(tres, 0) if tres else (queued.requested or 0) if measure == "Wall" else 1
+            if measure == "TRESRunMins":
+                amount *= job.qos.usage_factor
             alone = amount * queued.estimate / MINUTE if measure == "TRESRunMins" else amount
             if alone > most and measure != "JobsAccrue":
                 self._note_excess(column, "their association" if isinstance(owner, Association) else owner.name)
-            if not amount or scope == "job":
+            if not amount or scope == "job" or not (most or measure == "JobsAccrue"):
                 continue
             sharer = {"user": queued.user, "account": job.association.account, "own": job.association}.get(scope)
             key = owner, column, tres, sharer
@@ -77,13 +85,8 @@ class SlurmLimits:
             else:
                 kind = {"TRESRunMins": claims.run_minutes, "JobsAccrue": claims.accruing}.get(measure, claims.running)
                 kind.append(LimitClaim(self._counters[key], round(amount * 1000), most * 1000))
-        for name, value, most, flag in (
-            ("MaxTime", queued.requested or 0, partition.max_time, "partitiontimelimit"),
-            ("MaxNodes", queued.tasks, partition.max_nodes, "partitionmaxnodes"),
-            ("MaxCPUsPerNode", _cpus_per_node(job), partition.max_cpus_per_node, ""),
-        ):
-            if 0 < most < value and flag not in job.qos.flags:
-                self._note_excess(name, f"partition {partition.name}")
+        for name in list_broken_rules(job):
+            self._note_excess(name, f"partition {job.partition.name}")
 
     def remove(self, job: SlurmJob) -> None:
         """Forget a job that holds nothing."""
@@ -98,6 +101,7 @@ class SlurmLimits:
         for counter, amount, most in claims.run_minutes:
             remaining = counter.weighted_ends - counter.held * now
             if remaining > 0 and remaining + amount * job.queued.estimate > most * MINUTE:
+                self.has_timed_hold = True
                 return True
         return False
 
@@ -144,16 +148,35 @@ class SlurmLimits:
         defined: set[tuple[str, str]] = set()
         for owner in dict.fromkeys([*classes, *job.association.path]):
             for (column, tres), most in owner.limits.items():
+                if column.startswith("MaxJobsAccrueP") and owner is not job.qos:
+                    continue
+                factor = job.qos.limit_factor if LIMITS[column][1] == "TRES" and owner not in classes else 1
                 # MaxJobsPU of a QOS corresponds to MaxJobs of an association.
                 key = column if tres else column.removesuffix("PU"), tres
-                yield owner, column, tres, np.inf if key in defined else most
+                yield owner, column, tres, np.inf if key in defined else most * factor
                 if owner in classes or LIMITS[column][0] != "group":
                     defined.add(key)
 
     def _note_excess(self, limit: str, owner: str) -> None:
-        self._accounting.notes.append(
-            f"Some jobs exceed {limit} of {owner}. They run here, but Slurm would refuse them"
-        )
+        self._accounting.notes.append(f"Some jobs break {limit} of {owner}. They run here, but Slurm would refuse them")
+
+
+def list_broken_rules(job: SlurmJob) -> Iterator[str]:
+    """Yield the settings by which its partition refuses a job."""
+    queued, partition = job.queued, job.partition
+    for name, is_broken, flag in (
+        ("MaxTime", 0 < partition.max_time < (queued.requested or 0), "partitiontimelimit"),
+        ("MaxNodes", 0 < partition.max_nodes < queued.tasks, "partitionmaxnodes"),
+        ("MinNodes", queued.tasks < partition.min_nodes, "partitionminnodes"),
+        ("MaxCPUsPerNode", 0 < partition.max_cpus_per_node < _cpus_per_node(job), ""),
+    ):
+        if is_broken and flag not in job.qos.flags:
+            yield name
+    for name, listed in partition.access.items():
+        given = queued.qos if name.endswith("Qos") else queued.account
+        own = [given.lower()] if name.endswith("Qos") else [above.account for above in job.association.path]
+        if given and listed.isdisjoint(own) == name.startswith("Allow"):
+            yield name
 
 
 def _cpus_per_node(job: SlurmJob) -> int:

@@ -8,12 +8,14 @@ from swarmlab.plugin import SECOND, InvalidSpec
 Tres = dict[str, float]
 #: The resources that jobs have here.
 MODELLED_TRES = re.compile(r"cpu|mem|node|billing|gres/gpu(:.+)?")
+#: Slurm's priorities and counts have 32 bits.
+_MOST = 2**32 - 1
 
 
 def parse_count(what: str, text: str, least: int = 0) -> int:
     """Parse a whole number."""
-    if not re.fullmatch(r"-?[0-9]{1,20}", text) or int(text) < least:
-        raise InvalidSpec(f"{what} is {text!r}, wanted: a whole number, at least {least}")
+    if not re.fullmatch(r"-?[0-9]{1,20}", text) or not least <= int(text) <= _MOST:
+        raise InvalidSpec(f"{what} is {text!r}, wanted: a whole number from {least} to {_MOST}")
     return int(text)
 
 

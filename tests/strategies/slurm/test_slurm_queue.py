@@ -84,6 +84,7 @@ def test_age_outweighs_nice_unless_a_limit_keeps_it_from_counting(replay):
     assert not last_passes(replay(conf, jobs))
     assert last_passes(replay(conf, jobs, PriorityWeightAge="100"))
     assert last_passes(replay(conf, jobs, qos="Name|MaxJobsAccruePU;slow|0"))
+    assert not last_passes(replay(f"PartitionName=DEFAULT QOS=part;{conf}", jobs, qos="Name|MaxJobsAccruePU;part|0"))
 
 
 @pytest.mark.parametrize(
@@ -131,6 +132,8 @@ def test_the_usage_of_sshare_counts_until_it_decays_or_is_reset(replay):
         {"associations": "Account|User|Partition|Share|MaxJobs;a|ann||1|5;a|ann|p|1|1"},
         {"associations": "Account|User|Par Name|Share|GrpJobs;a||top|1|5;top||root|parent|1"},
         {"associations": "Account|User|Share|GrpTRESRunMins;a||1|cpu=30"},
+        {"associations": "Account|User|Share|GrpTRESRunMins;a||1|cpu=60", "qos": "Name|UsageFactor;normal|2"},
+        {"associations": "Account|User|Share|GrpTRES;a||1|cpu=8", "qos": "Name|LimitFactor;normal|0.5"},
     ],
 )
 def test_a_limit_holds_back_a_job_but_not_its_partition(replay, settings):
@@ -146,11 +149,88 @@ def test_limits_that_are_off_overridden_or_strict(replay):
     assert starts(replay(f"{ONE} MaxCPUsPerNode=2", [job(cpus=1)] * 3)) == [0, 0, 600]
 
 
+@pytest.mark.parametrize("limit", ["GrpJobs;normal|-1", "GrpTRES;normal|cpu=-1", "GrpJobs;normal|0"])
+def test_a_limit_that_is_cleared_or_closes_an_account_holds_no_job_back(replay, limit):
+    assert starts(replay(TWO, [job(), job()], qos=f"Name|{limit}")) == [0, 0]
+
+
+def test_run_minutes_become_free_between_events(replay):
+    result = replay(TWO, [job(), job()], qos="Name|GrpTRESRunMins;normal|cpu=60", PriorityCalcPeriod="10000")
+    assert 300 <= starts(result)[1] <= 330
+
+
+@pytest.mark.parametrize(
+    ("rule", "start"),
+    [
+        *((rule, 1) for rule in ("AllowAccounts=ALL", "AllowAccounts=A DenyAccounts=a", "DenyQos=low", "MaxTime=10")),
+        *((rule, 600) for rule in ("AllowAccounts=b", "DenyAccounts=a", "AllowQos=low", "MaxTime=9", "MinNodes=2")),
+    ],
+)
+def test_a_job_uses_only_those_of_its_partitions_that_accept_it(replay, rule, start):
+    conf = f"{TWO} Nodes=n1;PartitionName=q Nodes=n2 {rule}"
+    assert starts(replay(conf, [job(), job(1, flags="-p p,q")])) == [0, start]
+
+
+@pytest.mark.parametrize("node", ["CPUs=2", "Gres=gpu:v100:1"])
+def test_a_job_does_not_block_a_further_partition_in_which_it_never_fits(replay, node):
+    conf = f"{ONE} Nodes=n1;NodeName=n2 {node};PartitionName=q Nodes=n2"
+    jobs = [job(), job(1, flags="-p p,q", tres="gres/gpu:a100=1"), job(2, partition="q", cpus=1)]
+    assert starts(replay(conf, jobs, bf_interval="-1")) == [0, 600, 2]
+
+
+def test_a_job_that_was_sent_to_another_partition_stays_there(replay):
+    conf = f"{TWO} Nodes=n2;PartitionName=q Nodes=n1;PartitionName=r Nodes=n1"
+    assert nodes_of(replay(conf, [job(flags="-p q,r")])) == ["n2"]
+
+
+def test_usage_reaches_associations_with_a_partition(replay):
+    associations = "Account|User|Partition|Share;a|ann|p|1;a|ann|q|1;a|abe|p|1"
+    sshare = "Account|User|RawUsage;root||90000; a||90000;  a|ann|90000;  a|ann|0;  a|abe|0"
+    jobs = [job(user="abe"), job(1), job(2, user="abe")]
+    assert last_passes(replay(f"{ONE};PriorityWeightFairshare=100", jobs, associations=associations, sshare=sshare))
+
+
+@pytest.mark.parametrize(
+    ("settings", "at_once"),
+    [
+        ({}, 3),
+        ({"default_queue_depth": "2"}, 2),
+        ({"partition_job_depth": "2"}, 2),
+        ({"sched_max_job_start": "2"}, 2),
+        ({"sched_interval": "-1"}, 3),
+        ({"sched_interval": "-1", "bf_max_job_start": "2"}, 2),
+    ],
+)
+def test_a_pass_starts_a_limited_number_of_jobs(replay, settings, at_once):
+    times = starts(replay(ONE, [job(cpus=1)] * 3, **settings))
+    assert times.count(times[0]) == at_once
+    assert max(times) <= 60
+
+
+@pytest.mark.parametrize("settings", [{"batch_sched_delay": "5"}, {"sched_min_interval": "5000000"}])
+def test_passes_after_events_keep_a_distance(replay, settings):
+    assert starts(replay(TWO, [job(), job(1)], bf_interval="-1", sched_interval="9999", **settings)) == [0, 5]
+
+
+@pytest.mark.parametrize(
+    ("conf", "flags", "settings", "name"),
+    [
+        ("SelectTypeParameters=CR_Memory", "", {}, "not modelled: CR_MEMORY"),
+        ("PriorityWeightTRES=billing=9", "", {}, "the weight of billing"),
+        ("SchedulerParameters=assoc_limit_stop", "", {}, "assoc_limit_stop during backfill"),
+        ("", "", {"qos": "Name|MaxSubmitJobsPerUser|GrpCPUMins;normal|1|1"}, "MaxSubmitPU, grpcpumins"),
+        ("", "-w n1 --overlap --exclusive=user", {}, "--exclusive=user (1), --nodelist (1)"),
+    ],
+)
+def test_a_note_names_what_has_no_effect(replay, conf, flags, settings, name):
+    assert name in str(replay(f"{ONE};{conf}", [job(flags=flags)], **settings).notes)
+
+
 def test_a_job_beyond_a_limit_runs_alone_with_a_note(replay):
     result = replay(f"{TWO} MaxTime=5", [job(), job()], qos="Name|GrpTRES;normal|cpu=2")
     assert starts(result) == [0, 600]
-    assert "exceed GrpTRES of QOS normal" in str(result.notes)
-    assert "exceed MaxTime of partition p" in str(result.notes)
+    assert "break GrpTRES of QOS normal" in str(result.notes)
+    assert "break MaxTime of partition p" in str(result.notes)
 
 
 @pytest.mark.parametrize(
@@ -199,6 +279,13 @@ def test_memory_counts_only_if_the_site_says_so(replay):
     jobs = [job(cpus=1, tres="mem=8G")] * 2
     assert starts(replay(ONE, jobs)) == [0, 600]
     assert starts(replay(f"{ONE};SelectTypeParameters=CR_Core", jobs)) == [0, 0]
+    conf = f"{TWO};NodeName=n3 RealMemory=16384;SelectTypeParameters=CR_Core"
+    assert nodes_of(replay(conf, [job(cpus=1, tres="mem=12G")] * 2)) == ["n3", "n3"]
+
+
+def test_a_job_from_before_the_log_leaves_a_node_that_has_lost_its_gpus(replay):
+    conf, jobs = f"{ONE};NodeName=n2 Gres=gpu:1", [job(ran_on="n2", tres="gres/gpu=2"), job(100)]
+    assert nodes_of(replay(conf, jobs, begin="2026-03-01T23:01:00")) == ["n1", "n2"]
 
 
 def test_jobs_from_before_the_log_run_on_their_nodes_whatever_the_limits(replay):
@@ -231,6 +318,7 @@ def test_notes_name_what_is_assumed_or_not_modelled(replay):
         ({"PriorityMaxAge": "7d"}, "PriorityMaxAge is '7d', wanted: minutes"),
         ({"PriorityWeightTRES": "cpu"}, "wanted: resources such as"),
         ({"PriorityType": "fifo"}, "wanted: one of priority/basic"),
+        ({"bf_max_job_test": "9" * 20}, "wanted: a whole number from 1 to 4294967295"),
         ({"bf_interval": "0"}, "bf_interval is 0"),
         ({"PreemptMode": "CANCEL"}, "has no option slurm.PreemptMode"),
         ({"PriorityFlags": "NO_FAIRTREE"}, "no_fairtree, which is not modelled"),
