@@ -1,5 +1,6 @@
 """The reference is complete: it has each key of scenarios, each export for authors, and each package."""
 
+import inspect
 import re
 
 import pytest
@@ -9,13 +10,8 @@ from swarmlab import laboratory, plugin, testing
 from swarmlab.sim.scenarios.scenario import ScenarioObject
 
 REFERENCE = ROOT / "docs/reference"
-#: Exports of `swarmlab.plugin` for programs that host plugins. Any other export counts as one for authors.
-FOR_HOSTS = {
-    *("CHOSEN_BY", "NODE_POOL", "POOL_LABELS", "QUEUE_PREFIX", "STRATEGY_LABEL", "CallCancelled", "Catalog", "Choice"),
-    *("Choices", "DeadlineExceeded", "DeadlineRunner", "FaultPolicy", "PlanEvaluation", "StrategyInfo", "StrategyPlan"),
-    *("are_opposed", "by_label", "choices_of", "hookspec", "parse_choice", "pool_of", "reload_plugins", "with_choice"),
-    "with_default_plugins",
-}
+#: Exports of `swarmlab.plugin` that authors do not need: the last group of its `__all__`.
+FOR_HOSTS = set(re.findall(r'"(\w+)"', inspect.getsource(plugin).partition("# For programs that host")[2]))
 
 
 @pytest.mark.parametrize("entry", ScenarioObject.__subclasses__(), ids=lambda entry: entry.__name__)

@@ -469,7 +469,7 @@ class Scenario(ScenarioObject, frozen=True, kw_only=True):
     until: str
     #: Interval of the workers' heartbeats.
     heartbeat: str = "5s"
-    #: Time for which a node must be up before the rebalancer moves tasks to it.
+    #: The rebalancer plans once no trigger, such as a returned node, has come for this long.
     settle: str = "1s"
     #: Old tasks that are kept for each replica.
     history: int = 5
