@@ -12,7 +12,7 @@ from swarmlab_strategies.queues import QUEUES
 
 from swarmlab.api import HOUR, MINUTE, SECOND, PluginError
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.laboratory.reproduce.commands import DATA
+from swarmlab.cli.laboratory.data_folder import DATA
 from swarmlab.experiment.python_run import run_workload
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate

@@ -11,7 +11,7 @@ from command_line import run_command
 from docs.manual import ROOT, DocFile, read_page
 
 from swarmlab.api import SECOND, InvalidSpec, PluginError, Task
-from swarmlab.cli.laboratory.reproduce.commands import DATA
+from swarmlab.cli.laboratory.data_folder import DATA
 from swarmlab.experiment.python_run import run_workload
 from swarmlab.experiment.results import load
 from swarmlab.experiment.runs import Run

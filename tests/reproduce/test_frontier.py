@@ -13,7 +13,7 @@ from test_openb import machine, write_lists
 
 from swarmlab.api import InvalidSpec
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.laboratory.reproduce.commands import DATA
+from swarmlab.cli.laboratory.data_folder import DATA
 from swarmlab.cli.main import main
 from swarmlab.experiment.ab.intervals import mean_interval
 from swarmlab.reproduce import bin_packing

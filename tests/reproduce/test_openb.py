@@ -8,7 +8,7 @@ import pytest
 
 from swarmlab.api import InvalidSpec, NotFound, Resources, generic_amount
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.laboratory.reproduce.commands import DATA
+from swarmlab.cli.laboratory.data_folder import DATA
 from swarmlab.cli.main import main
 from swarmlab.reproduce.openb_experiment import POINTS, POLICIES, published_allocation, run, typical_tasks
 from swarmlab.traces import TraceMachine

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from swarmlab.api import NodeId, Service, ServiceId, TaskState, Version
-from swarmlab.cli.laboratory.reproduce.commands import DATA
+from swarmlab.cli.laboratory.data_folder import DATA
 from swarmlab.experiment.players.trace_objects import node_of, service_spec, task_spec
 from swarmlab.manager.scheduler.demand import to_group
 from swarmlab.plugin import Host, with_default_plugins

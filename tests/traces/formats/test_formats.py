@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from swarmlab.api import GenericResource, InvalidSpec, NotFound, Resources, generic_amount
-from swarmlab.cli.laboratory.reproduce.commands import DATA
+from swarmlab.cli.laboratory.data_folder import DATA
 from swarmlab.traces import ENDLESS, MachineEvent, TaskKind, Trace, TraceMachine
 from swarmlab.traces.formats.docker_swarm import trace_from_api
 from swarmlab.traces.formats.json_format import write_json

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from swarmlab.api import InvalidSpec, Resources, generic_amount
-from swarmlab.cli.laboratory.reproduce.commands import DATA
+from swarmlab.cli.laboratory.data_folder import DATA
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate
 from swarmlab.traces import Trace

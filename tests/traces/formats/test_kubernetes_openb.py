@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from swarmlab.cli.laboratory.reproduce.commands import DATA
+from swarmlab.cli.laboratory.data_folder import DATA
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate
 

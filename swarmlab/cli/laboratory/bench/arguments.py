@@ -212,7 +212,7 @@ def roadef_arguments(parser: Parser) -> None:
 
 def add_challenge(parser: Parser) -> None:
     """Add the flags that `bench roadef` and `reproduce roadef` share."""
-    parser.value("--data", "DIR", "folder with instances (default $SWARMLAB_DATA/roadef, else ../shared/data/roadef)")
+    parser.value("--data", "DIR", "folder with instances (default $SWARMLAB_DATA/roadef)")
     parser.value("--output", "FILE", "write the new assignment to this file; for several instances a folder")
     parser.value("--seconds", "SECONDS", "time for each instance (default 300)", positive_seconds)
     parser.value("--iterations", "N", "number of changes to try for each instance, instead of --seconds", count)

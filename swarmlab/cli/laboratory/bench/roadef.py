@@ -11,6 +11,7 @@ from msgspec.structs import asdict
 
 from swarmlab.cli.exit_codes import Exit, UsageError
 from swarmlab.cli.laboratory.bench.commands import show_result
+from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.output.formats import report_failures, show, show_data
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags
@@ -53,7 +54,7 @@ def challenge(options: argparse.Namespace, tolerance: float | None = None) -> Ex
     """Solve every instance of a folder; exit code 1 if a gap is larger than `tolerance`."""
     from swarmlab.reproduce.roadef_runs import best_known, challenge_jobs, reassign_all, relative_gap
 
-    folder = Path(options.data) if options.data else Path(os.environ.get("SWARMLAB_DATA", "../shared/data")) / "roadef"
+    folder = Path(options.data) if options.data else find_data() / "roadef"
     outputs = Path(options.output) if options.output else None
     if outputs is not None:
         outputs.mkdir(parents=True, exist_ok=True)

@@ -11,7 +11,7 @@ def openb_arguments(parser: Parser) -> None:
     dropped. The table shows the share of the GPU capacity in use when the tasks that arrived request 100 % of
     it.
 
-    The data are read from openb/ in the folder $SWARMLAB_DATA (default ../shared/data).
+    The data are read from openb/ in the folder $SWARMLAB_DATA.
     """
     parser.own_exits = {
         Exit.ERROR: "failure, or a mean is more than 0.3 points off (other lists: 0.4), or the order differs"
@@ -53,7 +53,7 @@ def bounds_arguments(parser: Parser) -> None:
       azure  a day of virtual machines
       openb  tasks that use GPUs, or shares of them
 
-    The last two read public traces from the folder $SWARMLAB_DATA (default ../shared/data).
+    The last two read public traces from the folder $SWARMLAB_DATA.
     """
     parser.own_exits = {Exit.ERROR: "failure, or a strategy lets tasks wait"}
     parser.many("--strategy", "NAME", "also run this strategy: a name, ./file.py or ./file.py:Class (may be repeated)")
@@ -72,7 +72,7 @@ def frontier_arguments(parser: Parser) -> None:
       azure       hours of machines for a day of virtual machines
       binpacking  bins for 5,000 items, the task of FunSearch
 
-    The public data are read from the folder $SWARMLAB_DATA (default ../shared/data).
+    The public data are read from the folder $SWARMLAB_DATA.
     """
     parser.own_exits = {Exit.ERROR: "failure, or a strategy lets tasks of azure or binpacking wait"}
     parser.many("--strategy", "NAME", "also run this strategy: a name, ./file.py or ./file.py:Class (may be repeated)")
@@ -93,7 +93,7 @@ def queues_arguments(parser: Parser) -> None:
       table with job, submit_time, duration and gpus
         fifo, sjf, srtf, tiresias
 
-    Without --log, three logs are read from queues/ in the folder $SWARMLAB_DATA (default ../shared/data).
+    Without --log, three logs are read from queues/ in the folder $SWARMLAB_DATA.
     """
     parser.own_exits = {Exit.ERROR: "failure, or a job differs, unless arrivals of a batch log share an instant"}
     parser.value("--log", "FILE", "run this log")

@@ -5,8 +5,9 @@ from collections.abc import Sequence
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
+from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import run_parallel
-from swarmlab.cli.laboratory.reproduce.commands import choose_tasks, find_data
+from swarmlab.cli.laboratory.reproduce.commands import choose_tasks
 from swarmlab.cli.output.formats import show
 from swarmlab.cli.output.table import Column
 from swarmlab.reproduce.bound_tasks import TASKS, BoundInstance, MachineTime, bound_of, run_strategy

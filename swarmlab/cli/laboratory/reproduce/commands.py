@@ -1,7 +1,6 @@
 """The reproduce commands: published experiments; see `swarmlab.experiment`."""
 
 import argparse
-import os
 import statistics
 import sys
 from collections.abc import Mapping, Sequence
@@ -11,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import UsageError
+from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.laboratory.parallel import choose_parts, run_parallel
 from swarmlab.cli.output.formats import count_text, print_line, report_failures, show
 from swarmlab.cli.output.table import Column
@@ -18,8 +18,6 @@ from swarmlab.cli.output.table import Column
 if TYPE_CHECKING:
     from swarmlab.reproduce.openb_experiment import OpenbResult
 
-#: Default of $SWARMLAB_DATA: the folder with the public traces.
-DATA = Path("../shared/data")
 #: {list of tasks: maximum difference from a published mean, in percentage points}, and that for other lists.
 TOLERANCES, TOLERANCE = {"default": 0.3}, 0.4
 #: Default of --tolerance: maximum gap to the best known cost, as a share of the initial cost.
@@ -97,11 +95,6 @@ def roadef(options: argparse.Namespace) -> int:
     from swarmlab.cli.laboratory.bench.roadef import challenge
 
     return challenge(options, 100 * (REASSIGNMENT_TOLERANCE if options.tolerance is None else options.tolerance))
-
-
-def find_data() -> Path:
-    """Return the folder with the public data."""
-    return Path(os.environ.get("SWARMLAB_DATA") or DATA)
 
 
 def choose_tasks(names: str | None, needs: Mapping[str, str]) -> list[str]:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from pod_cluster import compare_decisions
 
-from swarmlab.cli.laboratory.reproduce.commands import DATA
+from swarmlab.cli.laboratory.data_folder import DATA
 
 RECORDED = Path(os.environ.get("SWARMLAB_DATA") or DATA).parent / "reference" / "kubernetes" / "recorded.jsonl.gz"
 

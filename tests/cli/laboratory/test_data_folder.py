@@ -1,0 +1,16 @@
+"""The folder of the public data."""
+
+from pathlib import Path
+
+from swarmlab.cli.laboratory.data_folder import DATA, find_data
+
+
+def test_the_variable_comes_first_and_the_former_default_counts_only_if_it_exists(tmp_path, monkeypatch) -> None:
+    (tmp_path / "clone").mkdir()
+    monkeypatch.chdir(tmp_path / "clone")
+    monkeypatch.delenv("SWARMLAB_DATA", raising=False)
+    assert find_data() == Path("data")
+    DATA.mkdir(parents=True)
+    assert find_data() == tmp_path / "shared" / "data"
+    monkeypatch.setenv("SWARMLAB_DATA", "traces")
+    assert find_data() == Path("traces")
