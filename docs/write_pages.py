@@ -47,8 +47,8 @@ def commands_page() -> str:
     """Return docs/reference/commands.md."""
     parts = [
         "# All commands",
-        "This page is for looking up a command or a setting of a service. `swarmlab help COMMAND` lists the flags of a "
-        "command.\n[The command line](command-line.md) describes what all commands share.",
+        "`swarmlab help COMMAND` lists the flags of a command.\n"
+        "[The command line](command-line.md) describes what all commands share.",
     ]
     for section in SECTIONS:
         words = section.first_words.split()
@@ -85,9 +85,7 @@ def metrics_page() -> str:
     """Return docs/reference/prometheus-metrics.md."""
     parts = [
         "# Metrics, dashboards and alerts",
-        "This page is for you if you write queries or receive an alert. It lists all Prometheus series of swarmlab, "
-        "the Grafana dashboards and the alerts.\n"
-        "[Monitoring](../own-cluster/monitoring.md) shows how to set them up.",
+        "[Monitoring](../own-cluster/monitoring.md) shows how to set up Prometheus and Grafana.",
         "## Dashboards",
         _table(("dashboard", "question that it answers"), _dashboards()),
         "## Alerts",
