@@ -135,8 +135,11 @@ def find_due_write(service: Json) -> Json | None:
 def is_overtaken(service: Json, due: Json) -> bool:
     """Return whether a further update has come before the last write of the repetition that the spec `due` began."""
     update = read_due_update(due)
-    is_next = service.get("PreviousSpec") == to_owner_spec(due)
-    return is_next and update is not None and differs(update["TaskTemplate"], service["Spec"]["TaskTemplate"])
+    if update is None or service.get("PreviousSpec") != to_owner_spec(due):
+        return False
+    spec = service["Spec"]
+    has_other_settings = any(update.get(key) != spec.get(key) for key in ("Mode", "EndpointSpec", "Labels"))
+    return has_other_settings or differs(update["TaskTemplate"], spec["TaskTemplate"])
 
 
 def is_overwritten(service: Json) -> bool:
