@@ -10,6 +10,7 @@ from pathlib import Path
 
 from swarmlab import api
 from swarmlab.traces.formats.detection import TraceReader
+from swarmlab.traces.formats.slurm_conf_keys import SCHEDULING, list_unknown_keys
 from swarmlab.traces.formats.slurm_conf_text import OBJECTS, ConfRecord, expand_hosts, read_records
 from swarmlab.traces.machines import MAX_MACHINES, SLURM_SITE
 from swarmlab.traces.trace import LISTED_IN_NOTE, SkippedRows, Trace, TraceMachine, machine_trace
@@ -17,12 +18,6 @@ from swarmlab.traces.trace import LISTED_IN_NOTE, SkippedRows, Trace, TraceMachi
 #: Labels with lists that commas separate.
 PARTITIONS, FEATURES, GPU_KINDS = "slurm.partitions", "slurm.features", "model"
 WEIGHT = "slurm.weight"
-#: Settings that can affect scheduling. The others, among them passwords, are dropped.
-_SCHEDULING = re.compile(
-    "(priority|preempt|selecttype|topology).*|scheduler(type|parameters)|accountingstorageenforce|completewait|licenses"
-    "|fairsharedampeningfactor|jobsubmitplugins|suspendtime|overtimelimit|mcsplugin|burstbuffertype|nodefeaturesplugins"
-    "|(prolog|epilog)(slurmctld)?|federationparameters"
-)
 #: {key of `scontrol` or of an old version: key of slurm.conf}
 _SYNONYMS = {
     "procs": "cpus",
@@ -35,6 +30,7 @@ _SIGN = re.compile(
     r"^[ \t]*((NodeName|PartitionName|ClusterName|SlurmctldHost|ControlMachine|SelectType)[ \t]*=|Include \S+\.conf)",
     re.IGNORECASE | re.MULTILINE,
 )
+_SIZES = {"cpus", "boards", "sockets", "socketsperboard", "corespersocket", "threadspercore"}
 _OUT_OF_SERVICE = re.compile(r"(?<![A-Z_])(DOWN|DRAIN|FAIL)", re.IGNORECASE)
 
 
@@ -53,12 +49,20 @@ def read_site(path: Path) -> Trace:
             shown = ", ".join(listed[:LISTED_IN_NOTE]) + ", ..." * (len(listed) > LISTED_IN_NOTE)
             remarks.note(f"{path}: {what}: {len(listed):,} ({shown})")
 
+    note("keys that are misspelt, misplaced or not modelled", dict.fromkeys(list_unknown_keys(records)))
+    settings = {key: value for one in records if one.kind not in OBJECTS for key, value in one.values.items()}
+    if not any(node.is_shown for node in nodes.values()):
+        advice = "`scontrol show nodes` has the real ones"
+        if settings.get("fastschedule") == "0":
+            remarks.note(f"{path}: with FastSchedule=0, nodes may have other sizes than in this file; {advice}")
+        if "maxnodecount" in settings:
+            remarks.note(f"{path}: with MaxNodeCount, the site may have more nodes than this file; {advice}")
     partitions = _read_objects(records, "partitionname")
     memberships = _find_memberships(records, nodes, partitions)
     undescribed = sorted({name for names in memberships.values() for name in names} - set(partitions))
     note("partitions without a PartitionName, which get Slurm's defaults", undescribed)
     site = _describe_site(
-        records, {**{name: {} for name in undescribed}, **{n: p.values for n, p in partitions.items()}}
+        settings, {**{name: {} for name in undescribed}, **{n: p.values for n, p in partitions.items()}}
     )
     down = _find_down(records, nodes)
     note("nodes left out, since their State is DOWN, DRAIN, FAIL or FUTURE", filter(down.__contains__, nodes))
@@ -72,6 +76,8 @@ def read_site(path: Path) -> Trace:
         "nodes that were out of service at the export, and run jobs here",
         (name for name, node in nodes.items() if _OUT_OF_SERVICE.search(node.values.get("state", ""))),
     )
+    unsized = (name for name, node in nodes.items() if _SIZES.isdisjoint(node.values))
+    note("nodes without CPUs, sockets or cores, which get one CPU", unsized)
     others = {item[0] for node in nodes.values() for item in _split_gres(node)} - {"gpu"}
     note("kinds of Gres that are not modelled", sorted(others))
     machines = [_to_machine(name, node, memberships[name], site) for name, node in nodes.items()]
@@ -80,12 +86,11 @@ def read_site(path: Path) -> Trace:
     return machine_trace(path.stem, "slurm-conf", path, machines, remarks)
 
 
-def _describe_site(records: Sequence[ConfRecord], partitions: Mapping[str, Mapping[str, str]]) -> str:
+def _describe_site(settings: Mapping[str, str], partitions: Mapping[str, Mapping[str, str]]) -> str:
     """Return the value of the label `SLURM_SITE`."""
-    pairs = (pair for record in records if record.kind not in OBJECTS for pair in record.values.items())
     return json.dumps(
         {
-            "settings": {key: value for key, value in pairs if value and _SCHEDULING.fullmatch(key)},
+            "settings": {key: value for key, value in settings.items() if value and key in SCHEDULING},
             "partitions": {
                 name: {key: value for key, value in values.items() if value and key not in ("partitionname", "nodes")}
                 for name, values in partitions.items()
@@ -145,7 +150,7 @@ def _find_down(records: Sequence[ConfRecord], nodes: Mapping[str, ConfRecord]) -
     return {
         name
         for name, node in nodes.items()
-        if "FUTURE" in states[name].upper() or ("cpualloc" not in node.values and _OUT_OF_SERVICE.search(states[name]))
+        if "FUTURE" in states[name].upper() or (not node.is_shown and _OUT_OF_SERVICE.search(states[name]))
     }
 
 
@@ -156,13 +161,19 @@ def _to_machine(name: str, node: ConfRecord, partitions: Sequence[str], site: st
             raise api.InvalidSpec(f"{node.where}: {key} is {text!r}, wanted: a whole number of at most 10 digits")
         return int(text)
 
-    cores = number("sockets", number("boards", 1) * number("socketsperboard", 1)) * number("corespersocket", 1)
+    # In slurm.conf, Sockets are those of one board. `scontrol` shows those of all.
+    boards = 1 if node.is_shown else number("boards", 1)
+    cores = boards * number("sockets", number("socketsperboard", 1)) * number("corespersocket", 1)
     threads = number("threadspercore", 1)
     cpus = number("cpus", cores * threads)
-    if listed := node.values.get("cpuspeclist"):
-        cpus -= len(_expand(ConfRecord(node.where, {"cpuspeclist": f"[{listed}]"}), "cpuspeclist"))
-    else:
-        cpus -= number("corespeccount", 0) * (1 if cpus == cores else threads)
+    reserved_cores = number("corespeccount", 0)
+    if not reserved_cores and (listed := node.values.get("cpuspeclist")):
+        if not re.fullmatch("[-,0-9]+", listed):
+            raise api.InvalidSpec(f"{node.where}: cpuspeclist is {listed[:80]!r}, wanted: numbers such as 0-1,8")
+        # A listed thread reserves its whole core.
+        ids = _expand(ConfRecord(node.where, {"cpuspeclist": f"[{listed}]"}), "cpuspeclist")
+        reserved_cores = len({int(one) // max(threads, 1) for one in ids})
+    cpus -= reserved_cores * (1 if cpus == cores else threads)
     cpus, megabytes = number("cpuefctv", max(cpus, 0)), number("realmemory", 1) - number("memspeclimit", 0)
     if not 0 < cpus < 1 << 16 or megabytes < 0:
         raise api.InvalidSpec(
@@ -171,8 +182,12 @@ def _to_machine(name: str, node: ConfRecord, partitions: Sequence[str], site: st
     gpus, kinds = 0, []
     for resource, *rest in _split_gres(node):
         if resource == "gpu":
-            gpus += int(rest.pop()) if rest and rest[-1].isdecimal() else 1
-            kinds += rest[:1]
+            gpus += int(rest.pop()) if rest and re.fullmatch("[0-9]{1,6}", rest[-1]) else 1
+            if rest and not re.fullmatch(r"(?!no_consume|\d{7})\w[\w.+-]*", ":".join(rest)):
+                raise api.InvalidSpec(
+                    f"{node.where}: gres is {node.values['gres'][:80]!r}, wanted: GPUs such as gpu:4 or gpu:a100:4"
+                )
+            kinds += rest
     labels = {
         SLURM_SITE: site,
         PARTITIONS: ",".join(partitions),

@@ -15,12 +15,15 @@ from swarmlab.traces.text_files import read_text
 _PAIR = re.compile(r'(?<!\S)([A-Za-z][\w/\[\]]*)\s*=(?:\s+(?![A-Za-z]\w*=))?("[^"]*"|\S*)')
 #: A line of `scontrol show config`, whose value may have "=" and blanks.
 _SHOWN_SETTING = re.compile(r"(\w+)\s+= (.*)")
+#: A list of scheduling whose further items would be lost.
+_SPLIT_LIST = re.compile(r'((?:Priority|Sched|Select|AccountingStorageE)\w*)=\s*[^\s"]+(,\s|\s+,)', re.IGNORECASE)
 _INCLUDE = re.compile(r"include\s+(.+)", re.IGNORECASE)
 _TEMPLATE = re.compile(r"\{\{|\{%|<%")
 _SHOWN = re.compile(r"^Configuration data as of|\b(CPUTot|TotalCPUs)=", re.MULTILINE)
 _NO_VALUES = ("(null)", "N/A")
 #: First keys of the lines that describe an object, not the whole cluster.
 OBJECTS = ("nodename", "partitionname", "nodeset", "downnodes", "frontendname")
+_OBJECT = re.compile(rf"\s*({'|'.join(OBJECTS)})=", re.IGNORECASE)
 #: Maximum number of includes, at all depths together.
 MOST_INCLUDES = 1000
 
@@ -37,6 +40,11 @@ class ConfRecord(NamedTuple):
     def kind(self) -> str:
         """The first key."""
         return next(iter(self.values))
+
+    @property
+    def is_shown(self) -> bool:
+        """Whether it is a node or partition that `scontrol` has printed."""
+        return "cpualloc" in self.values or "totalcpus" in self.values
 
 
 def read_records(path: Path) -> list[ConfRecord]:
@@ -66,11 +74,18 @@ def read_records(path: Path) -> list[ConfRecord]:
 
 
 def _join_lines(text: str, *, is_shown: bool) -> Iterator[tuple[int, str]]:
-    """Yield whole lines without comments. A backslash continues a line; in the output of `scontrol`, an indent does."""
+    """Yield whole lines without comments. A backslash continues a line.
+
+    In the output of `scontrol`, all pairs up to the next object or empty line do: pasted text may lack its indents.
+    """
     first, parts, continues = 0, list[str](), False
     for number, raw in enumerate(text.splitlines(), 1):
         line = raw if is_shown else re.split(r"(?<!\\)#", raw, maxsplit=1)[0].rstrip()
-        if not (line[:1].isspace() if is_shown else continues):
+        if is_shown and not continues:
+            line = "" if line.lstrip().startswith("#") else f" {line.strip()}"
+            is_further = raw[:1].isspace() or re.match(r"\w+=", raw)
+            continues = bool(parts and is_further and _OBJECT.match(parts[0]) and not _OBJECT.match(line))
+        if not continues:
             yield first, "".join(parts).strip()
             first, parts = number, []
         continues = line.endswith("\\")
@@ -88,6 +103,8 @@ def _parse_line(line: str, where: str, *, is_shown: bool) -> dict[str, str]:
         raise api.InvalidSpec(f"{where}: no setting, wanted: KEY=VALUE or Include FILE")
     if not is_shown and pairs and pairs[0][0].lower() in OBJECTS and (rest := _PAIR.sub("", line).split()):
         raise api.InvalidSpec(f"{where}: {rest[0][:40]!r}, wanted: KEY=VALUE, and lists without blanks")
+    if not is_shown and (split := _SPLIT_LIST.match(line)):
+        raise api.InvalidSpec(f"{where}: {split[1]} has a blank beside a comma, wanted: a list without blanks")
     values: dict[str, str] = {}
     for key, value in pairs:
         # Free texts, such as the reason of a drain, come last in the output of `scontrol`.

@@ -84,9 +84,53 @@ def test_scontrol_with_several_lines_for_a_node(read):
         ("NodeName=a[1-9999]b[1-9999]", "at most 1,000,000 nodes"),
         ("NodeName=a State=DOWN", "no node can run jobs"),
         ("NodeName=a\nPartitionName=p Nodes=b", ":3: Nodes has b"),
+        ("NodeName=a Gres=gpu:$N", "wanted: GPUs such as"),
+        ("NodeName=a Gres=gpu:4:a100", "wanted: GPUs such as"),
+        ("NodeName=a Gres=gpu:a100:four", "wanted: GPUs such as"),
+        ("NodeName=a Gres=gpu:no_consume:1", "wanted: GPUs such as"),
+        ("NodeName=a CpuSpecList=1]x[2", "wanted: numbers such as"),
+        ("AccountingStorageEnforce=qos, limits", "a blank beside a comma"),
+        ("SchedulerParameters=defer ,bf_window=5", "a blank beside a comma"),
         ("some words", "no setting"),
     ],
 )
 def test_a_refusal_names_its_cause(read, line, error):
     with pytest.raises((api.InvalidSpec, api.NotFound), match=error):
         read(f"ClusterName=lab\n{line}\n")
+
+
+@pytest.mark.parametrize("indent", ["", "    "])
+def test_scontrol_that_was_pasted_with_other_indents(read, indent):
+    lines = ["CPUAlloc=0 CPUTot=16", "RealMemory=1024 Sockets=2 Boards=2", "Partitions=p"]
+    lines = ["# NodeName=old", "NodeName=a CoresPerSocket=8", *lines, "NodeName=b", *lines]
+    machines, _ = read("".join(f"{indent}{line}\n" for line in lines))
+    assert describe(machines) == {"a": (16, 2**30, "p"), "b": (16, 2**30, "p")}
+
+
+@pytest.mark.parametrize(
+    ("keys", "cpus"),
+    [("Boards=2 Sockets=2", 32), ("CpuSpecList=0,2", 4), ("CpuSpecList=0-1", 6), ("CPUs=4 CpuSpecList=0-1", 3)],
+)
+def test_boards_and_reserved_cores(read, keys, cpus):
+    [machine], _ = read(f"NodeName=a CoresPerSocket=4 ThreadsPerCore=2 {keys}")
+    assert machine.resources.nano_cpus == cpus * 10**9
+
+
+@pytest.mark.parametrize(
+    ("line", "note"),
+    [
+        ("PriorityWeightFairshar=0", "(priorityweightfairshar)"),
+        ("ShedulerType=sched/builtin", "(shedulertype)"),
+        ("bf_window=60", "(bf_window)"),
+        ("NodeNames=b CPUs=2", "(nodenames, cpus)"),
+        ("  Gres=gpu:2", "(gres)"),
+        ("NodeName=b CPUs=2 RealMemroy=9", "(realmemroy)"),
+        ("PartitionName=p Nodes=a PriorityTeir=2", "(priorityteir)"),
+        ("NodeName=b", "which get one CPU: 1 (b)"),
+        ("FastSchedule=0", "other sizes"),
+        ("MaxNodeCount=9", "more nodes"),
+    ],
+)
+def test_a_line_that_may_mislead_gets_a_note(read, line, note):
+    _, [only] = read(f"SuspendTimeout=5\nPrEpParameters=x\nSchedulerPort=1\nNodeName=a CPUs=2\n{line}\n")
+    assert note in only
