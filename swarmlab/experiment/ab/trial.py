@@ -21,6 +21,7 @@ from swarmlab.experiment.ab.intervals import interim_looks
 from swarmlab.experiment.ab.site_replay import (
     ReplayGap,
     RunWaits,
+    describe_blind_spot,
     measure_gap,
     summarize_waits,
     to_mean_waits,
@@ -307,6 +308,9 @@ class Trial:
         )
         runs = list(pairs.values())
         comparison = replace(comparison, caveats=(*describe_setting(runs), *find_caveats(comparison, runs)))
+        is_site = baseline.queue == candidate.queue == SITE_QUEUE
+        if is_site and runs and (caveat := describe_blind_spot(*runs[0], is_identical=comparison.identical)):
+            comparison = replace(comparison, caveats=(caveat, *comparison.caveats))
         if replay is not None and replay.objection:
             caveat = f"this may not hold for the real site, since {_FAR_OFF}: {replay.objection}"
             comparison = replace(

@@ -139,6 +139,8 @@ def reader_notes(report: TrialReport) -> list[str]:
         for comparison in report.comparisons
         if comparison.identical
     ]
+    if any(arm.queue for arm in plan.arms):
+        found += [f"{arm.name} ran without a queue; --queue gives all arms one." for arm in plan.arms if not arm.queue]
     found += [
         f"{arm} moved no task. Only replicas of services can move, for example to a node that returns."
         for arm in plan.rebalancing_arms

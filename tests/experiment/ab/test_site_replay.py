@@ -12,11 +12,11 @@ from swarmlab.plugin import JobResult
 MORE_NODES = ("--queue", "fcfs", "--candidate-cluster", "2x1cpu/1GiB")
 
 
-def compare(folder, *flags, step=100):
+def compare(folder, *flags, step=100, cluster="1x1cpu/1GiB"):
     """Four jobs of 100 s arrive together. In the log, they start `step` seconds apart."""
     rows = [f"{job},0,100,100,1,{user},lab,{job * step}" for job, user in enumerate(("ada", "ada", "ada", "<b>"))]
     (folder / "log.csv").write_text("\n".join(["job,arrival,lifetime,requested,cpus,user,account,wait", *rows]))
-    setting = ("--workload", str(folder / "log.csv"), "--cluster", "1x1cpu/1GiB", "--seeds", "2", "--jobs", "1")
+    setting = ("--workload", str(folder / "log.csv"), "--cluster", cluster, "--seeds", "2", "--jobs", "1")
     return run_command(["ab", *setting, *flags])
 
 
@@ -77,3 +77,44 @@ def test_the_cycles_of_slurm_give_one_log_its_intervals(tmp_path):
     output = compare(tmp_path, *MORE_NODES[2:], "--queue", "slurm").out
     assert "(?)" not in output
     assert "began Slurm's cycles at other times" in output
+
+
+@pytest.mark.parametrize("queue", ["--baseline-queue", "--candidate-queue"])
+@pytest.mark.parametrize("cluster", ["--baseline-cluster", "--candidate-cluster"])
+def test_arms_with_their_own_clusters_all_need_a_queue(tmp_path, queue, cluster):
+    code, _, error = compare(tmp_path, queue, "slurm", cluster, "2x1cpu/1GiB")
+    assert code == 2
+    assert "wanted: --queue slurm for all arms" in error
+
+
+def test_an_arm_without_a_queue_is_named(tmp_path):
+    assert "spread ran without a queue" in compare(tmp_path, "--baseline-queue", "fcfs").out
+
+
+def write_site(path, more=""):
+    path.write_text(f"NodeName=a CPUs=1 RealMemory=1024 Gres=mps:1\nPartitionName=p Nodes=ALL Default=YES {more}\n")
+    return str(path)
+
+
+def test_plain_machines_beside_a_site_are_refused(tmp_path):
+    code, _, error = compare(tmp_path, "--queue", "slurm", "--baseline-cluster", write_site(tmp_path / "old.conf"))
+    assert code == 2
+    assert "1x1cpu/1GiB lacks the partitions and settings of" in error
+
+
+@pytest.mark.parametrize(
+    ("change", "caveat"),
+    [
+        ("\nPreemptType=preempt/qos\nNodeName=b CPUs=1", "the replay ignores"),
+        ("MaxTime=1", "the replay ignores"),
+        ("PriorityTeir=2", "the replay ignores"),
+        ("DefMemPerCPU=9", "no decision changed"),
+        ("\nNodeName=b CPUs=1", ""),
+    ],
+)
+def test_the_verdict_says_if_a_change_is_not_modelled(tmp_path, change, caveat):
+    old, new = write_site(tmp_path / "old.conf"), write_site(tmp_path / "new.conf", change)
+    output = compare(tmp_path, "--queue", "slurm", "--candidate-cluster", new, "-o", "json", cluster=old).out
+    summary = json.loads(output)["comparisons"][0]["summary"]
+    assert caveat in summary
+    assert ("ignore" in summary) == bool(caveat)

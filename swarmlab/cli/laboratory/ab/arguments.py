@@ -148,6 +148,17 @@ def _check(options: argparse.Namespace) -> None:
         raise UsageError("--cluster has no effect beside --baseline-cluster and --candidate-cluster", "swarmlab ab")
     if (options.baseline_cluster or options.candidate_cluster) and not options.workload:
         raise UsageError("--baseline-cluster and --candidate-cluster need --workload", "swarmlab ab")
+    has_one_queue = not options.queue and bool(options.baseline_queue) != bool(options.candidate_queue)
+    if has_one_queue and (options.baseline_cluster or options.candidate_cluster):
+        arm, queue = (
+            ("candidate", options.baseline_queue)
+            if options.baseline_queue
+            else ("baseline", options.candidate_queue[0])
+        )
+        raise UsageError(
+            f"the {arm} has another cluster and no queue, wanted: --queue {queue} for all arms, or --{arm}-queue",
+            "swarmlab ab",
+        )
     if options.windows and options.seeds:
         raise UsageError("--windows and --seeds cannot be combined: each window has one seed", "swarmlab ab")
     if options.confidence is not None and not 0.5 <= options.confidence < 1:

@@ -47,7 +47,17 @@ from swarmlab.experiment.reports.report_text import (
     largest_groups,
     reader_notes,
 )
-from swarmlab.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, NO_COST, Arm, CandidateLimits, Run, name_arms
+from swarmlab.experiment.runs import (
+    JOB_CLUSTER,
+    JOB_WORKLOAD,
+    NO_COST,
+    SITE_QUEUE,
+    Arm,
+    CandidateLimits,
+    Run,
+    name_arms,
+)
+from swarmlab.traces.machines import SLURM_SITE
 from swarmlab.traces.sources import as_pool, is_recorded, is_scenario, open_machines, open_trace, window_length
 
 if TYPE_CHECKING:
@@ -202,6 +212,7 @@ def _plan(options: argparse.Namespace, swept: SweptWorkload, arms: tuple[Arm, ..
         cluster, workload = (JOB_CLUSTER, JOB_WORKLOAD) if any(arm.queue for arm in arms) else (CLUSTER, WORKLOAD)
     elif not cluster and any(arm.queue for arm in arms) and not all(arm.cluster for arm in arms):
         workload = as_pool(workload)  # Also for an arm without a queue, so that all have the same machines.
+    _check_sites([arm.cluster or cluster for arm in arms if arm.queue == SITE_QUEUE])
     if options.windows and not is_recorded(workload):
         raise UsageError("--windows needs a --workload with recorded tasks; for others, use --seeds", "swarmlab ab")
     rules = ComparisonRules(
@@ -231,6 +242,17 @@ def _plan(options: argparse.Namespace, swept: SweptWorkload, arms: tuple[Arm, ..
         window=window_length(workload, options.windows) if options.windows else api.Duration(0),
         same_tasks=not options.windows and is_recorded(workload),
     )
+
+
+def _check_sites(clusters: Sequence[str]) -> None:
+    """Refuse plain machines beside a site of Slurm: the arms would differ in all settings, not only in their nodes."""
+    if len(names := dict.fromkeys(filter(None, clusters))) > 1:
+        sites = [name for name in names if any(SLURM_SITE in one.labels for one in open_machines(name)[0])]
+        if sites and (others := [name for name in names if name not in sites]):
+            raise UsageError(
+                f"{others[0]} lacks the partitions and settings of {sites[0]}, wanted: an edited copy of that file",
+                "swarmlab ab",
+            )
 
 
 def _arms(options: argparse.Namespace) -> tuple[tuple[Arm, ...], str, tuple[str, ...]]:
