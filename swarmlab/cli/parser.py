@@ -331,16 +331,16 @@ def add_listing(parser: Parser, filters: str) -> None:
     parser.switch("--no-trunc", "do not shorten ids and texts on a terminal")
 
 
-def add_waiting(parser: Parser, until: str) -> None:
+def add_waiting(parser: Parser, until: str, timeout: str = DEFAULT_TIMEOUT) -> None:
     """Add the flags of a command that may wait: --socket, --wait, --timeout, --detach, -q. `until` ends the wait."""
     add_connection(parser)
     parser.switch("--wait", f"wait until {until}")
     parser.add_argument(
         "--timeout",
         type=argparse_type(span),
-        default=DEFAULT_TIMEOUT,
+        default=timeout,
         metavar="DURATION",
-        help=f"end --wait with exit code 3 after this time; 0: never (default {DEFAULT_TIMEOUT})",
+        help=f"end --wait with exit code 3 after this time; 0: never (default {timeout})",
     )
     parser.switch("-d, --detach", "do not wait (default); --detach=false is the same as --wait")
     parser.switch("-q, --quiet", "show no progress")
