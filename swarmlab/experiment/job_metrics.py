@@ -38,6 +38,12 @@ JOB_METRICS = (
 SHORTEST = 10 * api.SECOND
 #: Value for tasks that have not started.
 NOT_STARTED = -1
+#: Metrics that are younger than `swarmlab_metrics`. They give way to those of users, who may have had the names first.
+_LATER_METRICS = frozenset(
+    {"boots", "energy_kwh", "node_cost", "node_hours", "off_share", "resizes", "size_efficiency", "size_mean"}
+)
+#: The shipped plugin that gives one of them.
+_SHIPPED_PLUGIN = "power"
 
 
 class TaskTimes(NamedTuple):
@@ -218,11 +224,15 @@ def with_plugin_metrics(
     node_periods: Sequence[NodePeriod],
 ) -> dict[str, float]:
     """Return the metrics with those of the plugins. Raises PluginError if one fails, or repeats a name."""
-    found = dict(metrics)
-    for plugin, own in host.measure(jobs, periods, node_periods):
-        if taken := [name for name in own if name in found]:
+    found, replaceable = dict(metrics), _LATER_METRICS.intersection(metrics)
+    results = host.measure(jobs, periods, node_periods)
+    for plugin, own in sorted(results, key=lambda result: result[0] != _SHIPPED_PLUGIN):
+        if taken := [name for name in own if name in found and name not in replaceable]:
             raise api.PluginError(plugin, "swarmlab_metrics", f"gave {taken[0]}, which exists; wanted another name")
         found |= own
+        replaceable = replaceable.difference(own) | _LATER_METRICS.intersection(
+            own if plugin == _SHIPPED_PLUGIN else ()
+        )
     return found
 
 

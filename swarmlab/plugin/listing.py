@@ -7,7 +7,7 @@ from typing import Any
 from swarmlab import api
 from swarmlab.plugin.circuit_breaker import CircuitBreaker
 from swarmlab.plugin.hook_implementations import hooks_of
-from swarmlab.plugin.loading import Catalog, load_offers
+from swarmlab.plugin.loading import Catalog, is_file, load_offers
 from swarmlab.plugin.registry import PluginRegistry
 from swarmlab.plugin.strategy import API, Strategy
 from swarmlab.plugin.validation import constructor_parameters, format_version
@@ -50,7 +50,7 @@ def list_plugins(
         breakers: Circuit breakers of those in use.
     """
     used = {strategy.name for strategy in strategies}
-    own = {name: catalog.plugins.get(name, (plugin, _origin(plugin))) for name, plugin in (plugins or {}).items()}
+    own = {name: _to_offer(name, plugin, catalog) for name, plugin in (plugins or {}).items()}
     loaded, broken = load_offers(catalog.strategies)
     others, broken_plugins = load_offers(catalog.plugins)
     records: dict[str, list[api.HookFaults]] = {}
@@ -97,6 +97,12 @@ def list_plugins(
             name, _, origin = point.partition(" = ")
             rows.append(api.PluginInfo(name=name, kind=kind, origin=origin, error=why))
     return tuple(rows)
+
+
+def _to_offer(name: str, plugin: Any, catalog: Catalog) -> tuple[Any, str]:
+    """Return a plugin in use, and its origin. A file may have the name of an installed one."""
+    offer, origin = catalog.plugins.get(name), _origin(plugin)
+    return offer if offer and (offer[0] is plugin or not is_file(origin)) else (plugin, origin)
 
 
 def _origin(plugin: Any) -> str:

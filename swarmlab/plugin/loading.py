@@ -29,12 +29,14 @@ if TYPE_CHECKING:
 GROUP = "swarmlab"
 #: Environment variable that lists the distributions or entry points to import.
 ALLOWED = "SWARMLAB_PLUGINS"
-#: Origin of the shipped strategies, and those of the first release. The names of later ones stay free for users.
-_SHIPPED = "swarmlab_strategies"
+#: Origins of the shipped strategies and plugins, and the earliest of these. Later names stay free for users.
+_SHIPPED = ("swarmlab_strategies", "swarmlab_plugins")
 _RESERVED = frozenset(
     (
         *("balanced", "best-fit", "binpack", "dotproduct", "fgd", "gpu-clustering", "gpu-packing", "least-allocated"),
         *("optimal", "optimal-moves", "random", "rebalance", "spread", "usage-aware"),
+        *("affinity", "cost", "decisions", "flapping", "gang", "prefer", "quota", "usage_file", "usage_prometheus"),
+        "zone",
     )
 )
 
@@ -80,13 +82,13 @@ class Offers(UserDict[str, tuple[Any, str]]):
 
 
 def _is_replaceable(name: str, origin: str) -> bool:
-    """Return whether this is a shipped strategy that gives way to one of a user, who may have had its name first."""
-    return origin == _SHIPPED and name not in _RESERVED
+    """Return whether this is a shipped offer that gives way to one of a user, who may have had its name first."""
+    return origin in _SHIPPED and name not in _RESERVED
 
 
 def may_be_replaced(name: str, shipped: "Catalog") -> bool:
-    """Return whether an installed package may have a strategy in place of the shipped one of that name."""
-    offer = raw_offers(shipped.strategies).get(name)
+    """Return whether an installed package may have a strategy or plugin in place of the shipped one of that name."""
+    offer = raw_offers(shipped.strategies).get(name) or raw_offers(shipped.plugins).get(name)
     return offer is not None and _is_replaceable(name, offer[1]) and has_other_packages()
 
 
@@ -185,11 +187,15 @@ def load_installed(loader: PluginLoader | None = None, *, shipped: bool = False)
     if loader is not None and others:
         found = loader.load_installed(others)
         broken |= found.broken
-        own = raw_offers(strategies)
-        fixed = {name: offer for name, offer in own.items() if not _is_replaceable(name, offer[1])}
-        strategies = Offers({**own, **raw_offers(found.strategies), **fixed}, "strategy")
-        plugins = Offers({**raw_offers(found.plugins), **raw_offers(plugins)}, "plugin")
+        strategies = _with_installed(strategies, found.strategies, "strategy")
+        plugins = _with_installed(plugins, found.plugins, "plugin")
     return Catalog(strategies, plugins, broken, left_out, loader)
+
+
+def _with_installed(shipped: Mapping[str, tuple[Any, str]], others: Mapping[str, tuple[Any, str]], what: str) -> Offers:
+    own = raw_offers(shipped)
+    fixed = {name: offer for name, offer in own.items() if not _is_replaceable(name, offer[1])}
+    return Offers({**own, **raw_offers(others), **fixed}, what)
 
 
 def build_catalog(modules: Mapping[str, Any], broken: Mapping[str, str] | None = None) -> Catalog:

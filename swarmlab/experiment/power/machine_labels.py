@@ -14,6 +14,10 @@ _LONGEST_BOOT = 24 * api.HOUR
 
 def is_metered(machines: Sequence[TraceMachine]) -> bool:
     """Return whether a run on these machines measures their hours."""
+    return _has_labels(machines) and not _find_invalid_label(machines)
+
+
+def _has_labels(machines: Sequence[TraceMachine]) -> bool:
     return any(key in machine.labels for machine in machines if machine.labels for key in (BOOT_TIME, *_WATTS))
 
 
@@ -22,23 +26,35 @@ def boot_time_of(labels: Mapping[str, str]) -> int:
     return api.parse_duration(labels[BOOT_TIME]) if BOOT_TIME in labels else -1
 
 
-def check_machines(machines: Sequence[TraceMachine], host: Host) -> None:
-    """Raise InvalidSpec if a label is invalid, or if a plugin would have no machine to switch or to measure."""
+def check_machines(machines: Sequence[TraceMachine], host: Host) -> list[str]:
+    """Return a note if a label is invalid. Its name may mean something else on these machines.
+
+    Raises:
+        InvalidSpec: A plugin needs the labels to switch or to measure machines, and they are missing or invalid.
+    """
+    readers = [hook.plugin for hook in host.hooks.metrics if {*hook.arguments} - {"options"} == {"node_periods"}]
     if host.hooks.powers and not any(BOOT_TIME in machine.labels for machine in machines):
         raise api.InvalidSpec(
             f"the plugin {host.hooks.powers[0].plugin} switches machines, but none has a time to boot, wanted: a label "
             f"as in 8x16cpu/64GiB@{BOOT_TIME}=2m, or the step `| labels:{BOOT_TIME}=2m` after a source with machines"
         )
-    for hook in host.hooks.metrics:
-        if {*hook.arguments} - {"options"} == {"node_periods"} and not is_metered(machines):
-            raise api.InvalidSpec(
-                f"the plugin {hook.plugin} reads node_periods, wanted: machines with a label {BOOT_TIME} or idle_watts"
-            )
-    for machine in machines if is_metered(machines) else ():
+    if readers and not _has_labels(machines):
+        raise api.InvalidSpec(
+            f"the plugin {readers[0]} reads node_periods, wanted: machines with a label {BOOT_TIME} or idle_watts"
+        )
+    why = _find_invalid_label(machines) if _has_labels(machines) else ""
+    if why and (readers or host.hooks.powers):
+        raise api.InvalidSpec(why)
+    return [f"The hours and the idle power of the machines are not measured because of {why}"] if why else []
+
+
+def _find_invalid_label(machines: Sequence[TraceMachine]) -> str:
+    for machine in machines:
         for key in (BOOT_TIME, PRICE, *_WATTS):
             if key in machine.labels and not _is_valid(key, machine.labels):
                 wanted = "a duration from 0s to 24h" if key == BOOT_TIME else "a number, 0 or more"
-                raise api.InvalidSpec(f"machine {machine.name}: {key} is {machine.labels[key]!r}, wanted: {wanted}")
+                return f"machine {machine.name}: {key} is {machine.labels[key]!r}, wanted: {wanted}"
+    return ""
 
 
 def _is_valid(key: str, labels: Mapping[str, str]) -> bool:

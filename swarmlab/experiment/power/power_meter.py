@@ -6,9 +6,9 @@ from collections import Counter
 from swarmlab import api
 from swarmlab.experiment.power.machine_labels import PRICE
 from swarmlab.manager.scheduler.demand import occupies_node, reservation_of
+from swarmlab.manager.scheduler.node_units import to_units
 from swarmlab.manager.virtual_cluster import VirtualCluster, power_state
 from swarmlab.plugin import WHOLE, NodePeriod
-from swarmlab.plugin.jobs import GPU
 from swarmlab.store import Committed
 
 
@@ -54,9 +54,8 @@ class PowerMeter:
                 self._nodes[new.id] = new
             elif type(new) is api.Task and (sign := occupancy_change(change)):
                 self._end_period(new.node_id)
-                reservation = reservation_of(new.spec)
-                gpus = WHOLE * reservation.generic.get(GPU, 0) + reservation.devices.get(GPU, 0)
-                self._cpus[new.node_id] += sign * reservation.nano_cpus
+                cpus, _, gpus = to_units(reservation_of(new.spec))
+                self._cpus[new.node_id] += sign * cpus
                 self._gpus[new.node_id] += sign * gpus
 
     def _end_period(self, node_id: api.NodeId) -> None:
