@@ -60,7 +60,7 @@ def _time_left(trace: Trace, times: TaskTimes, now: api.Duration, *, is_cut: boo
 
 
 def unserved_share(trace: Trace, times: TaskTimes, now: api.Duration, boot_time: int) -> float:
-    """Return `unserved`: the share of their running time until `now` that tasks without a job lost by late starts.
+    """Return `unserved_time`: the share of their time until `now` that tasks without a job lost by late starts.
 
     Such a task is not `unfinished` once it has started, however late. A wait for one boot and a minute is no loss.
     """

@@ -17,7 +17,7 @@ MOVE_METRICS = frozenset({"moves"})
 #: Metrics that decide the verdict by default if the workload has jobs. Allocation would punish jobs that run faster.
 JUDGED_WITH_JOBS = frozenset({"completion_seconds_mean", "slowdown_mean", "unplaced", "rejected", "restarts", "moves"})
 #: Shares of work that was not done. They count against a candidate whatever the metrics and gates are.
-UNDONE_WORK = frozenset({"unfinished", "unfinished_work", "unserved", "unplaced", "rejected"})
+UNDONE_WORK = frozenset({"unfinished", "unfinished_work", "unserved_time", "unplaced", "rejected"})
 #: Their smallest relevant difference.
 UNDONE_FLOOR = 0.001
 #: {first word of a metric: the metric that pays if the sizes of elastic jobs improve it}. Small jobs start early and
@@ -64,7 +64,7 @@ _METRICS: Mapping[str, MetricInfo] = {
     "pending": MetricInfo("lower", 0.1, False, "the wait of a task for a node ({})", " s"),
     "unfinished": MetricInfo("lower", UNDONE_FLOOR, False, "the share of unfinished jobs", " %", 100),
     "unfinished_work": MetricInfo("lower", UNDONE_FLOOR, False, "the unfinished share of the work", " %", 100),
-    "unserved": MetricInfo("lower", UNDONE_FLOOR, False, "the running time lost by late starts", " %", 100),
+    "unserved_time": MetricInfo("lower", UNDONE_FLOOR, False, "the running time lost by late starts", " %", 100),
     "unplaced": MetricInfo("lower", UNDONE_FLOOR, True, "the share of tasks without a node at the end", " %", 100),
     "rejected": MetricInfo("lower", UNDONE_FLOOR, True, "the share of tasks that fit on no machine", " %", 100),
     "unmet": MetricInfo("lower", 0.0, True, "the number of failed expectations"),
@@ -163,8 +163,15 @@ def is_bought_by_moves(metric: str, aim: str) -> bool:
     return metric.partition("_")[0] == ("packing" if aim == "pack" else "imbalance")
 
 
-def prices_of_sizes(metrics: Iterable[str]) -> list[str]:
-    """Return the metrics that get worse if a queue improves these ones only through the sizes of jobs."""
+def prices_of_sizes(
+    metrics: Iterable[str], pairs: Iterable[tuple[Mapping[str, float], Mapping[str, float]]]
+) -> list[str]:
+    """Return the metrics that get worse if a queue improves these ones only through the sizes of jobs.
+
+    There are none unless the sizes of elastic jobs differ in one of the pairs of runs.
+    """
+    if not any("size_efficiency" in old and old.get("size_mean") != new.get("size_mean") for old, new in pairs):
+        return []
     return sorted({price for name in metrics if (price := _PRICES_OF_SIZES.get(name.partition("_")[0]))})
 
 

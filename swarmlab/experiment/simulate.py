@@ -199,7 +199,7 @@ def simulate_trace(
         hours, node_periods = metrics.read_power()
         if hours and (trace.job == NO_JOB).any():
             boot_time = max(boot_time_of(machine.labels) for machine in machines)
-            hours = {**hours, "unserved": unserved_share(trace, player.progress.times, cluster.elapsed, boot_time)}
+            hours = {**hours, "unserved_time": unserved_share(trace, player.progress.times, cluster.elapsed, boot_time)}
         more = {**hours, "rejected": int(prepared.rejected.sum()) / int(prepared.arrives.sum()), **times}
         result = metrics.result(decision_log.sha256, more, [*prepared.notes, *_idle_notes(run, player, cluster)], done)
         result = _with_work(replace(result, scene=scene.finish() if scene else None), trace, player, cluster)
@@ -250,7 +250,7 @@ def _prepare(
         raise api.InvalidSpec(f"{trace.name} has no machines, wanted: a cluster such as 100x16cpu/64GiB")
     if not host.hooks.powers and (file := file_with_power_hook(run.strategy)):
         raise api.InvalidSpec(f"{file}: nothing would call its swarmlab_power, wanted: the file also as --plugin")
-    check_machines(machines, host)
+    notes = [*notes, *check_machines(machines, host)]
     if not trace.jobs and (what := _what_needs_jobs(run, host, has_meter=is_metered(machines))):
         raise api.InvalidSpec(f"{trace.name} has no jobs for {what}, wanted: a log of jobs, or the step `| jobs`")
     specs = [task_spec(kind) for kind in trace.kinds]

@@ -15,7 +15,7 @@ from swarmlab.experiment.ab.comparison import WORSE, ComparisonRules, compare_ar
 from swarmlab.experiment.ab.summary import describe_change
 from swarmlab.experiment.backends import Backend, ProcessPoolBackend, RunJob, SerialBackend
 from swarmlab.experiment.candidate_process import fork_server, open_catalog
-from swarmlab.experiment.measures import Measure, parse_measures
+from swarmlab.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, Measure, parse_measures, prices_of_sizes
 from swarmlab.experiment.paired_runs import PairedRuns
 from swarmlab.experiment.runs import NO_COST, Arm, CandidateLimits, FailedRun, Run, RunResult, name_arms
 from swarmlab.plugin.circuit_breaker import LimitExceeded
@@ -39,6 +39,8 @@ from swarmlab.traces.sources import is_recorded, is_scenario, open_machines, ope
 FEW_SEEDS = 2
 #: A candidate with a lower score after the second stage is hopeless.
 HOPELESS = 0.35
+#: Lowest score of a metric that pays for the sizes of elastic jobs: a loss of about 2 %.
+_LOWEST_PRICE = 0.495
 
 #: Stages: the contract, a few seeds, all seeds.
 CONTRACT, FEW, ALL = 1, 2, 3
@@ -227,22 +229,39 @@ class Judge:
 
 
 def _check_gain(score: CandidateScore, pairs: RunPairs) -> tuple[CandidateScore, list[str]]:
-    """Return a score below the baseline's if more work is undone, as `ab` judges that, and what `ab` would object."""
+    """Return a score below the baseline's if undone work or sizes pay for the gain, and what `ab` would object."""
     metrics = [(one.metrics, other.metrics) for one, other in pairs]
     rules = ComparisonRules(measures=parse_measures(["unplaced"]))
     comparison = compare_arms("", metrics, seen=[len(pairs)], planned=len(pairs), rules=rules)
-    if comparison.undone and comparison.verdict == WORSE:
-        effect = next(effect for effect in comparison.effects if effect.metric in comparison.undone)
+    effects = {effect.metric: effect for effect in comparison.effects}
+    undone = comparison.undone if comparison.verdict == WORSE else ()
+    # Cancelled jobs and sleeping machines reward a search for each small loss, so the mean decides without an interval.
+    if any(
+        new.metrics.get("off_share") or any(job.cancelled_seconds is not None for job in new.jobs) for _, new in pairs
+    ):
+        undone += tuple(name for name in effects if name in UNDONE_WORK and effects[name].difference > UNDONE_FLOOR)
+    if undone:
+        effect = next(effect for name, effect in effects.items() if name in undone)
         score = replace(score, combined=EQUAL * (1.0 - effect.difference), interval=None)
         return score, [f"It leaves more work undone, so its gains do not count: {describe_change(effect)}."]
+    judged = [part.metric for part in score.parts]
+    for measure in parse_measures(name for name in prices_of_sizes(judged, metrics) if name not in judged):
+        price = score_candidate([measure], [old for old, _ in metrics], [new for _, new in metrics]).combined
+        if price < _LOWEST_PRICE:
+            why = f"The sizes of its jobs pay for its gains: {describe_change(effects[measure.name])}."
+            return replace(score, combined=price, interval=None), [why]
     caveats = find_caveats(replace(comparison, undone=()), pairs)
     return score, [f"In spite of the score, {'; '.join(caveats)}."] if caveats else []
 
 
 def _describe_abandoned_jobs(baseline: RunResult, candidate: RunResult) -> str:
-    """Return a sentence if jobs end only under the baseline. They count as started, which would flatter a queue."""
+    """Return a sentence if jobs wait for ever only under the candidate. They count as started, which flatters it."""
     ended = {job.job for job in baseline.jobs if job.end_seconds is not None}
-    left = [job.job for job in candidate.jobs if job.end_seconds is None and job.job in ended]
+    left = [
+        job.job
+        for job in candidate.jobs
+        if job.end_seconds is None and job.cancelled_seconds is None and job.job in ended
+    ]
     if not left:
         return ""
     return f"Jobs that end only under the baseline: {len(left):,}, such as job {left[0]}; wanted: each job ends"

@@ -38,7 +38,7 @@ class ScorePart(api.Value, frozen=True, kw_only=True):
 class CandidateScore(api.Value, frozen=True, kw_only=True):
     """Score of a candidate."""
 
-    #: Mean of the parts, but below `EQUAL` for a candidate that leaves more work undone.
+    #: Mean of the parts, but below `EQUAL` if undone work or the sizes of jobs pay for the gain.
     combined: float
     parts: tuple[ScorePart, ...]
     #: 95 % confidence interval of `combined`, with the statistics of `ab`; None for a single seed or a lowered score.

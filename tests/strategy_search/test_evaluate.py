@@ -6,6 +6,11 @@ import pytest
 from command_line import run_command
 
 from swarmlab.cli.exit_codes import Exit
+from swarmlab.experiment.backends import SerialBackend
+from swarmlab.experiment.measures import parse_measures
+from swarmlab.experiment.runs import Arm
+from swarmlab.strategy_search.evaluation import EvaluationTask, Judge
+from swarmlab.strategy_search.judged_run import run_judged
 from swarmlab.traces.formats.json_format import write_json
 from swarmlab.traces.sources import open_trace
 
@@ -146,3 +151,42 @@ def test_a_strategy_does_not_win_by_placing_nothing(tmp_path):
     done = run_command(["evaluate", str(file), *TASK, "--metric", "imbalance_cpu", "-o", "json"])
     assert json.loads(done.out)["combined_score"] == 0
     assert "It leaves more work undone, so its gains do not count" in done.out
+
+
+SIZED = """
+from swarmlab.plugin import hookimpl
+is_simulation_only = True
+@hookimpl
+def swarmlab_schedule(turn):
+    for job in sorted(turn.waiting, key=lambda job: job.estimate):
+        turn.start(job, size=job.min_size)
+"""
+
+
+@pytest.mark.parametrize(
+    ("columns", "rows", "objection"),
+    [
+        ("min_size,max_size", ["0,90,90,1,4", "0,90,90,1,4"], "The sizes of its jobs pay"),
+        ("cancel_after", ["0,90,90,5", "0,9,9,"], "It leaves more work undone"),
+        ("cancel_after", ["0,90,90,5", "0,9,9,5"], "It leaves more work undone"),
+        ("cancel_after", ["0,9,90,5", "0,90,9,5"], ""),
+    ],
+)
+def test_sizes_and_cancellations_buy_no_score(tmp_path, columns, rows, objection):
+    """In the last case, another job is cancelled than under the baseline, but a smaller one."""
+    jobs, queue = tmp_path / "jobs.csv", tmp_path / "mine.py"
+    lines = (f"{job},4,1,{row}" for job, row in enumerate(rows))
+    jobs.write_text("\n".join([f"job,count,cpus,arrival,lifetime,requested,{columns}", *lines]))
+    queue.write_text(SIZED)
+    task = EvaluationTask(
+        workload=str(jobs),
+        held_out_workload=str(jobs),
+        cluster="1x4cpu/8GiB",
+        baseline=Arm(strategy="spread", queue="fcfs"),
+        measures=parse_measures(["wait_seconds_mean"]),
+    )
+    judge = Judge(task, Arm(strategy="spread", queue=str(queue)), held_out=False)
+    result = judge.run_stage(2, 1, SerialBackend(run_judged), None)
+    assert result.score.parts[0].score >= 0.5
+    assert (result.score.combined < 0.5) == bool(objection)
+    assert result.feedback[0].startswith(objection)

@@ -43,8 +43,10 @@ def find_caveats(comparison: Comparison, pairs: RunPairs) -> tuple[str, ...]:
     losses = [] if comparison.undone else undone[:1]
     for names in _WATCHED:
         losses += [effects[name] for name in names if name in effects and _is_much_worse(effects[name], pairs)][:1]
-    if comparison.gates and "size_mean" in effects and effects["size_mean"].difference:
-        prices = [effects[name] for name in prices_of_sizes(one.effect.metric for one in comparison.gate_figures)]
+    if comparison.gates:
+        gated = (one.effect.metric for one in comparison.gate_figures)
+        metrics = ((old.metrics, new.metrics) for old, new in pairs)
+        prices = [effects[name] for name in prices_of_sizes(gated, metrics) if name in effects]
         losses += [
             price
             for price in prices

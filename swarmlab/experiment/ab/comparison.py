@@ -314,8 +314,7 @@ def _classify_metrics(
     shared = [name for name in pairs[0][0] if all(name in metrics for pair in pairs for metrics in pair)]
     shared.sort(key=metric_order)
     requested = {find_metric(measure.name, pairs[0][0]): measure for measure in rules.measures}
-    if any(one.get("size_mean") != other.get("size_mean") for one, other in pairs):
-        requested = {name: price for name in prices_of_sizes(requested) if (price := measure_of(name))} | requested
+    requested = {name: price for name in prices_of_sizes(requested, pairs) if (price := measure_of(name))} | requested
     moves_differ = any(one.get("moves") != other.get("moves") for one, other in pairs)
     counted, others, others_without_direction = list[Measure](), list[Measure](), list[str]()
     for name in shared:
