@@ -220,7 +220,7 @@ class Plan(api.Value, frozen=True, eq=False):
     #: Set by strategies that can prove how good the plan is.
     proof: Proof | None = None
     #: If tasks still wait at this instant, call the strategy again. It holds until the next round. Provisional.
-    retry_at: int | None = None
+    retry_at: int | float | None = None
 
 
 class DeferredGroups(api.Value, frozen=True):

@@ -1,6 +1,8 @@
 """The hooks that plugins implement: checks them, and collects them by hook."""
 
+import ast
 import inspect
+import textwrap
 from collections.abc import Callable, Mapping
 from difflib import get_close_matches
 from itertools import chain
@@ -12,6 +14,7 @@ from swarmlab.api import PluginError, summarize_exception
 from swarmlab.plugin import hookspecs
 from swarmlab.plugin.hookspecs import Option
 from swarmlab.plugin.queue_runner import QueueRunner
+from swarmlab.plugin.queue_state import NEEDS_DECLARATION
 from swarmlab.plugin.validation import check_api, source_location, validate_options
 
 #: Attribute that pluggy sets on functions marked with `hookimpl`.
@@ -133,10 +136,29 @@ def is_simulation_only(plugin: object) -> bool:
     return getattr(plugin, "is_simulation_only", False) is True
 
 
+def _find_resize(plugin: object) -> str:
+    """Return a call in the source of a queue that sets a size; empty if there is none. The turn checks all others."""
+    try:
+        source = inspect.getsource(plugin if inspect.ismodule(plugin) else type(plugin))
+        nodes = ast.walk(ast.parse(textwrap.dedent(source))) if "size" in source else ()
+    except (OSError, TypeError, SyntaxError):  # It has no source of its own.
+        return ""
+    for node in nodes:
+        match node:
+            case ast.Call(func=ast.Attribute(value=ast.Name(id="turn"), attr=name), keywords=keywords):
+                if name == "resize":
+                    return "turn.resize"
+                if name == "start" and any(keyword.arg == "size" for keyword in keywords):
+                    return "turn.start with a size"
+    return ""
+
+
 def _to_queue(hook: HookFunction, plugin: object) -> HookFunction:
     """Return a function with the jobs of one cluster. One that stands for another process has them there."""
     if hook.arguments == QUEUE_ARGUMENTS:
         return hook
+    if not is_simulation_only(plugin) and (call := _find_resize(plugin)):
+        raise PluginError(hook.plugin, "", f"{call} {NEEDS_DECLARATION}")
     runner = QueueRunner(hook.function, hook.arguments, is_simulation_only=is_simulation_only(plugin))
     return HookFunction(hook.plugin, runner.run_turn, QUEUE_ARGUMENTS)
 

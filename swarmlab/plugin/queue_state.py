@@ -14,6 +14,9 @@ from swarmlab.plugin.jobs import (
 )
 from swarmlab.plugin.queue_nodes import QueueNodes
 
+#: End of the error for a call that a live cluster cannot do.
+NEEDS_DECLARATION = "works only in simulations, wanted: `is_simulation_only = True` in the queue"
+
 
 class KeptProfile(NamedTuple):
     """The profile at the end of a turn, and all that it follows from."""
@@ -68,7 +71,7 @@ class QueueState:
     def require_simulation(self, call: str) -> None:
         """Raise ValueError unless the plugin has the declaration for which a live cluster refuses it at the start."""
         if not self._is_simulation_only:
-            raise ValueError(f"{call} works only in simulations, wanted: `is_simulation_only = True` in the queue")
+            raise ValueError(f"{call} {NEEDS_DECLARATION}")
 
     def hold(self, job: QueuedJob) -> None:
         """Add a job that runs to what its user holds, and to the expected ends."""

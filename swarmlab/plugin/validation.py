@@ -284,7 +284,8 @@ def validate_plan(given: object, groups: Sequence[Group], view: ClusterView) -> 
             raise InvalidResult(f"places {-left[placement.group]} tasks too many of the group {placement.group}")
     if given.proof is not None:
         validate_proof(given.proof)
-    if given.retry_at is not None and not (isinstance(given.retry_at, int | np.integer) and given.retry_at > view.now):
+    at = given.retry_at
+    if at is not None and not (isinstance(at, int | float | np.integer) and view.now < at < math.inf):
         raise InvalidResult(f"has retry_at={given.retry_at!r}, wanted: a later instant, such as view.now + 60 * SECOND")
     reason = view.why_infeasible(given)
     if reason is not None:

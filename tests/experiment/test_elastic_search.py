@@ -130,3 +130,26 @@ def test_the_pool_equals_the_full_simulation(seed, tmp_path, monkeypatch):
         full.log_sha256,
     )
     assert pool.metrics | dict.fromkeys(ADVISORY) == full.metrics | dict.fromkeys(ADVISORY)
+
+
+@pytest.mark.search(6)
+def test_sizes_dependencies_cancellations_and_sleep_together(seed, tmp_path):
+    rng = random.Random(seed)
+    run = random_run(rng, tmp_path, f"3x4cpu/8GiB/gpu=2@boot_time={rng.choice((0, 10, 90))}s", 3)
+    head, *rows = (tmp_path / "jobs.csv").read_text().splitlines()
+    needs = {str(job): str(rng.randrange(job)) for job in range(1, len(rows)) if rng.random() < 0.5}
+    rows = [f"{row},{needs.get(str(job), '')},{rng.choice(('', '', 10, 60))}" for job, row in enumerate(rows)]
+    (tmp_path / "jobs.csv").write_text("\n".join([f"{head},dependencies,cancel_after", *rows]))
+    parameters = {**run.parameters, "sleep.idle_seconds": rng.choice(("0", "10"))}
+    run = replace(run, plugins=("speed", "sleep", "power"), parameters=parameters)
+    result = simulate(run, queue=random_queue(seed, []), watch=check_nodes)
+    jobs = {job.job: job for job in result.jobs}
+    for job in result.jobs:
+        if job.cancelled_seconds is not None:
+            assert job.start_seconds is None
+            continue
+        least, most = work_done(result, job)
+        assert least - 1e-6 <= job.run_seconds <= most + 1e-6
+        assert job.job not in needs or jobs[needs[job.job]].end_seconds <= job.start_seconds
+    joules = sum((10 * one.cpus + 300 * one.gpus) * (one.end_seconds - one.start_seconds) for one in result.periods)
+    assert result.metrics["energy_kwh"] == pytest.approx(joules / 3.6e6)

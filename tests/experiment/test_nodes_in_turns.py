@@ -310,3 +310,27 @@ def test_a_request_for_a_round_is_an_instant_in_nanoseconds(table, monkeypatch, 
 
     with pytest.raises(PluginError, match=error):
         run_workload(table("0,9,9,1,1"), RACKS, Hasty)
+
+
+@pytest.mark.parametrize("call", ["turn.resize(job, 2)", "turn.start(job, size=2)"])
+def test_a_live_cluster_refuses_sizes_at_its_start_without_the_declaration(tmp_path, call):
+    (tmp_path / "mine.py").write_text((POLICIES / "fair_share.py").read_text().replace("turn.start(job)", call))
+    with closing(PluginProcess(time.monotonic_ns)) as process, pytest.raises(PluginError, match="only in simulations"):
+        Host.load(queue=str(tmp_path / "mine.py"), watch=process)
+
+
+def test_a_request_for_a_round_may_be_a_float(table, tmp_path):
+    assert "600 *" in PATIENT
+    (tmp_path / "patient.py").write_text(PATIENT.replace("600 *", "600.5 *"))
+    assert starts(run_workload(table("0,9,9,1,1"), RACKS, str(tmp_path / "patient.py"))) == [pytest.approx(600.5)]
+
+
+def test_a_held_job_has_its_labels(table):
+    seen = []
+
+    def queue(turn):
+        seen.extend(job.labels for job in turn.held + turn.waiting if job.name == "1")
+        turn.start_each(turn.waiting)
+
+    run_workload(table("0,9,9,1,,", "0,9,9,1,model=gan,0", columns="cpus,labels,dependencies"), RACKS, queue=queue)
+    assert seen == [{"model": "gan"}] * 2

@@ -9,6 +9,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.api.job_details import NO_DETAILS
 from swarmlab.experiment.players.job_gate import GateChanges, JobGate
+from swarmlab.experiment.players.trace_objects import job_labels
 from swarmlab.experiment.players.work_progress import WorkProgress
 from swarmlab.plugin.job_sizes import SizeLimits
 from swarmlab.plugin.jobs import JobState
@@ -79,6 +80,7 @@ class JobSubmitter:
             user=job.user,
             queue=job.queue,
             priority=job.priority,
+            labels=job_labels(self._trace.kinds[self._trace.kind.item(tasks[0])], job),
             tasks=len(tasks),
             units=tuple(self._units[self._trace.kind[tasks.start : tasks.stop]].sum(axis=0).tolist()),
             requested=job.requested or None,

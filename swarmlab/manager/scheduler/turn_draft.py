@@ -259,9 +259,13 @@ class TurnDraft(ClusterPlacer):
         return table.base.cached("version of the nodes", lambda: self.view.version), free_units(table)
 
     def held_units(self, jobs: list[str]) -> list[Ints]:
+        if len(set(jobs)) < len(jobs) or not all(job in self._index.states for job in jobs):
+            raise InvalidResult(f"reads the nodes of the jobs {jobs!r:.200}, wanted: different ones of the queue")
         return [to_held_units(self._locate_tasks(job)) for job in jobs]
 
     def demands(self, job: str) -> list[TaskDemand]:
+        if job not in self._index.states:
+            raise InvalidResult(f"reads the needs of job {job!r:.200}, wanted: one that waits or runs")
         groups, table = register_groups(job, self._index, self.view), self.view.table
         limits = self._index.states[job].size_limits
         tasks = limits.most if limits else sum(group.count for group in groups)
