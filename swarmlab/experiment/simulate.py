@@ -176,7 +176,9 @@ def simulate_trace(
         trace, machines, notes = bind_to_site(trace, machines, notes)
     prepared = _prepare(run, trace, machines, host, notes)
     date = trace.about.get("date")
-    host.run_facts = RunFacts(run.decision_seed, EPOCH, EPOCH if date is None else api.Instant(api.seconds(date)))
+    # The author of a trace in JSON may have put anything there.
+    log_start = api.Instant(api.seconds(date)) if isinstance(date, int | float) and 0 <= date < 2**32 else EPOCH
+    host.run_facts = RunFacts(run.decision_seed, EPOCH, log_start)
     scene = _scene_observer(run, of_scenario=False) if run.scene and not trace.jobs else None
     decision_log, spans = DecisionLog(log), list[int]()
     # With a long queue, most of the work comes after the planned end.

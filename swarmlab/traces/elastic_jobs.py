@@ -33,7 +33,7 @@ def read_size_columns(table: TextTable) -> list[dict[str, int]]:
     """Return the values of `SIZE_COLUMNS` for each row; no rows if the table has none of them."""
     if not any(column in table for column in SIZE_COLUMNS):
         return []
-    least, most = (table.numbers(name, 1, MOST_TASKS, empty=0, whole=True).tolist() for name in SIZE_COLUMNS[:2])
+    least, most = (table.numbers(name, 0, MOST_TASKS, empty=0, whole=True).tolist() for name in SIZE_COLUMNS[:2])
     costs = table.read_amounts("resize_cost", parse_lifetime, "seconds or a duration such as 30s, or nothing")
     return [
         {"min_size": int(low or bool(high)), "max_size": int(high or (low and MOST_TASKS)), "resize_cost": max(cost, 0)}

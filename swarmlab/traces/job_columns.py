@@ -34,6 +34,14 @@ STEP_ID = re.compile(rf".*\.({'|'.join(_STEP_NAMES)}|[0-9]+)")
 STEPS = "steps of jobs"
 
 
+def drop_foreign_columns(table: TextTable) -> None:
+    """Drop the rarer columns of jobs if their cells show that the header means something else in this table."""
+    for column in ("min_size", "max_size", "nice", "throttle"):
+        table.drop_unreadable(column, lambda cell, _: int(re.sub(r"\.0*$", "", cell)), "whole numbers")
+    for column in ("resize_cost", "cancel_after", "held_for"):
+        table.drop_unreadable(column, parse_lifetime, "durations")
+
+
 def has_jobs(table: TextTable) -> bool:
     """Return whether a table has one of `JOB_COLUMNS`, `node_count` or `job_name`, or a setting for jobs."""
     has_setting = table.settings.split is not None or table.settings.join is not None

@@ -179,6 +179,22 @@ class TextTable:
                     self.skip_row(row, f"{column} is {text!r}, wanted: {bad[text]}")
         return list(map(known.__getitem__, cells))
 
+    def drop_unreadable(self, column: str, reader: Callable[[str, str], Any], wanted: str) -> None:
+        """Drop a column in which `read_amounts` would find no value but 0, unless the user has chosen it."""
+        if column not in self or column in self.settings.columns:
+            return
+        unit, invalid = self.units.get(column, ("", ""))[0], ""
+        for cell in dict.fromkeys(self.peek(column)):
+            try:
+                if cell.lower() not in EMPTY and reader(self.plain(cell), unit):
+                    return
+            except (ValueError, ArithmeticError, api.InvalidSpec):
+                invalid = invalid or cell
+        if invalid:
+            self.remark(f"{self.headers.get(column, column)} is not used: it has {invalid!r:.60}, wanted: {wanted}")
+            self._used.add(column)
+            del self._columns[column]
+
     def read_amounts(self, column: str, reader: Callable[[str, str], Any], wanted: str) -> list[Any]:
         """Parse a column with a function of the cell and the unit of plain numbers. The value of bad cells is 0."""
         unit, _ = self.units.get(column, ("", ""))

@@ -20,7 +20,7 @@ from swarmlab.traces.cells import (
 )
 from swarmlab.traces.distributions import expected_value
 from swarmlab.traces.generators import MAX_TASKS
-from swarmlab.traces.job_columns import check_request_unit, cut_at_requests, has_jobs, read_jobs
+from swarmlab.traces.job_columns import check_request_unit, cut_at_requests, drop_foreign_columns, has_jobs, read_jobs
 from swarmlab.traces.jobs import MOST_TASKS, NODES, JobSplit, split_job
 from swarmlab.traces.log_times import (
     UNKNOWN,
@@ -72,6 +72,7 @@ def read_tasks(
         InvalidSpec: No row is valid, no column has a size, or there are too many tasks.
     """
     table.skip_chosen()
+    drop_foreign_columns(table)
     has_sizes = any(size in table for size in (*SIZES, "gpu"))
     at = table.read_times("arrival", parse_instant, TIME_WANTED)
     times = read_log_times(table, at)

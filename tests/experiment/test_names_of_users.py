@@ -1,4 +1,4 @@
-"""Plugins, queues, metrics and labels of users keep working when swarmlab gets one of the same name."""
+"""Plugins, queues, metrics, labels and columns of users keep working when swarmlab gets one of the same name."""
 
 import os
 
@@ -8,6 +8,7 @@ from swarmlab.experiment.python_run import run_workload
 from swarmlab.experiment.runs import CandidateLimits, Run
 from swarmlab.experiment.simulate import simulate
 from swarmlab.plugin import Host
+from swarmlab.traces.sources import open_trace
 
 JOBS, MACHINE = "poisson:rate=1/h,tasks=2,lifetime=100s | jobs", "1x4cpu/16GiB"
 METRICS = """
@@ -60,3 +61,20 @@ def test_labels_with_another_meaning(labels):
     plain, own = (run_workload(JOBS, cluster, plugins=["power"]) for cluster in (MACHINE, f"{MACHINE}@{labels}"))
     assert own.metrics["power_cost"] == plain.metrics["power_cost"]
     assert any("are not measured" in note for note in own.notes) == (labels != "price=spot")
+
+
+@pytest.mark.parametrize(
+    ("column", "cell"),
+    [("max_size", "10GB"), ("nice", "yes"), ("throttle", "0.5"), ("held_for", "ada"), ("max_workers", "0")],
+)
+def test_columns_with_another_meaning(tmp_path, column, cell):
+    (tmp_path / "own.csv").write_text(f"job,arrival,lifetime,cpus,{column}\n1,0,5,1,{cell}\n2,0,5,1,0\n")
+    trace = open_trace(str(tmp_path / "own.csv"))
+    assert len(trace.jobs) == 2
+    assert (f"{column} is not used: it has" in str(trace.about)) == (cell != "0")
+
+
+def test_a_trace_with_a_date_of_its_own():
+    trace = open_trace(JOBS)
+    trace.about["date"] = {"day": 1}
+    assert simulate(Run(workload=JOBS, cluster=MACHINE, strategy="spread"), trace=trace).metrics["placed"] == 2
