@@ -85,3 +85,11 @@ def test_verdicts_on_a_small_workload(capsys: pytest.CaptureFixture[str]) -> Non
     found = json.loads(capsys.readouterr().out)
     assert (found["comparisons"], found["worse"]) == (10, 0.0)
     assert found["found"]["allocation_cpu"] == 1.0
+
+
+def test_the_chart_of_jobs_has_the_name_of_the_queue(tmp_path: Path) -> None:
+    folder, page = str(tmp_path / "run"), tmp_path / "jobs.html"
+    jobs = [*WORKLOAD[:-1], "poisson:tasks=3 | jobs"]
+    assert main(["sim", "run", *jobs, "--queue", "sjf", "--output", folder]) == Exit.OK
+    assert main(["sim", "show", folder, "--html", str(page)]) == Exit.OK
+    assert '"sjf"' in page.read_text()

@@ -28,11 +28,11 @@ def show(options: argparse.Namespace) -> int:
     if wants_page(options) and options.html and all(run.periods for run in runs.values()):
         from swarmlab.experiment.reports.html_report import jobs_html
 
-        write_file("--html", Path(options.html), jobs_html(_by_strategy(runs)))
+        write_file("--html", Path(options.html), jobs_html(_by_title(runs)))
         print_line(f"written: {options.html}; open it in a browser")
         return Exit.OK
     if wants_page(options):
-        return _play(_by_strategy(runs), options)
+        return _play(_by_title(runs), options)
     # Before the output, so that the plots exist even if its reader closes the pipe early.
     into = Path(options.into) if options.into else paths[0]
     drawn = _draw(runs, into, options.picture or "png") if _can_draw(options.plots) else []
@@ -111,19 +111,20 @@ def _tables(runs: Mapping[str, "RunResult"], names: Sequence[str], output: str) 
     print()
 
 
-def _by_strategy(runs: Mapping[str, "RunResult"]) -> Mapping[str, "RunResult"]:
-    """Return the runs by their strategies, or else by the names of their folders."""
-    for labels in ([run.run.strategy for run in runs.values()], [Path(name).name for name in runs]):
-        if len(set(labels)) == len(runs):
+def _by_title(runs: Mapping[str, "RunResult"]) -> Mapping[str, "RunResult"]:
+    """Return the runs by the first that tells them apart: their queues, their strategies, or their folders."""
+    queues = [Path(run.run.queue).stem for run in runs.values()]
+    for labels in (queues, [run.run.strategy for run in runs.values()], [Path(name).name for name in runs]):
+        if all(labels) and len(set(labels)) == len(runs):
             return dict(zip(labels, runs.values(), strict=True))
     return runs
 
 
 def _draw(runs: Mapping[str, "RunResult"], folder: Path, picture: str) -> list[Path]:
-    """Draw plots of all runs together, named after their strategies or else their folders, and return the files."""
+    """Draw plots of all runs together, and return the files."""
     from swarmlab.experiment.reports import plots, run_charts
 
-    drawn = _by_strategy({name: run for name, run in runs.items() if run.at})
+    drawn = _by_title({name: run for name, run in runs.items() if run.at})
     if not drawn:
         return []
     figures = {
