@@ -62,6 +62,8 @@ class Group(api.Value, frozen=True, kw_only=True):
     #: User and queue of the job; empty if unknown.
     user: str = ""
     queue: str = ""
+    #: When its oldest task was created, and so began to wait; 0 if the tasks do not exist, as in `group_of`.
+    arrived: api.Instant = api.Instant(0)
 
 
 def parse_switch(text: str) -> bool | str:

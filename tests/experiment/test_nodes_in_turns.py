@@ -283,7 +283,14 @@ def test_a_strategy_gets_the_round_that_it_requests(table, tmp_path, queue):
     assert starts(result) == [600, 600]
 
 
-def test_so_does_a_strategy_for_tasks_without_jobs(tmp_path):
+@pytest.mark.parametrize("queue", ["", "fcfs"])
+def test_a_strategy_sees_when_each_group_has_arrived(table, tmp_path, queue):
+    (tmp_path / "patient.py").write_text(PATIENT.replace("self.end or view.now", "groups[0].arrived"))
+    result = run_workload(table("20,9,9,1,1", "1000,9,9,1,1"), RACKS, str(tmp_path / "patient.py"), queue=queue)
+    assert [job.wait_seconds for job in result.jobs] == [600, 600]
+
+
+def test_a_strategy_gets_its_round_for_tasks_without_jobs(tmp_path):
     (tmp_path / "patient.py").write_text(PATIENT)
     result = run_workload("poisson:rate=1/s,tasks=1,lifetime=10s", RACKS, str(tmp_path / "patient.py"))
     assert 610 <= result.metrics["completion_seconds_mean"] < 615

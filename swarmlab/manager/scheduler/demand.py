@@ -217,6 +217,7 @@ def to_group(group_id: str, first: api.Task, service: api.Service | None, count:
         max_replicas=placement.max_replicas,
         host_ports=host_ports(first.endpoint),
         drivers=required_drivers(first.spec, first.networks),
+        arrived=first.meta.created_at or api.Instant(0),
     )
     if first.service_id:
         labels = annotations.labels
