@@ -3,12 +3,14 @@
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from operator import attrgetter
+from typing import Any
 
 from swarmlab.plugin.availability_profile import AvailabilityProfile
 from swarmlab.plugin.jobs import (
     ClusterPlacer,
     JobPlacer,
     QueuedJob,
+    StartAttempt,
     TurnReport,
     TurnUpdate,
 )
@@ -104,6 +106,65 @@ class ClusterTurn(Turn):
     def _clear_caches(self) -> None:
         self._displacing.clear()
         self._ending = None
+
+    def _report(self) -> None:
+        """Send the placer what it needs of this turn beside the decisions."""
+
+
+def _to_attempt(job: QueuedJob, size: int | None = None, nodes: bytes = b"") -> StartAttempt:
+    return StartAttempt(int(size or job.tasks) if job.min_size < job.max_size else 0, nodes)
+
+
+class WakingTurn(ClusterTurn):
+    """Turn among machines that may sleep. It reports the nodes and sizes that jobs wait for, for `NodePower.needed`."""
+
+    def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
+        super().__init__(state, update, placer, ended)
+        #: {job: its attempts, as an ordered set}
+        self._attempts: dict[str, dict[StartAttempt, None]] = {}
+
+    def start(
+        self,
+        job: QueuedJob,
+        instead_of: Iterable[QueuedJob] = (),
+        size: int | None = None,
+        on: NodeChoice | None = None,
+    ) -> bool:
+        has_started = super().start(job, instead_of, size, on)
+        if not has_started:
+            self._add_attempt(job, size, on)
+        return has_started
+
+    def start_each(self, jobs: Iterable[QueuedJob]) -> None:
+        for job in jobs:
+            self.start(job)
+
+    def resize(self, job: QueuedJob, size: int, on: NodeChoice | None = None) -> bool:
+        has_size = super().resize(job, size, on)
+        if not has_size:
+            self._add_attempt(job, size, on)
+        return has_size
+
+    def reserve_nodes(self, job: QueuedJob, on: NodeChoice | None = None, **options: Any) -> bool:
+        is_reserved = super().reserve_nodes(job, on, **options)
+        if job.name not in self._attempts:  # The starts show better what the job would take.
+            self._add_attempt(job, None, on)
+        return is_reserved
+
+    def _add_attempt(self, job: QueuedJob, size: int | None, on: NodeChoice | None) -> None:
+        nodes = b"" if on is None else self._state.nodes.to_mask(on).tobytes()
+        self._attempts.setdefault(job.name, {})[_to_attempt(job, size, nodes)] = None
+
+    def _report(self) -> None:
+        state = self._state
+        attempts = {
+            name: tuple(own)
+            for name, own in {**state.attempts, **self._attempts}.items()
+            if name in state.waiting and tuple(own) != (_to_attempt(state.waiting[name]),)
+        }
+        if attempts != state.attempts:
+            state.attempts = attempts
+            self._placer.report_attempts(attempts)
 
 
 class ReportingTurn(ClusterTurn):

@@ -83,6 +83,8 @@ class TurnUpdate(api.Value, frozen=True, kw_only=True):
     is_whole: bool = False
     #: The placer is a `ClusterPlacer`, and sums of resources are not enough for a reservation.
     has_nodes: bool = False
+    #: Some of these nodes may be switched off, so the placer needs `report_attempts`.
+    may_sleep: bool = False
     #: Jobs that are held back from now on, and those that were, but are eligible or have ended.
     held: tuple[JobState, ...] = ()
 
@@ -201,6 +203,19 @@ class TurnReport(api.Value, frozen=True, kw_only=True):
     delays: Mapping[str, str] = field(default_factory=dict)
 
 
+class StartAttempt(api.Value, frozen=True):
+    """Size and nodes with which a queue has tried to start a job, or to reserve for it."""
+
+    #: 0: the job is rigid.
+    size: int
+    #: The bytes of a mask; empty: any nodes.
+    nodes: bytes = b""
+
+
+#: {waiting job: the attempts of the last turn that has tried it}, if one of them had nodes or another size.
+JobAttempts = Mapping[str, tuple[StartAttempt, ...]]
+
+
 class ClusterPlacer(JobPlacer):
     """Placer of a cluster in which it matters on which nodes the room is."""
 
@@ -223,6 +238,10 @@ class ClusterPlacer(JobPlacer):
     @abstractmethod
     def report(self, report: TurnReport) -> None:
         """Receive the end of a turn whose update was whole."""
+
+    @abstractmethod
+    def report_attempts(self, attempts: JobAttempts) -> None:
+        """Receive the attempts of all jobs, at the end of a turn that has changed them."""
 
 
 class QueueTimes:
@@ -388,7 +407,9 @@ class QueuedJob:
         return self._state.size_limits.resize_cost if self._state.size_limits else api.Duration(0)
 
     def speed(self, size: int) -> float:
-        """Return its speed at a size, if it had the cluster to itself; 1 unless it is elastic."""
+        """Return its speed at a size, if it had the cluster to itself; 1 unless it is elastic, and 0 at size 0."""
+        if size == 0:
+            return 0.0
         speeds = self._size_estimates().speeds
         if size not in speeds:
             size = to_size(size, self.name, self.min_size, self.max_size)
@@ -397,6 +418,7 @@ class QueuedJob:
 
     def remaining_at(self, size: int) -> api.Duration:
         """Return `remaining` for another size, without the cost of that resize."""
+        size = size or to_size(size, self.name, self.min_size, self.max_size)  # It has no end at size 0.
         if self._estimate >= UNKNOWN_RUN_TIME:
             return api.Duration(round(UNKNOWN_RUN_TIME * self.speed(self.min_size) / self.speed(size)))
         remaining = self.remaining

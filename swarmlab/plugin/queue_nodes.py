@@ -118,7 +118,7 @@ class QueueNodes:
 
     def open_nodes(self, job: QueuedJob, on: NodeChoice | None) -> Flags | None:
         """Return the nodes of `on` that no other job has reserved before the end of this one; None: all nodes."""
-        mask = None if on is None else self._to_mask(on)
+        mask = None if on is None else self.to_mask(on)
         if self.reservations is None:
             return mask
         unreserved = self.reservations.without(job.name).open_until(self._now + job.remaining)
@@ -127,7 +127,7 @@ class QueueNodes:
     def find_holder(self, job: QueuedJob, on: NodeChoice | None) -> str:
         """Return the first other job whose reservation keeps this one from a node with room; empty if there is none."""
         room, end = self.room(self.demand_of(job).smallest)[0], self._now + job.remaining
-        room = room if on is None else room * self._to_mask(on)
+        room = room if on is None else room * self.to_mask(on)
         bookings = self.reservations.without(job.name).bookings if self.reservations is not None else {}
         return next((name for name, (begin, _, nodes) in bookings.items() if begin < end and room[nodes].any()), "")
 
@@ -183,14 +183,14 @@ class QueueNodes:
         for other, order in self._orders:  # Comparing long keys is faster than hashing them.
             if other == key:
                 return order
-        mask, ranks = self._to_mask(given) & allowed, np.arange(len(allowed))
+        mask, ranks = self.to_mask(given) & allowed, np.arange(len(allowed))
         if given.dtype.kind in "iu":
             ranks[given] = np.arange(len(given))
         order = NodeOrder(None if mask.all() else np.where(mask, 0, FOREVER), ranks)
         self._orders.appendleft((key, order))
         return order
 
-    def _to_mask(self, on: NodeChoice) -> Flags:
+    def to_mask(self, on: NodeChoice) -> Flags:
         """Convert the argument `on`. Raises ValueError."""
         given, size = np.asarray(on), self._count_nodes()
         if given.dtype.kind == "b" and given.shape == (size,):

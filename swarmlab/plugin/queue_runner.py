@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from swarmlab import api
-from swarmlab.plugin.cluster_turn import ClusterTurn, ReportingTurn
+from swarmlab.plugin.cluster_turn import ClusterTurn, ReportingTurn, WakingTurn
 from swarmlab.plugin.jobs import (
     JobPlacer,
     JobState,
@@ -59,7 +59,7 @@ class QueueRunner(QueueState):
                 self._apply(state)
         if update.is_whole:
             self._keep_only([state.name for state in update.jobs if not state.has_ended])
-        kind = (ReportingTurn if update.is_whole else ClusterTurn) if update.has_nodes else Turn
+        kind = _choose_cluster_turn(update) if update.has_nodes else Turn
         turn = kind(self, update, placer, ended)
         if self._takes_only_turn:
             result = self._function(turn)
@@ -70,7 +70,7 @@ class QueueRunner(QueueState):
             raise TypeError(f"swarmlab_schedule returned {type(result).__name__}, wanted: None; call turn.start(job)")
         if turn._has_renewed and turn._profile is not None and self.times.releases is not None and not update.is_whole:
             self.last_profile = KeptProfile(turn._profile, turn._free, self.times.releases.copy(), turn._bookings)
-        if isinstance(turn, ReportingTurn):
+        if isinstance(turn, ClusterTurn):
             turn._report()
         return turn._next_turn() if turn._timers or turn._period_end else None
 
@@ -127,3 +127,9 @@ class QueueRunner(QueueState):
         for job in self.running.values():
             self.release(job)
         self.running, self.waiting = running, {name: self.waiting[name] for name in names if name in self.waiting}
+
+
+def _choose_cluster_turn(update: TurnUpdate) -> type[ClusterTurn]:
+    if update.is_whole:
+        return ReportingTurn
+    return WakingTurn if update.may_sleep else ClusterTurn

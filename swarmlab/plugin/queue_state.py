@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from swarmlab.plugin.availability_profile import AvailabilityProfile
 from swarmlab.plugin.jobs import (
+    JobAttempts,
     QueuedJob,
     QueueTimes,
     RunFacts,
@@ -41,6 +42,8 @@ class QueueState:
         self._nodes: QueueNodes | None = None
         self._facts: RunFacts | None = None
         self._rng: random.Random | None = None
+        #: As last reported; only where machines may sleep.
+        self.attempts: JobAttempts = {}
         #: Cache for a queue that renews its reservations.
         self.last_profile: KeptProfile | None = None
         #: {name: job}, in the order in which they began to wait or run.

@@ -177,7 +177,9 @@ def _label_machines(trace: Trace, settings: Settings, _: PortableRandom) -> Trac
     if not labels:
         raise api.InvalidSpec("labels: no label is given, wanted: one such as labels:boot_time=2m")
     if not trace.machines:
-        raise api.InvalidSpec("labels: the workload has no machines, wanted: labels in --cluster, after an @")
+        raise api.InvalidSpec(
+            "labels: the workload has no machines, wanted: labels in --cluster, after an @ or as in 'FILE | labels:...'"
+        )
     return replace(trace, machines=tuple(replace(one, labels={**one.labels, **labels}) for one in trace.machines))
 
 

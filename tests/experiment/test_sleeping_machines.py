@@ -12,7 +12,7 @@ from swarmlab import api
 from swarmlab.experiment.ab.comparison import ComparisonRules, compare_arms
 from swarmlab.experiment.measures import parse_measures
 from swarmlab.experiment.power import power_controller
-from swarmlab.experiment.runs import CandidateLimits, Run
+from swarmlab.experiment.runs import OWN_FILES, CandidateLimits, Run
 from swarmlab.experiment.simulate import simulate, simulate_trace
 from swarmlab.kubernetes.store_labels import NODE_BOUND, is_node_bound
 from swarmlab.manager.scheduler.demand import occupies_node
@@ -273,3 +273,39 @@ def test_no_task_runs_on_a_sleeping_node_and_none_is_lost(seed):
     assert {"on", "off"} <= seen
     assert metrics["unfinished"] == metrics["unplaced"] == 0
     assert fails or not metrics["restarts"]
+
+
+RACKS = "8x1cpu/4GiB@boot_time=60s,rack=r1..r4"
+LATE_PAIR = "job,arrival,lifetime,requested,count,cpus,min_size,max_size", "1,1000,100,100,2,1,1,8"
+
+
+def with_calls(tmp_path, rows, calls, **settings):
+    """Run a queue that makes these calls for each waiting job."""
+    head = "from swarmlab.plugin import SECOND, hookimpl\nis_simulation_only = True\n@hookimpl\n"
+    hook = "def swarmlab_schedule(turn):\n    rack = turn.nodes.label('node.labels.rack')\n"
+    (tmp_path / "own.py").write_text(f"{head}{hook}    for job in turn.waiting: {calls}")
+    return simulate(a_run(rows, RACKS, idle=0, queue=str(tmp_path / "own.py"), **settings))
+
+
+@pytest.mark.parametrize(
+    ("calls", "wait", "boots"),
+    [
+        ("turn.start(job, on=rack == 'r3')", 60, 2),
+        ("turn.start(job, on=[6, 7]) or turn.reserve_nodes(job)", 60, 2),
+        ("turn.reserve_nodes(job, on=[6, 7]) and turn.start(job, on=job.nodes)", 60, 2),
+        ("any(turn.start(job, on=rack == one) for one in turn.rng.sample(['r1', 'r2', 'r4'], 3))", 60, 2),
+        ("turn.start(job, size=5)", 60, 5),
+        ("turn.resize(job, 1, on=[7])", 60, 1),
+        ("turn.start(job, on=turn.room(job) > 0)", 60, 2),
+        ("turn.at(job.arrived + 500 * SECOND) and turn.start(job, on=[6, 7])", 560, 4),
+    ],
+)
+def test_the_nodes_and_sizes_that_a_queue_tries_are_needed(table, tmp_path, calls, wait, boots):
+    result = with_calls(tmp_path, table(*LATE_PAIR), calls)
+    assert (result.jobs[0].wait_seconds, result.metrics["boots"]) == (wait, boots)
+
+
+def test_a_job_that_waits_for_busy_nodes_wakes_no_others(table, tmp_path):
+    rows = table(*LATE_PAIR, "2,1000,100,100,2,1,,", "3,1100,100,100,2,1,,")
+    result = with_calls(tmp_path, rows, "turn.start(job, on=rack == 'r3')", limits=OWN_FILES)
+    assert ([job.start_seconds for job in result.jobs], result.metrics["boots"]) == ([1060, 1160, 1260], 2)

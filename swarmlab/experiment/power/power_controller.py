@@ -1,9 +1,10 @@
 """Power controller: calls the hook `swarmlab_power` after the changes of each instant, and switches the machines."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import groupby
 
 import numpy as np
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.component.virtual_time import ScheduledEvent
@@ -15,7 +16,8 @@ from swarmlab.manager.scheduler.demand import group_key, is_active, occupies_nod
 from swarmlab.manager.scheduler.filters import CONSTRAINTS, READY, RESOURCES
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.virtual_cluster import VirtualCluster, power_state
-from swarmlab.plugin import Flags, Ints, NodePower, Placement, PowerPlan, read_only
+from swarmlab.plugin import Flags, Group, Ints, NodePower, Placement, PowerPlan, read_only
+from swarmlab.plugin.jobs import JobAttempts, StartAttempt
 from swarmlab.store import Committed, Snapshot
 
 #: Limit on the calls in a row between which no task takes or leaves a node. After so many, timers and boots no longer
@@ -42,7 +44,15 @@ class PowerController:
         self._last_call = self._heap.now
         self._next_call: ScheduledEvent | None = None
         self._call_at(self._heap.now)
+        self._attempts: JobAttempts = {}
         cluster.subscribe(self._on_commit)
+        cluster.scheduler.subscribe_attempts(self._on_attempts)
+
+    def _on_attempts(self, attempts: JobAttempts) -> None:
+        self._attempts = attempts
+        if self._idle_calls < MOST_IDLE_CALLS:  # The run must not end with the last timer of the queue.
+            self._cluster.switching_until = max(self._cluster.switching_until, self._heap.now)
+        self._call_at(self._heap.now)
 
     def _on_commit(self, event: Committed) -> None:
         for change in event.changes:
@@ -98,7 +108,7 @@ class PowerController:
             view.table.base.assume_ready(booting | off)
             # Of the nodes that boot or are off, those that can be ready first.
             ready_at = np.where(off, now + self._boot_time, self._boot_ends * booting)
-            needed = _find_needed(pending, view, unused, np.lexsort((ready_at, off, unused)))
+            needed = _find_needed(pending, self._attempts, view, unused, np.lexsort((ready_at, off, unused)))
         return NodePower(
             now=now,
             waiting=len(pending),
@@ -131,7 +141,9 @@ def _is_in_use(node: api.NodeId, snapshot: Snapshot) -> bool:
     )
 
 
-def _find_needed(pending: Iterable[api.Task], view: SchedulerView, unused: Flags, order: Ints) -> Flags:
+def _find_needed(
+    pending: Iterable[api.Task], attempts: JobAttempts, view: SchedulerView, unused: Flags, order: Ints
+) -> Flags:
     """Return those of the `unused` nodes that get a task if the pending ones are placed by first fit in `order`.
 
     A job counts even if only a part of it fits: a queue may hold back all other jobs until it has started.
@@ -145,6 +157,10 @@ def _find_needed(pending: Iterable[api.Task], view: SchedulerView, unused: Flags
         service = view.snapshot.service(first.service_id)
         group = view.register_group(to_group(f"needed:{first.id}", first, service, 1 + len(others)))
         room = view.capacity(group)
+        if group.job in attempts and room.any():
+            group, room = _choose_attempt(group, attempts[group.job], view, left, order)
+            if not room.any():
+                continue
         if target:
             room = room * (np.arange(len(room)) == view.nodes.index(api.NodeId(target)))
         if not room.any():
@@ -161,3 +177,24 @@ def _find_needed(pending: Iterable[api.Task], view: SchedulerView, unused: Flags
             break
         view = view.after(Placement.of(group.id, counts))
     return unused & ~left
+
+
+def _choose_attempt(
+    group: Group, attempts: Sequence[StartAttempt], view: SchedulerView, unused: Flags, order: Ints
+) -> tuple[Group, Ints]:
+    """Return the group and its room under the attempt that the earliest nodes of `order` can meet.
+
+    If none can be met, the job waits for those of its nodes that other tasks hold or need. Without such nodes, the
+    queue may have chosen only among ready nodes, so all count.
+    """
+    choices, chosen = [], np.zeros_like(unused)
+    for attempt in attempts:
+        own = group
+        if attempt.size:
+            own = view.register_group(replace(group, id=f"{group.id}x{attempt.size}", count=attempt.size))
+        mask = np.frombuffer(attempt.nodes, np.bool_) if attempt.nodes else np.True_
+        room = view.capacity(own) * mask
+        chosen |= mask
+        choices.append((room[order].cumsum().searchsorted(own.count), own, room))
+    last, own, room = min(choices, key=lambda choice: choice[0])
+    return own, room if last < len(order) or (chosen & ~unused & view.nodes.ready).any() else view.capacity(own)

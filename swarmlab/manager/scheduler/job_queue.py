@@ -6,7 +6,7 @@ round checks whether the held room is free, and then assigns the tasks. Meanwhil
 """
 
 import random
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 
 from msgspec.structs import replace
 
@@ -43,7 +43,7 @@ from swarmlab.manager.scheduler.turn_draft import (
 )
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Host
-from swarmlab.plugin.jobs import TurnUpdate
+from swarmlab.plugin.jobs import JobAttempts, TurnUpdate
 from swarmlab.plugin.pool import NEVER
 
 #: A turn has the time of its timer, so that `every` holds, unless the timer is later than this.
@@ -74,6 +74,8 @@ class JobQueue:
         self.is_due = False
         #: Decisions of this round, if it had a turn about jobs of services.
         self.last_turn: TurnRecord | None = None
+        #: Only a simulation whose machines may sleep has this callback.
+        self.on_attempts: Callable[[JobAttempts], None] | None = None
         #: The client of a workload has yet to create the tasks of the victims again.
         self._awaits_client = False
 
@@ -196,8 +198,11 @@ class JobQueue:
             held=index.pop_held_back(),
             is_whole=is_live,
             has_nodes=is_live or len(view.nodes) > 1,
+            may_sleep=self.on_attempts is not None,
         )
         timers = [host.schedule(update, draft)]
+        if self.on_attempts is not None and draft.attempts is not None:
+            self.on_attempts(draft.attempts)
         has_failed = caller.has_blocked_plugin("swarmlab_schedule") or (caller.has_faults and bool(draft.victims))
         if has_failed:
             draft = self._place_without_queue(view, held)

@@ -31,7 +31,7 @@ from swarmlab.plugin import (
     choices_of,
 )
 from swarmlab.plugin.job_sizes import SizeModel
-from swarmlab.plugin.jobs import JobState
+from swarmlab.plugin.jobs import JobAttempts, JobState
 from swarmlab.plugin.pool import NEVER
 from swarmlab.store import BecameLeader, Committed, Snapshot
 
@@ -199,6 +199,11 @@ class Scheduler:
         """Let the queue of a simulation resize the elastic jobs that arrive from now on."""
         if self._queue is not None:
             self._queue.index.size_model = model
+
+    def subscribe_attempts(self, on_attempts: Callable[[JobAttempts], None]) -> None:
+        """Set the callback for changes of the nodes and sizes that the jobs of a queue wait for."""
+        if self._queue is not None:
+            self._queue.on_attempts = on_attempts
 
     def _has_elastic_jobs(self) -> bool:
         return self._queue is not None and bool(self._queue.index.elastic)

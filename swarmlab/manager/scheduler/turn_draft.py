@@ -17,7 +17,15 @@ from swarmlab.manager.scheduler.node_units import free_units, to_held_units, to_
 from swarmlab.manager.scheduler.room import ShapeRefusals, must_displace
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Flags, Group, Host, Ints, NodeTable, Placement, Plan, Refusals, Reservation, StrategyPlan
-from swarmlab.plugin.jobs import ClusterPlacer, RunFacts, TaskDemand, TurnReport, check_resize, spare_victims
+from swarmlab.plugin.jobs import (
+    ClusterPlacer,
+    JobAttempts,
+    RunFacts,
+    TaskDemand,
+    TurnReport,
+    check_resize,
+    spare_victims,
+)
 from swarmlab.plugin.shortcuts import PlanShortcuts
 from swarmlab.plugin.validation import InvalidResult
 
@@ -138,6 +146,7 @@ class TurnDraft(ClusterPlacer):
         #: The job of the last `begin_resize`, and its size, the starts, the victims and the view before that.
         self._before_resize: tuple[str, int, dict[str, JobPlan], dict[str, str], SchedulerView] | None = None
         self.last_report: TurnReport | None = None
+        self.attempts: JobAttempts | None = None
         #: {(service, reserved job): result} of the starts without victims that have failed since the last change. The
         #: other jobs of a service are equal, and there may be thousands.
         self._refused: dict[tuple[api.ServiceId, str], bool | None] = {}
@@ -244,6 +253,9 @@ class TurnDraft(ClusterPlacer):
 
     def report(self, report: TurnReport) -> None:
         self.last_report = report
+
+    def report_attempts(self, attempts: JobAttempts) -> None:
+        self.attempts = attempts
 
     def run_facts(self) -> RunFacts:
         return self._host.run_facts
