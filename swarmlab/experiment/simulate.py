@@ -175,7 +175,7 @@ def simulate_trace(
 
         trace, machines, notes = bind_to_site(trace, machines, notes)
     prepared = _prepare(run, trace, machines, host, notes)
-    date = trace.about.get("date")
+    trace, date = prepared.trace, trace.about.get("date")
     # The author of a trace in JSON may have put anything there.
     log_start = api.Instant(api.seconds(date)) if isinstance(date, int | float) and 0 <= date < 2**32 else EPOCH
     host.run_facts = RunFacts(run.decision_seed, EPOCH, log_start)
@@ -258,13 +258,17 @@ def _prepare(
     specs = [task_spec(kind) for kind in trace.kinds]
     own_machines = tuple(machines) == trace.machines
     nodes = _nodes(machines, trace.events if own_machines else (), run.decision_seed)
+    elastic = ElasticJobs(trace, tasks, nodes, host) if (tasks := find_elastic_jobs(trace)) else None
+    if elastic:
+        shrunk, shrink_notes = elastic.shrink_oversized()
+        if shrunk is not trace:
+            return _prepare(run, shrunk, machines, host, [*notes, *shrink_notes])
     arrives = trace.at <= (run.horizon if run.horizon > 0 else trace.span)
     if not arrives.any():
         raise api.InvalidSpec(
             f"no task of {trace.name} arrives within the run of {run.horizon / 1e9:g} s, wanted: a longer one"
         )
     rejected = find_rejected(trace, specs, arrives, nodes, host)
-    elastic = ElasticJobs(trace, tasks, nodes, host) if (tasks := find_elastic_jobs(trace)) else None
     fastest = replace(trace, lifetime=elastic.shortest_lifetimes(rejected.mask)) if elastic else trace
     end = _planned_end(run, fastest, rejected.mask)
     _check_times(run, end)

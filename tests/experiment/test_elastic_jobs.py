@@ -244,3 +244,25 @@ def test_the_policies_are_short_pass_the_check_and_are_refused_live(name):
 def test_the_check_has_jobs_whose_largest_size_does_not_fit(table):
     queue = queue_file(table, "greedy", "turn.start(job, size=job.max_size)")
     assert "does not end" in str(job_conformance(queue, cases=0, checks=["jobs-end"]))
+
+
+@on_both_players
+@pytest.mark.parametrize(("queue", "size"), [("", 8), ("fcfs", 8), (None, 2)])
+@pytest.mark.parametrize("p", [1, 0.5])
+def test_a_job_that_fits_only_with_fewer_tasks_keeps_its_work(table, cluster, queue, size, p):
+    rows = table(HEAD, "1,ada,0,100,150,32,1,2,32,0", "2,ada,0,100,100,32,1,9,32,0")
+    result = run_workload(rows, cluster, "spread", queue=scripted(2) if queue is None else queue, **with_exponent(p))
+    assert [job.end_seconds for job in result.jobs] == [pytest.approx(100 * (32 / size) ** p), None]
+    assert result.jobs[0].requested_seconds == pytest.approx(150 * 4**p)
+    assert any(note.endswith("a longer run: 1; the first is 1") for note in result.notes)
+
+
+def test_a_job_without_tasks_has_no_speed_and_no_end(table):
+    def queue(turn):
+        for job in turn.waiting:
+            assert job.speed(job.size) == 0
+            job.remaining_at(0)
+
+    with pytest.raises(api.PluginError, match="the size of job 1 is 0") as raised:
+        run_workload(table(HEAD, ONE), "1x8cpu/8GiB", "spread", queue=queue)
+    assert f"line {queue.__code__.co_firstlineno + 3}" in str(raised.value)

@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 
 import numpy as np
+from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
@@ -17,6 +18,7 @@ from swarmlab.plugin.job_sizes import SizeLimits, SizeModel
 from swarmlab.plugin.validation import InvalidResult
 from swarmlab.traces import Trace
 from swarmlab.traces.jobs import MOST_TASKS
+from swarmlab.traces.trace import LONGEST, with_columns
 
 
 class ElasticJobs(SizeModel):
@@ -68,6 +70,31 @@ class ElasticJobs(SizeModel):
             ]
         return self._full_nodes[kind]
 
+    def shrink_oversized(self) -> tuple[Trace, list[str]]:
+        """Return the trace and a note, after each job that fits only with fewer tasks has got the most that fit.
+
+        Its run time and its request grow by the model of speeds, so that its work stays the same.
+        """
+        trace, names = self.trace, []
+        keeps, lifetimes, jobs = np.ones(len(trace), np.bool_), trace.lifetime.copy(), list(trace.jobs)
+        for number, tasks in self.tasks.items():
+            job, size = jobs[number], self._count_room(tasks)
+            if job.min_size <= size < len(tasks):
+                factor = self.speed_when_alone(number, tasks[:size], size) / self.speed_when_alone(number, tasks, size)
+                keeps[tasks[size:]] = False
+                lifetimes[tasks] = min(max(round(lifetimes.item(tasks[0]) * factor), 1), LONGEST)
+                jobs[number] = replace(job, requested=min(round(job.requested * factor), LONGEST))
+                names.append(job.name)
+        if not names:
+            return trace, []
+        note = "Elastic jobs that do not fit at their count, and get the largest one that fits and a longer run"
+        trace = with_columns(trace, tasks=np.flatnonzero(keeps), lifetime=lifetimes[keeps], jobs=jobs)
+        return trace, [f"{note}: {len(names):,}; the first is {names[0]}"]
+
+    def _count_room(self, tasks: range) -> int:
+        """Return how many such tasks the empty nodes can hold."""
+        return sum(node.tasks for node in self._fill_nodes(self.trace.kind.item(tasks[0])))
+
     def is_size_ignored(self, rejected: NDArray[np.bool_]) -> bool:
         """Return whether the model of speeds lets all jobs shrink for free, as one for rigid jobs does."""
         jobs = [self.trace.jobs[job] for job, tasks in self.tasks.items() if not rejected[tasks[0]]]
@@ -81,7 +108,7 @@ class ElasticJobs(SizeModel):
         lifetimes = self.trace.lifetime.copy()
         for job, tasks in self.tasks.items():
             if not rejected[tasks[0]]:
-                room = sum(node.tasks for node in self._fill_nodes(self.trace.kind.item(tasks[0])))
+                room = self._count_room(tasks)
                 speed = room and self.speed_when_alone(job, tasks, min(self.trace.jobs[job].max_size, room))
                 lifetimes[tasks.start : tasks.stop] = max(int(lifetimes[tasks[0]] / max(speed, 1)), 1)
         return lifetimes
