@@ -311,6 +311,11 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
             f"{'Jobs' if trace.jobs else 'Batches'} that still waited when {why}: {waiting:,}. They count as started "
             f"then, so completion, slowdown, makespan and any cost are too low{_USE_JOBS if is_long else ''}"
         )
+        last_events = {event.machine: event.event for event in trace.events}
+        if why == "nothing could start" and not run.cluster and (down := [*last_events.values()].count("stop")):
+            notes.append(
+                f"Machines that stop and do not return: {down:,}. The step `failures` repairs none after its `span`"
+            )
     if cancelled := len(np.unique(trace.job[player.progress.times.cancelled >= 0])):
         notes.append(
             f"Jobs that were cancelled while they waited: {cancelled:,}. They count as unfinished, and in the means as "

@@ -309,3 +309,8 @@ def test_a_job_that_waits_for_busy_nodes_wakes_no_others(table, tmp_path):
     rows = table(*LATE_PAIR, "2,1000,100,100,2,1,,", "3,1100,100,100,2,1,,")
     result = with_calls(tmp_path, rows, "turn.start(job, on=rack == 'r3')", limits=OWN_FILES)
     assert ([job.start_seconds for job in result.jobs], result.metrics["boots"]) == ([1060, 1160, 1260], 2)
+
+
+def test_a_note_counts_the_failed_machines_that_jobs_wait_for_in_vain():
+    result = simulate(a_run(f"{JOBS} | machines:{ONE} | failures:mtbf=1s,mttr=1000h", "", idle=0))
+    assert any(note.startswith("Machines that stop and do not return: 1.") for note in result.notes)
