@@ -57,7 +57,7 @@ class BackfillCycle:
         groups = [(group_of, parameters[name]) for name, group_of in _GROUPS.items() if parameters[name]]
         most_of_array = max(1, parameters["bf_max_job_array_resv"])
         tested: Counter[Hashable] = Counter()
-        for job in self._table.queue.copy():
+        for job in self._table.begin_pass():
             if job.array and self._of_arrays.get((job.array, job.partition), 0) >= most_of_array:
                 continue
             if job.queued.started is not None or limits.is_held(job, now):

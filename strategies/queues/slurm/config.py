@@ -50,6 +50,7 @@ PARAMETERS = {
     "sched_max_job_start": (0, 0),
     "sched_min_interval": (2, 0),
 }
+_OLD_NAMES = {"max_job_bf": "bf_max_job_test"}
 _FLAGS = re.compile(
     "accrue_always|calculate_running|depth_oblivious|(no_)?fair_tree|incr_only|max_tres(_gres)?"
     "|no_normal_(all|assoc|part|qos|tres)|small_relative_to_time"
@@ -75,7 +76,7 @@ class SlurmPartition:
             return 0 if text.lower() in ("unlimited", "infinite") else parse_count(f"{key} of partition {name}", text)
 
         self.name, self.values, self.nodes = name, values, nodes
-        #: Partitions that share nodes, also through others, have the same number.
+        #: Partitions that share nodes, also through others or through a job without a partition, have the same number.
         self.island = 0
         # Old versions have one setting for both.
         self.tier = count("PriorityTier", values.get("priority", "1"))
@@ -117,7 +118,7 @@ class SlurmConfig:
             name.lower(): value for name, value in overrides.items() if name in SETTINGS
         }
         self._has_settings = bool(site["settings"])
-        items = parse_list(self.text("SchedulerParameters")) | overrides
+        items = _parse_items(self.text("SchedulerParameters")) | overrides
         self.parameters = {
             name: parse_count(name, items.get(name, str(default)), least)
             for name, (default, least) in PARAMETERS.items()
@@ -144,8 +145,7 @@ class SlurmConfig:
         self.cluster = SlurmPartition("", {}, np.array(order), table)
         defaults = [one for one in self.partitions.values() if one.values.get("default", "").lower() == "yes"]
         self.default_partition = defaults[-1] if defaults else self.cluster
-        # Without a default partition, a job may use all nodes.
-        islands = np.arange(len(table)) * bool(defaults)
+        islands = np.arange(len(table))
         used = [partition for partition in self.partitions.values() if len(partition.nodes)]
         for partition in used:
             islands[np.isin(islands, islands[partition.nodes])] = islands[partition.nodes[0]]
@@ -181,15 +181,26 @@ class SlurmConfig:
         if names := list(self._list_unmodelled()):
             yield f"Settings of Slurm that are not modelled: {', '.join(names)}"
 
+    def _group_partitions(self, setting: str) -> dict[str, str]:
+        """Return {value of a setting: the name of the partition that has it, or their number}."""
+        groups: dict[str, list[str]] = {}
+        for name, partition in self.partitions.items():
+            groups.setdefault(partition.values.get(setting.lower(), ""), []).append(name)
+        return {value: f"{len(names)} partitions" if names[1:] else names[0] for value, names in groups.items()}
+
     def _list_unmodelled(self) -> Iterator[str]:
         for name in _NOT_MODELLED:
             if not _HARMLESS.fullmatch(value := self._settings.get(name.lower(), "")):
                 yield f"{name}={value}"
-            for partition in self.partitions.values():
-                own = partition.values.get(name.lower(), value)
+            for own, partitions in self._group_partitions(name).items():
                 if own != value and not _HARMLESS.fullmatch(own):
-                    yield f"{name}={own} of {partition.name}"
-        yield from (name for name in parse_list(self.text("SchedulerParameters")) if name not in PARAMETERS)
+                    yield f"{name}={own} of {partitions}"
+        for own, partitions in self._group_partitions("SelectTypeParameters").items():
+            if not all(map(_SELECT_PARAMETERS.fullmatch, parse_list(own))):
+                yield f"{own.upper()} of {partitions}"
+        for name, value in _parse_items(self.text("SchedulerParameters")).items():
+            if name not in PARAMETERS:
+                yield name if value == "1" else f"{name}={value}"
         if self.parameters["assoc_limit_stop"]:
             yield "assoc_limit_stop during backfill"
         if self.tres_weights.get("billing"):
@@ -200,10 +211,14 @@ class SlurmConfig:
         yield from (f"the weight of {name}" for name in sorted(weighted) if not MODELLED_TRES.fullmatch(name))
 
 
+def _parse_items(text: str) -> dict[str, str]:
+    return {_OLD_NAMES.get(name, name): value for name, value in parse_list(text).items()}
+
+
 def _check_overrides(overrides: Mapping[str, str], settings: Mapping[str, str]) -> None:
     """Raise InvalidSpec if an option changes an item that nothing acts on: the run would show no effect."""
     for name, is_modelled in (("SchedulerParameters", PARAMETERS.get), ("PriorityFlags", _FLAGS.fullmatch)):
         of_site = parse_list(settings.get(name.lower(), ""))
-        for item, value in parse_list(overrides.get(name, "")).items():
+        for item, value in _parse_items(overrides.get(name, "")).items():
             if not is_modelled(item) and of_site.get(item) != value:
                 raise InvalidSpec(f"slurm.{name} sets {item}, which is not modelled")

@@ -15,6 +15,10 @@ from .fair_share import FairShare
 from .job_table import SlurmJobTable
 from .main_scheduler import run_main_scheduler
 
+#: The cycles pause if no job has changed for so long, and none runs that has to end. So a run ends even if some jobs
+#: can never start.
+_LONGEST_STANDSTILL = 24 * 60 * MINUTE
+
 
 class SlurmCycle:
     """A periodic pass. No log says when the first one was, so the seed chooses that."""
@@ -63,7 +67,7 @@ class SlurmController:
         self._has_event, self._next_short_pass = False, int(turn.now)
         #: Whether the jobs that ran at the beginning of the log have all arrived.
         self._has_begun = False
-        self._free = turn.free
+        self._free, self._last_change = turn.free, turn.now
         accounting.notes += [*config.list_notes(), *accounting.list_notes()]
 
     def run_turn(self, turn: Turn) -> None:
@@ -72,7 +76,7 @@ class SlurmController:
         self._follow_ends(turn)
         self._calculate_until(turn, now)
         if self._follow_arrivals(turn) or turn.just_ended or turn.free != self._free:
-            self._has_event = parameters["sched_interval"] > 0
+            self._has_event, self._last_change = parameters["sched_interval"] > 0, now
             self._request_passes(now)
         running, table.limits.has_timed_hold = len(table.running), False
         if self._main.pop_due(now):
@@ -86,12 +90,17 @@ class SlurmController:
             BackfillCycle(turn, table).run()
         if len(table.running) > running or table.limits.has_timed_hold:
             self._request_passes(now + 1)
+        if len(table.running) > running:
+            self._last_change = now
         self._free = turn.free
-        if table.queue:
+        if table.queue and (now < self._last_change + _LONGEST_STANDSTILL or self._has_time_limits()):
             turn.at(min([self._calculation.next, *(one.next for one in (self._main, self._backfill) if one.is_needed)]))
         for note in self._accounting.notes:
             turn.note(note)
         self._accounting.notes.clear()
+
+    def _has_time_limits(self) -> bool:
+        return any(job.requested for job in self.table.running)
 
     def _request_passes(self, now: int) -> None:
         self._main.request(now)

@@ -1,6 +1,8 @@
 """The jobs that wait, in the order of their priorities, and those that run."""
 
 from bisect import bisect_left, insort
+from collections import Counter, OrderedDict, defaultdict
+from itertools import product
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -36,7 +38,15 @@ class SlurmJobTable:
         self.limits = SlurmLimits(config, accounting)
         self._priority = MultifactorPriority(config, accounting)
         self.queue: list[SlurmJob] = []
-        #: {job: its entries in `queue`}
+        self._pass: list[SlurmJob] = []
+        #: No pass gets beyond the first jobs of an array, so only these are in `queue`: {array: their number}, and
+        #: {array: {further job: when it became eligible}}.
+        self._listed = Counter[str]()
+        self._unlisted: dict[str, OrderedDict[QueuedJob, int]] = defaultdict(OrderedDict)
+        self._not_accruing: dict[QueuedJob, None] = {}
+        #: Time of the last `update_priorities`.
+        self._updated = 0
+        #: {waiting job: its entries}
         self.pending: dict[QueuedJob, list[SlurmJob]] = {}
         self.running: dict[QueuedJob, SlurmAllocation] = {}
         #: {array: when its first job became eligible}. Those that its throttle holds back age, too.
@@ -48,6 +58,9 @@ class SlurmJobTable:
         names = queued.details.queues or queued.queue.split(",")
         partitions = [config.partitions[name] for name in names if name in config.partitions]
         jobs = [SlurmJob(queued, one, config, self._accounting) for one in partitions or [config.default_partition]]
+        if jobs[0].partition is config.cluster:
+            for partition in config.partitions.values():
+                partition.island = config.cluster.island
         if len(jobs) > 1:
             jobs = [job for job in jobs if job.can_ever_fit()] or jobs
             jobs = [job for job in jobs if not any(list_broken_rules(job))] or jobs
@@ -60,15 +73,27 @@ class SlurmJobTable:
             self.limits.add(job)
             job.fixed_priority = self._priority.sum_fixed_factors(job)
         self._accrue(jobs, self._find_age_start(queued, now))
-        self._priority.update(jobs, now)
-        for job in jobs:
-            insort(self.queue, job, key=_RANK)
+        if queued.array and self._listed[queued.array] > config.parameters["bf_max_job_array_resv"]:
+            self._unlisted[queued.array][queued] = now
+        else:
+            self._enqueue(queued, now, self.queue)
+
+    def _enqueue(self, queued: QueuedJob, eligible: int, *queues: list[SlurmJob]) -> None:
+        self._listed[queued.array] += 1
+        self._priority.update(self.pending[queued], max(eligible, self._updated))
+        for queue, job in product(queues, self.pending[queued]):
+            insort(queue, job, key=_RANK)
+
+    def begin_pass(self) -> list[SlurmJob]:
+        """Return a copy of the queue. Started jobs stay in it, and each start adds the next job of its array."""
+        self._pass = self.queue.copy()
+        return self._pass
 
     def update_priorities(self, now: int) -> None:
         """Compute all priorities again, and sort the queue."""
-        for jobs in self.pending.values():
-            if jobs[0].accrues_since is None:
-                self._accrue(jobs, now)
+        delayed, self._not_accruing, self._updated = self._not_accruing, {}, now
+        for queued in delayed:
+            self._accrue(self.pending[queued], now)
         self._priority.update(self.queue, now)
         self.queue.sort(key=_RANK)
 
@@ -103,10 +128,19 @@ class SlurmJobTable:
         jobs = self.pending.pop(queued)
         if jobs[0].accrues_since is not None:
             self.limits.count_accruing(jobs[0], -1)
+        self._not_accruing.pop(queued, None)
         for job in jobs:
-            del self.queue[self.queue.index(job, bisect_left(self.queue, job.rank, key=_RANK))]
             if job is not but:
                 self.limits.remove(job)
+        unlisted = self._unlisted.get(queued.array)
+        if unlisted and queued in unlisted:
+            del unlisted[queued]
+            return
+        for job in jobs:
+            del self.queue[self.queue.index(job, bisect_left(self.queue, job.rank, key=_RANK))]
+        self._listed[queued.array] -= 1
+        if unlisted:
+            self._enqueue(*unlisted.popitem(last=False), self.queue, self._pass)
 
     def can_reserve(self, job: SlurmJob, now: int) -> bool:
         """Return whether a job that lacks room may hold up those behind it."""
@@ -130,3 +164,5 @@ class SlurmJobTable:
             self.limits.count_accruing(jobs[0], 1)
             for job in jobs:
                 job.accrues_since = since
+        else:
+            self._not_accruing[jobs[0].queued] = None

@@ -22,7 +22,7 @@ def run_main_scheduler(turn: Turn, table: SlurmJobTable, depth: float = math.inf
     closed: set[SlurmPartition] = set()
     tried: dict[SlurmPartition, int] = {}
     skipped_arrays: set[tuple[str, SlurmPartition]] = set()
-    for job in table.queue.copy():
+    for job in table.begin_pass():
         partition = job.partition
         if partition in closed or job.queued.started is not None or (job.array, partition) in skipped_arrays:
             continue

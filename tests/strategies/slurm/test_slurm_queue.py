@@ -3,6 +3,7 @@
 from datetime import datetime, timedelta
 
 import pytest
+from swarmlab_strategies.queues.slurm.job_table import SlurmJobTable
 
 from swarmlab import api
 from swarmlab.experiment.runs import Run
@@ -29,9 +30,11 @@ def replay(tmp_path):
         (tmp_path / name).write_text(text.replace(";", "\n") + "\n")
         return str(tmp_path / name)
 
-    def run(conf, jobs, queue="slurm", begin="no", **settings):
+    def run(conf, jobs, queue="slurm", begin="no", array="", **settings):
         header = "JobID|User|Account|Partition|QOS|Timelimit|Submit|Eligible|Start|End|AllocTRES|NodeList|SubmitLine"
-        log = write("sacct.txt", ";".join([header, *(f"{number}|{cells}" for number, cells in enumerate(jobs, 1))]))
+        log = write(
+            "sacct.txt", ";".join([header, *(f"{array}{number}|{cells}" for number, cells in enumerate(jobs, 1))])
+        )
         parameters = {f"slurm.{key}": write(key, text) if "|" in text else text for key, text in settings.items()}
         cluster = write("slurm.conf", CONF + conf)
         return simulate(
@@ -216,6 +219,9 @@ def test_passes_after_events_keep_a_distance(replay, settings):
     ("conf", "flags", "settings", "name"),
     [
         ("SelectTypeParameters=CR_Memory", "", {}, "not modelled: CR_MEMORY"),
+        ("PartitionName=q SelectTypeParameters=CR_Socket", "", {}, "CR_SOCKET of q"),
+        ("PartitionName=q State=DOWN;PartitionName=r State=DOWN", "", {}, "State=DOWN of 2 partitions"),
+        ("SchedulerParameters=defer,bf_max_time=9", "", {}, "defer, bf_max_time=9"),
         ("PriorityWeightTRES=billing=9", "", {}, "the weight of billing"),
         ("SchedulerParameters=assoc_limit_stop", "", {}, "assoc_limit_stop during backfill"),
         ("", "", {"qos": "Name|MaxSubmitJobsPerUser|GrpCPUMins;normal|1|1"}, "MaxSubmitPU, grpcpumins"),
@@ -224,6 +230,27 @@ def test_passes_after_events_keep_a_distance(replay, settings):
 )
 def test_a_note_names_what_has_no_effect(replay, conf, flags, settings, name):
     assert name in str(replay(f"{ONE};{conf}", [job(flags=flags)], **settings).notes)
+
+
+def test_an_array_fills_the_nodes_in_one_pass_although_the_queue_has_only_its_first_jobs(replay, monkeypatch):
+    lengths, begin = [], SlurmJobTable.begin_pass
+    monkeypatch.setattr(SlurmJobTable, "begin_pass", lambda table: lengths.append(len(table.queue)) or begin(table))
+    result = replay(TWO, [job(cpus=1)] * 12, array="7_", bf_max_job_array_resv="1")
+    assert starts(result) == [0] * 8 + [600] * 4
+    assert max(lengths) == 2
+
+
+def test_a_run_ends_if_a_job_waits_for_an_endless_one(replay):
+    endless = job().replace("2026-03-01T23:10:00", "Unknown").replace("|0:10:00", "|UNLIMITED")
+    result = replay(ONE, [endless, job(1)], PriorityCalcPeriod="60")
+    assert starts(result) == [0, None]
+    assert max(result.at) < 2 * 86400
+
+
+def test_a_job_without_a_partition_respects_the_reservations_of_all(replay):
+    conf = "NodeName=n[1-3];PartitionName=p Nodes=n[2-3];PartitionName=q Nodes=n1"
+    jobs = [job(partition="q"), job(), job(1, nodes=2, cpus=8), job(2, partition="gone", seconds=900)]
+    assert starts(replay(conf, jobs))[2] == 600
 
 
 def test_a_job_beyond_a_limit_runs_alone_with_a_note(replay):
@@ -240,6 +267,7 @@ def test_a_job_beyond_a_limit_runs_alone_with_a_note(replay):
         (300, {"SchedulerType": "sched/builtin"}, False),
         *((300, {f"bf_max_job_{name}": "1"}, False) for name in ("test", "user", "part", "assoc", "user_part")),
         (300, {"SchedulerParameters": "bf_resolution=3600"}, False),
+        (300, {"SchedulerParameters": "max_job_bf=1"}, False),
         (900, {}, False),
         (900, {"bf_window": "5"}, True),
         (900, {"bf_min_age_reserve": "100"}, True),
