@@ -1,12 +1,13 @@
 """What the mover of pods can promise for a service, and the writer that keeps these promises in the store."""
 
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import groupby
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_kubernetes.messages import GATE
-from swarmlab.attached_kubernetes.pod_index import OwnerKey, PodFacts, PodIndex
+from swarmlab.attached_kubernetes.pod_index import STATELESS, OwnerKey, PodFacts, PodIndex
 from swarmlab.attached_kubernetes.released_pods import HASH, RELEASED
 from swarmlab.attached_kubernetes.workload_index import (
     Deployment,
@@ -16,6 +17,7 @@ from swarmlab.attached_kubernetes.workload_index import (
     WorkloadIndex,
     WorkloadObject,
 )
+from swarmlab.kubernetes.objects import Labels
 from swarmlab.manager.moves import (
     ORDER,
     PROMISE_EXTENSION,
@@ -96,9 +98,10 @@ def _find_shortage(budget: DisruptionBudget) -> str:
 
 def _find_misplaced_label(deployment: Deployment, replica_set: ReplicaSet) -> str:
     """Return a label about moves that the Deployment itself has, and its pods have not."""
-    harmless = {(MoveRules.POLICY, "auto"), (MoveRules.STATEFUL, "false")}
+    harmless = {(MoveRules.POLICY, "auto"), *((MoveRules.STATEFUL, word) for word in STATELESS)}
+    in_template = replica_set.spec.template.metadata.move_labels
     for key, value in deployment.metadata.move_labels:
-        if (key, value) not in harmless.union(replica_set.spec.template.metadata.move_labels):
+        if (key, value.lower()) not in harmless and (key, value) not in in_template:
             return f"its Deployment says {key}={value}; labels about moves belong into the pod template"
     return ""
 
@@ -212,6 +215,8 @@ class PromiseWriter:
         #: {service: one of its pods}, and {ReplicaSet: the services of its pods}.
         self._samples: dict[api.ServiceId, PodFacts] = {}
         self._services: dict[OwnerKey, dict[api.ServiceId, None]] = {}
+        #: The labels of the replicas of each sample; mostly a single set.
+        self._labels: dict[api.ServiceId, list[Labels]] = {}
         self._stale: dict[api.ServiceId, None] = {}
 
     def mark_services(self, services: Iterable[api.ServiceId]) -> None:
@@ -239,8 +244,7 @@ class PromiseWriter:
             ):
                 self.mark_owner(replica_set.key)
         for service, pod in self._samples.items() if any(selecting.values()) else ():
-            replicas = self._pods.replicas_of(pod.owner).values()
-            if any(each.selects(one.labels) for each in selecting.get(pod.namespace, ()) for one in replicas):
+            if any(each.selects(one) for each in selecting.get(pod.namespace, ()) for one in self._labels[service]):
                 self._stale[service] = None
 
     def pop_changes(self, view: Snapshot, moving: Mapping[OwnerKey, object], only_on_request: str) -> api.Changes:
@@ -271,6 +275,7 @@ class PromiseWriter:
     def _update_sample(self, service: api.ServiceId, view: Snapshot) -> PodFacts | None:
         """Return a pod of the service, as it is now; None if it has none."""
         before = self._samples.pop(service, None)
+        self._labels.pop(service, None)
         if before is not None and (services := self._services.get(before.owner)) is not None:
             services.pop(service, None)
             if not services:
@@ -281,6 +286,8 @@ class PromiseWriter:
             pod = next(filter(None, (self._pods.get(task.id) for task in view.tasks_of(service))), None)
         if pod is not None:
             self._samples[service] = pod
+            replicas = self._pods.replicas_of(pod.owner).values()
+            self._labels[service] = [labels for labels, _ in groupby(each.labels for each in replicas)]
             if pod.replica_set:
                 self._services.setdefault(pod.owner, {})[service] = None
         return pod

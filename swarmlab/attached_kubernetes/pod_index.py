@@ -47,6 +47,8 @@ _BOUND_BY_SWARMLAB = (
     f"it has schedulerName {SCHEDULER_NAME}, but only pods that kube-scheduler binds are moved; to opt in, give its "
     f"template the scheduling gate {GATE} instead"
 )
+#: The values of `MoveRules.STATEFUL` that keep no pod.
+STATELESS = ("false", "0", "no")
 _NOTHING: Mapping[str, str] = MappingProxyType({})
 
 
@@ -198,7 +200,7 @@ def _find_protection(pod: Pod) -> str:
 
 def find_veto(pod: Pod) -> str:
     """Return the label or annotation of swarmlab that forbids moves of this pod; empty if it has none."""
-    for key, harmless in ((MoveRules.POLICY, ("auto", "plan")), (MoveRules.STATEFUL, ("false", "0", "no"))):
+    for key, harmless in ((MoveRules.POLICY, ("auto", "plan")), (MoveRules.STATEFUL, STATELESS)):
         for value in (pod.metadata.labels.get(key), pod.metadata.annotations.get(key)):
             if value is not None and str(value).lower() not in harmless:
                 return f"it has {key}={value}"

@@ -205,13 +205,14 @@ class KubernetesServiceSpec(KubernetesValue, frozen=True, kw_only=True):
 
     selector: Labels = field(default_factory=dict)
     type: str = "ClusterIP"
+    external_ips: tuple[str, ...] = field(default=(), name="externalIPs")
     external_traffic_policy: str = "Cluster"
     internal_traffic_policy: str = "Cluster"
 
     @property
     def local_policy(self) -> str:
         """The field by which only the nodes of its pods answer; empty if all do, or a load balancer finds them."""
-        if self.external_traffic_policy == "Local" and self.type != "LoadBalancer":
+        if self.external_traffic_policy == "Local" and (self.type != "LoadBalancer" or self.external_ips):
             return "externalTrafficPolicy"
         return "internalTrafficPolicy" if self.internal_traffic_policy == "Local" else ""
 

@@ -97,6 +97,7 @@ def service(**spec: object) -> Json:
 def test_a_service_that_answers_only_on_the_nodes_of_its_pods_keeps_them(field: str) -> None:
     local = {"type": "NodePort", field: "Local"}
     assert f"the Service web has {field} Local" in why_staying(uneven(service(**local)))
+    assert field in why_staying(uneven(service(**local | {"type": "LoadBalancer", "externalIPs": ["192.0.2.1"]})))
     for harness in (
         uneven(service(**local), annotations={ALLOW: "node-address"}),
         uneven(service(**local, selector={})),
@@ -219,7 +220,9 @@ def test_the_state_of_the_deployment() -> None:
     model = harness.model
     model.patch("Deployment", "web", {"metadata": {"labels": {"swarmlab.rebalance": "never"}}})
     assert "its Deployment says swarmlab.rebalance=never" in why_staying(harness)
-    model.patch("Deployment", "web", {"metadata": {"labels": {"swarmlab.rebalance": "auto"}}})
+    model.patch(
+        "Deployment", "web", {"metadata": {"labels": {"swarmlab.rebalance": "auto", "swarmlab.stateful": "No"}}}
+    )
     model.quota = 3
     model.patch("Deployment", "web", {"spec": {"replicas": 4}})
     assert "its ReplicaSet cannot create a pod: exceeded quota" in why_staying(harness)
