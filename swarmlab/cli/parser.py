@@ -331,16 +331,16 @@ def add_listing(parser: Parser, filters: str) -> None:
     parser.switch("--no-trunc", "do not shorten ids and texts on a terminal")
 
 
-def add_waiting(parser: Parser, until: str, timeout: str = DEFAULT_TIMEOUT) -> None:
+def add_waiting(parser: Parser, until: str) -> None:
     """Add the flags of a command that may wait: --socket, --wait, --timeout, --detach, -q. `until` ends the wait."""
     add_connection(parser)
     parser.switch("--wait", f"wait until {until}")
     parser.add_argument(
         "--timeout",
         type=argparse_type(span),
-        default=timeout,
+        default=DEFAULT_TIMEOUT,
         metavar="DURATION",
-        help=f"end --wait with exit code 3 after this time; 0: never (default {timeout})",
+        help=f"end --wait with exit code 3 after this time; 0: never (default {DEFAULT_TIMEOUT})",
     )
     parser.switch("-d, --detach", "do not wait (default); --detach=false is the same as --wait")
     parser.switch("-q, --quiet", "show no progress")

@@ -45,7 +45,8 @@ def plan_arguments(parser: Parser) -> None:
 def apply_arguments(parser: Parser) -> None:
     """Without --check-index and PLANFILE, the cluster makes a new plan. Otherwise it carries out the earlier plan
     only if a new plan would be the same. On a Docker Swarm or Kubernetes without 'swarmlab attach', this command
-    makes the moves itself, and so it always waits for them. With --empty, it waits unless you give --detach.
+    makes the moves itself, and so it always waits for them. With --empty, it waits unless you give --detach, and
+    has no time limit unless you give --timeout.
     """
     parser.own_exits = {
         Exit.ERROR: "failure; with --wait also if some moves of the plan were not made; with --empty also "
@@ -56,7 +57,7 @@ def apply_arguments(parser: Parser) -> None:
         "--check-index", "N", "carry out the plan with this check index, which 'rebalance plan' shows", positive
     )
     _scope(parser)
-    add_waiting(parser, "all moves of the plan have ended, and show their results", timeout="0")
+    add_waiting(parser, "all moves of the plan have ended, and show their results")
     add_output(parser)
     add_kube(parser, beside_arguments=True)
     parser.argument("plan", "PLANFILE", "file with the output of 'rebalance plan -o json'; - reads standard input", "?")
@@ -68,7 +69,7 @@ def make_room_arguments(parser: Parser) -> None:
     """
     parser.own_exits = {Exit.ERROR: "failure; with --apply also if no moves make room, or some were not made"}
     parser.switch("--apply", "make the moves")
-    add_waiting(parser, "all moves have ended, and show their results", timeout="0")
+    add_waiting(parser, "all moves have ended, and show their results")
     add_output(parser)
     add_kube(parser, beside_arguments=True)
     parser.argument("room_for", "SERVICE", "name or id of a service with waiting tasks")

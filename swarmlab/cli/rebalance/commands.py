@@ -159,6 +159,7 @@ async def _follow_emptying(
     _show_notes(started)
     names, report, latest = await names_of(client), None, started
     if started.number and (should_wait(options) or not options.detach):
+        options.timeout = options.timeout if "--timeout" in options.line else 0
         report = await _ended(client, started.number, options)
         present = await names_of(client)
         names, remaining = (
