@@ -349,7 +349,9 @@ async def _ended(client: Client, number: int, options: argparse.Namespace) -> ap
             late = ", ".join(names.of_move(result) for result in report.results if result.outcome not in _ENDED)
             waited = api.format_duration(options.timeout)
             raise CommandError(
-                f"plan {number} still runs after {waited}: {_counts(report)}; not moved yet: {late}", Exit.TIMED_OUT
+                f"plan {number} still runs after {waited}: {_counts(report)}; not moved yet: {late}; "
+                "--timeout 0 waits for the end of a plan",
+                Exit.TIMED_OUT,
             )
         await asyncio.sleep(_PERIOD)
 

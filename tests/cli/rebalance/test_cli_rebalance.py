@@ -173,6 +173,7 @@ def test_apply_that_takes_too_long_ends_with_its_own_code(planned: CliHarness) -
     answer = planned.cli("rebalance", "apply", "--wait", "--timeout", "200ms", "-q")
     assert answer.code == Exit.TIMED_OUT
     assert "plan 3 still runs after 200ms: 0 of 1 move made" in answer.err
+    assert "--timeout 0 waits" in answer.err
 
 
 def test_apply_without_wait_shows_the_started_plan(planned: CliHarness) -> None:
