@@ -1,13 +1,23 @@
 """What a move in a Docker Swarm may do to other tasks than the one that moves."""
 
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm.move_attempt import MoveAttempt
 from swarmlab.attached_swarm.node_marks import SOURCE
-from swarmlab.attached_swarm.spec_edits import EVICT, EXCLUDED, Json, find_live, is_running, read_label, update_state
+from swarmlab.attached_swarm.spec_edits import (
+    EVICT,
+    EXCLUDED,
+    Json,
+    differs,
+    find_live,
+    is_running,
+    read_label,
+    update_state,
+)
 from swarmlab.manager.bystanders import constraints_of
 from swarmlab.manager.constraint import unmet_constraints
 from swarmlab.manager.moves import MOVE_TIMEOUT, START_FIRST
@@ -106,9 +116,18 @@ def is_cut_short(service: Json, tasks: Sequence[Json], attempt: MoveAttempt | No
     if parts is None or (parts.kind, parts.order) != (EVICT, START_FIRST) or "rollback" not in update_state(service):
         return False
     live = find_live(tasks)
-    starting = {task.get("Slot") for task in live if task["Spec"].get("Placement") == placement}
+    moved = (task for task in live if task["Spec"].get("Placement") == placement)
+    starting = {task.get("Slot") for task in moved if not _replaces_other_version(task, tasks)}
     starting -= {task.get("Slot") for task in live if is_running(task)}
     return any(task.get("Slot") in starting and task.get("NodeID") == parts.source for task in tasks)
+
+
+def _replaces_other_version(task: Json, tasks: Sequence[Json]) -> bool:
+    """Return whether the task before it in its slot has another spec. Then the deployment has cost that replica."""
+    slot = (each for each in tasks if each.get("Slot") == task.get("Slot"))
+    by_age = sorted(slot, key=lambda each: (datetime.fromisoformat(each["CreatedAt"]), each is not task))
+    place = by_age.index(task)
+    return place > 0 and differs(task["Spec"], by_age[place - 1]["Spec"])
 
 
 def _has_temporary_placement(task: api.Task, service: api.Service) -> bool:

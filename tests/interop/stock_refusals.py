@@ -50,6 +50,7 @@ def proxy_only_reads(stage: Stage) -> None:
     stage.steps.step("a proxy that also allows these")
     rule = "http-request deny unless METH_GET || { path_reg ^/v[0-9.]+/(nodes|services)/[0-9a-z]+/update$ }"
     with stage.moving("web", 2, 2, 2, 2), stage.proxy(rule) as proxy:
+        stage.swarmlab("rebalance", "resume", docker_host=proxy)
         stage.apply(2, proxy)
     stage.swarm.docker("service", "rm", "web")
 

@@ -13,11 +13,10 @@ SLEEP = (IMAGE, "sleep", "1000")
 FIRST_WORKER = ("--constraint", "node.hostname==worker1")
 
 
-def _type(stage: Stage, output: str, beginning: str, name: str = "") -> None:
-    """Type the command in quotes that begins with these words. `name` replaces a word in capitals."""
+def _type(stage: Stage, output: str, beginning: str) -> None:
+    """Type the command in quotes that begins with these words."""
     stage.says(output, f"'{beginning}")
     program, *words = shlex.split(re.findall(f"'({beginning}[^']*)'", output)[0])
-    words = [name if word.isupper() else word for word in words]
     (stage.swarm.docker if program == "docker" else stage.swarmlab)(*words)
 
 
@@ -93,7 +92,7 @@ def remedies_of_explain_work(stage: Stage) -> None:
         "typo": ("--constraint=node.hostname==worker9",),
         "paused": ("--constraint=node.hostname==worker3",),
         "most": (*FIRST_WORKER, "--replicas=2", "--replicas-max-per-node=1"),
-        "large": (*FIRST_WORKER, f"--reserve-memory={2 * memory}", "--update-order=start-first"),
+        "large": (*FIRST_WORKER, f"--reserve-memory={2 * memory}"),
     }
     stage.docker("node", "update", "--availability=pause", "worker3")
     for name, options in services.items():
@@ -108,11 +107,6 @@ def remedies_of_explain_work(stage: Stage) -> None:
     _update(stage, "most", "--replicas-max-per-node=2")
     _update(stage, "large", "--reserve-memory", re.findall(r"memory reservation is <= (\w+)", output)[0])
     until(lambda: [len(swarm.placement(name)) for name in services] == [1, 1, 1, 2, 1], what="all tasks run")
-    old = swarm.placement("large")
-    _update(stage, "large", "--force")
-    until(lambda: len(swarm.live_tasks("large")) == 2, what="its new task waits")
-    _type(stage, stage.swarmlab("explain", "large"), "docker service update --update-order")
-    until(lambda: swarm.placement("large").keys() - old.keys(), what="the new task runs")
     swarm.docker("service", "rm", *services)
     swarm.docker("node", "update", "--label-rm=disk", node)
 
