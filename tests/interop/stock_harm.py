@@ -303,7 +303,8 @@ def jobs_and_deployments_stay(stage: Stage) -> None:
     stage.create("clock", 6, "--mount", "type=bind,src=/etc/localtime,dst=/etc/localtime,ro")
     for host in stage.hosts:  # There is no server. Docker uses a volume that exists, whatever its options.
         host.docker("volume", "create", "www")
-    stage.create("site", 6, "--mount", "src=www,dst=/www,volume-opt=type=nfs,volume-opt=device=:/www")
+    accepted = "--label=swarmlab.rebalance=auto"  # Its moves and its updates stop first.
+    stage.create("site", 6, accepted, "--mount", "src=www,dst=/www,volume-opt=type=nfs,volume-opt=device=:/www")
     with contextlib.ExitStack() as stack:
         for name in ("nightly", "import", "shop"):
             stack.enter_context(stage.moving(name, 0, 2, 2, 0))
