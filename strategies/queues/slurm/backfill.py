@@ -7,7 +7,7 @@ from itertools import islice
 
 import numpy as np
 
-from swarmlab.plugin import MINUTE, SECOND, Ints, Turn
+from swarmlab.plugin import MINUTE, SECOND, Ints, QueuedJob, Turn
 
 from .config import SlurmPartition
 from .job import SlurmJob
@@ -33,7 +33,8 @@ class BackfillCycle:
         self._turn, self._table, self._parameters = turn, table, table.config.parameters
         #: Tested jobs whose reservations are yet to be made, in order, for each `SlurmPartition.island`.
         self._deferred: dict[int, deque[SlurmJob]] = defaultdict(deque)
-        #: Tested jobs that have not started, of each array and partition.
+        #: Tested jobs that have not started, as an ordered set, and their number in each array and partition.
+        self._unstarted: dict[QueuedJob, None] = {}
         self._of_arrays: Counter[tuple[str, SlurmPartition]] = Counter()
         self._of_partitions: Counter[SlurmPartition] = Counter()
 
@@ -42,12 +43,16 @@ class BackfillCycle:
         turn, table = self._turn, self._table
         starts_left = self._parameters["bf_max_job_start"] or math.inf
         for job in islice(self._list_tested(), self._parameters["bf_max_job_test"]):
-            if self._keeps_room(job) and table.start(turn, job, job.partition.nodes):
+            has_room = self._keeps_room(job)
+            if has_room and self._has_overflowed():
+                return
+            if has_room and table.start(turn, job, job.partition.nodes):
                 starts_left -= 1
                 if not starts_left:
                     return
                 continue
             self._deferred[job.partition.island].append(job)
+            self._unstarted[job.queued] = None
             if job.array:
                 self._of_arrays[job.array, job.partition] += 1
 
@@ -79,6 +84,24 @@ class BackfillCycle:
                 self._reserve(deferred.popleft())
             batch += 2
         return False
+
+    def _has_overflowed(self) -> bool:
+        """Return whether a reservation has found the table of time slots full, which ends the pass.
+
+        The table begins with one slot, and gets another for each time at which a reservation begins or ends.
+        """
+        size = self._parameters["bf_node_space_size"] or self._parameters["bf_max_job_test"]
+        if 2 * len(self._unstarted) - 1 < size:
+            return False
+        for deferred in self._deferred.values():
+            while deferred:
+                self._reserve(deferred.popleft())
+        step = self._parameters["bf_resolution"] * SECOND
+        spans = [
+            (job.reserved, job.reserved + job.remaining) for job in self._unstarted if job.reserved and len(job.nodes)
+        ]
+        slots = {self._turn.now // step, *(time // step for span in spans[:-1] for time in span)}
+        return bool(spans) and len(slots) >= size
 
     def _reserve(self, job: SlurmJob) -> None:
         parameters, partition = self._parameters, job.partition

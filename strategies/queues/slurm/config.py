@@ -41,6 +41,7 @@ PARAMETERS = {
     "bf_max_job_test": (500, 1),
     "bf_min_age_reserve": (0, 0),
     "bf_min_prio_reserve": (0, 0),
+    "bf_node_space_size": (0, 0),  # 0: as bf_max_job_test.
     "bf_resolution": (60, 1),
     "bf_window": (1440, 1),
     "default_queue_depth": (100, 0),

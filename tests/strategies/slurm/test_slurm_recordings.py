@@ -105,3 +105,24 @@ def test_scontrol_shows_the_site_of_the_file():
     assert describe(CAMPUS / "scontrol.txt") == describe(SITE / "slurm.conf")
     shown = replay(0, CAMPUS / "scontrol.txt")
     assert (shown.jobs, shown.notes) == (replay(0).jobs, replay(0).notes)
+
+
+@pytest.mark.parametrize(
+    ("setting", "real_mean"), [({}, 332), ({"PriorityWeightFairshare": 0}, 383), ({"bf_max_job_test": 3}, 408)]
+)
+def test_a_site_with_gpus_whose_log_begins_in_the_middle(setting, real_mean):
+    """`real_mean` is the wait of the later jobs in real runs that got the setting when the log begins."""
+    site, begin = CAMPUS.with_name("institute"), "2026-03-02T08:43:44"
+    settings = setting | {name: site / f"{name}.txt" for name in ("associations", "qos", "sshare")}
+    run = Run(
+        workload=f"{site}/sacct.txt?begin={begin}",
+        cluster=str(site / "slurm.conf"),
+        strategy="spread",
+        queue="slurm",
+        parameters={f"slurm.{key}": str(value) for key, value in settings.items()},
+    )
+    submitted = {row["JobID"]: np.datetime64(row["Submit"]) for row in read_rows(site / "sacct.txt")}
+    first = min(submitted.values())
+    later = [job for job in simulate(run).jobs if submitted[job.job] >= np.datetime64(begin)]
+    waits = [job.start_seconds - (submitted[job.job] - first).astype(int) for job in later]
+    assert np.mean(waits) == pytest.approx(real_mean, rel=0.08)
