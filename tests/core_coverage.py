@@ -37,6 +37,7 @@ ALWAYS_TRACED = (
     "strategies/optimal/test_make_room.py",
     "strategies/optimal/test_optimal.py",
     "strategies/optimal/test_optimal_affinity.py",
+    "strategies/slurm/test_slurm_queue.py",
 )
 
 

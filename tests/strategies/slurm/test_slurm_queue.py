@@ -1,8 +1,11 @@
 """Each setting of the queue `slurm` on a few jobs, with the result that Slurm's manual describes."""
 
 from datetime import datetime, timedelta
+from types import SimpleNamespace
 
 import pytest
+from swarmlab_strategies.queues.slurm.accounting import SlurmAccounting
+from swarmlab_strategies.queues.slurm.fair_share import FairShare
 from swarmlab_strategies.queues.slurm.job_table import SlurmJobTable
 
 from swarmlab import api
@@ -251,6 +254,29 @@ def test_a_job_without_a_partition_respects_the_reservations_of_all(replay):
     conf = "NodeName=n[1-3];PartitionName=p Nodes=n[2-3];PartitionName=q Nodes=n1"
     jobs = [job(partition="q"), job(), job(1, nodes=2, cpus=8), job(2, partition="gone", seconds=900)]
     assert starts(replay(conf, jobs))[2] == 600
+
+
+def test_classic_fair_share_gives_the_factors_of_the_example_in_the_manual(tmp_path):
+    rows = (
+        "Account|User|RawShares|RawUsage;root|||100; a||40|45;  b||30|20;   b|u1|1|20;  c||10|25;   c|u2|1|25;"
+        "   c|u3|1|0; d||60|25;  e||25|25;   e|u4|1|25;  f||35|0;   f|u5|1|0"
+    )
+    (tmp_path / "sshare").write_text(rows.replace(";", "\n"))
+    accounting = SlurmAccounting({"slurm.associations": "", "slurm.qos": "", "slurm.sshare": str(tmp_path / "sshare")})
+    config = SimpleNamespace(flags={"no_fair_tree"}, duration=lambda _: 0, count=lambda *_: 1, choice=lambda *_: "none")
+    FairShare(config, accounting, 0, datetime(2026, 3, 1)).restore_usage(0)
+    factors = [one.fair_share for one in accounting.associations.values() if one.user]
+    assert factors == pytest.approx([0.408479, 0.022097, 0.125, 0.5, 0.749154], abs=1e-6)
+
+
+def test_cancelled_jobs_of_an_array_leave_the_queue(tmp_path):
+    rows = [f"{number},0,600,4,7,{after}" for number, after in enumerate(("", 20, 10, ""), 1)]
+    (log := tmp_path / "jobs.csv").write_text("\n".join(["job,arrival,lifetime,cpus,array,cancel_after", *rows]))
+    settings = {"slurm.bf_max_job_array_resv": "0"}
+    result = simulate(
+        Run(workload=str(log), cluster="1x4cpu/8GiB", strategy="spread", queue="slurm", parameters=settings)
+    )
+    assert starts(result) == [0, None, None, 600]
 
 
 def test_a_job_beyond_a_limit_runs_alone_with_a_note(replay):
