@@ -250,7 +250,7 @@ def is_about_site(arms: Sequence[Arm]) -> bool:
 
 
 def name_arms(arms: Iterable[Arm]) -> tuple[Arm, ...]:
-    """Return the arms with unique names: strategy, version, and the queues, plugins and settings that differ.
+    """Return the arms with unique names: strategy, version, and the queues, clusters and settings that differ.
 
     If the strategies are equal and the queues are not, the queue stands in place of the strategy. So it does
     in a question about a site.
@@ -261,9 +261,7 @@ def name_arms(arms: Iterable[Arm]) -> tuple[Arm, ...]:
     }
     found: list[Arm] = []
     for arm in arms:
-        plugins = [_short(one) for one in arm.plugins if any(one not in other.plugins for other in arms)]
-        own = [f"with {'+'.join(plugins)}"] if plugins else []
-        own += [f"{key}={value}" for key, value in arm.parameters.items() if key not in common]
+        own = [f"{key}={value}" for key, value in arm.parameters.items() if key not in common]
         words = [_short(arm.strategy)]
         if any(other.cluster != arm.cluster for other in arms) and arm.cluster:
             own.append(f"on {arm.cluster if arm.cluster[0].isdecimal() else Path(arm.cluster).name}")

@@ -188,7 +188,7 @@ def test_arms_get_unique_names() -> None:
     assert [arm.name for arm in arms] == ["spread", "spread weight=2", "Mine", "spread@main", "spread (2)"]
 
 
-def test_arms_are_named_by_the_plugins_in_which_they_differ() -> None:
+def test_arms_that_differ_in_plugins_keep_the_names_that_scripts_read() -> None:
     plugins = [("power",), ("power", "sleep"), ("./own/spare.py", "power", "speed")]
     arms = name_arms(Arm(strategy="spread", plugins=own) for own in plugins)
-    assert [arm.name for arm in arms] == ["spread", "spread with sleep", "spread with spare+speed"]
+    assert [arm.name for arm in arms] == ["spread", "spread (2)", "spread (3)"]
