@@ -445,7 +445,12 @@ STEPS: dict[str, TraceTransform] = {
             Setting("mtbf", parse_positive_duration, "30d", "mean time between a repair and the next failure"),
             Setting("mttr", parse_positive_duration, "1h", "mean time to repair"),
             Setting("by", str, "", "label such as rack: machines with the same value fail together"),
-            Setting("span", parse_positive_duration, "", "how long machines fail; default: as long as the workload"),
+            Setting(
+                "span",
+                parse_positive_duration,
+                "",
+                "how long machines fail and are repaired; default: as long as the workload",
+            ),
         ),
         _failures,
     ),
