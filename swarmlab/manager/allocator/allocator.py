@@ -223,6 +223,8 @@ class Allocator:
     def _apply_node(self, node: api.Node, old: api.Node | None, *, removed: bool) -> None:
         if node.attachments or self._addresses.has_addresses((NODE, node.id)):
             self._set_addresses((NODE, node.id), () if removed else endpoints.attachment_addresses(node.attachments))
+        if old is not None and not removed and node.attachments != old.attachments:
+            self._nodes[node.id] = None  # A proposal without an answer may commit after its tasks have changed.
         if self._without_subnet and (old is None or api.node_network(node).routes != api.node_network(old).routes):
             self._networks.update(dict.fromkeys(self._without_subnet))
         had_engines = self._carriers.engines > 0
