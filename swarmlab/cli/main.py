@@ -57,7 +57,7 @@ def _replace_missing_letters() -> None:
 def _begin_collections() -> None:
     """Collect garbage from now on, but seldom, and only among new objects."""
     gc.freeze()
-    gc.set_threshold(20_000, 10, 10)
+    gc.set_threshold(100_000, 10, 10)
     gc.enable()
 
 

@@ -109,7 +109,7 @@ def freeze_gc() -> None:
     """
     gc.collect()
     gc.freeze()
-    gc.set_threshold(20_000, 10, 10)  # As for each command.
+    gc.set_threshold(20_000, 10, 10)
 
 
 def new_seed() -> int:

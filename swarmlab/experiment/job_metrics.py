@@ -4,9 +4,10 @@ A job, or another batch of tasks that end, is one unit of work. Source of its sl
 Practice in Parallel Job Scheduling", JSSPP 1997.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import repeat
 from operator import attrgetter
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -44,6 +45,7 @@ _LATER_METRICS = frozenset(
 )
 #: The shipped plugin that gives one of them.
 _SHIPPED_PLUGIN = "power"
+Row = TypeVar("Row", JobResult, JobPeriod)
 
 
 class TaskTimes(NamedTuple):
@@ -262,48 +264,63 @@ def job_results(
     has_ended = (last <= now) & (np.minimum.reduceat(times.ends[tasks], first) != NOT_STARTED)
     lifetimes = trace.lifetime[tasks]
     counts = np.diff(first, append=len(tasks))
-    resizes, mean_sizes = [0] * len(jobs), np.where(starts == NOT_STARTED, 0.0, counts).tolist()
+    resizes, mean_sizes = [0] * len(jobs), _share_equal(np.where(starts == NOT_STARTED, 0.0, counts))
     for place, history in times.sizes.items():
         if place < len(jobs):
             resizes[place], mean_sizes[place] = history.resizes, round(history.held / max(history.ran, 1), 3)
     eligible, cancelled = trace.at[tasks][first], times.cancelled[tasks][first]
     eligible[list(times.eligible)] = [NOT_STARTED if at is None else at for at in times.eligible.values()]
-    results = map(
+    arrivals = (trace.at[tasks][first] / 1e9).tolist()
+    results = _to_rows(
         JobResult,
         *(map(attrgetter(name), jobs) for name in ("name", "user", "queue", "priority")),
         counts.tolist(),
-        cpus.tolist(),
-        gpus.tolist(),
+        _share_equal(cpus),
+        _share_equal(gpus),
         [job.requested / 1e9 if job.requested else None for job in jobs],
-        (trace.at[tasks][first] / 1e9).tolist(),
+        arrivals,
         _to_seconds(starts, starts != NOT_STARTED),
         _to_seconds(last, has_ended),
         restarts.tolist(),
         preemptions.tolist(),
-        (lost / 1e9).tolist(),
+        _share_equal(lost / 1e9),
         _to_seconds(np.maximum.reduceat(lifetimes, first), np.logical_and.reduceat(lifetimes != ENDLESS, first)),
         _to_seconds(starts - trace.at[tasks][first], starts != NOT_STARTED),
         [None if job.recorded_wait is None else job.recorded_wait / 1e9 for job in jobs],
-        nodes,
+        nodes[: len(jobs)],
         resizes,
         mean_sizes,
         *(map(attrgetter(name), jobs) for name in ("details.account", "details.qos")),
-        _to_seconds(eligible, eligible != NOT_STARTED),
+        _to_seconds(eligible, eligible != NOT_STARTED) if times.eligible else arrivals,
         _to_seconds(cancelled, cancelled != NOT_STARTED),
     )
     latest = np.column_stack((np.arange(len(first)), since, np.where(has_ended, last, now)))[is_running]
     rows = np.concatenate((np.array(times.stopped, np.int64).reshape(-1, 3), latest))
     job, start, end = rows[np.lexsort((rows[:, 0], rows[:, 1]))].T
-    columns = (cpus[job], gpus[job], start / 1e9, end / 1e9)
+    held = cpus[job], gpus[job]
     for row in np.flatnonzero(np.isin(job, list(times.sizes))).tolist():
         history = times.sizes[job.item(row)]
-        for column in columns[:2]:
+        for column in held:
             column[row] = round(column.item(row) * history.sizes[start.item(row)] / len(history.tasks), 9)
-    periods = map(JobPeriod, [jobs[place].name for place in job.tolist()], *(column.tolist() for column in columns))
-    return tuple(results), tuple(periods)
+    names = [jobs[place].name for place in job.tolist()]
+    return results, _to_rows(JobPeriod, names, *map(_share_equal, held), (start / 1e9).tolist(), (end / 1e9).tolist())
+
+
+def _to_rows(kind: type[Row], *columns: Iterable[object]) -> tuple[Row, ...]:
+    """Return the rows of columns, one for each field. The constructor of a named tuple takes twice as long."""
+    assert len(columns) == len(kind._fields)
+    return tuple(map(tuple.__new__, repeat(kind), zip(*columns, strict=True)))
+
+
+def _share_equal(column: NDArray[np.float64]) -> list[float]:
+    """Return a column with few different values as a list in which equal ones are one object."""
+    values, places = np.unique(column, return_inverse=True)
+    return list(map(values.tolist().__getitem__, places.tolist()))
 
 
 def _to_seconds(nanoseconds: NDArray[np.int64], is_known: NDArray[np.bool_]) -> list[float | None]:
+    if not is_known.any():
+        return [None] * len(is_known)
     seconds: list[float | None] = (nanoseconds / 1e9).tolist()
     for row in np.flatnonzero(~is_known).tolist():
         seconds[row] = None

@@ -22,6 +22,7 @@ from swarmlab.manager.simulation import ObservedCluster
 from swarmlab.metrics import quality
 from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import NOT_SEARCHED, Group, Host, NodePeriod, NodeTable, split_device_request
+from swarmlab.plugin.jobs import Units
 from swarmlab.store import Committed, Snapshot
 
 #: Number of samples of a run.
@@ -49,6 +50,14 @@ class ClusterSample(NamedTuple):
     heat: list[int]
     #: {series: value}
     values: Mapping[str, float]
+
+
+class PoolLoad(NamedTuple):
+    """Free amounts of a single node, and the numbers of tasks."""
+
+    free: Units
+    running: int
+    waiting: int
 
 
 def resources_of(nodes: NodeTable) -> Mapping[str, ResourceTotals]:
@@ -225,6 +234,9 @@ class RunMetrics:
         self._highest_allocation = 0.0
         #: Cache of the last sample: snapshot, nodes on which typical tasks fit, and the resulting values.
         self._cache: tuple[Snapshot, bytes, dict[str, float]] | None = None
+        #: The pool of a run without commits, and the cache {(free amounts, whether a task runs): series}.
+        self._pool: PoolLoad | None = None
+        self._pool_series: dict[tuple[Units, bool], dict[str, float]] = {}
         #: Whether there was a commit since the last sample.
         self._has_changed = True
         #: {resource: (what one task of each typical kind requests, whether that is more than 0 as a column)}
@@ -251,10 +263,10 @@ class RunMetrics:
         if not self._host.evaluator.paused and len(self._host.evaluator.proofs) > self._evaluated:
             self._host.evaluator.paused = not self._every_plan
 
-    def count_placements(self, placements: Sequence[tuple[int, int]], waiting: int) -> None:
-        """Update the metrics of a run without commits: (creation, placement) of new tasks, and the pending ones."""
+    def count_placements(self, placements: Sequence[tuple[int, int]], pool: PoolLoad) -> None:
+        """Update the metrics of a run without commits: (creation, placement) of new tasks, and the present load."""
         self._task_counter.add_placements(placements)
-        self._task_counter.waiting, self._has_changed = waiting, True
+        self._task_counter.waiting, self._pool = pool.waiting, pool
 
     def count_restarts(self, tasks: int) -> None:
         """Count running tasks that were deleted to start again, which no commit shows."""
@@ -280,8 +292,10 @@ class RunMetrics:
         self._host.evaluator.paused = False
 
     def _sample(self) -> None:
+        if self._pool is not None:
+            series, heat = self._sample_pool(self._pool)
         # Plugins may decide where tasks fit, and change that without a commit.
-        if self._has_changed or self._cache is None or self._host.hooks.filters or self._host.hooks.limits:
+        elif self._has_changed or self._cache is None or self._host.hooks.filters or self._host.hooks.limits:
             view = self._cluster.current_view()
             series, heat = self._cached_values(view), self._heat(view) if self._run.all_series else []
         else:
@@ -294,6 +308,15 @@ class RunMetrics:
         self._has_changed = False
         if self._on_sample is not None:
             self._on_sample(self._samples[-1])
+
+    def _sample_pool(self, pool: PoolLoad) -> tuple[dict[str, float], list[int]]:
+        """Return the series and the heat of a single node. Its view is costly, and the same loads return often."""
+        load = pool.free, pool.running > 0
+        if series := self._pool_series.get(load):
+            return series | {"tasks": float(pool.running)}, [pool.running] * len(self._rows)
+        view = self._cluster.current_view()
+        self._pool_series[load] = self._cached_values(view)
+        return self._pool_series[load], self._heat(view) if self._run.all_series else []
 
     def _add_names(self, view: Snapshot) -> None:
         self._names |= {node.id: api.node_name(node) for node in view.nodes()}

@@ -109,7 +109,8 @@ class AvailabilityProfile:
     def fits_until(self, end: int, amount: int, mask: int) -> bool:
         """Return whether the amount is free from now until then."""
         times, levels = self._times, self._levels
-        for step in range(bisect_left(times, end if end <= self._last_start else self._last_start + 1)):
+        last = self._last_start
+        for step in (0,) if last == times[0] < end else range(bisect_left(times, end if end <= last else last + 1)):
             if (levels[step] - amount) & mask != mask:
                 self.bottleneck = times[step] - times[0], levels[step]
                 return False

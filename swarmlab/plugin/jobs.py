@@ -303,17 +303,21 @@ class QueuedJob:
         #: Values of the queue, which stay between turns.
         self.data: dict[str, Any] = {}
         self._estimate = state.requested or UNKNOWN_RUN_TIME
-        self._apply(state)
-
-    def _apply(self, state: JobState) -> None:
-        if state.requested != self.requested and state.requested and self.requested:
-            self._estimate = api.Duration(self._estimate + state.requested - self.requested)
-        self._state, self.requested, self.tasks = state, state.requested, state.tasks
+        self._state, self.tasks = state, state.tasks
         #: Of all tasks together.
         self.need, self._amount, self._mask = _convert_units(state.units)
         #: Its latest start; None unless it runs.
         self.started = state.started
         self._units, self._shape, self._ran = state.units, state.shape, state.ran
+
+    def _apply(self, state: JobState) -> None:
+        if state.requested != self.requested and state.requested and self.requested:
+            self._estimate = api.Duration(self._estimate + state.requested - self.requested)
+        self._state, self.requested, self.tasks = state, state.requested, state.tasks
+        if state.units is not self._units:
+            self._units = state.units
+            self.need, self._amount, self._mask = _convert_units(state.units)
+        self.started, self._shape, self._ran = state.started, state.shape, state.ran
 
     @property
     def details(self) -> JobDetails:

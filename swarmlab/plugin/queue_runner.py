@@ -55,6 +55,8 @@ class QueueRunner(QueueState):
         for state in update.jobs:
             if state.has_ended:
                 ended.append(self._end(state))
+            elif state.started is None and state.name not in self.running and state.name not in self.waiting:
+                self.waiting[state.name] = QueuedJob(state, self.times)
             else:
                 self._apply(state)
         if update.is_whole:

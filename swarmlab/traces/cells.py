@@ -75,7 +75,7 @@ def parse_seconds(cells: Sequence[str]) -> NDArray[np.int64] | None:
     if text.count(" ") != len(cells) or not _SECONDS.fullmatch(text):
         return None
     # A float has 15 digits, so the microseconds are exact.
-    return np.rint(np.array(text.split(), np.float64) * 1e6).astype(np.int64) * 1000
+    return np.rint(np.fromstring(text, sep=" ") * 1e6).astype(np.int64) * 1000
 
 
 def is_endless(cell: str) -> bool:

@@ -56,7 +56,7 @@ def leave_out_unstarted(table: TextTable, times: LogTimes, lifetime: NDArray[np.
     if has_jobs and not table.is_public and (lifetime > 0).any():
         never_ran |= (times.started == UNKNOWN) & (lifetime < 0)
     for column in ("state", "status", "job_state"):
-        if column in table:
+        if column in table and never_ran.any():
             states = [cell.lower() for cell in table.peek(column)]
             may_not_have_run = np.array([state.startswith((*_WAITING, *_CANCELLED)) for state in states], np.bool_)
             unstarted |= may_not_have_run & never_ran

@@ -167,7 +167,7 @@ class TextTable:
         known: dict[str, Any] = {}
         #: {invalid cell: expected form}
         bad: dict[str, str] = {}
-        for text in dict.fromkeys(cells):
+        for text in dict.fromkeys(cells if column in self else cells[:1]):
             try:
                 known[text] = reader(text)
             except (ValueError, ArithmeticError, KeyError, api.InvalidSpec) as error:
@@ -177,7 +177,7 @@ class TextTable:
             for row, text in enumerate(cells):
                 if text in bad:
                     self.skip_row(row, f"{column} is {text!r}, wanted: {bad[text]}")
-        return list(map(known.__getitem__, cells))
+        return [*known.values()] * len(cells) if len(known) == 1 else list(map(known.__getitem__, cells))
 
     def drop_unreadable(self, column: str, reader: Callable[[str, str], Any], wanted: str) -> None:
         """Drop a column in which `read_amounts` would find no value but 0, unless the user has chosen it."""

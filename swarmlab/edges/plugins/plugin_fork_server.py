@@ -35,7 +35,7 @@ def main() -> None:
     """Fork plugin servers until the laboratory ends."""
     _prepare_forks()
     gc.freeze()  # A collection in a fork would write to all objects, and so copy all memory.
-    gc.set_threshold(20_000, 10, 10)  # As for each command.
+    gc.set_threshold(20_000, 10, 10)
     gc.enable()
     control = connect_owner()
     #: {process: exit code, once it has ended}

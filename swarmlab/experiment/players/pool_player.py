@@ -20,7 +20,7 @@ from swarmlab.experiment.players import trace_player
 from swarmlab.experiment.players.job_gate import needs_gate
 from swarmlab.experiment.players.trace_objects import pending_task
 from swarmlab.experiment.players.work_progress import WorkProgress
-from swarmlab.experiment.run_metrics import RunMetrics
+from swarmlab.experiment.run_metrics import PoolLoad, RunMetrics
 from swarmlab.experiment.runs import Run
 from swarmlab.manager.scheduler import SchedulerColumns
 from swarmlab.manager.scheduler.view import SchedulerView
@@ -281,7 +281,7 @@ class PoolPlayer:
                 return decisions
 
     def _pop_arrivals(self, until: api.Instant) -> list[tuple[JobState, int]]:
-        found, jobs, remaining = [], self._cluster.trace.jobs, self.progress.remaining
+        arrivals, jobs, remaining = [], self._cluster.trace.jobs, self.progress.remaining
         while (arrived := self._arrivals[self._sent]) <= until:
             number = self._jobs[self._sent]
             self._sent += 1
@@ -297,8 +297,8 @@ class PoolPlayer:
                 arrived=arrived,
                 details=job.details,
             )
-            found.append((state, remaining(number)))
-        return found
+            arrivals.append((state, remaining(number)))
+        return arrivals
 
     def _apply(self, decisions: object, until: api.Instant) -> None:
         """Carry out decisions. Raises InvalidResult if a queue could not have made them."""
@@ -339,7 +339,9 @@ class PoolPlayer:
             self._update_metrics()
 
     def _update_metrics(self) -> None:
-        self._metrics.count_placements(self._placements, self._cluster.count_waiting())
+        cluster = self._cluster
+        running = sum(map(cluster.sizes.__getitem__, cluster.running))
+        self._metrics.count_placements(self._placements, PoolLoad(self._free, running, cluster.count_waiting()))
         self._placements = []
 
     def _end_and_arrive(self, until: api.Instant) -> None:

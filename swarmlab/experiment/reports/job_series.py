@@ -6,7 +6,7 @@ import numpy as np
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
-from swarmlab.experiment.recorded_waits import measured_jobs, paired_waits
+from swarmlab.experiment.recorded_waits import measured_jobs, recorded_waits
 from swarmlab.experiment.runs import RunResult
 from swarmlab.metrics.arm_sample import ArmLabels, ArmSample
 from swarmlab.metrics.catalogue import NEVER_STARTED, WAIT_QUANTILES, WAIT_RANGES
@@ -61,7 +61,7 @@ def wait_metrics(labels: ArmLabels, result: RunResult) -> MetricsSnapshot:
     counts = np.bincount(np.searchsorted(list(WAIT_RANGES.values()), waits), minlength=len(WAIT_RANGES))
     ranges = {**dict(zip(WAIT_RANGES, counts.tolist(), strict=True)), NEVER_STARTED: len(jobs) - len(waits)}
     statistics: dict[Labels, float] = {}
-    for origin, values in (("simulated", waits), ("recorded", [recorded for _, recorded in paired_waits(result)])):
+    for origin, values in (("simulated", waits), ("recorded", recorded_waits(result))):
         if values:
             statistics[*labels, origin, "mean"] = float(np.mean(values))
             for name, share in WAIT_QUANTILES.items():

@@ -11,7 +11,7 @@ from swarmlab import api
 from swarmlab.api.quantities import natural_sort_key
 from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, WORSE, Comparison, MetricChange
 from swarmlab.experiment.ab.sweep import SweepReport
-from swarmlab.experiment.recorded_waits import measured_jobs, paired_waits
+from swarmlab.experiment.recorded_waits import measured_jobs, recorded_waits
 from swarmlab.experiment.reports.chart import (
     ARMS,
     FAINT,
@@ -167,7 +167,7 @@ def wait_chart(arms: Mapping[str, Sequence[RunResult]], width: float = 9.0) -> C
         jobs = [job for run in runs for job in measured_jobs(run)]
         waits = [job.start_seconds - job.arrival_seconds for job in jobs if job.start_seconds is not None]
         marks.append(ChartMark(*_wait_steps(waits, len(jobs)), _colour(place), _LINES[place % len(_LINES)], arm))
-    if recorded := [wait for run in next(iter(arms.values())) for _, wait in paired_waits(run)]:
+    if recorded := [wait for run in next(iter(arms.values())) for wait in recorded_waits(run)]:
         marks.append(ChartMark(*_wait_steps(recorded, len(recorded)), INK, ":", "recorded"))
     last = 1.02 * max(math.log1p(10), *(mark.x[-1] for mark in marks))
     ticks = {math.log1p(seconds): text for seconds, text in _WAITS.items() if math.log1p(seconds) <= last}

@@ -7,6 +7,7 @@ Source: Feitelson, "The Standard Workload Format", Parallel Workloads Archive.
 import io
 import math
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from itertools import compress
@@ -27,6 +28,8 @@ COLUMNS = (
     *("time_requested", "memory_requested", "status", "user", "group", "program", "queue", "partition"),
     *("previous_job", "think_time"),
 )
+#: Columns whose values seldom repeat.
+_VARIED = frozenset({"job", "submitted", "ran", "cpu_time"})
 #: Status of jobs that were cancelled, and of the parts of jobs that have a line of their own.
 _CANCELLED, _PARTS = "5", ("2", "3", "4")
 #: Memory of a machine for each of its processors, if no job requests more. The logs do not have it.
@@ -93,20 +96,23 @@ def _read_plain(path: Path, columns: Sequence[str], first: int, settings: TableS
         return None
     lines, step = body.split("\n"), len(columns) + 1
     texts: dict[str, list[str]] = {column: [] for column in columns}
+    known: dict[str, str] = {}
     for start in range(0, len(lines), CHUNK):
         rows = lines[start : start + CHUNK]
         # The end of each line becomes a cell, which shows whether all rows are whole.
         cells = " ; ".join(rows).split()
         if len(cells) != len(rows) * step - 1 or cells[step - 1 :: step].count(";") != len(rows) - 1:
             return None
-        for place, column in enumerate(texts.values()):
-            column += _share_equal(cells[place::step])
+        for place, (name, column) in enumerate(texts.items()):
+            column += cells[place::step] if name in _VARIED else _share_equal(cells[place::step], known)
     return TextTable(path, texts, range(first, first + len(lines)), left_out, settings)
 
 
-def _share_equal(cells: list[str]) -> list[str]:
-    """Return the cells, as one object if all are equal. In most logs, half of the columns are -1 throughout."""
-    return cells[:1] * len(cells) if cells[0] == cells[-1] and cells.count(cells[0]) == len(cells) else cells
+def _share_equal(cells: list[str], known: dict[str, str]) -> Iterable[str]:
+    """Return the cells with one object for equal ones. In most logs, half of the columns are -1 throughout."""
+    if cells[0] == cells[-1] and cells.count(cells[0]) == len(cells):
+        return cells[:1] * len(cells)
+    return map(known.setdefault, cells, cells)
 
 
 def _to_cells(line: str) -> list[str]:
@@ -183,8 +189,8 @@ def _add_columns(table: TextTable) -> int:
         )
         table.add_column("dependencies", list(needs))
     for what, requested, held in (("processors", processors, "processors"), ("memory", memory, "memory_used")):
-        pairs = compress(zip(requested, known(held), strict=True), table.good.tolist())
-        if larger := sum(asked != had and _to_number(asked) < _to_number(had) for asked, had in pairs):
+        pairs = Counter(compress(zip(requested, known(held), strict=True), table.good.tolist()))
+        if larger := sum(jobs for (asked, had), jobs in pairs.items() if _to_number(asked) < _to_number(had)):
             table.remark(f"jobs that had more {what} than they requested, and reserve their request: {larger:,}")
     return math.ceil(max(map(_to_number, set(memory)), default=0))
 
