@@ -14,7 +14,7 @@ from swarmlab import api
 from swarmlab.experiment.players.trace_objects import node_of, service_spec
 from swarmlab.kubernetes.objects import KubernetesNode, Pod
 from swarmlab.kubernetes.workloads import ClusterKnowledge, to_node, to_service_spec, workload_key
-from swarmlab.manager.scheduler.demand import reservations, to_group
+from swarmlab.manager.scheduler.columns.demand import reservations, to_group
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Group, Host
 from swarmlab.testing import SchedulerHarness, a_task

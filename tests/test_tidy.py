@@ -79,7 +79,7 @@ NOT_CORES = {
     "strategies/optimal/solver_process.py",  # waits for another process, in a thread
     "strategies/queues/slurm/exports.py",  # reads the files that its options name
     "swarmlab/api/proto/generate.py",  # a tool that runs the protobuf compiler
-    "swarmlab/plugin/loading.py",  # finds and imports plugin files
+    "swarmlab/plugin/hosting/loading.py",  # finds and imports plugin files
 }
 FORBIDDEN_MODULES = {"asyncio", "socket", "uuid", "threading", "multiprocessing", "subprocess", "secrets"}
 #: {module: names that a component may use}
@@ -203,6 +203,41 @@ def test_no_module_imports_itself_through_others() -> None:
     except CycleError as error:
         circle = error.args[1]
     assert not circle, " is imported by ".join(circle)
+
+
+def _imports_of(*prefixes: str) -> Callable[[Path], Iterator[tuple[int, str]]]:
+    return lambda path: ((line, name) for line, name in _facts(path).imports if name.startswith(prefixes))
+
+
+def test_modules_for_authors_do_not_import_the_host() -> None:
+    modules = [path for path in (ROOT / "swarmlab/plugin").glob("*.py") if path.stem != "__init__"]
+    assert _violations(_imports_of("swarmlab.plugin.hosting."), modules) == ""
+
+
+def test_only_modules_for_authors_lie_beside_the_host() -> None:
+    """Each one has an export, or is a part of a module that has."""
+    modules = list((ROOT / "swarmlab/plugin").glob("*.py"))
+    used = {name.split(".")[2] for path in modules for _, name in _imports_of("swarmlab.plugin.")(path)}
+    assert {path.stem for path in modules} - used == {"__init__"}
+
+
+def test_folders_of_the_scheduler_import_in_one_direction() -> None:
+    """The modules without a folder lie in the middle, and the component above all."""
+    rows = {"columns": 0, "pods": 1, "explain": 3, "queue": 4, "scheduler": 5, "__init__": 6}
+    folder = ROOT / "swarmlab/manager/scheduler"
+
+    def upward(path: Path) -> Iterator[tuple[int, str]]:
+        own = rows.get(path.relative_to(folder).parts[0].removesuffix(".py"), 2)
+        imports = _imports_of("swarmlab.manager.scheduler.")(path)
+        return ((line, name) for line, name in imports if rows.get(name.split(".")[3], 2) > own)
+
+    assert _violations(upward, folder.rglob("*.py")) == ""
+
+
+def test_the_view_does_not_ask_whether_a_group_has_pods() -> None:
+    pods = "swarmlab.manager.scheduler.pods."
+    rule = _imports_of("swarmlab.kubernetes", f"{pods}pod_filter", f"{pods}default_spread")
+    assert _violations(rule, [ROOT / "swarmlab/manager/scheduler/view.py"]) == ""
 
 
 def test_components_use_no_clock_global_rng_or_io() -> None:

@@ -16,7 +16,7 @@ from swarmlab import api
 from swarmlab.kubernetes.store_labels import INVALID_LABELS, PLACED_BY, WORKLOAD
 from swarmlab.kubernetes.workloads import is_about_pods
 from swarmlab.manager.job_labels import GANG_LABEL
-from swarmlab.manager.scheduler.demand import is_active
+from swarmlab.manager.scheduler.columns.demand import is_active
 from swarmlab.plugin import parse_switch
 from swarmlab.store import Snapshot
 

@@ -37,7 +37,7 @@ from swarmlab.manager.rebalancer.state import RebalancerState, load_state, state
 from swarmlab.manager.scheduler.pods.default_spread import gives_up_spreading
 from swarmlab.metrics.registry import MetricsSnapshot
 from swarmlab.plugin import Host
-from swarmlab.plugin.host import LIMITS
+from swarmlab.plugin.hosting.host import LIMITS
 from swarmlab.serving.attached_cluster import AttachedCluster, AttachmentConfig
 
 #: Seconds between two readings of the rights; and of the Lease, by a process that does not write.

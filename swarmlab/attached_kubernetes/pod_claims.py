@@ -23,7 +23,7 @@ from swarmlab.attached_kubernetes.workload_index import WorkloadIndex
 from swarmlab.component import Effect, PostEvent
 from swarmlab.kubernetes.objects import Pod
 from swarmlab.manager.scheduler import filters
-from swarmlab.manager.scheduler.pods.node_traits import NODE_SELECTOR, TAINTS
+from swarmlab.manager.scheduler.columns.node_traits import NODE_SELECTOR, TAINTS
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Placement
 from swarmlab.store import Snapshot

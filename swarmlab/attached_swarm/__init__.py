@@ -6,7 +6,7 @@ Gives: what a manager of swarmlab serves on its control socket; service specs to
 Never: runs tasks or replaces a manager.
 """
 
-from swarmlab.attached_swarm.attached_swarm import AttachedConfig, AttachedSwarm
+from swarmlab.attached_swarm.attached_swarm import AttachedSwarm, SwarmConfig
 from swarmlab.attached_swarm.swarm_connection import SwarmConnection, connect_swarm
 
-__all__ = ["AttachedConfig", "AttachedSwarm", "SwarmConnection", "connect_swarm"]
+__all__ = ["AttachedSwarm", "SwarmConfig", "SwarmConnection", "connect_swarm"]

@@ -41,7 +41,7 @@ _DOCKERS = (
 )
 
 
-class AttachedConfig(AttachmentConfig, frozen=True, kw_only=True):
+class SwarmConfig(AttachmentConfig, frozen=True, kw_only=True):
     """Configuration of `swarmlab attach` for a Docker Swarm."""
 
     #: Address of a manager's Docker API; empty: the Engine of the environment.
@@ -65,14 +65,14 @@ class AttachedSwarm(AttachedCluster):
     """
 
     # Available after entry.
-    config: AttachedConfig
+    config: SwarmConfig
     core: SwarmCore
     #: None: this user cannot open it, or the manager is on another machine.
     swarmkit: SwarmKitSocket | None = None
     _connection: SwarmConnection
     _mirror: SwarmMirror
 
-    def __init__(self, config: AttachedConfig, connection: SwarmConnection | None = None) -> None:
+    def __init__(self, config: SwarmConfig, connection: SwarmConnection | None = None) -> None:
         super().__init__(config)
         self._given_connection = connection
         #: Why the last reading failed; empty if it did not.

@@ -168,8 +168,8 @@ from swarmlab.manager.moves import (
     StopMoves,
     TaskDisturbed,
 )
-from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.manager.rebalancer.state import load_state
+from swarmlab.manager.task_states import is_live
 from swarmlab.plugin import Move
 from swarmlab.store import EMPTY, BecameLeader, Committed
 

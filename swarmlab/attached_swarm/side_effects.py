@@ -21,7 +21,7 @@ from swarmlab.attached_swarm.spec_edits import (
 from swarmlab.manager.bystanders import constraints_of
 from swarmlab.manager.constraint import unmet_constraints
 from swarmlab.manager.moves import MOVE_TIMEOUT, START_FIRST
-from swarmlab.manager.orchestrator.slots import created_at, is_live
+from swarmlab.manager.task_states import created_at, is_live
 from swarmlab.store import Snapshot
 
 NODE_CHANGED = "its node changed while the temporary spec of a move excluded it"

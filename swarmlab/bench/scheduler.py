@@ -26,7 +26,7 @@ from swarmlab.manager.meter import ManagerMeter
 from swarmlab.manager.rebalancer import Rebalancer
 from swarmlab.manager.scheduler import Scheduler
 from swarmlab.plugin import Host, with_default_plugins
-from swarmlab.plugin.loading import load_installed
+from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.store import BecameLeader, ImmediateProposer, ProposalResult, Store
 
 #: Fixed time of the cluster. Durations are measured with the real clock.

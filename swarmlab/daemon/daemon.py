@@ -323,7 +323,7 @@ class Daemon(StackedContext):
     def _page_source(self) -> PageSource | None:
         """Return what the page shows; None if this node manages no swarm."""
         runner = self.manager
-        return page_source(runner.manager, runner.laboratory, runner.router.logs) if runner is not None else None
+        return page_source(runner.manager, runner.lab_service, runner.router.logs) if runner is not None else None
 
     # States
 

@@ -102,7 +102,7 @@ class ManagerRunner(StackedContext):
     replica: Replica
     manager: Manager
     control_plane: ReplicatedControlPlane
-    laboratory: LabService
+    lab_service: LabService
     router: CallRouter
     _log: SqliteRaftStorage
     _keys: KeyFile
@@ -152,7 +152,7 @@ class ManagerRunner(StackedContext):
             self.manager.metrics_snapshot(),
             raft_metrics(self.replica),
             self._metrics.snapshot(),
-            self.laboratory.metrics_snapshot(),
+            self.lab_service.metrics_snapshot(),
         )
 
     async def wait_until(self, holds: Callable[[ReplicaStatus], bool]) -> None:
@@ -200,12 +200,12 @@ class ManagerRunner(StackedContext):
             lambda: advertise.text,
             max(_LEAST_ELECTION_SECONDS, 2 * config.election_ticks * config.tick_ms / 1000),
         )
-        self.laboratory = self._create_lab(self.manager)
-        stack.callback(self.laboratory.close)
+        self.lab_service = self._create_lab(self.manager)
+        stack.callback(self.lab_service.close)
         services = ServerDependencies(
             router=router,
             control_plane=control_plane,
-            lab=lab_handler(control_plane, self.laboratory),
+            lab=lab_handler(control_plane, self.lab_service),
             parts={"": lambda: True, health.RAFT: self._is_serving},
             attempts=RateLimiter(time.monotonic),
             more=(transport.handler(),),

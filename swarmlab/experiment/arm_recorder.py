@@ -27,12 +27,12 @@ class ArmRecorder:
         self._cluster = cluster
         self._samples: dict[float, ArmSample] = {}
         self._timer = SampleTimer(cluster, every or sample_interval(end), self._sample if every else self._thin_sample)
-        self._sample(cluster.heap.now)
+        self._sample(cluster.events.now)
 
     def finish(self) -> dict[float, ArmSample]:
         """Return {seconds since 1970: sample} once the run has ended. The last one is of its end."""
         self._timer.finish()
-        self._sample(self._cluster.heap.now)
+        self._sample(self._cluster.events.now)
         return self._samples
 
     def _thin_sample(self, at: api.Instant) -> None:

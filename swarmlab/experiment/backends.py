@@ -15,12 +15,12 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from swarmlab import api
 from swarmlab.experiment.runs import EndlessPreemption, FailedRun, Run, RunResult
-from swarmlab.plugin.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 
 if TYPE_CHECKING:
     from multiprocessing.sharedctypes import Synchronized
 
-    from swarmlab.experiment.players.player import Watcher
+    from swarmlab.experiment.players.player import RunObserver
 
 A = TypeVar("A")
 R = TypeVar("R")
@@ -116,7 +116,9 @@ def reached_limit(result: object) -> bool:
     return isinstance(result, FailedRun) and (result.never_ends or result.status in ("too-slow", "too-large"))
 
 
-def run_job(job: RunJob, watch: "Watcher | None" = None, progress: Callable[[float], None] | None = None) -> JobResult:
+def run_job(
+    job: RunJob, observer: "RunObserver | None" = None, progress: Callable[[float], None] | None = None
+) -> JobResult:
     """Execute a job in this process. The rest is as for `simulate`, if the current version runs the job."""
     try:
         if job.python:
@@ -125,7 +127,7 @@ def run_job(job: RunJob, watch: "Watcher | None" = None, progress: Callable[[flo
             return simulate_in(job.python, job.run)
         from swarmlab.experiment.simulate import simulate
 
-        return simulate(job.run, watch=watch, progress=progress)
+        return simulate(job.run, watch=observer, progress=progress)
     except (api.InvalidSpec, api.NotFound, api.Unsupported) as error:
         return FailedRun(error=str(error), hopeless=True)
     except LimitExceeded as error:

@@ -18,7 +18,7 @@ from swarmlab.edges.plugins.plugin_process import PLUGIN_SERVER, CallLimits, Plu
 from swarmlab.edges.plugins.plugin_wire import LARGEST_REQUEST, ForkRequest, WaitRequest
 from swarmlab.experiment.runs import CandidateLimits
 from swarmlab.plugin import Catalog
-from swarmlab.plugin.loading import has_other_packages, is_file, load_installed, may_be_replaced, split_spec
+from swarmlab.plugin.hosting.loading import has_other_packages, is_file, load_installed, may_be_replaced, split_spec
 from swarmlab.process.owned_process import OwnedProcess, Program
 
 #: Environment variables that a confined process gets.

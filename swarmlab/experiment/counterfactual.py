@@ -15,7 +15,7 @@ from swarmlab.manager.moves import MOVE_FROM
 from swarmlab.manager.rebalancer.state import RESOURCE_ID, load_state, state_changes
 from swarmlab.manager.recording.frames import AnyFrame, PluginHostConfig
 from swarmlab.manager.recording.history import RecordedHistory
-from swarmlab.manager.scheduler.demand import is_active, occupies_node, reservations
+from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node, reservations
 from swarmlab.manager.scheduler.run_times import RUN_TIMES_KIND
 from swarmlab.manager.simulated_pods import repeat_pod
 from swarmlab.manager.virtual_cluster import DecisionState, VirtualCluster
@@ -91,14 +91,14 @@ def compute_counterfactual(
     )
 
 
-def _load_other(cast: PluginHostConfig, live: Host, strategy: str, parameters: Mapping[str, str], queue: str) -> Host:
+def _load_other(config: PluginHostConfig, live: Host, strategy: str, parameters: Mapping[str, str], queue: str) -> Host:
     if not queue:
         return live.clone(strategy, parameters)
     before = tuple(f"{hook.plugin}." for hook in live.hooks.queues)
-    options = {key: value for key, value in cast.options.items() if not key.startswith(before)}
+    options = {key: value for key, value in config.options.items() if not key.startswith(before)}
     options |= {key: value for key, value in parameters.items() if "." in key or not strategy}
     own = {key: value for key, value in parameters.items() if key not in options}
-    return replace(cast, queue=queue, options=options).host().clone(strategy, own)
+    return replace(config, queue=queue, options=options).host().clone(strategy, own)
 
 
 def _recorded(history: RecordedHistory, host: Host) -> ClusterSummary:
@@ -172,13 +172,13 @@ class Rerun:
     def run(self) -> Iterator[api.Instant]:
         """Run to each step of the recording, and to its end. Yield each time before its step is repeated."""
         for step in self._history.steps():
-            self.cluster.heap.run_until(step.at)
+            self.cluster.events.run_until(step.at)
             yield step.at
             for change in step.changes:
                 actions = tuple(repeat_request(change, step.before, step.after, self.cluster.view))
                 if actions:
                     self._repeat(actions)
-        self.cluster.heap.run_until(self._history.end)
+        self.cluster.events.run_until(self._history.end)
         yield self._history.end
 
     def _on_record(self, _: api.Duration, __: str, event: str, fields: Mapping[str, Any]) -> None:

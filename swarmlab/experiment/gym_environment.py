@@ -25,7 +25,7 @@ from swarmlab.experiment.run_metrics import ESTIMATES, SAMPLE_COUNT, ClusterSamp
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate_trace
 from swarmlab.plugin import CallCancelled, Flags, Host, with_default_plugins
-from swarmlab.plugin.loading import load_installed
+from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.traces.sources import open_machines, open_trace
 
 

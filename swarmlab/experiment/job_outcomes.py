@@ -15,7 +15,7 @@ from swarmlab import api
 from swarmlab.experiment.job_metrics import NOT_STARTED, TaskTimes, kind_sizes, waiting_work
 from swarmlab.experiment.runs import JobClassResult
 from swarmlab.experiment.size_history import with_work_left
-from swarmlab.manager.orchestrator.slots import is_live
+from swarmlab.manager.task_states import is_live
 from swarmlab.store import Snapshot
 from swarmlab.traces import ENDLESS, Trace
 from swarmlab.traces.trace import NO_JOB, factorize

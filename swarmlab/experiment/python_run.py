@@ -11,8 +11,8 @@ from swarmlab.experiment.ab.trial_folder import load_runs
 from swarmlab.experiment.runs import CandidateLimits, Run, RunResult, parse_preemption_cost
 from swarmlab.experiment.simulate import simulate
 from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Strategy, Turn, hookimpl
-from swarmlab.plugin.hook_implementations import hooks_of
-from swarmlab.plugin.validation import validate_strategy_class
+from swarmlab.plugin.hosting.hook_implementations import hooks_of
+from swarmlab.plugin.hosting.validation import validate_strategy_class
 
 __all__ = ["QueueFunction", "ScoreFunction", "load_runs", "run_workload"]
 

@@ -16,7 +16,7 @@ from swarmlab.kubernetes.rules import POD_LABEL, PodRules, pod_rules, to_label, 
 from swarmlab.kubernetes.store_labels import is_node_bound
 from swarmlab.manager.constraint import NODE_LABELS, Constraint, Constraints
 from swarmlab.manager.scheduler import SchedulerColumns
-from swarmlab.manager.scheduler.demand import Key, group_key, is_active, occupies_node, to_group
+from swarmlab.manager.scheduler.columns.demand import Key, group_key, is_active, occupies_node, to_group
 from swarmlab.manager.scheduler.filters import count_shortages, pending_reason
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Group, Host

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from swarmlab import api
 from swarmlab.manager.recording.frames import AnyFrame, Gap, RecordingEnd, RoundFrame, SnapshotStart
 from swarmlab.manager.recording.replayer import FrameReplayer, RecordedMoves, ReplayedCommit
-from swarmlab.manager.scheduler.job_queue import TurnRecord
+from swarmlab.manager.scheduler.queue.job_queue import TurnRecord
 from swarmlab.plugin import Host
 
 #: Name of the shadow scheduler that runs the recorded strategy.

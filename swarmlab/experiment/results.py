@@ -29,7 +29,7 @@ from swarmlab import api
 from swarmlab.experiment.measures import better_direction
 from swarmlab.experiment.runs import JobClassResult, Run, RunNode, RunResult, UserResult
 from swarmlab.plugin import JobPeriod, JobResult
-from swarmlab.plugin.loading import is_file
+from swarmlab.plugin.hosting.loading import is_file
 from swarmlab.traces.sources import path_of
 
 MANIFEST, METRICS, SERIES, HEAT, DECISIONS = "manifest.json", "metrics.csv", "series.csv", "heat.csv", "decisions.jsonl"

@@ -15,10 +15,10 @@ from swarmlab.component import derived_rng
 from swarmlab.experiment.repacking import PackingEstimate
 from swarmlab.experiment.runs import Run, RunNode, RunResult
 from swarmlab.kubernetes.store_labels import is_node_bound
-from swarmlab.manager.orchestrator.slots import is_live
-from swarmlab.manager.scheduler.demand import to_group
+from swarmlab.manager.scheduler.columns.demand import to_group
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.simulation import ObservedCluster
+from swarmlab.manager.task_states import is_live
 from swarmlab.metrics import quality
 from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import NOT_SEARCHED, Group, Host, NodePeriod, NodeTable, split_device_request
@@ -201,7 +201,7 @@ class RunMetrics:
         *,
         every_plan: bool = False,
     ) -> None:
-        self._run, self._cluster, self._host, self._heap = run, cluster, cluster.host, cluster.heap
+        self._run, self._cluster, self._host, self._events = run, cluster, cluster.host, cluster.events
         self._on_sample, self._every_plan = on_sample, every_plan
         #: Returns the metrics and the periods of the machines, if a `PowerMeter` measures them.
         self.read_power: Callable[[], tuple[Mapping[str, float], Sequence[NodePeriod]]] = lambda: ({}, ())
@@ -254,7 +254,7 @@ class RunMetrics:
             self._schedule(end * number // EVALUATIONS, self._evaluate_next_plan)
 
     def _schedule(self, elapsed: float, action: Callable[[], None]) -> None:
-        self._heap.schedule_at(api.after(self._heap.start, api.Duration(int(elapsed))), action)
+        self._events.schedule_at(api.after(self._events.start, api.Duration(int(elapsed))), action)
 
     def on_commit(self, event: Committed) -> None:
         """Update the metrics with a commit."""
@@ -303,7 +303,7 @@ class RunMetrics:
         values = series | {"waiting": float(self._task_counter.waiting), "moves": float(self._cluster.moves)}
         if self._run.regret:
             values["regret"] = fmean(_regrets(self._host) or [0.0])
-        at = (self._heap.now - self._heap.start) / 1e9
+        at = (self._events.now - self._events.start) / 1e9
         self._samples.append(ClusterSample(at, heat, values))
         self._has_changed = False
         if self._on_sample is not None:
@@ -395,13 +395,13 @@ class RunMetrics:
         done: float = 1.0,
     ) -> RunResult:
         """Return the result after the end of the run. `more` has metrics from elsewhere."""
-        run, heap, series = self._run, self._heap, self._series()
+        run, events, series = self._run, self._events, self._series()
         view = self._cluster.view
         self._add_names(view)
         # The whole run, if there is no sample after the warm-up.
         later = [place for place, sample in enumerate(self._samples) if sample.at >= run.warmup / 1e9] or slice(None)
         metrics = {name: float(np.array(values)[later].mean()) for name, values in series.items()}
-        metrics |= self._task_counter.metrics(view, heap.start, run.warmup, heap.now)
+        metrics |= self._task_counter.metrics(view, events.start, run.warmup, events.now)
         moves = self._cluster.moves - self._moves_before
         metrics["moves"] = float(moves)
         metrics["disruption"] = (moves + metrics["restarts"]) / max(metrics["placed"], 1.0)
@@ -409,7 +409,7 @@ class RunMetrics:
         if self._fullest is not None and done >= 1 and estimates:
             twin = self._host.clone()
             twin.caller.strict = True
-            repacking = PackingEstimate(self._fullest, heap.now, twin, derived_rng(run.decision_seed, "repacking"))
+            repacking = PackingEstimate(self._fullest, events.now, twin, derived_rng(run.decision_seed, "repacking"))
             metrics |= {name: getattr(repacking, name)() for name in estimates}
         notes = list(notes)
         if run.regret:

@@ -75,7 +75,7 @@ class TaskSeries:
     """Samples the metrics of which a result has only the last value: waiting times, placements and restarts."""
 
     def __init__(self, cluster: CommittingCluster, span: api.Duration, warmup: api.Duration) -> None:
-        self._heap, self._warmup = cluster.heap, warmup
+        self._events, self._warmup = cluster.events, warmup
         self._counter, self._view = TaskCounter(), cluster.view
         self._is_warm = not warmup
         self._series: dict[str, dict[float, float]] = {}
@@ -85,24 +85,24 @@ class TaskSeries:
     def finish(self) -> dict[str, tuple[tuple[float, float], ...]]:
         """Take the last sample, and return {metric: (second, value) in the order of time}."""
         self._timer.finish()
-        self._sample(self._heap.now)
+        self._sample(self._events.now)
         return {metric: tuple(points.items()) for metric, points in self._series.items()}
 
     def _on_commit(self, event: Committed) -> None:
-        self._end_warmup_by(self._heap.now)
+        self._end_warmup_by(self._events.now)
         self._counter.on_commit(event)
         self._view = event.view
 
     def _end_warmup_by(self, at: api.Instant) -> None:
-        if not self._is_warm and at - self._heap.start >= self._warmup:
+        if not self._is_warm and at - self._events.start >= self._warmup:
             self._is_warm = True
             self._counter.end_warmup()
 
     def _sample(self, at: api.Instant) -> None:
         self._end_warmup_by(at)
         if self._is_warm:
-            for metric, value in self._counter.metrics(self._view, self._heap.start, self._warmup, at).items():
-                self._series.setdefault(metric, {})[(at - self._heap.start) / api.SECOND] = float(value)
+            for metric, value in self._counter.metrics(self._view, self._events.start, self._warmup, at).items():
+                self._series.setdefault(metric, {})[(at - self._events.start) / api.SECOND] = float(value)
 
 
 def check_length(moves: int) -> None:
@@ -117,12 +117,12 @@ class _WorkloadRecording:
     def __init__(
         self, cluster: CommittingCluster, span: api.Duration, on_too_large: Callable[[api.TooLarge], None]
     ) -> None:
-        self._heap, self._span, self._on_too_large = cluster.heap, span, on_too_large
-        self._end = api.after(cluster.heap.start, span)
+        self._events, self._span, self._on_too_large = cluster.events, span, on_too_large
+        self._end = api.after(cluster.events.start, span)
         self._nodes = cluster.view.count(api.Node)
         name = cluster.host.strategy.name
         rule = strategy_rule(name, moves=cluster.host.registry.rebalance_strategy is not None)
-        self._recorder = SceneRecorder(cluster.view, cluster.heap.start, name, rule)
+        self._recorder = SceneRecorder(cluster.view, cluster.events.start, name, rule)
         self._has_ended = False
         cluster.subscribe(self._on_commit)
 
@@ -131,7 +131,7 @@ class _WorkloadRecording:
             return
         try:
             self._check_size()
-            self._recorder.apply(committed, self._heap.now)
+            self._recorder.apply(committed, self._events.now)
         except api.TooLarge as error:
             self._has_ended = True
             self._on_too_large(error)

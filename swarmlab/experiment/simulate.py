@@ -30,7 +30,7 @@ from swarmlab.experiment.job_outcomes import class_results, pending_share, unfin
 from swarmlab.experiment.players.admission import find_rejected
 from swarmlab.experiment.players.elastic_work import ElasticJobs
 from swarmlab.experiment.players.job_gate import describe_missing
-from swarmlab.experiment.players.player import PreparedTrace, Watcher, WorkloadPlayer, create_player
+from swarmlab.experiment.players.player import PreparedTrace, RunObserver, WorkloadPlayer, create_player
 from swarmlab.experiment.players.trace_objects import node_of, task_spec
 from swarmlab.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD, describe_waiting
 from swarmlab.experiment.power.machine_labels import boot_time_of, check_machines, is_metered
@@ -38,13 +38,13 @@ from swarmlab.experiment.recorded_waits import recorded_wait_notes
 from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ClusterSample, RunMetrics
 from swarmlab.experiment.runs import SITE_QUEUE, Interrupted, Run, RunResult
-from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, load_simulation_host
+from swarmlab.manager.task_states import is_live
 from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import Group, Host, Strategy, with_default_plugins
-from swarmlab.plugin.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.loading import Offers, file_with_power_hook, is_file, queue_specs, raw_offers, split_spec
 from swarmlab.plugin.jobs import RunFacts
-from swarmlab.plugin.loading import Offers, file_with_power_hook, is_file, queue_specs, raw_offers, split_spec
 from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
 from swarmlab.traces.elastic_jobs import find_elastic_jobs
 from swarmlab.traces.log_beginning import earlier_period
@@ -106,7 +106,7 @@ def simulate(
     *,
     log: Path | None = None,
     progress: Callable[[float], None] | None = None,
-    watch: Watcher | None = None,
+    watch: RunObserver | None = None,
     strategy: type[Strategy] | None = None,
     queue: object = None,
     trace: Trace | None = None,
@@ -161,7 +161,7 @@ def simulate_trace(
     *,
     log: Path | None = None,
     progress: Callable[[float], None] | None = None,
-    watch: Watcher | None = None,
+    watch: RunObserver | None = None,
     notes: Sequence[str] = (),
     on_sample: Callable[[ClusterSample], None] | None = None,
 ) -> RunResult:
@@ -211,8 +211,8 @@ def simulate_trace(
         return replace(result, notes=(*result.notes, *recorded_wait_notes(result)), rejected_jobs=tuple(rejected))
 
     with closing(decision_log):
-        watchers = _watchers(watch, scene)
-        cluster, player, metrics = create_player(run, prepared, host, decision_log, spans, measure, watchers)
+        observers = _observers(watch, scene)
+        cluster, player, metrics = create_player(run, prepared, host, decision_log, spans, measure, observers)
         try:
             for step in range(1, STEPS + 1):
                 done = (step - 1) / STEPS
@@ -235,7 +235,7 @@ def _scene_observer(run: Run, *, of_scenario: bool) -> "SceneObserver":
     return SceneObserver(run, of_scenario=of_scenario)
 
 
-def _watchers(watch: Watcher | None, scene: "SceneObserver | None") -> list[Watcher]:
+def _observers(watch: RunObserver | None, scene: "SceneObserver | None") -> list[RunObserver]:
     return [*([watch] if watch else []), *([scene.follow] if scene else [])]
 
 
@@ -384,7 +384,7 @@ def _unused_input_notes(trace: Trace, arrives: NDArray[np.bool_], host: Host, *,
 
 def _idle_notes(run: Run, player: WorkloadPlayer, cluster: ObservedCluster) -> list[str]:
     """Return a note if the cluster was empty for more than the last tenth of the time until the horizon."""
-    busy = player.last_task_change - cluster.heap.start
+    busy = player.last_task_change - cluster.events.start
     if cluster.elapsed != run.horizon or busy >= 0.9 * run.horizon or any(map(is_live, cluster.view.tasks())):
         return []
     return [f"The last task ended after {busy / 1e9:,.0f} s. Means over time include the idle rest until the horizon"]
@@ -433,7 +433,7 @@ def simulate_scenario(
     host: Host,
     log: Path | None = None,
     progress: Callable[[float], None] | None = None,
-    watch: Watcher | None = None,
+    watch: RunObserver | None = None,
     *,
     every_plan: bool = False,
 ) -> "tuple[RunResult, ScenarioResult]":
@@ -464,8 +464,8 @@ def simulate_scenario(
         metrics = RunMetrics(run, cluster, specs, counts, end, every_plan=every_plan)
         cluster.subscribe(metrics.on_commit)
         observed.append((cluster, metrics))
-        for watcher in _watchers(watch, scene):
-            watcher(cluster, end)
+        for observer in _observers(watch, scene):
+            observer(cluster, end)
 
     try:
         summary = play_scenario(scenario, host, run.workload, run.decision_seed, log, progress=progress, follow=follow)

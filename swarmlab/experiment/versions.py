@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.experiment.runs import FailedRun, Run, RunResult
-from swarmlab.plugin.loading import is_file, split_spec
+from swarmlab.plugin.hosting.loading import is_file, split_spec
 from swarmlab.process.function_process import FunctionProcess
 
 #: Program that the other version's interpreter runs.

@@ -151,7 +151,7 @@ class EmbeddedCluster(StackedContext):
     @property
     def lab(self) -> LabService:
         """The lab service of the leader."""
-        return self.leader.laboratory
+        return self.leader.lab_service
 
     @property
     def view(self) -> Snapshot:
@@ -192,7 +192,7 @@ class EmbeddedCluster(StackedContext):
         """Return what the page shows; None while no manager runs."""
         for runner in self.managers:
             watch = partial(self.watch, None)
-            return page_source(runner.manager, runner.laboratory, runner.router.logs, watch)
+            return page_source(runner.manager, runner.lab_service, runner.router.logs, watch)
         return None
 
     # ProcessBackend

@@ -27,7 +27,7 @@ from swarmlab import api
 from swarmlab.manager.constraint import unmet_constraints
 from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.moves import START_FIRST, is_being_updated
-from swarmlab.manager.orchestrator.slots import age_key, created_at, has_stopped, is_live
+from swarmlab.manager.task_states import age_key, created_at, has_stopped, is_live
 from swarmlab.store import Snapshot
 
 #: {field of `api.Resources`: its name in a message}

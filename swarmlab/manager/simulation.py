@@ -9,17 +9,17 @@ from typing import Protocol
 
 from swarmlab import api
 from swarmlab.component.virtual_time import EventQueue
-from swarmlab.manager.scheduler.node_columns import NodeColumns
+from swarmlab.manager.scheduler.columns.node_columns import NodeColumns
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Catalog, Host, Strategy, with_default_plugins
-from swarmlab.plugin.validation import require_decisions
+from swarmlab.plugin.hosting.validation import require_decisions
 from swarmlab.store import Committed, Snapshot
 
 
 class ObservedCluster(Protocol):
     """A simulated cluster, as its observers read it. No member affects the decisions of the run."""
 
-    heap: EventQueue
+    events: EventQueue
     host: Host
     #: Number of moves so far.
     moves: int
@@ -61,14 +61,14 @@ class SampleTimer:
     def __init__(self, cluster: ObservedCluster, every: api.Duration, on_sample: Callable[[api.Instant], None]) -> None:
         self.every = every
         self._cluster, self._on_sample = cluster, on_sample
-        self._due = api.after(cluster.heap.now, every)
+        self._due = api.after(cluster.events.now, every)
         self._is_finished = False
         cluster.call_at(self._due, self._on_due)
 
     def finish(self) -> None:
         """Make the calls that are left until now, and no later ones."""
         self._is_finished = True
-        while self._due <= self._cluster.heap.now:
+        while self._due <= self._cluster.events.now:
             self._sample()
 
     def _on_due(self) -> None:

@@ -22,11 +22,11 @@ from swarmlab.manager.moves import MOVED
 from swarmlab.manager.orchestrator.cleanup import ConstraintEnforcer
 from swarmlab.manager.orchestrator.jobs import JobsOrchestrator
 from swarmlab.manager.orchestrator.services import GlobalOrchestrator
-from swarmlab.manager.orchestrator.slots import node_is_lost
 from swarmlab.manager.scheduler import Scheduler
-from swarmlab.manager.scheduler.node_columns import FailureHistory, NodeColumns
+from swarmlab.manager.scheduler.columns.node_columns import FailureHistory, NodeColumns
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.simulated_pods import take_over_pods
+from swarmlab.manager.task_states import node_is_lost
 from swarmlab.manager.wiring import ManagerWiring
 from swarmlab.plugin import Host
 from swarmlab.plugin.power import PowerState
@@ -88,7 +88,7 @@ class TaskEnd(NamedTuple):
 
 
 class VirtualManager(ManagerWiring):
-    """Components of a manager in virtual time, with a store of their own. `heap` advances the time.
+    """Components of a manager in virtual time, with a store of their own. `events` advances the time.
 
     Args:
         components: They receive commits in this order.
@@ -107,20 +107,20 @@ class VirtualManager(ManagerWiring):
         self.on_record = on_record
         #: Number of moves so far.
         self.moves = 0
-        self.heap = EventQueue(now)
-        self._timers = Timers(self.heap, self._on_timer)
+        self.events = EventQueue(now)
+        self._timers = Timers(self.events, self._on_timer)
         super().__init__(
             components,
-            self.heap.clock,
+            self.events.clock,
             self._timers,
             self._log_event,
-            lambda on_commit: store(self.heap.clock, on_commit),
+            lambda on_commit: store(self.events.clock, on_commit),
         )
 
     @property
     def elapsed(self) -> api.Duration:
         """Virtual time since the start."""
-        return api.between(self.heap.start, self.heap.now)
+        return api.between(self.events.start, self.events.now)
 
     def _log_event(self, source: str, record: Record) -> None:
         self.moves += record.name == MOVED
@@ -128,7 +128,7 @@ class VirtualManager(ManagerWiring):
 
 
 class VirtualCluster(VirtualManager):
-    """A manager's components with a store of their own, and all machines. `heap` advances the time.
+    """A manager's components with a store of their own, and all machines. `events` advances the time.
 
     The machines start and stop tasks within `pace`, and report together. Nothing else happens by itself: a task ends
     only if `ends` says so, and a machine fails and returns only by `stop` and `start`, or by a commit that changes the
@@ -224,7 +224,7 @@ class VirtualCluster(VirtualManager):
 
     def current_view(self) -> SchedulerView:
         """Return the view that the scheduler would use now."""
-        return self.scheduler.current_view(self.view, self.heap.now)
+        return self.scheduler.current_view(self.view, self.events.now)
 
     def placement(self) -> tuple[NodeColumns, Snapshot]:
         """Return the scheduler's columns, and the objects."""
@@ -251,12 +251,12 @@ class VirtualCluster(VirtualManager):
 
     def run_until_idle(self) -> bool:
         """Run until nothing is left to do. Return False if a limit ended the simulation before."""
-        end = api.after(self.heap.now, HORIZON)
+        end = api.after(self.events.now, HORIZON)
         for _ in range(MOST_EVENTS):
-            due = self.heap.next_due()
+            due = self.events.next_due()
             if due is None or due > end:
                 return True
-            self.heap.step()
+            self.events.step()
         return False
 
     # --- machines
@@ -264,7 +264,7 @@ class VirtualCluster(VirtualManager):
     def stop(self, node_id: api.NodeId) -> None:
         """Cut a machine's power. Its tasks are lost; the managers notice it by the missing heartbeats."""
         if node_id not in self._powered_off:
-            self._powered_off[node_id] = self.heap.schedule_after(
+            self._powered_off[node_id] = self.events.schedule_after(
                 LOST_AFTER, lambda: self._set_state(node_id, api.NodeState.DOWN, "heartbeat failure")
             )
 
@@ -278,11 +278,11 @@ class VirtualCluster(VirtualManager):
         self._set_state(node_id, api.NodeState.READY, "")
         self._powered_off.pop(node_id, None)
         # The agent reports them as failed with its first report.
-        self.heap.schedule_after(FIRST_REPORT, lambda: self._fail_lost_tasks(node_id, lost_tasks))
+        self.events.schedule_after(FIRST_REPORT, lambda: self._fail_lost_tasks(node_id, lost_tasks))
 
     def switch_off(self, nodes: Sequence[api.NodeId]) -> None:
         """Shut machines down. Each of their tasks gets a successor, which holds its room and starts after the boot."""
-        assigned = api.TaskStatus(state=_ASSIGNED, timestamp=self.heap.now)
+        assigned = api.TaskStatus(state=_ASSIGNED, timestamp=self.events.now)
         actions: list[api.Action] = []
         for task in (task for node in nodes for task in self.view.tasks_on(node) if _is_started(task)):
             successor = replace(task, id=api.TaskId(api.new_id(random.Random(task.id))), status=assigned)
@@ -292,14 +292,16 @@ class VirtualCluster(VirtualManager):
 
     def switch_on(self, nodes: Sequence[api.NodeId], boot_time: api.Duration) -> None:
         """Boot machines that are off."""
-        end = api.after(self.heap.now, boot_time)
+        end = api.after(self.events.now, boot_time)
         self._sleeping |= dict.fromkeys(nodes, end)
         self._switch(nodes, _BOOTING, "switched-on")
-        self.heap.schedule_at(end, lambda: self._end_boot(nodes))
+        self.events.schedule_at(end, lambda: self._end_boot(nodes))
 
     def _end_boot(self, nodes: Sequence[api.NodeId]) -> None:
         """Make the machines ready, except those that have failed or were switched off meanwhile."""
-        nodes = [node for node in nodes if self._sleeping.get(node) == self.heap.now and node not in self._powered_off]
+        nodes = [
+            node for node in nodes if self._sleeping.get(node) == self.events.now and node not in self._powered_off
+        ]
         for node in nodes:
             del self._sleeping[node]
             for task in self.view.tasks_on(node):
@@ -338,7 +340,7 @@ class VirtualCluster(VirtualManager):
     def _check_task(self, task: api.Task) -> None:
         if next_state(task) is not None:
             if not self._open_tasks:
-                self.heap.schedule_after(self._pace, self._handle_open_tasks)
+                self.events.schedule_after(self._pace, self._handle_open_tasks)
             self._open_tasks[task.id] = None
 
     def _handle_open_tasks(self) -> None:
@@ -358,8 +360,8 @@ class VirtualCluster(VirtualManager):
     def _schedule_end(self, task: api.Task) -> None:
         end = self._predict_end(task) if task.status.state == _RUNNING else None
         if end is not None:
-            at = api.after(task.status.timestamp or self.heap.now, end.span)
-            self.heap.schedule_at(at, lambda: self._end_task(task.id, end))
+            at = api.after(task.status.timestamp or self.events.now, end.span)
+            self.events.schedule_at(at, lambda: self._end_task(task.id, end))
 
     def _end_task(self, name: api.TaskId, end: TaskEnd) -> None:
         """End a task by itself, if it still runs."""
@@ -375,21 +377,21 @@ class VirtualCluster(VirtualManager):
         for task, state in updates:
             if state not in statuses:
                 statuses[state] = api.TaskStatus(
-                    state=state, timestamp=self.heap.now, message=state.name.lower(), err=error
+                    state=state, timestamp=self.events.now, message=state.name.lower(), err=error
                 )
             actions.append(api.Update(replace(task, status=statuses[state])))
         if actions:
             self.commit(api.Changes.each(actions))
 
     def _on_commit(self, event: Committed) -> None:
-        while self._observations and self._observations[0][0] < self.heap.now:
+        while self._observations and self._observations[0][0] < self.events.now:
             self._observations.pop(0)[1]()
         for subscriber in self._subscribers:
             subscriber(event)
         for change in event.changes:
             new, old = change.object, change.old
             if type(new) is api.Task:
-                self.last_change = self.heap.now
+                self.last_change = self.events.now
                 if change.kind is not api.ChangeKind.REMOVED:
                     self._check_task(new)
                 if type(old) is not api.Task or old.status.state != new.status.state:

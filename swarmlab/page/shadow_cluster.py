@@ -65,8 +65,8 @@ class ShadowCluster:
 
     def advance(self, now: api.Instant) -> None:
         """Let the time pass."""
-        if now > self.cluster.heap.now:
-            self.cluster.heap.run_until(now)
+        if now > self.cluster.events.now:
+            self.cluster.events.run_until(now)
 
     def sample(self) -> ShadowSample:
         """Return the present placement."""
@@ -102,7 +102,7 @@ class ShadowCluster:
         for own in self.cluster.view.tasks_of(live.service_id):
             same_slot = own.slot == live.slot if live.slot else own.node_id == live.node_id
             if same_slot and own.status.state == api.TaskState.RUNNING:
-                return api.Update(replace(own, status=replace(live.status, timestamp=self.cluster.heap.now)))
+                return api.Update(replace(own, status=replace(live.status, timestamp=self.cluster.events.now)))
         return None
 
 

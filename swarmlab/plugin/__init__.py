@@ -33,7 +33,6 @@ from swarmlab.api import (
     UnknownPlugin,
     Violation,
 )
-from swarmlab.plugin.circuit_breaker import CallCancelled, DeadlineExceeded, DeadlineRunner, FaultPolicy
 from swarmlab.plugin.decisions import (
     NOT_SEARCHED,
     OWN,
@@ -64,9 +63,25 @@ from swarmlab.plugin.decisions import (
 from swarmlab.plugin.filling import fill, level, spread_keys, spread_over
 from swarmlab.plugin.groups import Group, Reservation, parse_switch
 from swarmlab.plugin.hookspecs import Option, hookimpl, hookspec
-from swarmlab.plugin.host import Host, StrategyPlan
+from swarmlab.plugin.hosting.circuit_breaker import CallCancelled, DeadlineExceeded, DeadlineRunner, FaultPolicy
+from swarmlab.plugin.hosting.host import Host, StrategyPlan
+from swarmlab.plugin.hosting.loading import QUEUE_PREFIX, Catalog, with_default_plugins
+from swarmlab.plugin.hosting.plan_evaluator import PlanEvaluation
+from swarmlab.plugin.hosting.registry import (
+    CHOSEN_BY,
+    NODE_POOL,
+    POOL_LABELS,
+    STRATEGY_LABEL,
+    Choice,
+    Choices,
+    by_label,
+    choices_of,
+    parse_choice,
+    pool_of,
+    with_choice,
+)
+from swarmlab.plugin.hosting.reload import reload_plugins
 from swarmlab.plugin.jobs import UNKNOWN_RUN_TIME, QueuedJob, ResourceAmounts
-from swarmlab.plugin.loading import QUEUE_PREFIX, Catalog, with_default_plugins
 from swarmlab.plugin.move_rules import MoveRules
 from swarmlab.plugin.nodes import (
     PERCENTILE,
@@ -84,24 +99,9 @@ from swarmlab.plugin.nodes import (
     tightest,
 )
 from swarmlab.plugin.objects import ServiceView, TaskView
-from swarmlab.plugin.plan_evaluator import PlanEvaluation
 from swarmlab.plugin.pods import POD_SCORES, AssumedRequests, PodPreferences, SoftSpread
 from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
-from swarmlab.plugin.registry import (
-    CHOSEN_BY,
-    NODE_POOL,
-    POOL_LABELS,
-    STRATEGY_LABEL,
-    Choice,
-    Choices,
-    by_label,
-    choices_of,
-    parse_choice,
-    pool_of,
-    with_choice,
-)
-from swarmlab.plugin.reload import reload_plugins
-from swarmlab.plugin.renamed import serve_old_names
+from swarmlab.plugin.renamed import serve_old_modules, serve_old_names
 from swarmlab.plugin.run_times import AGE_CLASSES, RUN_TIME_LABEL, RunTimeHistory, RunTimes, declared_run_time
 from swarmlab.plugin.simulated_jobs import JobNode, JobPeriod, JobResult, PlacedJob
 from swarmlab.plugin.strategy import API, Strategy, are_opposed
@@ -244,3 +244,9 @@ __all__ = [  # noqa: RUF022, grouped by reader
 
 if not TYPE_CHECKING:
     __getattr__ = serve_old_names(__name__, globals())
+
+#: Modules of `hosting` that earlier versions had here.
+_MOVED = (
+    "caller circuit_breaker hook_implementations host listing loading plan_evaluator pool registry reload validation"
+)
+serve_old_modules(__name__, {name: f"hosting.{name}" for name in _MOVED.split()})

@@ -11,11 +11,10 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api.job_details import NO_DETAILS, JobDetails
 from swarmlab.plugin.availability_profile import mask_of, pack_units
-from swarmlab.plugin.decisions import Flags, Ints
+from swarmlab.plugin.decisions import Flags, Ints, InvalidResult
 from swarmlab.plugin.job_sizes import SizeEstimates, SizeLimits, to_size
 from swarmlab.plugin.nodes import NodeTable
 from swarmlab.plugin.run_times import RUN_TIME_LABEL
-from swarmlab.plugin.validation import InvalidResult
 
 #: Name of the generic resource, or of the family of devices, that queues count as GPUs.
 GPU = "gpu"

@@ -51,6 +51,8 @@ class ClusterView(RenamedMembers, ABC):
     #: Begins the error for a misspelled member; see `summarize_exception`.
     __missing_member__ = "the view has no member"
 
+    # The cluster and the call
+
     @property
     @abstractmethod
     def nodes(self) -> NodeTable:
@@ -83,6 +85,8 @@ class ClusterView(RenamedMembers, ABC):
         """
         return False
 
+    # Services and tasks
+
     @property
     @abstractmethod
     def services(self) -> Mapping[api.ServiceId, ServiceView]:
@@ -102,10 +106,9 @@ class ClusterView(RenamedMembers, ABC):
         tasks = (task for service in (api.ServiceId(""), *self.services) for task in self.tasks_of(service))
         return tuple(sorted(tasks, key=lambda task: task.id))
 
-    @property
-    def run_times(self) -> RunTimeHistory:
-        """Run times of the tasks that have ended. A cluster counts them from the first time that this is read."""
-        return RunTimeHistory()
+    @abstractmethod
+    def task(self, task: api.TaskId) -> TaskView | None:
+        """Return a task between ASSIGNED and RUNNING, or None."""
 
     def is_settled(self, service: api.ServiceId) -> bool:
         """Return whether each slot of a replicated service has one task, which is active. Provisional."""
@@ -125,13 +128,16 @@ class ClusterView(RenamedMembers, ABC):
         tasks = [task for task in self.tasks_of(service) if task.active and not rules.check_task(task, found)]
         return tuple(sorted(tasks, key=lambda task: (task.age, task.id)))
 
-    @abstractmethod
-    def task(self, task: api.TaskId) -> TaskView | None:
-        """Return a task between ASSIGNED and RUNNING, or None."""
+    @property
+    def run_times(self) -> RunTimeHistory:
+        """Run times of the tasks that have ended. A cluster counts them from the first time that this is read."""
+        return RunTimeHistory()
 
     @abstractmethod
     def group_of(self, service: api.ServiceId, count: int = 1) -> Group:
         """Return a group of `count` more tasks of the service, with its current spec. Raises NotFound."""
+
+    # Where a group fits, and how good each node is
 
     @abstractmethod
     def refusals(self, group: Group) -> tuple[Refusals, ...]:
@@ -144,6 +150,60 @@ class ClusterView(RenamedMembers, ABC):
         This is the minimum over resources, replicas per node and host ports, and at most `group.count`.
         """
 
+    @abstractmethod
+    def score_parts(self, group: Group) -> tuple[Scores, ...]:
+        """Return the scores of the strategy in use and of each scoring plugin, with their names."""
+
+    @abstractmethod
+    def scores(self, group: Group) -> Floats:
+        """Return the weighted sum of `score_parts`; zeros if there are none."""
+
+    def usage(self, group: Group, percentile: float = PERCENTILE, window: api.Duration = WINDOW) -> Usage:  # noqa: ARG002
+        """Return the measured usage of the nodes, and the expected usage of a task of `group`.
+
+        Tasks that are newer than a node's latest sample, and those that this branch placed, are estimated: by the
+        percentile of their service, else by their reservation, else by the average of all tasks. The first call reads
+        all samples; each call reads all tasks. Without a source (`swarmlab_usage`) the result contains the
+        reservations.
+
+        Args:
+            group: Group to place.
+            percentile: Above 0, at most 1, by nearest rank: this share of the samples in the window is at or below the
+                result.
+            window: Maximum age of the samples.
+        """
+        nodes, wanted = self.nodes, group.reservation
+        return Usage(
+            nano_cpus=read_only(nodes.cpu_total - nodes.cpu_free),
+            memory_bytes=read_only(nodes.memory_total - nodes.memory_free),
+            known=read_only(np.zeros(len(nodes), np.bool_)),
+            need_nano_cpus=wanted.nano_cpus,
+            need_memory_bytes=wanted.memory_bytes,
+        )
+
+    # Affinity
+
+    @abstractmethod
+    def terms(self, service: api.ServiceId) -> tuple[Term, ...]:
+        """Return the hard and weighted affinity terms of the service; none if the service is unknown."""
+
+    def binding_terms(self, group: Group) -> tuple[ResolvedTerm, ...]:  # noqa: ARG002
+        """Return the terms that bind the group: its own, and symmetric ones of other services about it. Provisional."""
+        return ()
+
+    def holds(self, term: Term) -> Flags:  # noqa: ARG002
+        """Return the nodes that match the node expression of a term; all nodes if the term has none. Provisional."""
+        return np.ones(len(self.nodes), np.bool_)
+
+    @abstractmethod
+    def ranks(self, group: Group) -> Ints:
+        """Return, for each node, the number of the ranked choice that a task of `group` has there; 0 is the best.
+
+        On a node with tasks of the group it is the choice that holds with them, else the choice that would hold with
+        one more task. Several ranked hard terms are added up. Without such a term all entries are 0. `capacity` is 0 on
+        nodes with a worse choice as long as a better one has room.
+        """
+
     def capacity_without_affinity(self, group: Group) -> Ints:
         """Return the capacity without regard to affinity terms about tasks. The caller must satisfy these terms.
 
@@ -154,13 +214,29 @@ class ClusterView(RenamedMembers, ABC):
         """
         return self.capacity(group)
 
-    def binding_terms(self, group: Group) -> tuple[ResolvedTerm, ...]:  # noqa: ARG002
-        """Return the terms that bind the group: its own, and symmetric ones of other services about it. Provisional."""
-        return ()
+    @abstractmethod
+    def violations(self) -> tuple[api.Violation, ...]:
+        """Return the active tasks whose node violates a constraint or hard term of their service, by service."""
 
-    def holds(self, term: Term) -> Flags:  # noqa: ARG002
-        """Return the nodes that match the node expression of a term; all nodes if the term has none. Provisional."""
-        return np.ones(len(self.nodes), np.bool_)
+    # Trying a decision
+
+    @abstractmethod
+    def after(self, change: Plan | Placement | Moves) -> "ClusterView":
+        """Return a branch of the view in which these tasks are placed, or moved, and run.
+
+        The cost is that of the change, plus a copy of each column that changes. Nothing is validated: free amounts may
+        become negative. Placed tasks appear only as counts; moved tasks appear on their new nodes, with their old ids.
+        Negative counts in a placement remove tasks.
+        """
+
+    @abstractmethod
+    def why_infeasible(self, plan: Plan) -> str | None:
+        """Return why `plan` does not fit when its placements are applied in order; None if it fits.
+
+        This is cheap if `capacity` was called for each group, and `after` for each placement, in the plan's order.
+        """
+
+    # Pods of Kubernetes
 
     def node_conditions(self, group: Group) -> tuple[str, ...]:
         """Return the conditions of the group that depend on the node alone, each for `holds(Term(node=condition))`.
@@ -222,67 +298,3 @@ class ClusterView(RenamedMembers, ABC):
     def kubernetes_version(self) -> str:
         """Newest version of Kubernetes that a node reports, such as "1.34"; empty if none does. Provisional."""
         return ""
-
-    @abstractmethod
-    def score_parts(self, group: Group) -> tuple[Scores, ...]:
-        """Return the scores of the strategy in use and of each scoring plugin, with their names."""
-
-    @abstractmethod
-    def scores(self, group: Group) -> Floats:
-        """Return the weighted sum of `score_parts`; zeros if there are none."""
-
-    def usage(self, group: Group, percentile: float = PERCENTILE, window: api.Duration = WINDOW) -> Usage:  # noqa: ARG002
-        """Return the measured usage of the nodes, and the expected usage of a task of `group`.
-
-        Tasks that are newer than a node's latest sample, and those that this branch placed, are estimated: by the
-        percentile of their service, else by their reservation, else by the average of all tasks. The first call reads
-        all samples; each call reads all tasks. Without a source (`swarmlab_usage`) the result contains the
-        reservations.
-
-        Args:
-            group: Group to place.
-            percentile: Above 0, at most 1, by nearest rank: this share of the samples in the window is at or below the
-                result.
-            window: Maximum age of the samples.
-        """
-        nodes, wanted = self.nodes, group.reservation
-        return Usage(
-            nano_cpus=read_only(nodes.cpu_total - nodes.cpu_free),
-            memory_bytes=read_only(nodes.memory_total - nodes.memory_free),
-            known=read_only(np.zeros(len(nodes), np.bool_)),
-            need_nano_cpus=wanted.nano_cpus,
-            need_memory_bytes=wanted.memory_bytes,
-        )
-
-    @abstractmethod
-    def terms(self, service: api.ServiceId) -> tuple[Term, ...]:
-        """Return the hard and weighted affinity terms of the service; none if the service is unknown."""
-
-    @abstractmethod
-    def ranks(self, group: Group) -> Ints:
-        """Return, for each node, the number of the ranked choice that a task of `group` has there; 0 is the best.
-
-        On a node with tasks of the group it is the choice that holds with them, else the choice that would hold with
-        one more task. Several ranked hard terms are added up. Without such a term all entries are 0. `capacity` is 0 on
-        nodes with a worse choice as long as a better one has room.
-        """
-
-    @abstractmethod
-    def violations(self) -> tuple[api.Violation, ...]:
-        """Return the active tasks whose node violates a constraint or hard term of their service, by service."""
-
-    @abstractmethod
-    def after(self, change: Plan | Placement | Moves) -> "ClusterView":
-        """Return a branch of the view in which these tasks are placed, or moved, and run.
-
-        The cost is that of the change, plus a copy of each column that changes. Nothing is validated: free amounts may
-        become negative. Placed tasks appear only as counts; moved tasks appear on their new nodes, with their old ids.
-        Negative counts in a placement remove tasks.
-        """
-
-    @abstractmethod
-    def why_infeasible(self, plan: Plan) -> str | None:
-        """Return why `plan` does not fit when its placements are applied in order; None if it fits.
-
-        This is cheap if `capacity` was called for each group, and `after` for each placement, in the plan's order.
-        """

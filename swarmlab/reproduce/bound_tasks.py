@@ -19,10 +19,10 @@ from swarmlab import api
 from swarmlab.experiment.candidate_process import open_catalog
 from swarmlab.experiment.runs import CandidateLimits, Run
 from swarmlab.experiment.simulate import simulate
-from swarmlab.manager.scheduler.demand import occupies_node
+from swarmlab.manager.scheduler.columns.demand import occupies_node
 from swarmlab.manager.simulation import CommittingCluster
 from swarmlab.plugin import Strategy
-from swarmlab.plugin.loading import load_strategy_class
+from swarmlab.plugin.hosting.loading import load_strategy_class
 from swarmlab.reproduce.machine_bound import can_hold, content_rows, find_prices
 from swarmlab.store import Committed
 from swarmlab.traces import Trace
@@ -165,7 +165,7 @@ def run_strategy(instance: BoundInstance, strategy: str) -> MachineTime:
         limits=limits,
         metrics=("nodes_used",),
     )
-    simulate(run, watch=recorder.watch)
+    simulate(run, watch=recorder.follow)
     trace, machine = open_trace(instance.workload, instance.seed), open_machines(instance.cluster)[0][0]
     too_large = int(np.array([not can_hold(machine, kind) for kind in trace.kinds])[trace.kind].sum())
     found = machine_time(trace, recorder.stays.values())
@@ -207,7 +207,7 @@ class _StayRecorder:
         self.stays: dict[api.TaskId, TaskStay] = {}
         self._elapsed: Callable[[], int] = lambda: 0
 
-    def watch(self, cluster: CommittingCluster, _: api.Duration) -> None:
+    def follow(self, cluster: CommittingCluster, _: api.Duration) -> None:
         """Record the stays in this cluster."""
         self._elapsed = lambda: cluster.elapsed
         cluster.subscribe(self._on_commit)

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.component import GarbageCollectionPaused, derived_rng
-from swarmlab.plugin.loading import load_installed, load_strategy_class
+from swarmlab.plugin.hosting.loading import load_installed, load_strategy_class
 from swarmlab.reproduce.filling import FillingCluster
 from swarmlab.reproduce.unused_room import UnusedRoom, find_unused_room
 from swarmlab.traces import TaskKind, TraceMachine

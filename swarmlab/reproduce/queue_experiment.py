@@ -19,7 +19,7 @@ from swarmlab import api
 from swarmlab.experiment.runs import Run, RunResult, parse_preemption_cost
 from swarmlab.experiment.simulate import simulate, simulate_trace
 from swarmlab.plugin import ClusterView, Group, Host, NodeTable, Scores, Strategy
-from swarmlab.plugin.loading import load_installed
+from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.traces import ENDLESS
 from swarmlab.traces.machines import parse_machines
 from swarmlab.traces.sources import open_trace

@@ -138,22 +138,22 @@ class AttachedCluster(StackedContext):
         `refusal` answers changes of the cluster's objects, and `check` names the health check of its connection.
         """
         config, core = self.config, self.core
-        laboratory = AttachedLab(core, host, self.event_log, self._group, str(config.state_dir or ""))
-        laboratory.complete_status = self._complete_status
-        laboratory.set_shadows(config.shadow)
-        stack.callback(laboratory.close)
+        lab_service = AttachedLab(core, host, self.event_log, self._group, str(config.state_dir or ""))
+        lab_service.complete_status = self._complete_status
+        lab_service.set_shadows(config.shadow)
+        stack.callback(lab_service.close)
         if config.metrics is not None:
-            source, https = page_source(core, laboratory, logs), config.metrics.certificate is not None
+            source, https = page_source(core, lab_service, logs), config.metrics.certificate is not None
             server = metrics_server(
                 config.metrics,
-                attached_source(core, laboratory, check, self._reading_error, self._own_metrics),
+                attached_source(core, lab_service, check, self._reading_error, self._own_metrics),
                 lambda address: attached_targets(core.view, address, is_https=https),
                 page=lambda: source,
             )
             self.metrics = await stack.enter_async_context(server)
-            laboratory.metrics, laboratory.page = self.metrics.url, self.metrics.page_url
+            lab_service.metrics, lab_service.page = self.metrics.url, self.metrics.page_url
         control_plane = AttachedControlPlane(core, refusal, is_lasting=config.state_dir is not None)
-        services = user_services(control_plane, logs, lab_handler(control_plane, laboratory))
+        services = user_services(control_plane, logs, lab_handler(control_plane, lab_service))
         await stack.enter_async_context(SocketServer(config.socket, services))
 
     def _find_name(self, key: str) -> str:

@@ -14,7 +14,7 @@ ATTACH = "attach"
 
 def attached_source(
     core: DecisionCore,
-    laboratory: LabService,
+    lab_service: LabService,
     check: str,
     error: Callable[[], str],
     more: Callable[[], MetricsSnapshot],
@@ -28,7 +28,7 @@ def attached_source(
         own: MetricsSnapshot = {**process_metrics(), "swarmlab_attach_connected": {(): int(not error())}}
         if error():
             return own  # The last state would look healthy for as long as the cluster does not answer.
-        return merge_snapshots(own, core.metrics_snapshot(), laboratory.metrics_snapshot(), more())
+        return merge_snapshots(own, core.metrics_snapshot(), lab_service.metrics_snapshot(), more())
 
     return MetricsSource(read, lambda: {check: error()})
 

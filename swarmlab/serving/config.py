@@ -7,8 +7,8 @@ from msgspec import field
 
 from swarmlab import api
 from swarmlab.plugin import DeadlineRunner, Host, with_default_plugins
-from swarmlab.plugin.circuit_breaker import FaultPolicy
-from swarmlab.plugin.host import LIMITS, PREEMPTION_BUDGET
+from swarmlab.plugin.hosting.circuit_breaker import FaultPolicy
+from swarmlab.plugin.hosting.host import LIMITS, PREEMPTION_BUDGET
 
 
 class MetricsConfig(api.Value, frozen=True, kw_only=True):
@@ -44,8 +44,8 @@ class SchedulingConfig(api.Value, frozen=True, kw_only=True):
     #: How long the rebalancer waits after the last node of a burst has joined.
     settle: api.Duration = api.seconds(1)
 
-    def host(self, watch: DeadlineRunner | None = None, limits: FaultPolicy = LIMITS) -> Host:
-        """Load the strategies and plugins, shadow strategies apart. `watch` enforces their time limits.
+    def host(self, deadlines: DeadlineRunner | None = None, limits: FaultPolicy = LIMITS) -> Host:
+        """Load the strategies and plugins, shadow strategies apart. `deadlines` enforces their time limits.
 
         Raises:
             UnknownPlugin, PluginError: A strategy or plugin does not exist or cannot be loaded.
@@ -54,7 +54,7 @@ class SchedulingConfig(api.Value, frozen=True, kw_only=True):
             self.strategy,
             plugins=with_default_plugins(self.plugins),
             parameters=dict(self.parameters),
-            watch=watch,
+            watch=deadlines,
             limits=limits,
             mover=self.rebalance,
             yardstick="optimal" if self.regret_sample else "",

@@ -25,7 +25,7 @@ _KEY_MISSING: Detail = _LOG_TITLE, "Only at the address that 'swarmlab status' s
 
 def page_source(
     core: DecisionCore,
-    laboratory: LabService,
+    lab_service: LabService,
     read_logs: LogReader,
     watch: Callable[[Callable[[Committed], None]], CommitWatch] | None = None,
 ) -> PageSource:
@@ -67,10 +67,10 @@ def page_source(
         watch=watch or (lambda deliver: core.store.watch(None, deliver)),
         strategy=strategy,
         details=details,
-        forecast=laboratory.forecast,
-        waiting_moves=partial(laboratory.compute, find_waiting_moves),
-        shadows=laboratory.shadowing.strategies,
-        frames=lambda: laboratory.record(False),
+        forecast=lab_service.forecast,
+        waiting_moves=partial(lab_service.compute, find_waiting_moves),
+        shadows=lab_service.shadowing.strategies,
+        frames=lambda: lab_service.record(False),
     )
 
 

@@ -15,9 +15,9 @@ from swarmlab.agent.exec import Described, Persist, TaskRecord
 from swarmlab.component import derived_rng
 from swarmlab.component.virtual_time import EventQueue, LogLine, RandomDuration, Timers, bernoulli
 from swarmlab.manager.moves import MOVED
-from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.manager.scheduler import SchedulerColumns
 from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.manager.task_states import is_live
 from swarmlab.node import (
     Manager,
     ManagerConfig,
@@ -59,8 +59,8 @@ class SimProposer:
 
     max_entry_bytes: int | None = None
 
-    def __init__(self, heap: EventQueue, rng: random.Random, model: Callable[[], CommitModel]) -> None:
-        self._heap = heap
+    def __init__(self, events: EventQueue, rng: random.Random, model: Callable[[], CommitModel]) -> None:
+        self._events = events
         self._rng = rng
         self._model = model
         self._pending: deque[Done] = deque()
@@ -68,8 +68,8 @@ class SimProposer:
 
     def propose(self, _: Entry, done: Done) -> None:
         self._pending.append(done)
-        self._last = max(self._last, api.after(self._heap.now, self._model().delay.draw(self._rng)))
-        self._heap.schedule_at(self._last, lambda: self._decide(done))
+        self._last = max(self._last, api.after(self._events.now, self._model().delay.draw(self._rng)))
+        self._events.schedule_at(self._last, lambda: self._decide(done))
 
     def _decide(self, done: Done) -> None:
         if done not in self._pending:
@@ -197,19 +197,19 @@ class SimCluster:
     def __init__(self, config: SimClusterConfig, host: Host) -> None:
         self.config = config
         self.host = host
-        self.heap = EventQueue()
+        self.events = EventQueue()
         self.log: list[LogLine] = []
         #: Number of moves so far.
         self.moves = 0
         self._placement: tuple[SchedulerColumns, Snapshot] | None = None
-        self.last_commit = self.heap.now
+        self.last_commit = self.events.now
         self.models = FaultModels(config.network, config.tasks, config.commits)
         self._by_name: dict[str, SimWorker] = {}
         self._by_id: dict[str, SimWorker] = {}
         synchronous = config.commits == CommitModel() and config.managers == 1
         self._subscribers: list[Callable[[Committed], None]] = [partial(check_commit, synchronous=synchronous)]
         self.network = WorkerNetwork(
-            self.heap,
+            self.events,
             self.rng("network"),
             lambda: self.models.network,
             to_manager=self._manager_receives,
@@ -237,7 +237,7 @@ class SimCluster:
     @property
     def elapsed(self) -> api.Duration:
         """Virtual time since the start of the simulation."""
-        return api.between(self.heap.start, self.heap.now)
+        return api.between(self.events.start, self.events.now)
 
     def placement(self) -> tuple[SchedulerColumns, Snapshot]:
         """Return the load of the nodes, and the objects. There may be no leader, and so no scheduler that has them."""
@@ -250,7 +250,7 @@ class SimCluster:
     def current_view(self) -> SchedulerView:
         """Return the view that a scheduler would have now."""
         columns, view = self.placement()
-        return columns.cluster_view(view, self.heap.now, random.Random(0), self.host)
+        return columns.cluster_view(view, self.events.now, random.Random(0), self.host)
 
     def count_waiting(self) -> int:
         """Return the number of tasks that wait for a node."""
@@ -258,7 +258,7 @@ class SimCluster:
 
     def call_at(self, at: api.Instant, observe: Callable[[], None]) -> None:
         """Call `observe` at this instant."""
-        self.heap.schedule_at(at, observe)
+        self.events.schedule_at(at, observe)
 
     @property
     def workers(self) -> tuple[SimWorker, ...]:
@@ -281,7 +281,7 @@ class SimCluster:
         answers: list[tuple[T | None, Exception | None]] = []
         self.manager.mutate(request, lambda answer, error: answers.append((answer, error)))
         while not answers:
-            assert self.heap.step(), "the request has no result, and no event is scheduled"
+            assert self.events.step(), "the request has no result, and no event is scheduled"
         [(answer, error)] = answers
         if error is not None:
             raise error
@@ -302,14 +302,14 @@ class SimCluster:
         return self.request(request)
 
     def run_for(self, duration: api.Duration) -> None:
-        self.heap.run_until(api.after(self.heap.now, duration))
+        self.events.run_until(api.after(self.events.now, duration))
 
     def add_worker(self, name: str, description: api.NodeDescription) -> SimWorker:
         """Add a worker node to the cluster and start its agent."""
         assert name not in self._by_name, f"two workers named {name}"
         node_id = self.request_with_retry(lambda view, ids, _: admit_worker(view, name, ids))
         rng = self.rng(f"executor/{name}")
-        executor = SimExecutor(self.heap.clock, self.heap.schedule_at, rng, lambda task: self.models.tasks.of(task))
+        executor = SimExecutor(self.events.clock, self.events.schedule_at, rng, lambda task: self.models.tasks.of(task))
         worker = SimWorker(name, node_id, description, executor)
         self._by_name[name] = self._by_id[node_id] = worker
         self.start_worker(name)
@@ -327,13 +327,13 @@ class SimCluster:
             raise api.Precondition(f"worker {name} is already running")
 
         def timers(fire: Callable[[str, str], None]) -> Timers:
-            worker.timers = Timers(self.heap, fire)
+            worker.timers = Timers(self.events, fire)
             return worker.timers
 
         agent = WorkerNode(
             WorkerConfig(node_id=worker.node_id, hostname=name, seed=self.config.seed),
             Ports(
-                clock=self.heap.clock,
+                clock=self.events.clock,
                 timers=timers,
                 send=lambda _, message, call: self.network.send(worker.node_id, "manager", message, call),
                 record=lambda component, event, fields: self.log_event(f"{component}/{name}", event, fields),
@@ -381,7 +381,7 @@ class SimCluster:
         return ReplicatedManagers(
             self.config.managers,
             self.config.group or GroupModel(),
-            self.heap,
+            self.events,
             self.rng,
             new_manager=self.new_manager,
             on_leader_change=self.connections.on_leader_change,
@@ -394,7 +394,7 @@ class SimCluster:
         config = self.config
 
         def timers(fire: Callable[[str, str], None]) -> Timers:
-            machine.timers = Timers(self.heap, fire)
+            machine.timers = Timers(self.events, fire)
             return machine.timers
 
         def send(to: str, message: Any, call: int) -> None:
@@ -412,7 +412,7 @@ class SimCluster:
             ),
             self.host,
             Ports(
-                clock=self.heap.clock,
+                clock=self.events.clock,
                 timers=timers,
                 send=send,
                 record=self.log_event,
@@ -427,7 +427,7 @@ class SimCluster:
     def proposer(self, view: Snapshot) -> Proposer:
         if self.config.commits == CommitModel():
             return ImmediateProposer()
-        return SimProposer(self.heap, self.rng(f"proposer@{view.version}"), lambda: self.models.commits)
+        return SimProposer(self.events, self.rng(f"proposer@{view.version}"), lambda: self.models.commits)
 
     def disconnect_workers(self) -> None:
         for worker in self.workers:
@@ -441,7 +441,7 @@ class SimCluster:
         return api.Changes.atomic(*changes.groups[0], *map(api.Create, self.managers.nodes())), cluster_id
 
     def on_commit(self, event: Committed) -> None:
-        self.last_commit = self.heap.now
+        self.last_commit = self.events.now
         for subscriber in self._subscribers:
             subscriber(event)
 

@@ -42,7 +42,7 @@ def scrape(cluster: CommittingCluster, history: OpenMetricsWriter, every: api.Du
             history.add_snapshot(at / api.SECOND, own, instance=instance)
 
     snapshots = _scrape_targets(cluster)
-    scrape_once(cluster.heap.now)
+    scrape_once(cluster.events.now)
     return SampleTimer(cluster, every, scrape_once)
 
 
@@ -58,7 +58,7 @@ def _manager_snapshots(cluster: VirtualCluster) -> Callable[[], Iterable[tuple[s
     """Add the meter of a live manager to the cluster, and return a function that reads it."""
     # Where no task may move, the series are those of a rebalancer that has done nothing.
     meter = ManagerMeter(cluster.host, cluster.scheduler, cluster.rebalancer or Rebalancer(cluster.host))
-    meter.step(BecameLeader(cluster.view), cluster.heap.now)
+    meter.step(BecameLeader(cluster.view), cluster.events.now)
     on_record = cluster.on_record
 
     def record(at: api.Duration, component: str, event: str, fields: Mapping[str, Any]) -> None:
@@ -66,11 +66,11 @@ def _manager_snapshots(cluster: VirtualCluster) -> Callable[[], Iterable[tuple[s
         on_record(at, component, event, fields)
 
     def count(event: Committed) -> None:
-        meter.step(event, cluster.heap.now)
+        meter.step(event, cluster.events.now)
 
     cluster.on_record = record
     cluster.subscribe(count)
-    return lambda: [("manager", merge_snapshots(_ALONE, _without_many_nodes(meter.collect(cluster.heap.now))))]
+    return lambda: [("manager", merge_snapshots(_ALONE, _without_many_nodes(meter.collect(cluster.events.now))))]
 
 
 def _snapshots(cluster: SimCluster) -> Iterator[tuple[str, MetricsSnapshot]]:

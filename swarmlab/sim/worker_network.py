@@ -55,7 +55,7 @@ class WorkerNetwork:
 
     def __init__(
         self,
-        heap: EventQueue,
+        events: EventQueue,
         rng: random.Random,
         model: Callable[[], NetworkModel],
         *,
@@ -64,7 +64,7 @@ class WorkerNetwork:
         broken: Callable[[str, str], None],
     ) -> None:
         """`to_manager` and `to_worker` take (node, message, call), and `broken` (node, end that notices it)."""
-        self._heap = heap
+        self._events = events
         self._rng = rng
         self._model = model
         self._deliver = {"manager": to_manager, "worker": to_worker}
@@ -85,11 +85,11 @@ class WorkerNetwork:
         if bernoulli(self._rng, self._model().breaks):
             self.break_connection(node)
             return
-        arrival = api.after(self._heap.now, self._model().delay.draw(self._rng))
+        arrival = api.after(self._events.now, self._model().delay.draw(self._rng))
         arrival = max(arrival, link.last_arrival.get(end, arrival))
         link.last_arrival[end] = arrival
         incarnation = link.incarnation
-        self._heap.schedule_at(arrival, lambda: self._arrive(link, incarnation, end, message, call))
+        self._events.schedule_at(arrival, lambda: self._arrive(link, incarnation, end, message, call))
 
     def cut(self, node: str) -> None:
         """Separate the node from the managers."""
@@ -113,23 +113,23 @@ class WorkerNetwork:
         link = self.link(node)
         self._replace_connection(link)
         for end in ("manager", "worker"):
-            self._notice_at(link, end, self._heap.now)
+            self._notice_at(link, end, self._events.now)
 
     def close(self, node: str) -> None:
         """End the worker's process. Its machine closes the connection, so the manager soon notices it."""
         link = self.link(node)
         self.power_off(node)
         if not link.is_cut:
-            self._notice_at(link, "manager", api.after(self._heap.now, self._model().delay.draw(self._rng)))
+            self._notice_at(link, "manager", api.after(self._events.now, self._model().delay.draw(self._rng)))
 
     def leave(self, node: str) -> None:
         """Close the connection from the manager's end. The worker notices it at once, or later if the link is cut."""
         link = self.link(node)
         is_cut = link.is_cut
         self._replace_connection(link)
-        self._notice_at(link, "manager", self._heap.now)
+        self._notice_at(link, "manager", self._events.now)
         notice_delay = self._model().notice.draw(self._rng) if is_cut else api.Duration(0)
-        self._notice_at(link, "worker", api.after(self._heap.now, notice_delay))
+        self._notice_at(link, "worker", api.after(self._events.now, notice_delay))
 
     def power_off(self, node: str) -> None:
         """Cut the power of the worker's machine. The manager gets no sign of it."""
@@ -168,11 +168,11 @@ class WorkerNetwork:
         reached = link.up and not link.is_cut
         model = self._model()
         notice_delay = (model.delay if reached else model.notice).draw(self._rng)
-        self._notice_at(link, sender, api.after(self._heap.now, notice_delay))
+        self._notice_at(link, sender, api.after(self._events.now, notice_delay))
 
     def _notice_at(self, link: Link, end: str, at: api.Instant) -> None:
         incarnation = link.connections[end]
-        self._heap.schedule_at(at, lambda: self._notice(link, end, incarnation))
+        self._events.schedule_at(at, lambda: self._notice(link, end, incarnation))
 
     def _notice(self, link: Link, end: str, incarnation: int) -> None:
         if link.connections[end] != incarnation or (end == "worker" and not link.up):

@@ -18,8 +18,8 @@ from swarmlab.experiment.candidate_process import fork_server, open_catalog
 from swarmlab.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, Measure, parse_measures, prices_of_sizes
 from swarmlab.experiment.paired_runs import PairedRuns
 from swarmlab.experiment.runs import NO_COST, Arm, CandidateLimits, FailedRun, Run, RunResult, name_arms
-from swarmlab.plugin.circuit_breaker import LimitExceeded
-from swarmlab.plugin.loading import is_file, queue_specs, split_spec
+from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.loading import is_file, queue_specs, split_spec
 from swarmlab.strategy_search.baseline_cache import BaselineCache
 from swarmlab.strategy_search.default_task import CLUSTER, WORKLOAD
 from swarmlab.strategy_search.feedback import describe_runs

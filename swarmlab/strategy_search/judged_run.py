@@ -34,7 +34,7 @@ class JudgedRun(api.Value, frozen=True, kw_only=True):
 def run_judged(job: RunJob) -> JudgedRun | FailedRun:
     """Execute a run in this process."""
     waits = WaitObserver()
-    result = run_job(job, watch=None if job.run.queue else waits.watch)  # With a queue, a wait is a decision.
+    result = run_job(job, observer=None if job.run.queue else waits.follow)  # With a queue, a wait is a decision.
     return result if isinstance(result, FailedRun) else JudgedRun(result=result, waiting=waits.kinds())
 
 
@@ -47,7 +47,7 @@ class WaitObserver:
         self._times: dict[str, list[float]] = {}
         self._reasons: dict[str, Counter[str]] = {}
 
-    def watch(self, cluster: "CommittingCluster", _end: api.Duration) -> None:
+    def follow(self, cluster: "CommittingCluster", _end: api.Duration) -> None:
         """Follow a cluster from its first commit."""
         self._cluster = cluster
         cluster.subscribe(self._on_commit)
@@ -58,7 +58,7 @@ class WaitObserver:
             view: Snapshot = self._cluster.view
             for task in sorted(view.tasks(), key=lambda task: task.id):
                 if task.status.state < api.TaskState.ASSIGNED and task.desired_state <= api.TaskState.RUNNING:
-                    self._add(task, self._cluster.heap.now)
+                    self._add(task, self._cluster.events.now)
             self._cluster = None
         found = [
             WaitingKind(

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin import Catalog, Host, Move, Strategy, Trigger
-from swarmlab.plugin.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hook_implementations import require_hooks
-from swarmlab.plugin.loading import Offers, load_installed, load_plugin, load_strategy_class, raw_offers
-from swarmlab.plugin.validation import validate_strategy_class
+from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.hook_implementations import require_hooks
+from swarmlab.plugin.hosting.loading import Offers, load_installed, load_plugin, load_strategy_class, raw_offers
+from swarmlab.plugin.hosting.validation import validate_strategy_class
 from swarmlab.testing.cases import Case, service_name
 from swarmlab.testing.desk import SchedulerHarness
 from swarmlab.testing.hash_seed import find_hash_differences

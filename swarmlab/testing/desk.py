@@ -80,11 +80,11 @@ class SchedulerHarness(VirtualManager):
     @property
     def now(self) -> api.Instant:
         """The present time."""
-        return self.heap.now
+        return self.events.now
 
     @now.setter
     def now(self, at: api.Instant) -> None:
-        self.heap.now = at
+        self.events.now = at
 
     @property
     def assembly(self) -> ComponentRunner:
@@ -131,7 +131,7 @@ class SchedulerHarness(VirtualManager):
 
     def pass_time(self, span: int) -> None:
         """Advance the time and fire the timers that are due."""
-        self.heap.run_until(api.after(self.now, span))
+        self.events.run_until(api.after(self.now, span))
 
     def task(self, name: str) -> api.Task:
         found = self.view.task(api.TaskId(name))

@@ -14,9 +14,9 @@ from swarmlab.api.job_details import JobDependency, JobDetails
 from swarmlab.experiment.runs import Run, RunResult
 from swarmlab.experiment.simulate import simulate_trace
 from swarmlab.plugin import Catalog, Host
-from swarmlab.plugin.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hook_implementations import is_simulation_only
-from swarmlab.plugin.loading import load_installed
+from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.hook_implementations import is_simulation_only
+from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.testing.conformance import CASES, Report, Result
 from swarmlab.testing.hash_seed import DIFFERENCE, run_with_hash_seeds
 from swarmlab.traces import TaskKind, Trace, TraceJob

@@ -4,7 +4,7 @@ import re
 
 from swarmlab import api
 from swarmlab.plugin import API
-from swarmlab.plugin.loading import QUEUE_PREFIX
+from swarmlab.plugin.hosting.loading import QUEUE_PREFIX
 
 KINDS = ("strategy", "filter", "score", "observe", "queue")
 _NAME = re.compile(r"[a-z][a-z0-9]*(-[a-z0-9]+)*")

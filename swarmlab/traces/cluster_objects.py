@@ -23,7 +23,7 @@ from swarmlab.manager.constraint import (
     canonical_key,
     node_attribute,
 )
-from swarmlab.manager.scheduler.demand import group_of_service, reservations
+from swarmlab.manager.scheduler.columns.demand import group_of_service, reservations
 from swarmlab.manager.scheduler.filters import lacks_driver, lacks_platform
 from swarmlab.plugin import Group
 from swarmlab.traces.trace import TaskKind, TraceMachine

@@ -177,7 +177,7 @@ class SimulatedSwarm:
     async def _serve(self) -> None:
         plane = _SimControlPlane(self.cluster)
         async with asyncio.TaskGroup() as group:
-            events = EventLog(self.cluster.heap.clock)
+            events = EventLog(self.cluster.events.clock)
             lab = LabService(self.cluster.manager, self.cluster.host, events, group)
             async with control_server(self._socket, plane, None, lab):
                 self._ready.set()

@@ -95,7 +95,7 @@ def test_file_of_measured_use(swarm, tmp_path, option, is_read):
     file.write_text("")
     cluster = swarm(f"--strategy usage-aware --plugin usage_file --set usage_file.path={file} --set {option}")
     cluster.type("service create --name full --replicas 2 --reserve-cpu 2 --constraint node.hostname!=w1 nginx")
-    line = {"at": cluster.cluster.heap.now / 1e9, "node": "w1", "cpu": 3.9, "memory": 0}
+    line = {"at": cluster.cluster.events.now / 1e9, "node": "w1", "cpu": 3.9, "memory": 0}
     file.write_text(json.dumps(line) + "\n")
     cluster.pass_time("10s")
     cluster.type("service create --name web nginx")

@@ -88,8 +88,8 @@ def test_a_queue_that_works_again_preempts_again(swarm, tmp_path):
     file = tmp_path / "fragile.py"
     file.write_text(FRAGILE)
     cluster = swarm(f"--queue {file}", workers=1)
-    clock = cluster.cluster.heap.clock
-    cluster.cluster.host.caller.watch = SimpleNamespace(now=clock, run=lambda work, _: work())
+    clock = cluster.cluster.events.clock
+    cluster.cluster.host.caller.deadlines = SimpleNamespace(now=clock, run=lambda work, _: work())
     cluster.type(f"{JOB} low --reserve-cpu 4 any", f"{JOB} boom --reserve-cpu 4 any")
     cluster.pass_time("30s")
     cluster.type(f"{JOB} high --reserve-cpu 4 --label swarmlab.priority=1 any")

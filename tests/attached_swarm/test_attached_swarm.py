@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from waiting import PATIENCE_SECONDS
 
 from swarmlab import api
-from swarmlab.attached_swarm import AttachedConfig, AttachedSwarm, SwarmConnection
+from swarmlab.attached_swarm import AttachedSwarm, SwarmConfig, SwarmConnection
 from swarmlab.edges.docker import Engine
 from swarmlab.edges.grpc.client import Client
 from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
@@ -55,7 +55,7 @@ class SwarmWithWorkers:
     async def attach(self, **settings: object) -> AsyncIterator[Client]:
         """Attach to it, and yield a client of the control socket."""
         assert self.cluster.docker_api is not None
-        config = AttachedConfig(socket=self.folder / "attached.sock", **settings)
+        config = SwarmConfig(socket=self.folder / "attached.sock", **settings)
         connection = SwarmConnection(Engine(self.cluster.docker_api.address))
         async with AttachedSwarm(config, connection), Client(config.socket) as client:
             yield client
@@ -103,7 +103,7 @@ async def swarm(tmp_path: Path) -> AsyncIterator[SwarmWithWorkers]:
 async def attach_to(swarm: SwarmKitModel, folder: Path, **settings: object) -> AsyncIterator[Client]:
     """Attach to the model, and yield a client of the control socket."""
     async with model_engine(folder, swarm) as address:
-        config = AttachedConfig(socket=folder / "attached.sock", docker=address, **settings)
+        config = SwarmConfig(socket=folder / "attached.sock", docker=address, **settings)
         async with AttachedSwarm(config), Client(config.socket) as client:
             yield client
 
@@ -208,7 +208,7 @@ async def _has_compared(client: Client, tasks: int) -> bool:
 
 
 async def test_attach_keeps_the_halt_of_a_single_command_until_it_is_resumed(tmp_path: Path) -> None:
-    config = AttachedConfig(socket=tmp_path / "control.sock", failures_dir=tmp_path / "run")
+    config = SwarmConfig(socket=tmp_path / "control.sock", failures_dir=tmp_path / "run")
     async with model_engine(tmp_path, SwarmKitModel("a", "b")) as address:
         command = replace(config, docker=address)
         async with AttachedSwarm(command) as swarm:

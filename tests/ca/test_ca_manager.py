@@ -39,18 +39,18 @@ class CAManagerHarness:
     """A manager in virtual time, with the messages that it sent."""
 
     def __init__(self, authority: AuthorityPorts | None, **chosen: Any) -> None:
-        heap = EventQueue()
+        events = EventQueue()
         self.sent: list[tuple[str, Any, int]] = []
         ports = Ports(
-            clock=heap.clock,
-            timers=lambda fire: Timers(heap, fire),
+            clock=events.clock,
+            timers=lambda fire: Timers(events, fire),
             send=lambda to, message, call: self.sent.append((to, message, call)),
             record=lambda *_: None,
         )
         self.manager = Manager(
             ManagerConfig(seed=3), Host.load("spread"), ports, ImmediateProposer(), authority=authority
         )
-        founding, self.credentials = create_credentials(heap.clock(), random.Random(1), hostname="m1")
+        founding, self.credentials = create_credentials(events.clock(), random.Random(1), hostname="m1")
         self.founding: ClusterBootstrap = replace(founding, **chosen)
         used = self.founding if authority is not None else None
         self.manager.mutate(

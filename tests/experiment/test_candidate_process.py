@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from swarmlab.api import MILLISECOND, Duration, PluginError
 from swarmlab.experiment.runs import Run, RunResult
 from swarmlab.experiment.simulate import simulate
-from swarmlab.plugin.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 
 STRATEGY = """
 import os, subprocess, time

@@ -16,7 +16,7 @@ from swarmlab.cli.laboratory.data_folder import DATA
 from swarmlab.experiment.python_run import run_workload
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate
-from swarmlab.manager.scheduler.demand import job_of, occupies_node
+from swarmlab.manager.scheduler.columns.demand import job_of, occupies_node
 from swarmlab.plugin import Scores
 from swarmlab.traces.sources import open_trace
 

@@ -15,10 +15,10 @@ from swarmlab.experiment.power import power_controller
 from swarmlab.experiment.runs import OWN_FILES, CandidateLimits, Run
 from swarmlab.experiment.simulate import simulate, simulate_trace
 from swarmlab.kubernetes.store_labels import NODE_BOUND, is_node_bound
-from swarmlab.manager.scheduler.demand import occupies_node
+from swarmlab.manager.scheduler.columns.demand import occupies_node
 from swarmlab.manager.virtual_cluster import power_state
 from swarmlab.plugin import SECOND, Host, PowerPlan, hookimpl
-from swarmlab.plugin.loading import Offers, load_installed, raw_offers
+from swarmlab.plugin.hosting.loading import Offers, load_installed, raw_offers
 from swarmlab.testing import a_service
 from swarmlab.testing.job_conformance import job_conformance
 from swarmlab.traces.cluster_objects import task_kind

@@ -8,7 +8,7 @@ import aiohttp
 from attached_swarm.fake_engine import engine
 from waiting import PATIENCE_SECONDS
 
-from swarmlab.attached_swarm import AttachedConfig, AttachedSwarm
+from swarmlab.attached_swarm import AttachedSwarm, SwarmConfig
 from swarmlab.serving.config import MetricsConfig
 
 
@@ -30,7 +30,7 @@ async def test_an_attached_swarm_is_scraped_while_it_answers(tmp_path: Path) -> 
                 tmp_path, nodes=(200, nodes), swarm=(200, {"ID": "s1", "Spec": {"Name": "default"}}), events=(404, {})
             )
         )
-        config = AttachedConfig(docker=address, socket=tmp_path / "s", metrics=MetricsConfig(address="127.0.0.1:0"))
+        config = SwarmConfig(docker=address, socket=tmp_path / "s", metrics=MetricsConfig(address="127.0.0.1:0"))
         async with AttachedSwarm(config) as swarm:
             assert swarm.metrics is not None
             async with aiohttp.ClientSession(swarm.metrics.url) as session:

@@ -219,12 +219,12 @@ def test_two_clusters_with_the_same_strategy_stay_apart(tmp_path: Path) -> None:
 ATTACH = """
 import asyncio, sys
 from pathlib import Path
-from swarmlab.attached_swarm import AttachedConfig, AttachedSwarm, SwarmConnection
+from swarmlab.attached_swarm import SwarmConfig, AttachedSwarm, SwarmConnection
 from swarmlab.serving.config import MetricsConfig
 from swarmlab.edges.docker import Engine
 
 async def attach(_, docker, __, socket, ___, metrics):
-    config = AttachedConfig(socket=Path(socket), metrics=MetricsConfig(address=metrics), shadow=("binpack",))
+    config = SwarmConfig(socket=Path(socket), metrics=MetricsConfig(address=metrics), shadow=("binpack",))
     async with AttachedSwarm(config, SwarmConnection(Engine(docker))):
         await asyncio.Future()
 

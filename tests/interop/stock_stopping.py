@@ -11,7 +11,7 @@ from interop.stock_stage import Stage, attached
 from interop.stock_swarm import IMAGE, QUICK
 
 from swarmlab import api
-from swarmlab.attached_swarm import AttachedConfig, AttachedSwarm
+from swarmlab.attached_swarm import AttachedSwarm, SwarmConfig
 from swarmlab.store import Committed
 
 STOP_FIRST = ("--label", "swarmlab.rebalance.order=stop-first")
@@ -69,7 +69,7 @@ def each_state_of_a_task_arrives(stage: Stage) -> None:
                     ended.set()
 
     async def follow() -> None:
-        config = AttachedConfig(docker=stage.swarm.docker_host, socket=stage.swarm.manager.home / "states.sock")
+        config = SwarmConfig(docker=stage.swarm.docker_host, socket=stage.swarm.manager.home / "states.sock")
         async with AttachedSwarm(config) as swarm, asyncio.timeout(PATIENCE_SECONDS):
             stage.steps.checked(swarm.swarmkit is not None, "the socket is found")
             swarm.core.store.watch(None, on_commit)

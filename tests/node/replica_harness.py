@@ -21,7 +21,7 @@ class ReplicaFixture:
         self.group = group
         self.raft_id, self.name = recovered.member.raft_id, recovered.member.node_id
         rng = random.Random(f"{group.seed}/disk/{recovered.member.node_id}")
-        self.disk = SimDisk(group.heap, rng, lambda: group.disk_model, recovered)
+        self.disk = SimDisk(group.events, rng, lambda: group.disk_model, recovered)
         self.starts = 0
         self.records: list[tuple[str, dict]] = []
         #: Calls of "lead" and "resign", in order.
@@ -79,9 +79,9 @@ class ReplicaFixture:
         def tick() -> None:
             if self.up and self.replica is replica:
                 replica.tick()
-                self.group.heap.schedule_after(TICK, tick)
+                self.group.events.schedule_after(TICK, tick)
 
-        self.group.heap.schedule_after(TICK, tick)
+        self.group.events.schedule_after(TICK, tick)
 
 
 class ReplicaGroup:
@@ -89,11 +89,11 @@ class ReplicaGroup:
 
     def __init__(self, size: int = 3, seed: int = 1, **config: int) -> None:
         self.seed = seed
-        self.heap = EventQueue()
+        self.events = EventQueue()
         self.config = ReplicaConfig(**config)
         self.disk_model = DiskModel()
         self.mesh_model = ManagerNetworkModel()
-        self.mesh = ManagerNetwork(self.heap, random.Random(f"{seed}/mesh"), lambda: self.mesh_model)
+        self.mesh = ManagerNetwork(self.events, random.Random(f"{seed}/mesh"), lambda: self.mesh_model)
         founder = RaftMember(RaftId(11), NodeId("m1"), "m1:2377")
         self.seats = [ReplicaFixture(self, first_manager_state(founder))]
         self.run(1)
@@ -105,7 +105,7 @@ class ReplicaGroup:
 
     def made(self, seat: ReplicaFixture, replica: Replica) -> tuple[Store, Callable[[], None], Callable[[], None]]:
         """A store for one life, and what to call when its turn to lead begins and ends."""
-        return Store(replica, self.heap.clock, replica.snapshot), lambda: None, lambda: None
+        return Store(replica, self.events.clock, replica.snapshot), lambda: None, lambda: None
 
     def join(self, name: str) -> ReplicaFixture:
         """Admit that node, and start it."""
@@ -133,13 +133,13 @@ class ReplicaGroup:
         return [seat for seat in self.seats if seat is not leader and seat.up]
 
     def run(self, span: float) -> None:
-        self.heap.run_until(after(self.heap.now, seconds(span)))
+        self.events.run_until(after(self.events.now, seconds(span)))
 
     def until(self, ready, limit: float = 60) -> None:
-        end = after(self.heap.now, seconds(limit))
+        end = after(self.events.now, seconds(limit))
         while not ready():
-            assert self.heap.now < end, f"it did not happen within {limit} s (seed {self.seed})"
-            assert self.heap.step(), f"nothing will happen any more (seed {self.seed})"
+            assert self.events.now < end, f"it did not happen within {limit} s (seed {self.seed})"
+            assert self.events.step(), f"nothing will happen any more (seed {self.seed})"
 
     def cut_off(self, seat: ReplicaFixture) -> None:
         for other in self.seats:

@@ -78,13 +78,13 @@ class ManagerHarness:
     """A manager in virtual time, with the messages and events that it emitted."""
 
     def __init__(self, snapshot: Snapshot = EMPTY) -> None:
-        self.heap = EventQueue()
+        self.events = EventQueue()
         self.proposer = DeferredProposer()
         self.sent: list[tuple[str, Any, int]] = []
         self.proposed: list[tuple[str, Changes]] = []
         ports = Ports(
-            clock=self.heap.clock,
-            timers=lambda fire: Timers(self.heap, fire),
+            clock=self.events.clock,
+            timers=lambda fire: Timers(self.events, fire),
             send=lambda to, message, call: self.sent.append((to, message, call)),
             record=lambda *_: None,
             proposing=lambda source, changes, _: self.proposed.append((source, changes)),
@@ -185,7 +185,7 @@ def test_a_manager_that_does_not_lead_does_nothing() -> None:
     harness.mutate(lambda view, ids, now: create_service(view, spec(), ids, now))
     harness.manager.receive("n", "hello", 1)
     harness.manager.disconnected("n")
-    harness.heap.run_until(harness.heap.start + seconds(60))  # type: ignore[arg-type]
+    harness.events.run_until(harness.events.start + seconds(60))  # type: ignore[arg-type]
     assert (harness.proposed, harness.manager.view.tasks()) == ([], ())
     [(sender, error, call)] = harness.sent
     assert (sender, type(error), call) == ("n", NotLeader, 1)

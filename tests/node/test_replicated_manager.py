@@ -45,8 +45,8 @@ class Managers(ReplicaGroup):
             ManagerConfig(manager_id=node, seed=seat.starts),
             HOST,
             Ports(
-                clock=self.heap.clock,
-                timers=lambda fire: Timers(self.heap, fire),
+                clock=self.events.clock,
+                timers=lambda fire: Timers(self.events, fire),
                 send=lambda *_: None,
                 record=lambda part, event, fields: seat.records.append((f"{part}/{event}", dict(fields))),
             ),

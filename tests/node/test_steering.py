@@ -33,13 +33,13 @@ class StrategyHarness:
     """A manager that leads, possibly with the state of an earlier one."""
 
     def __init__(self, host: Host | None = None, snapshot: Snapshot = EMPTY) -> None:
-        self.heap = EventQueue()
+        self.events = EventQueue()
         self.records: list[tuple[str, Mapping[str, Any]]] = []
         proposer = DeferredProposer()
         proposer.at_once = True
         ports = Ports(
-            clock=self.heap.clock,
-            timers=lambda fire: Timers(self.heap, fire),
+            clock=self.events.clock,
+            timers=lambda fire: Timers(self.events, fire),
             send=lambda *_: None,
             record=lambda component, name, fields: self.records.append((name, fields)),
         )
@@ -87,7 +87,7 @@ def test_a_choice_is_in_force_with_the_commit_and_taken_back_with_another() -> N
     assert harness.in_use() == (ChosenStrategy(source="start", name="spread", formula=SPREAD),)
     harness.choose("binpack")
     harness.choose("least-allocated cpu_weight=3", "Fast")
-    now = harness.heap.clock()
+    now = harness.events.clock()
     cluster, pool = harness.in_use()
     assert (cluster.source, cluster.name, cluster.formula, cluster.parameters) == ("cluster", "binpack", PACK, {})
     assert (pool.source, pool.name, pool.parameters) == ("pool fast", "least-allocated", {"cpu_weight": "3"})
@@ -102,7 +102,7 @@ def test_a_choice_is_in_force_with_the_commit_and_taken_back_with_another() -> N
     harness.choose("", "fast")
     harness.choose("")
     assert [(one.source, one.name) for one in harness.in_use()] == [("start", "spread")]
-    assert harness.heap.clock() == now, "nothing had to be waited for"
+    assert harness.events.clock() == now, "nothing had to be waited for"
 
 
 def test_a_choice_outlives_the_manager() -> None:

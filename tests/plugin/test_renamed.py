@@ -72,3 +72,8 @@ def test_members_of_a_view_have_their_old_names() -> None:
     with pytest.warns(DeprecationWarning, match=r"^ClusterView\.(room|hurried|wishes) is deprecated: use"):
         assert (view.room(group).tolist(), view.hurried, view.wishes(group)) == ([2], False, ())
     assert set(ClusterView.__renamed__) == {"hurried", "misfit", "room", "wishes"}
+
+
+def test_modules_of_the_host_keep_their_old_paths():
+    with pytest.warns(DeprecationWarning, match="use swarmlab.plugin.hosting.host"):
+        assert importlib.import_module("swarmlab.plugin.host").Host is importlib.import_module("swarmlab.plugin").Host

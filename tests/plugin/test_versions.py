@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from swarmlab.plugin import Host, PluginError, Strategy, hookimpl
-from swarmlab.plugin.validation import check_api, source_location
+from swarmlab.plugin.hosting.validation import check_api, source_location
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 from swarmlab.api import TaskState, name_of
 from swarmlab.manager.meter.meter import StoreCounters
-from swarmlab.manager.scheduler.demand import is_active, occupies_node
+from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node
 from swarmlab.metrics.catalogue import CATALOGUE
 from swarmlab.metrics.registry import MetricRegistry
 from swarmlab.sim import SimCluster

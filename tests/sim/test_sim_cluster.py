@@ -295,7 +295,7 @@ def test_missing_task_on_a_node_is_reported() -> None:
     cluster.run_for(seconds(60))
     executor = cluster.worker("w1").executor
     [lost] = executor.running
-    executor._tasks[lost].exit(cluster.heap.now, 1)
+    executor._tasks[lost].exit(cluster.events.now, 1)
     assert list(unsettled_reasons(cluster)) == [f"task {lost} is RUNNING in the store, but node w1 does not run it"]
     del executor._tasks[lost]
     assert list(unsettled_reasons(cluster)) == [f"task {lost} is RUNNING in the store, but node w1 does not run it"]
@@ -341,7 +341,7 @@ def test_task_history_is_limited() -> None:
     for _ in range(4):
         [task] = cluster.worker("w1").executor.running
         run = cluster.worker("w1").executor._tasks[task]
-        run.exit(cluster.heap.now, 1)
+        run.exit(cluster.events.now, 1)
         cluster.kill_worker("w1", tasks_too=False)
         cluster.start_worker("w1")
         cluster.run_for(seconds(20))

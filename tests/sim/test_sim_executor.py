@@ -28,9 +28,9 @@ class ExecutorHarness:
     """Simulated executor with its results; `log` has them as texts with their times."""
 
     def __init__(self, model: TaskModel = STEADY, seed: int = 1) -> None:
-        self.heap = EventQueue()
+        self.events = EventQueue()
         self.executor = SimExecutor(
-            self.heap.clock, self.heap.schedule_at, random.Random(seed), ExecutorModel(default=model).of
+            self.events.clock, self.events.schedule_at, random.Random(seed), ExecutorModel(default=model).of
         )
         self.log: list[str] = []
         self.results: list[Executed] = []
@@ -50,15 +50,15 @@ class ExecutorHarness:
 
     def pass_time(self, span: float) -> list[str]:
         """Advance the time to the next result, at most by `span` seconds, and return the new log."""
-        before, end = len(self.log), self.heap.now + seconds(span)
-        while len(self.log) == before and (due := self.heap.next_due()) is not None and due <= end:
-            self.heap.run_until(due)
+        before, end = len(self.log), self.events.now + seconds(span)
+        while len(self.log) == before and (due := self.events.next_due()) is not None and due <= end:
+            self.events.run_until(due)
         return self.log[before:]
 
     def _on_executed(self, event: Executed) -> None:
         self.results.append(event)
         result = f": {event.error}" if event.error is not None else ""
-        self.log.append(f"{between(self.heap.start, self.heap.now) / 1e9:g} {event.operation.value}{result}")
+        self.log.append(f"{between(self.events.start, self.events.now) / 1e9:g} {event.operation.value}{result}")
 
 
 def _task(name: str) -> Task:
@@ -113,9 +113,9 @@ def test_task_ends_without_an_agent() -> None:
     harness.do(PREPARE, START)
     harness.begin(WAIT)
     harness.executor.connect(lambda _: None)
-    harness.heap.run_until(harness.heap.start + seconds(12.9))  # type: ignore[arg-type]
+    harness.events.run_until(harness.events.start + seconds(12.9))  # type: ignore[arg-type]
     assert harness.executor.running == ("t",)
-    harness.heap.run_until(harness.heap.start + seconds(13))  # type: ignore[arg-type]
+    harness.events.run_until(harness.events.start + seconds(13))  # type: ignore[arg-type]
     assert not harness.executor.running
     harness.executor.connect(harness._on_executed)
     assert harness.do(SHUTDOWN, WAIT) == ["13 shutdown", "13 wait: task: non-zero exit (7)"]
@@ -179,7 +179,7 @@ def test_interrupted_operation_has_no_effect(
     harness = ExecutorHarness(TaskModel(prepare=spread(2), start=spread(2), stop=spread(2)))
     harness.do(*before)
     harness.begin(operation)
-    harness.heap.run_until(harness.heap.now + seconds(1))  # type: ignore[arg-type]
+    harness.events.run_until(harness.events.now + seconds(1))  # type: ignore[arg-type]
     harness.executor.interrupt(Interrupt(TaskId("t")))
     harness.executor.interrupt(Interrupt(TaskId("t")))
     log = harness.pass_time(100)

@@ -27,7 +27,7 @@ def read_during_partition(seed: int, freeze: float = 0) -> list[str]:
     old = managers.wait_for_leader()
     managers.slowdowns[old.name] = 3
     pace = RandomDuration(median=seconds(0.05), sigma=0.5)
-    until = after(cluster.heap.now, seconds(15))
+    until = after(cluster.events.now, seconds(15))
     workload = ClientWorkload(cluster, 5, pace, until, random.Random(seed))
     cluster.run_for(seconds(2))
     if freeze:
@@ -63,11 +63,11 @@ def test_an_old_leader_refuses_writes_for_as_long_as_it_shows_old_data() -> None
     cluster.request(register.create("1"))
     isolate(managers, old)
     while managers.leader in (old, None):
-        assert cluster.heap.step()
+        assert cluster.events.step()
     seen = register.read(cluster.view)
     assert seen is not None
     cluster.request(register.remove(seen))
-    gateway = client_workload.ClientGateway(cluster.heap, random.Random(1), managers)
+    gateway = client_workload.ClientGateway(cluster.events, random.Random(1), managers)
     errors: list[Exception | None] = []
     gateway.write(old, register.create("2"), lambda _, error: errors.append(error))
     cluster.run_for(seconds(1))

@@ -14,10 +14,10 @@ class NetworkHarness:
     """Network of one node, with a log of deliveries and broken connections."""
 
     def __init__(self, model: NetworkModel = PLAIN, seed: int = 1) -> None:
-        self.heap = EventQueue()
+        self.events = EventQueue()
         self.log: list[str] = []
         self.network = WorkerNetwork(
-            self.heap,
+            self.events,
             random.Random(seed),
             lambda: model,
             to_manager=lambda node, message, call: self._add(f"{node} -> manager: {message} #{call}"),
@@ -36,12 +36,12 @@ class NetworkHarness:
     def wait(self, span: float) -> list[str]:
         """Advance the time by `span` seconds, and return what happened."""
         self.log.clear()
-        self.heap.run_until(self.heap.start + self.elapsed + seconds(span))  # type: ignore[arg-type]
+        self.events.run_until(self.events.start + self.elapsed + seconds(span))  # type: ignore[arg-type]
         return list(self.log)
 
     @property
     def elapsed(self) -> Duration:
-        return between(self.heap.start, self.heap.now)
+        return between(self.events.start, self.events.now)
 
     def _add(self, text: str) -> None:
         self.log.append(text)

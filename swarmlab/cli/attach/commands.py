@@ -48,10 +48,10 @@ def _say(text: str) -> None:
 @asynccontextmanager
 async def _swarm(options: argparse.Namespace, shared: dict[str, Any]) -> AsyncIterator["AttachedCluster"]:
     """Attach to a Docker Swarm, and print what happens there. `shared`: fields of every configuration."""
-    from swarmlab.attached_swarm import AttachedConfig, AttachedSwarm
+    from swarmlab.attached_swarm import AttachedSwarm, SwarmConfig
 
     state_dir = state_directory(options.state_dir or str(state_directory() / "attached"))
-    config = call_with_flags(AttachedConfig, options, state_dir=state_dir, failures_dir=runtime_directory(), **shared)
+    config = call_with_flags(SwarmConfig, options, state_dir=state_dir, failures_dir=runtime_directory(), **shared)
     async with AttachedSwarm(config) as swarm:
         _say(f"attached to {swarm.description}, socket {config.socket}")
         if swarm.swarmkit is not None:

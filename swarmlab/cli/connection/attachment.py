@@ -30,7 +30,7 @@ async def attached_socket(options: argparse.Namespace, missing: Path) -> AsyncIt
         raise Unreachable(nothing)
     if os.environ.get("SWARMLAB_SOCKET"):
         raise Unreachable(f"{nothing}. SWARMLAB_SOCKET is set; without it, the command also looks for a Docker Swarm")
-    from swarmlab.attached_swarm import AttachedConfig, AttachedSwarm, connect_swarm
+    from swarmlab.attached_swarm import AttachedSwarm, SwarmConfig, connect_swarm
     from swarmlab.manager.rebalancer.state import load_state
 
     try:
@@ -38,7 +38,7 @@ async def attached_socket(options: argparse.Namespace, missing: Path) -> AsyncIt
     except api.SwarmlabError as error:
         raise Unreachable(f"{nothing}. A Docker Swarm was looked for, too: {error}") from error
     with temporary_socket() as socket:
-        config = AttachedConfig(socket=socket, failures_dir=runtime_directory())
+        config = SwarmConfig(socket=socket, failures_dir=runtime_directory())
         async with AttachedSwarm(config, connection) as swarm:
             print(f"This is {swarm.description}; no cluster of swarmlab runs here.", file=sys.stderr)
             if swarm.core.is_moving:

@@ -27,7 +27,7 @@ from swarmlab.edges.plugins.confinement import confine, keep_apart, prepare_conf
 from swarmlab.edges.plugins.plugin_server import PluginServer, default_memory
 from swarmlab.edges.plugins.plugin_wire import LARGEST_REQUEST, ForkRequest, WaitRequest, members_of, types_of
 from swarmlab.plugin import Group, Placement, Strategy
-from swarmlab.plugin.loading import load_installed
+from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.process.message_socket import connect_owner
 
 

@@ -45,7 +45,7 @@ from swarmlab.plugin import (
     Strategy,
     hookimpl,
 )
-from swarmlab.plugin.circuit_breaker import CodeInterrupted, LimitExceeded
+from swarmlab.plugin.hosting.circuit_breaker import CodeInterrupted, LimitExceeded
 from swarmlab.plugin.jobs import ClusterPlacer, JobPlacer
 from swarmlab.process.message_socket import MessageSocket, OversizedMessage
 from swarmlab.process.owned_process import OwnedProcess, Program, StartProcess

@@ -37,9 +37,8 @@ from swarmlab.edges.plugins.plugin_wire import (
     types_of,
 )
 from swarmlab.plugin import API, Catalog, ClusterView, NodeTable, Option, Strategy
-from swarmlab.plugin.hook_implementations import HookFunction, collect_hook_implementations, is_simulation_only
-from swarmlab.plugin.jobs import ClusterPlacer, JobPlacer
-from swarmlab.plugin.loading import (
+from swarmlab.plugin.hosting.hook_implementations import HookFunction, collect_hook_implementations, is_simulation_only
+from swarmlab.plugin.hosting.loading import (
     is_file,
     is_strategy,
     load_installed,
@@ -48,10 +47,11 @@ from swarmlab.plugin.loading import (
     load_strategy_class,
     use_source,
 )
-from swarmlab.plugin.pool import PoolLoop
-from swarmlab.plugin.registry import create_strategy
-from swarmlab.plugin.shortcuts import is_stateless, is_stateless_plugin, places_in_order, queue_needs_room
-from swarmlab.plugin.validation import check_type, constructor_parameters
+from swarmlab.plugin.hosting.pool import PoolLoop
+from swarmlab.plugin.hosting.registry import create_strategy
+from swarmlab.plugin.hosting.shortcuts import is_stateless, is_stateless_plugin, places_in_order, queue_needs_room
+from swarmlab.plugin.hosting.validation import check_type, constructor_parameters
+from swarmlab.plugin.jobs import ClusterPlacer, JobPlacer
 from swarmlab.process.message_socket import MessageSocket, connect_owner
 
 #: Most memory that the process may use: this share of the machine's.

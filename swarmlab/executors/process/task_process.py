@@ -116,10 +116,10 @@ class TaskProcess:
         child = self._child
         assert child is not None
         async with asyncio.TaskGroup() as group:
-            watch = group.create_task(self._stop_if_unhealthy(self._watch_health)) if self._watch_health else None
+            checks = group.create_task(self._stop_if_unhealthy(self._watch_health)) if self._watch_health else None
             await asyncio.shield(child.ended)
-            if watch is not None:
-                watch.cancel()
+            if checks is not None:
+                checks.cancel()
         await self._wait_children(child.pid)
         await self._reaper.sweep(self.directories.task, ProcessSession(child.pid, child.started))
         code = await child.reap()
@@ -185,8 +185,8 @@ class TaskProcess:
             await asyncio.sleep(pause)
             pause = min(2 * pause, 16 * LINGER_SECONDS)
 
-    async def _stop_if_unhealthy(self, watch: Callable[[], Awaitable[str]]) -> None:
-        why = await watch()
+    async def _stop_if_unhealthy(self, until_unhealthy: Callable[[], Awaitable[str]]) -> None:
+        why = await until_unhealthy()
         assert self.record is not None
         self.save_record(replace(self.record, unhealthy=why))
         await self.stop()

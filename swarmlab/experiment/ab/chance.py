@@ -10,7 +10,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from swarmlab.experiment.runs import Run
-from swarmlab.plugin.loading import GROUP, is_file, load_installed, queue_specs, split_spec
+from swarmlab.plugin.hosting.loading import GROUP, is_file, load_installed, queue_specs, split_spec
 
 #: Modules and attributes that give random or scrambled numbers. `random_` has the shipped strategy.
 _SOURCES = frozenset({"random", "random_", "rng", "secrets", "uuid", "urandom", "hashlib", "crc32", "adler32"})

@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.component.virtual_time import EPOCH
 from swarmlab.experiment.repacking import empty_view, find_unplaceable
-from swarmlab.manager.scheduler.demand import to_group
+from swarmlab.manager.scheduler.columns.demand import to_group
 from swarmlab.plugin import Host
 from swarmlab.traces import Trace
 from swarmlab.traces.trace import LISTED_IN_NOTE, TaskKind, amounts, job_bounds

@@ -27,7 +27,7 @@ class ElasticTracePlayer(TracePlayer):
             super()._begin_job(job)
             return
         lifetime = self._sizes.start(job, self._elapsed, len(names), self._speed(job, len(tasks)))
-        end = api.after(self._control_plane.heap.now, api.Duration(lifetime))
+        end = api.after(self._control_plane.events.now, api.Duration(lifetime))
         for name in names:
             self._end_of[name] = end
             heapq.heappush(self._ends, (end, name))

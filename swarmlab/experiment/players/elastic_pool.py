@@ -12,11 +12,11 @@ from swarmlab import api
 from swarmlab.experiment.players.elastic_work import ElasticJobs, ElasticProgress
 from swarmlab.experiment.players.pool_player import PoolCluster, PoolPlayer
 from swarmlab.experiment.players.trace_objects import task_spec
-from swarmlab.manager.scheduler.demand import to_group
+from swarmlab.manager.scheduler.columns.demand import to_group
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Placement
+from swarmlab.plugin.hosting.pool import PoolLoop, TurnFunction
 from swarmlab.plugin.jobs import JobState, TaskDemand, Units, check_resize, with_size
-from swarmlab.plugin.pool import PoolLoop, TurnFunction
 from swarmlab.traces.transforms import scale_resources
 
 

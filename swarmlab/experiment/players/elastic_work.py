@@ -12,10 +12,10 @@ from swarmlab.experiment.players.trace_objects import job_labels, task_spec, to_
 from swarmlab.experiment.players.work_progress import WorkProgress
 from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.size_history import SizeHistory
-from swarmlab.manager.scheduler.demand import to_group
+from swarmlab.manager.scheduler.columns.demand import to_group
 from swarmlab.plugin import Host, JobNode
+from swarmlab.plugin.decisions import InvalidResult
 from swarmlab.plugin.job_sizes import SizeLimits, SizeModel
-from swarmlab.plugin.validation import InvalidResult
 from swarmlab.traces import Trace
 from swarmlab.traces.jobs import MOST_TASKS
 from swarmlab.traces.trace import LONGEST, with_columns

@@ -25,7 +25,7 @@ from swarmlab.plugin import Host
 from swarmlab.traces import Trace, TraceMachine
 
 #: Called with the cluster and the duration of the run before it begins.
-Watcher = Callable[[CommittingCluster, api.Duration], None]
+RunObserver = Callable[[CommittingCluster, api.Duration], None]
 
 
 class WorkloadPlayer(Protocol):
@@ -76,15 +76,15 @@ def create_player(
     on_record: Recorder,
     spans: list[int],
     measure: Callable[[ObservedCluster], RunMetrics],
-    watchers: Sequence[Watcher],
+    observers: Sequence[RunObserver],
 ) -> tuple[ObservedCluster, WorkloadPlayer, RunMetrics]:
     """Return a new cluster, its player, and the metrics that `measure` creates for it.
 
-    `spans` gets the real nanoseconds of each decision. `watchers` need commits, which a pool does not have.
+    `spans` gets the real nanoseconds of each decision. `observers` need commits, which a pool does not have.
     """
     trace, nodes = prepared.trace, prepared.nodes
     has_meter = is_metered(prepared.machines)
-    if not watchers and not has_meter and is_pool_run(run, trace, prepared.machines, host):
+    if not observers and not has_meter and is_pool_run(run, trace, prepared.machines, host):
         pool = (PoolCluster if prepared.elastic is None else ElasticPoolCluster)(trace, prepared.specs, nodes[0], host)
         metrics = measure(pool)
         play = PoolPlayer if prepared.elastic is None else partial(ElasticPoolPlayer, prepared.elastic)
@@ -106,8 +106,8 @@ def create_player(
         metrics.read_power = PowerMeter(cluster, run.warmup).read
         if host.hooks.powers:
             PowerController(cluster)
-    for watch in watchers:
-        watch(cluster, prepared.end)
+    for observer in observers:
+        observer(cluster, prepared.end)
     create = TracePlayer if prepared.elastic is None else partial(ElasticTracePlayer, prepared.elastic)
     player = create(
         trace,

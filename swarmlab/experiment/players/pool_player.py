@@ -26,12 +26,12 @@ from swarmlab.manager.scheduler import SchedulerColumns
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.virtual_cluster import Recorder
 from swarmlab.plugin import Host
-from swarmlab.plugin.hook_implementations import HookFunction
+from swarmlab.plugin.decisions import InvalidResult
+from swarmlab.plugin.hosting.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS
+from swarmlab.plugin.hosting.pool import NEVER, TIME_SLICE, PoolDecisions, PoolLoop, PoolRequest
+from swarmlab.plugin.hosting.shortcuts import queue_needs_room
 from swarmlab.plugin.jobs import GPU, JobState, Units
-from swarmlab.plugin.loading import DEFAULT_PLUGINS
-from swarmlab.plugin.pool import NEVER, TIME_SLICE, PoolDecisions, PoolLoop, PoolRequest
-from swarmlab.plugin.shortcuts import queue_needs_room
-from swarmlab.plugin.validation import InvalidResult
 from swarmlab.store import EMPTY, Snapshot, apply
 from swarmlab.traces import ENDLESS, Trace, TraceMachine
 
@@ -78,7 +78,7 @@ class PoolCluster:
     moves = 0
 
     def __init__(self, trace: Trace, specs: Sequence[api.TaskSpec], node: api.Node, host: Host) -> None:
-        self.heap = EventQueue(EPOCH)
+        self.events = EventQueue(EPOCH)
         self.trace, self.node, self.host = trace, node, host
         self._specs = specs
         #: No plugin of such a run has a say in where tasks fit, so the samples need not ask them.
@@ -91,7 +91,7 @@ class PoolCluster:
         #: Number of tasks of each job. Only an elastic one can have several.
         self.sizes = [1] * len(trace)
         #: Time of the last arrival, start, preemption or end.
-        self.last_change = self.heap.start
+        self.last_change = self.events.start
         self._snapshot = apply(EMPTY, api.Changes.atomic(api.Create(node)).groups, EPOCH, 1).snapshot
         self._columns = SchedulerColumns()
         self._columns.reset(self._snapshot)
@@ -101,7 +101,7 @@ class PoolCluster:
     @property
     def elapsed(self) -> api.Duration:
         """Virtual time since the start."""
-        return api.between(self.heap.start, self.heap.now)
+        return api.between(self.events.start, self.events.now)
 
     @property
     def view(self) -> Snapshot:
@@ -115,7 +115,7 @@ class PoolCluster:
     def current_view(self) -> SchedulerView:
         """Return the view that a scheduler would have now, without the pending tasks."""
         columns, snapshot = self.placement()
-        return columns.cluster_view(snapshot, self.heap.now, random.Random(0), self._plain_host)
+        return columns.cluster_view(snapshot, self.events.now, random.Random(0), self._plain_host)
 
     def count_waiting(self) -> int:
         """Return the number of jobs that wait."""
@@ -123,7 +123,7 @@ class PoolCluster:
 
     def call_at(self, at: api.Instant, observe: Callable[[], None]) -> None:
         """Call `observe` after the decisions of this instant."""
-        self.heap.schedule_at(at, observe)
+        self.events.schedule_at(at, observe)
 
     def placement(self) -> tuple[SchedulerColumns, Snapshot]:
         """Return the load of the node, and a snapshot with the node and the running tasks."""
@@ -142,7 +142,7 @@ class PoolCluster:
                 actions.append(api.Create(task))
                 self._stored[job] = task.id
         if actions:
-            applied = apply(self._snapshot, (tuple(actions),), self.heap.now, self._snapshot.version + 1)
+            applied = apply(self._snapshot, (tuple(actions),), self.events.now, self._snapshot.version + 1)
             self._snapshot = applied.snapshot
             self._columns.apply_commit(applied.snapshot, applied.changes)
         return self._columns, self._snapshot
@@ -199,11 +199,11 @@ class PoolPlayer:
         self._numbers = {job.name: number for number, job in enumerate(trace.jobs)}
         #: The jobs that can start, their arrivals, and how many of them were sent and have arrived.
         self._jobs: list[int] = np.flatnonzero(~rejected).tolist()
-        self._arrivals: list[api.Instant] = [*(trace.at[~rejected] + cluster.heap.start).tolist(), api.Instant(2**63)]
+        self._arrivals: list[api.Instant] = [*(trace.at[~rejected] + cluster.events.start).tolist(), api.Instant(2**63)]
         self._sent = self._arrived = 0
         #: Heap of (end, running job).
         self._ends: list[tuple[int, int]] = []
-        self._last_end = cluster.heap.start
+        self._last_end = cluster.events.start
         #: Input of the next request.
         self._victims: list[tuple[str, api.Duration | None, int]] = []
         #: Number of turns with preemptions since the last end.
@@ -232,7 +232,7 @@ class PoolPlayer:
 
     def run_until(self, elapsed: api.Duration) -> None:
         """Run the simulation until `elapsed`."""
-        until = api.after(self._cluster.heap.start, elapsed)
+        until = api.after(self._cluster.events.start, elapsed)
         while (last := self._arrivals[min(self._sent + _MOST_ARRIVALS, len(self._jobs))]) < until:
             self._decide_until(last)
         self._decide_until(until)
@@ -241,13 +241,13 @@ class PoolPlayer:
     def run_until_jobs_end(self, horizon: api.Duration) -> None:
         """Run until the last job has ended or nothing can start any more, at most until `horizon` unless that is 0."""
         cluster = self._cluster
-        limit = api.after(cluster.heap.start, horizon) if horizon else NEVER
+        limit = api.after(cluster.events.start, horizon) if horizon else NEVER
         decisions = self._decide_until(limit, trace_player.MOST_IDLE_EVENTS)
         end = max([self._last_end, *cluster.running.values()])
         if cluster.waiting or self._arrived < len(self._jobs):
-            end = max(end, cluster.heap.start + cluster.trace.span) + trace_player.SETTLED
+            end = max(end, cluster.events.start + cluster.trace.span) + trace_player.SETTLED
             end = limit if decisions.has_timer else max(end, decisions.now)
-        end = max(end, cluster.heap.now)
+        end = max(end, cluster.events.now)
         self._pass_time(api.Instant(min(end, limit)), inclusive=True)
 
     def run_until_all_start(self) -> None:
@@ -306,16 +306,16 @@ class PoolPlayer:
             raise InvalidResult(f"gave {type(decisions).__name__}, wanted: decisions")
         for text in decisions.notes:
             self._cluster.host.add_note(text)
-        heap, next_sample = self._cluster.heap, 0
+        events, next_sample = self._cluster.events, 0
         for now, victims, starts, span in decisions.turns:
-            if not heap.now <= now <= until:
-                raise InvalidResult(f"decides at {now} ns, wanted: from {heap.now} to {until}")
+            if not events.now <= now <= until:
+                raise InvalidResult(f"decides at {now} ns, wanted: from {events.now} to {until}")
             if next_sample < now:
                 self._pass_time(now)
-                next_sample = heap.next_due() or NEVER
+                next_sample = events.next_due() or NEVER
             else:
                 self._end_and_arrive(now)
-                heap.now = now
+                events.now = now
             self._spans.append(span)
             self._cluster.last_change = now
             self._carry_out(now, victims, starts)
@@ -328,13 +328,13 @@ class PoolPlayer:
 
     def _pass_time(self, until: api.Instant, *, inclusive: bool = False) -> None:
         """Handle the ends and arrivals until then, and the samples before it; if `inclusive`, also those at it."""
-        heap = self._cluster.heap
-        while (due := heap.next_due()) is not None and due < until + inclusive:
+        events = self._cluster.events
+        while (due := events.next_due()) is not None and due < until + inclusive:
             self._end_and_arrive(due)
             self._update_metrics()
-            heap.step()
+            events.step()
         self._end_and_arrive(until)
-        heap.now = until
+        events.now = until
         if inclusive:
             self._update_metrics()
 
@@ -372,7 +372,7 @@ class PoolPlayer:
         self._free = free = free[0] - units[0], free[1] - units[1], free[2] - units[2]
         if free[0] < 0 or free[1] < 0 or free[2] < 0:
             raise InvalidResult(f"starts the job {name!r}, wanted: one that has room")
-        elapsed = api.Duration(now - cluster.heap.start)
+        elapsed = api.Duration(now - cluster.events.start)
         end = cluster.running[job] = now + self._begin_job(job, elapsed)
         self.progress.job_nodes[job] = self._node_name
         heappush(self._ends, (end, job))

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.experiment.players.trace_objects import service_spec
 from swarmlab.manager.controlapi import create_service, scale_service
-from swarmlab.manager.orchestrator.slots import age_key, is_live
+from swarmlab.manager.task_states import age_key, is_live
 from swarmlab.manager.virtual_cluster import VirtualCluster
 from swarmlab.traces import ENDLESS, Trace
 
@@ -31,7 +31,7 @@ class ReplicaPlayer:
         self._control_plane = control_plane
         self._on_start = on_start
         #: The latest end of a lifetime that has begun.
-        self.last_end = control_plane.heap.start
+        self.last_end = control_plane.events.start
         #: {kind: its service}, and {service: indexes of the replicas that have not started yet}.
         self._services: dict[int, api.ServiceId] = {}
         self._unstarted: dict[api.ServiceId, deque[int]] = {}
@@ -46,7 +46,7 @@ class ReplicaPlayer:
             return self._scale(known, len(numbers))
         cluster = self._control_plane
         spec = service_spec(self._trace.kinds[kind], len(numbers))
-        changes, service = create_service(cluster.view, spec, cluster.ids, cluster.heap.now)
+        changes, service = create_service(cluster.view, spec, cluster.ids, cluster.events.now)
         self._services[kind] = service.id
         self._unstarted[service.id] = deque(numbers)
         return changes
@@ -61,11 +61,11 @@ class ReplicaPlayer:
         self._on_start(number, lifetime)
         if lifetime == ENDLESS:
             return
-        end = api.after(self._control_plane.heap.now, api.Duration(lifetime))
+        end = api.after(self._control_plane.events.now, api.Duration(lifetime))
         self.last_end = max(self.last_end, end)
         if end not in self._shrinks:
             self._shrinks[end] = {}
-            self._control_plane.heap.schedule_at(end, lambda: self._shrink(end))
+            self._control_plane.events.schedule_at(end, lambda: self._shrink(end))
         self._shrinks[end].setdefault(int(self._trace.kind[number]), []).append(task.slot)
 
     def _replicas(self, service_id: api.ServiceId) -> tuple[api.Service, int]:

@@ -107,10 +107,10 @@ class TracePlayer:
         self._pending = 0
         self._period = max(1, trace.span // REPORTS)
         #: Time of the last arrival, machine event or reported end.
-        self._last_change = api.after(control_plane.heap.start, trace.span)
+        self._last_change = api.after(control_plane.events.start, trace.span)
         self._submitter: JobSubmitter | None = None
         if needs_submitter(trace):
-            start, submit = control_plane.heap.start, control_plane.scheduler.submit_job
+            start, submit = control_plane.events.start, control_plane.scheduler.submit_job
             self._submitter = JobSubmitter(trace, self._rejected, self.progress, start, submit)
         control_plane.subscribe(self._on_commit)
         self._schedule_arrival()
@@ -128,14 +128,14 @@ class TracePlayer:
 
     def run_until(self, elapsed: api.Duration) -> None:
         """Run the simulation until `elapsed`."""
-        until = api.after(self._control_plane.heap.start, elapsed)
+        until = api.after(self._control_plane.events.start, elapsed)
         while self._step(until):
             pass
-        self._control_plane.heap.run_until(until)
+        self._control_plane.events.run_until(until)
 
     def run_until_jobs_end(self, horizon: api.Duration) -> None:
         """Run until the last job has ended or nothing can start any more, at most until `horizon` unless that is 0."""
-        limit = api.after(self._control_plane.heap.start, horizon) if horizon else _NEVER
+        limit = api.after(self._control_plane.events.start, horizon) if horizon else _NEVER
         self._run_while(lambda: self._open_job_tasks > 0, limit)
 
     def run_until_all_start(self) -> None:
@@ -151,16 +151,16 @@ class TracePlayer:
             last = max(last, self._control_plane.switching_until)
             until = limit if self._ends else min(limit, api.after(last, SETTLED))
             if not self._step(until):
-                self._control_plane.heap.run_until(until)
+                self._control_plane.events.run_until(until)
                 return
             if timer is not None and self.last_task_change >= timer:  # The tasks that it has placed must yet begin.
                 self._last_change = max(self._last_change, self.last_task_change)
-            self._idle_turns += is_idle and self._control_plane.heap.now == timer
+            self._idle_turns += is_idle and self._control_plane.events.now == timer
 
     def _step(self, until: api.Instant) -> bool:
         """Report the next ends, or run the next event. Return False if there is none until then."""
-        heap = self._control_plane.heap
-        due = heap.next_due()
+        events = self._control_plane.events
+        due = events.next_due()
         limit = until if due is None else min(due, until)
         if self._ends and (report_time := self._report_time(self._ends[0][0], limit)) <= limit:
             self._end(report_time)
@@ -168,10 +168,10 @@ class TracePlayer:
         if due is None or due > until:
             return False
         if self._trace.jobs and self._next_arrival is not None and self._next_arrival.at == due:
-            heap.now = due  # Arrivals come before the timer of a queue.
+            events.now = due  # Arrivals come before the timer of a queue.
             self._control_plane.commit(self._pop_arrivals())
             return True
-        return heap.step()
+        return events.step()
 
     def _report_time(self, end: api.Instant, limit: api.Instant) -> api.Instant:
         """Return when an end is reported. `limit`: time of the next event.
@@ -185,17 +185,17 @@ class TracePlayer:
             return end
         if end > limit or not (self._pending or host.registry.rebalance_strategy is not None):
             return max(end, limit)
-        start = self._control_plane.heap.start
+        start = self._control_plane.events.start
         period = min(self._period, REPORT_PERIOD) if 0 < self._pending <= LONG_QUEUE else self._period
         return api.after(start, api.Duration(-(-(end - start) // period) * period))
 
     @property
     def _elapsed(self) -> int:
-        return self._control_plane.heap.now - self._control_plane.heap.start
+        return self._control_plane.events.now - self._control_plane.events.start
 
     def _schedule(self, elapsed: int, action: Callable[[], None]) -> ScheduledEvent:
-        heap = self._control_plane.heap
-        return heap.schedule_at(api.after(heap.start, api.Duration(elapsed)), action)
+        events = self._control_plane.events
+        return events.schedule_at(api.after(events.start, api.Duration(elapsed)), action)
 
     # --- arrivals
 
@@ -280,11 +280,11 @@ class TracePlayer:
                     preempted.append(task)
             elif type(task) is api.Node and task.status.state is api.NodeState.DOWN and change.kind is _UPDATED:
                 lost += [each for each in event.view.tasks_on(task.id) if not each.service_id]
-        heap = self._control_plane.heap
+        events = self._control_plane.events
         if lost:
-            heap.schedule_at(heap.now, lambda: self._create_again(lost))
+            events.schedule_at(events.now, lambda: self._create_again(lost))
         if preempted:
-            heap.schedule_at(heap.now, lambda: self._requeue(preempted))
+            events.schedule_at(events.now, lambda: self._requeue(preempted))
 
     def _is_pending(self, task: api.Task) -> bool:
         if task.status.state >= _ASSIGNED:
@@ -327,7 +327,7 @@ class TracePlayer:
     def _begin_lifetime(self, name: api.TaskId, speed: float = 1.0) -> None:
         lifetime = self.progress.start(_number(name), self._elapsed, speed)
         if lifetime != ENDLESS:
-            end = self._end_of[name] = api.after(self._control_plane.heap.now, api.Duration(lifetime))
+            end = self._end_of[name] = api.after(self._control_plane.events.now, api.Duration(lifetime))
             heapq.heappush(self._ends, (end, name))
 
     def _set_times(self, number: int, lifetime: int) -> None:
@@ -336,7 +336,7 @@ class TracePlayer:
 
     def _end(self, until: api.Instant) -> None:
         """Delete all tasks whose lifetime has ended. With jobs, arrivals of that instant are in the same commit."""
-        heap = self._control_plane.heap
+        events = self._control_plane.events
         ended: list[api.TaskId] = []
         first = last = self._ends[0][0]
         while self._ends and self._ends[0][0] <= until:
@@ -345,18 +345,18 @@ class TracePlayer:
             if self._end_of.pop(name, None) is not None:
                 self._open_job_tasks -= self._forget(name) and bool(self.progress.times.is_work[_number(name)])
                 ended.append(name)
-        heap.now = max(heap.now, last)
+        events.now = max(events.now, last)
         self._preemptions = 0 if ended else self._preemptions
-        self._last_change = max(self._last_change, heap.now)
+        self._last_change = max(self._last_change, events.now)
         if self._pending:
-            self.longest_delay = max(self.longest_delay, heap.now - first)
+            self.longest_delay = max(self.longest_delay, events.now - first)
         changes = api.Changes.each([api.Delete(api.Task, name) for name in ended])
         if self._submitter is not None:
             for job in dict.fromkeys(map(self._job_of, ended)):
                 if job != NO_JOB and job not in self._job_tasks:
                     self._submitter.gate.on_end(job, self._elapsed)
             changes += self._pop_arrivals()
-        elif self._trace.jobs and self._next_arrival is not None and self._next_arrival.at == heap.now:
+        elif self._trace.jobs and self._next_arrival is not None and self._next_arrival.at == events.now:
             changes += self._pop_arrivals()
         self._control_plane.commit(changes)
 

@@ -12,7 +12,7 @@ from swarmlab.experiment.power.machine_labels import boot_time_of
 from swarmlab.experiment.power.power_meter import occupancy_change
 from swarmlab.kubernetes.store_labels import is_node_bound
 from swarmlab.manager.moves import MOVE_TO
-from swarmlab.manager.scheduler.demand import group_key, is_active, occupies_node, to_group
+from swarmlab.manager.scheduler.columns.demand import group_key, is_active, occupies_node, to_group
 from swarmlab.manager.scheduler.filters import CONSTRAINTS, READY, RESOURCES
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.virtual_cluster import VirtualCluster, power_state
@@ -29,7 +29,7 @@ class PowerController:
     """Gives the plugin that switches machines its calls. Arrays are in the order of the node table."""
 
     def __init__(self, cluster: VirtualCluster) -> None:
-        self._cluster, self._heap = cluster, cluster.heap
+        self._cluster, self._events = cluster, cluster.events
         nodes = sorted(cluster.view.nodes(), key=lambda node: node.id)
         self._ids = [node.id for node in nodes]
         self._places = {node: place for place, node in enumerate(self._ids)}
@@ -41,9 +41,9 @@ class PowerController:
         #: Nodes whose state and idleness are out of date, as an ordered set.
         self._changed = dict.fromkeys(self._ids)
         self._idle_calls = self._quick_calls = 0
-        self._last_call = self._heap.now
+        self._last_call = self._events.now
         self._next_call: ScheduledEvent | None = None
-        self._call_at(self._heap.now)
+        self._call_at(self._events.now)
         self._attempts: JobAttempts = {}
         cluster.subscribe(self._on_commit)
         cluster.scheduler.subscribe_attempts(self._on_attempts)
@@ -51,8 +51,8 @@ class PowerController:
     def _on_attempts(self, attempts: JobAttempts) -> None:
         self._attempts = attempts
         if self._idle_calls < MOST_IDLE_CALLS:  # The run must not end with the last timer of the queue.
-            self._cluster.switching_until = max(self._cluster.switching_until, self._heap.now)
-        self._call_at(self._heap.now)
+            self._cluster.switching_until = max(self._cluster.switching_until, self._events.now)
+        self._call_at(self._events.now)
 
     def _on_commit(self, event: Committed) -> None:
         for change in event.changes:
@@ -63,7 +63,7 @@ class PowerController:
                 self._changed[new.node_id] = None
                 if occupancy_change(change) and not is_node_bound(event.view.service(new.service_id)):
                     self._idle_calls = self._quick_calls = 0
-        self._call_at(self._heap.now)
+        self._call_at(self._events.now)
 
     def _call_at(self, at: api.Instant) -> None:
         """Schedule a call, unless an earlier one is scheduled."""
@@ -71,11 +71,11 @@ class PowerController:
             if self._next_call.at <= at:
                 return
             self._next_call.cancel()
-        self._next_call = self._heap.schedule_at(at, self._call)
+        self._next_call = self._events.schedule_at(at, self._call)
 
     def _call(self) -> None:
-        cluster, now, self._next_call = self._cluster, self._heap.now, None
-        if self._heap.next_due() == now:  # The other events of this instant come first.
+        cluster, now, self._next_call = self._cluster, self._events.now, None
+        if self._events.next_due() == now:  # The other events of this instant come first.
             self._call_at(now)
             return
         self._count_call(now)

@@ -5,8 +5,8 @@ from collections import Counter
 
 from swarmlab import api
 from swarmlab.experiment.power.machine_labels import PRICE
-from swarmlab.manager.scheduler.demand import occupies_node, reservation_of
-from swarmlab.manager.scheduler.node_units import to_units
+from swarmlab.manager.scheduler.columns.demand import occupies_node, reservation_of
+from swarmlab.manager.scheduler.queue.node_units import to_units
 from swarmlab.manager.virtual_cluster import VirtualCluster, power_state
 from swarmlab.plugin import WHOLE, NodePeriod
 from swarmlab.store import Committed

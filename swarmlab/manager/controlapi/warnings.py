@@ -23,7 +23,7 @@ from swarmlab.manager.constraint import (
     node_attribute,
 )
 from swarmlab.manager.controlapi.nodes import engine_labels
-from swarmlab.manager.scheduler.demand import generic_supplies, held_units
+from swarmlab.manager.scheduler.columns.demand import generic_supplies, held_units
 from swarmlab.plugin import OWN, WHOLE, Term, affinity_terms, families, format_term
 from swarmlab.settings import SERVICE_SETTINGS
 from swarmlab.store import Snapshot

@@ -11,7 +11,7 @@ from swarmlab.kubernetes.store_labels import is_kubernetes
 from swarmlab.manager.forecast.what_if import apply_what_if, describe_what_if
 from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.orchestrator.update import IN_PROGRESS
-from swarmlab.manager.scheduler.demand import is_active, occupies_node
+from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node
 from swarmlab.manager.virtual_cluster import DecisionState, VirtualCluster
 from swarmlab.plugin import Host
 from swarmlab.store import Committed, Snapshot
@@ -56,7 +56,7 @@ class DisruptionTracker:
             yield f"{name}: a waiting task takes the room that is free first, which may be on another node"
 
     def _on_commit(self, event: Committed) -> None:
-        now = self._cluster.heap.now
+        now = self._cluster.events.now
         freed_nodes = set[api.NodeId]()
         for change in event.changes:
             old = change.old if isinstance(change.old, api.Task) else None

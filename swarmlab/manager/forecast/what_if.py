@@ -93,10 +93,10 @@ def _fail(node_id: api.NodeId, cluster: VirtualCluster) -> None:
 def _deploy(spec: api.ServiceSpec, cluster: VirtualCluster) -> None:
     present = cluster.view.by_name(api.Service, spec.annotations.name)
     if present is None:
-        cluster.commit(create_service(cluster.view, spec, cluster.ids, cluster.heap.now)[0])
+        cluster.commit(create_service(cluster.view, spec, cluster.ids, cluster.events.now)[0])
     elif present.spec != spec:
         version = present.meta.version.index
-        cluster.commit(update_service(cluster.view, present.id, version, spec, Rollback.NONE, cluster.heap.now)[0])
+        cluster.commit(update_service(cluster.view, present.id, version, spec, Rollback.NONE, cluster.events.now)[0])
 
 
 def _scale(service_id: api.ServiceId, replicas: int, cluster: VirtualCluster) -> None:
@@ -114,7 +114,7 @@ def _scale(service_id: api.ServiceId, replicas: int, cluster: VirtualCluster) ->
         )
     if wanted != spec:
         version = service.meta.version.index
-        cluster.commit(update_service(cluster.view, service_id, version, wanted, Rollback.NONE, cluster.heap.now)[0])
+        cluster.commit(update_service(cluster.view, service_id, version, wanted, Rollback.NONE, cluster.events.now)[0])
 
 
 def _add_nodes(template: api.NodeTemplate, cluster: VirtualCluster) -> None:

@@ -11,7 +11,7 @@ import numpy.typing as npt
 
 from swarmlab import api
 from swarmlab.kubernetes.store_labels import is_node_bound
-from swarmlab.manager.scheduler.node_columns import CopyOnWriteArray, NodeColumns
+from swarmlab.manager.scheduler.columns.node_columns import CopyOnWriteArray, NodeColumns
 from swarmlab.metrics import quality
 from swarmlab.metrics.arm_sample import ArmSample
 from swarmlab.metrics.registry import Labels, LazyGauge, MetricRegistry

@@ -19,17 +19,8 @@ from swarmlab.component import (
 )
 from swarmlab.manager.constraint import Constraints
 from swarmlab.manager.orchestrator.slot_reconciler import last_serving_task
-from swarmlab.manager.orchestrator.slots import (
-    SlotKey,
-    age_key,
-    has_stopped,
-    is_live,
-    may_suit_other_tasks,
-    mode_if_any,
-    slot_of,
-    tasks_at,
-    with_desired_state,
-)
+from swarmlab.manager.orchestrator.slots import may_suit_other_tasks, mode_if_any, with_desired_state
+from swarmlab.manager.task_states import SlotKey, age_key, has_stopped, is_live, slot_of, tasks_at
 from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
 
 MESSAGE = "task rejected by constraint enforcer"

@@ -8,16 +8,9 @@ from swarmlab import api
 from swarmlab.component import ProposalItem
 from swarmlab.manager.orchestrator.orchestrator import EVERYTHING, MOST_NEW_TASKS, Orchestrator
 from swarmlab.manager.orchestrator.slot_reconciler import SlotChanges, needs_no_task, reconcile_slot
-from swarmlab.manager.orchestrator.slots import (
-    ServiceContext,
-    SlotKey,
-    has_stopped,
-    is_live,
-    slot_of,
-    tasks_at,
-    with_desired_state,
-)
+from swarmlab.manager.orchestrator.slots import ServiceContext, with_desired_state
 from swarmlab.manager.orchestrator.update import is_in_progress, with_update_completed
+from swarmlab.manager.task_states import SlotKey, has_stopped, is_live, slot_of, tasks_at
 from swarmlab.store import Snapshot
 
 

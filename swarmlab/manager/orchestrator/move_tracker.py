@@ -13,7 +13,7 @@ from swarmlab.manager.moves import (
     is_move,
     is_stop_first,
 )
-from swarmlab.manager.orchestrator.slots import created_at, has_stopped, is_live
+from swarmlab.manager.task_states import created_at, has_stopped, is_live
 from swarmlab.plugin import Move
 from swarmlab.store import Snapshot
 

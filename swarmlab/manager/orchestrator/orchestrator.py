@@ -28,17 +28,12 @@ from swarmlab.manager.orchestrator.slot_reconciler import (
 from swarmlab.manager.orchestrator.slots import (
     ServiceContext,
     ServiceContexts,
-    SlotKey,
-    has_stopped,
-    is_live,
     mode_if_any,
     must_leave_node,
-    node_is_lost,
     node_keeps_tasks,
-    slot_of,
-    tasks_at,
 )
 from swarmlab.manager.orchestrator.update import IN_PROGRESS, PAUSED, Rollout
+from swarmlab.manager.task_states import SlotKey, has_stopped, is_live, node_is_lost, slot_of, tasks_at
 from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
 
 #: Used in place of a slot number: the update of the service, and the whole service.

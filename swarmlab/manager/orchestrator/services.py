@@ -42,17 +42,13 @@ from swarmlab.manager.orchestrator.slot_reconciler import (
 from swarmlab.manager.orchestrator.slots import (
     ServiceContext,
     ServiceContexts,
-    SlotKey,
-    age_key,
-    has_stopped,
-    is_live,
     may_suit_other_tasks,
     must_leave_node,
     node_keeps_tasks,
-    tasks_at,
     with_desired_state,
 )
 from swarmlab.manager.orchestrator.update import Rollout
+from swarmlab.manager.task_states import SlotKey, age_key, has_stopped, is_live, tasks_at
 from swarmlab.plugin import Move
 from swarmlab.store import Snapshot
 

@@ -35,16 +35,12 @@ from swarmlab.manager.moves import (
 )
 from swarmlab.manager.orchestrator.slots import (
     ServiceContext,
-    SlotKey,
-    age_key,
-    created_at,
-    has_stopped,
-    is_live,
     may_restart,
     must_leave_node,
     restart_time,
     with_desired_state,
 )
+from swarmlab.manager.task_states import SlotKey, age_key, created_at, has_stopped, is_live
 from swarmlab.plugin import Move
 from swarmlab.plugin.move_rules import NOT_REPLICATED, not_running
 from swarmlab.store import Snapshot

@@ -13,6 +13,16 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.manager.constraint import Constraints
 from swarmlab.manager.moves import MOVE_TIMEOUT, is_stop_first
+from swarmlab.manager.task_states import (
+    SlotKey,
+    age_key,
+    created_at,
+    ended_at,
+    has_stopped,
+    is_live,
+    newest_task,
+    node_is_lost,
+)
 from swarmlab.store import Snapshot
 
 #: How long a replacement waits for the old task to stop, from its own creation. Source: SwarmKit `restart.go`.
@@ -21,59 +31,6 @@ OLD_TASK_TIMEOUT = api.MINUTE
 
 #: Final states that no shutdown causes.
 _WITHOUT_SHUTDOWN = (api.TaskState.COMPLETE, api.TaskState.FAILED, api.TaskState.REJECTED)
-# Read for every task of every commit: a name of the module is faster than one of the class.
-_RUNNING, _COMPLETE = api.TaskState.RUNNING, api.TaskState.COMPLETE
-
-
-class SlotKey(NamedTuple):
-    """Key of a slot: a number for replicated services and jobs, a node for global ones."""
-
-    service: api.ServiceId
-    number: int = 0
-    node: api.NodeId = api.NodeId("")
-
-
-def slot_of(task: api.Task, mode: api.Mode) -> SlotKey:
-    """Return the slot of the task of a service with this mode."""
-    if mode.is_global:
-        return SlotKey(task.service_id, 0, task.node_id)
-    return SlotKey(task.service_id, task.slot)
-
-
-def tasks_at(view: Snapshot, key: SlotKey) -> tuple[api.Task, ...]:
-    """Return all tasks in the slot, also ended ones, oldest first."""
-    if key.node:
-        found: Iterable[api.Task] = (task for task in view.tasks_on(key.node) if task.service_id == key.service)
-    else:
-        found = view.tasks_in(key.service, key.number)
-    tasks = tuple(found)
-    return tasks if len(tasks) < 2 else tuple(sorted(tasks, key=age_key))
-
-
-def age_key(task: api.Task) -> tuple[int, str]:
-    """Sort key: oldest first, tasks of the same instant by id."""
-    return task.meta.created_at or 0, task.id
-
-
-def is_live(task: api.Task) -> bool:
-    """Return whether the task fills its slot, or is meant to: its desired state is COMPLETE or an earlier one."""
-    return task.desired_state <= _COMPLETE
-
-
-def has_stopped(task: api.Task) -> bool:
-    """Return whether the task ended for any reason, or was given up."""
-    return task.status.state > _RUNNING
-
-
-def ended_at(task: api.Task) -> api.Instant:
-    """Return when the task ended, by the manager's clock if it recorded the end."""
-    status = task.status
-    return status.applied_at or status.timestamp or api.Instant(0)
-
-
-def created_at(task: api.Task) -> api.Instant:
-    """Return when the task was created."""
-    return task.meta.created_at or api.Instant(0)
 
 
 def node_keeps_tasks(node: api.Node | None) -> bool:
@@ -95,19 +52,9 @@ def may_suit_other_tasks(node: api.Node, old: api.Node) -> bool:
     )
 
 
-def node_is_lost(node: api.Node | None) -> bool:
-    """Return whether the node will send no more status of its tasks: it was removed or is DOWN."""
-    return node is None or node.status.state == api.NodeState.DOWN
-
-
 def must_leave_node(view: Snapshot, task: api.Task) -> bool:
     """Return whether the task has a node that may not keep it."""
     return bool(task.node_id) and not node_keeps_tasks(view.node(task.node_id))
-
-
-def newest_task(tasks: Sequence[api.Task]) -> api.Task | None:
-    """Return the task that was created last, or None."""
-    return max(tasks, key=age_key, default=None)
 
 
 def mode_if_any(service: api.Service) -> api.Mode | None:

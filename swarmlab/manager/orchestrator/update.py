@@ -16,16 +16,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.orchestrator.slots import (
-    ServiceContext,
-    SlotKey,
-    created_at,
-    ended_at,
-    ended_without_shutdown,
-    has_stopped,
-    is_live,
-    tasks_at,
-)
+from swarmlab.manager.orchestrator.slots import ServiceContext, ended_without_shutdown
+from swarmlab.manager.task_states import SlotKey, created_at, ended_at, has_stopped, is_live, tasks_at
 from swarmlab.store import Snapshot
 
 #: Time for a new task to run, in addition to the monitor time, before it counts as failed.

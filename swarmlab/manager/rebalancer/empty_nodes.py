@@ -28,7 +28,7 @@ from swarmlab.manager.rebalancer.planner import (
 from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.target_search import TargetChoice, TargetSearch
 from swarmlab.manager.rebalancer.triggers import waits_for_room
-from swarmlab.manager.scheduler.demand import is_active, occupies_node
+from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Flags, Host, Move
 from swarmlab.store import Snapshot

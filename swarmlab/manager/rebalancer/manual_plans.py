@@ -9,7 +9,6 @@ from msgspec.structs import asdict, replace
 
 from swarmlab import api
 from swarmlab.manager.moves import is_healthy
-from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.manager.rebalancer.empty_nodes import format_pause, is_open, plan_emptying, plan_spare, write_paused_note
 from swarmlab.manager.rebalancer.plan_execution import FAILED, MOVED, PlanExecution
 from swarmlab.manager.rebalancer.planner import PlanScope, VettedPlan, plan_moves
@@ -19,7 +18,8 @@ from swarmlab.manager.rebalancer.rules import UNREADABLE_IMAGE, SlotRules, is_cl
 from swarmlab.manager.rebalancer.settings import AUTO, format_settings
 from swarmlab.manager.rebalancer.state import MoveBudget, PlanRecord
 from swarmlab.manager.rebalancer.triggers import find_waiting
-from swarmlab.manager.scheduler.view import to_service_view, to_task_view
+from swarmlab.manager.scheduler.object_views import to_service_view, to_task_view
+from swarmlab.manager.task_states import is_live
 from swarmlab.plugin import Host, Move, ServiceView, Strategy, Trigger
 from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
 from swarmlab.store import Snapshot

@@ -6,7 +6,8 @@ from swarmlab import api
 from swarmlab.manager.mounts import find_mounted_data, find_shared_writes
 from swarmlab.manager.moves import STOP_FIRST, load_promise
 from swarmlab.manager.rebalancer.rules import SlotRules, find_image, has_health_check, runs_containers
-from swarmlab.manager.scheduler.view import SchedulerView, to_service_view, to_task_view
+from swarmlab.manager.scheduler.object_views import to_service_view, to_task_view
+from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Move
 from swarmlab.plugin.move_rules import is_below
 from swarmlab.store import Snapshot

@@ -31,7 +31,6 @@ from swarmlab.manager.moves import (
     load_promise,
     takes_service_down,
 )
-from swarmlab.manager.orchestrator.slots import age_key, created_at, has_stopped, is_live
 from swarmlab.manager.rebalancer.plan_execution import (
     BEGUN,
     DROPPED,
@@ -54,6 +53,7 @@ from swarmlab.manager.rebalancer.state import (
     StateWriter,
     find_move_of,
 )
+from swarmlab.manager.task_states import age_key, created_at, has_stopped, is_live
 from swarmlab.plugin import Move, MoveRules, Trigger
 from swarmlab.store import Snapshot
 

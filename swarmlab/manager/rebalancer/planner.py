@@ -15,15 +15,17 @@ from swarmlab.manager.constraint import unmet_constraints
 from swarmlab.manager.moves import ORDER, START_FIRST, STOP_FIRST, TASK_GONE, max_unavailable, takes_service_down
 from swarmlab.manager.node_losses import NodeLosses
 from swarmlab.manager.orchestrator.slot_reconciler import blocking_reason
-from swarmlab.manager.orchestrator.slots import ServiceContexts, SlotKey, created_at, is_live, tasks_at
+from swarmlab.manager.orchestrator.slots import ServiceContexts
 from swarmlab.manager.rebalancer.notes import write_notes, write_shared_note, write_usage_note
 from swarmlab.manager.rebalancer.preference_guard import PreferenceGuard
 from swarmlab.manager.rebalancer.rules import ExcludedTasks, SlotRules, VettingContext
 from swarmlab.manager.rebalancer.settings import with_settings
 from swarmlab.manager.rebalancer.state import MoveBudget
-from swarmlab.manager.scheduler.pods.pod_violations import find_pod_violations
+from swarmlab.manager.scheduler.object_views import to_service_view, to_task_view
+from swarmlab.manager.scheduler.pod_violations import find_pod_violations
 from swarmlab.manager.scheduler.scheduler import SchedulerColumns
-from swarmlab.manager.scheduler.view import SchedulerView, to_service_view, to_task_view
+from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.manager.task_states import SlotKey, created_at, is_live, tasks_at
 from swarmlab.plugin import (
     Host,
     Move,

@@ -51,7 +51,8 @@ class PreferenceGuard:
             return None
         table = done.without_tasks((move.task,)).table
         name = find_worsened(pod, move.service, table, source, target)
-        is_default = not name and done.spread_by_default(done.group_of(move.service)) is not None
+        group = done.group_of(move.service)
+        is_default = not name and done.rules(group).spreads_by_default(group)
         if is_default and is_less_spread(pod, move.service, table, source, target):
             name = "the default spreading by zone and node"
         return api.Reason("policy", "{} is met less on the target", (name,)) if name else None

@@ -27,7 +27,6 @@ from swarmlab.manager.moves import (
     promise_id,
 )
 from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, LossTimes, NodeLosses
-from swarmlab.manager.orchestrator.slots import has_stopped
 from swarmlab.manager.rebalancer.oscillation import OscillationDetector
 from swarmlab.manager.rebalancer.plan_execution import MOVED, UNDER_WAY
 from swarmlab.manager.rebalancer.plan_executor import PlanExecutor, find_held_moves, find_lost_replicas
@@ -38,8 +37,9 @@ from swarmlab.manager.rebalancer.rules import SlotRules, VettingContext
 from swarmlab.manager.rebalancer.settings import AUTO, PLAN, TRIAL, RebalancerSettings, format_settings
 from swarmlab.manager.rebalancer.state import RESOURCE_ID, RebalancerState, load_state
 from swarmlab.manager.rebalancer.triggers import PendingTriggers, RoomQueue, waits_for_room
+from swarmlab.manager.scheduler.object_views import to_service_view
 from swarmlab.manager.scheduler.scheduler import fault_records
-from swarmlab.manager.scheduler.view import to_service_view
+from swarmlab.manager.task_states import has_stopped
 from swarmlab.plugin import Host, PluginError, Trigger
 from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
 

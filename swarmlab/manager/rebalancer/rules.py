@@ -48,7 +48,7 @@ from swarmlab.manager.moves import (
 )
 from swarmlab.manager.node_losses import LossTimes
 from swarmlab.manager.rebalancer.state import MoveRecord, RebalancerState
-from swarmlab.manager.scheduler.view import to_task_view
+from swarmlab.manager.scheduler.object_views import to_task_view
 from swarmlab.plugin import Group, Move, MoveRules, NodeTable, Refusals, ServiceView, TaskView, Trigger
 from swarmlab.plugin.move_rules import (
     JOBS,

@@ -10,9 +10,9 @@ from typing import NamedTuple
 from swarmlab import api
 from swarmlab.kubernetes.rules import NODE_LABEL, NodeTraits, parse_label
 from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, NodeLosses
-from swarmlab.manager.orchestrator.slots import is_live
 from swarmlab.manager.rebalancer.settings import RebalancerSettings
-from swarmlab.manager.scheduler.demand import group_of_service, is_active, occupies_node
+from swarmlab.manager.scheduler.columns.demand import group_of_service, is_active, occupies_node
+from swarmlab.manager.task_states import is_live
 from swarmlab.plugin import Host, Trigger
 from swarmlab.store import Snapshot
 

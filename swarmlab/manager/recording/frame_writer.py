@@ -28,7 +28,7 @@ CHANGES_PER_STEP = 200
 
 
 def encode_history(
-    snapshot: Snapshot, entries: Iterable[bytes], cast: PluginHostConfig, release: str, salt: bytes | None
+    snapshot: Snapshot, entries: Iterable[bytes], plugins: PluginHostConfig, release: str, salt: bytes | None
 ) -> Iterator[bytes]:
     """Encode what a store has kept as a recording: the commits and their times, but not the times of decisions.
 
@@ -54,7 +54,7 @@ def encode_history(
             cluster=cluster.id if cluster is not None else api.ClusterId(""),
             version=snapshot.version,
             objects=sum(map(snapshot.count, api.KINDS)),
-            cast=cast,
+            cast=plugins,
         )
     )
     for _, chunk in encode_chunks(snapshot, redactor.redact_object):

@@ -7,11 +7,11 @@ import msgspec
 from msgspec import field
 
 from swarmlab import api
-from swarmlab.manager.scheduler.job_queue import TurnRecord
-from swarmlab.manager.scheduler.node_columns import FailureHistory
+from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
+from swarmlab.manager.scheduler.queue.job_queue import TurnRecord
 from swarmlab.plugin import Host, Samples
-from swarmlab.plugin.host import PREEMPTION_BUDGET
-from swarmlab.plugin.loading import load_installed, replace_defaults
+from swarmlab.plugin.hosting.host import PREEMPTION_BUDGET
+from swarmlab.plugin.hosting.loading import load_installed, replace_defaults
 from swarmlab.process.message_socket import encode_message, pop_message
 from swarmlab.store import Snapshot, decode_chunks
 

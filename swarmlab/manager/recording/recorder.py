@@ -7,7 +7,7 @@ from swarmlab import api
 from swarmlab.component import Effect, Event
 from swarmlab.manager.rebalancer import PlanWithContext
 from swarmlab.manager.recording.frames import MovesPlanned, RoundFrame
-from swarmlab.manager.scheduler.job_queue import TurnRecord
+from swarmlab.manager.scheduler.queue.job_queue import TurnRecord
 from swarmlab.plugin import Host
 from swarmlab.store import BecameLeader, Committed
 

@@ -12,7 +12,7 @@ from swarmlab.component import Record
 from swarmlab.manager.recording.frames import AnyFrame, Gap, RoundFrame, SnapshotStart
 from swarmlab.manager.recording.replayer import FrameReplayer, ReplayedCommit, TaskPlacement
 from swarmlab.manager.recording.shadow_scheduler import RoundResult, StrategyCall
-from swarmlab.manager.scheduler.demand import reservations
+from swarmlab.manager.scheduler.columns.demand import reservations
 from swarmlab.metrics.quality import imbalance
 from swarmlab.plugin import NOT_SEARCHED, Host, Placement, Plan, PluginError, Strategy, parse_choice
 

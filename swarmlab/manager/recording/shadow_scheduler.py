@@ -9,10 +9,10 @@ from swarmlab.manager.rebalancer import load_state
 from swarmlab.manager.rebalancer.planner import VettedPlan, plan_moves
 from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.recording.frames import MovesPlanned, RoundFrame
+from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
 from swarmlab.manager.scheduler.decision_history import DecisionHistory
-from swarmlab.manager.scheduler.job_queue import JobQueue, TurnRecord
-from swarmlab.manager.scheduler.node_columns import FailureHistory
 from swarmlab.manager.scheduler.pending_tasks import PendingTasks
+from swarmlab.manager.scheduler.queue.job_queue import JobQueue, TurnRecord
 from swarmlab.manager.scheduler.round import SchedulingRound
 from swarmlab.manager.scheduler.run_times import find_runs, is_counting, with_runs
 from swarmlab.manager.scheduler.scheduler import SchedulerColumns

@@ -13,9 +13,9 @@ import numpy as np
 from swarmlab import api
 from swarmlab.manager.scheduler import filters
 from swarmlab.manager.scheduler.affinity_index import AffinityIndex
-from swarmlab.manager.scheduler.demand import is_active, occupies_node
+from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node
+from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.manager.scheduler.filters import ALLOWED, WANTED
-from swarmlab.manager.scheduler.node_table import BranchNodeTable
 from swarmlab.plugin import (
     OWN,
     Counts,

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence, Set
 from typing import TypeVar
 
 from swarmlab import api
-from swarmlab.manager.scheduler.demand import group_of_service
+from swarmlab.manager.scheduler.columns.demand import group_of_service
 from swarmlab.plugin import (
     OWN,
     ClusterView,

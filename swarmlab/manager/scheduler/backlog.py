@@ -7,12 +7,12 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from swarmlab import api
-from swarmlab.manager.orchestrator.slots import age_key
-from swarmlab.manager.scheduler.demand import Key, group_key, job_of, to_group
-from swarmlab.manager.scheduler.node_table import BranchNodeTable
+from swarmlab.manager.scheduler.columns.demand import Key, group_key, job_of, to_group
+from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.manager.scheduler.pending_tasks import TaskBatch, group_tasks, to_batches
 from swarmlab.manager.scheduler.room import ShapeRefusals, TaskShape, shape_of
-from swarmlab.plugin.shortcuts import PlanShortcuts
+from swarmlab.manager.task_states import age_key
+from swarmlab.plugin.hosting.shortcuts import PlanShortcuts
 from swarmlab.store import Snapshot
 
 #: With fewer tasks that a round has left pending, a backlog takes more time than it saves.

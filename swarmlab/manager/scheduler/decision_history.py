@@ -9,9 +9,9 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.scheduler.demand import group_prefix
+from swarmlab.manager.scheduler.columns.demand import group_prefix
+from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.manager.scheduler.filters import count_shortages, refusal_texts, unmasked
-from swarmlab.manager.scheduler.node_table import BranchNodeTable
 from swarmlab.plugin import (
     ClusterView,
     Counts,

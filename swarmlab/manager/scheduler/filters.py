@@ -24,9 +24,9 @@ from swarmlab.manager.constraint import (
     unmet_constraints,
 )
 from swarmlab.manager.network_troubles import unreached_nodes
-from swarmlab.manager.scheduler.demand import has_cluster_volumes
-from swarmlab.manager.scheduler.devices import WHOLES, WIDEST
-from swarmlab.manager.scheduler.node_table import BaseColumns, BranchNodeTable
+from swarmlab.manager.scheduler.columns.demand import has_cluster_volumes
+from swarmlab.manager.scheduler.columns.devices import WHOLES, WIDEST
+from swarmlab.manager.scheduler.columns.node_table import BaseColumns, BranchNodeTable
 from swarmlab.manager.scheduler.pods.pod_filter import HOST_PORTS as HOST_PORTS
 from swarmlab.manager.scheduler.pods.pod_filter import (
     PODS_ALLOWED,

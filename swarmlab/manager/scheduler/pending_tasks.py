@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.manager.moves import MOVE_TO
-from swarmlab.manager.orchestrator.slots import age_key
-from swarmlab.manager.scheduler.demand import NO_VERSION, Key, group_id, group_key
+from swarmlab.manager.scheduler.columns.demand import NO_VERSION, Key, group_id, group_key
+from swarmlab.manager.task_states import age_key
 
 #: Label of a task whose node another scheduler chooses, in a cluster where swarmlab places only some tasks.
 OBSERVED = "swarmlab.observed"

@@ -17,9 +17,9 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.kubernetes.rules import POD_LABEL
-from swarmlab.manager.scheduler.demand import has_cluster_volumes, to_group
+from swarmlab.manager.scheduler.columns.demand import has_cluster_volumes, to_group
+from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.manager.scheduler.filters import resource_capacity
-from swarmlab.manager.scheduler.node_table import BranchNodeTable
 from swarmlab.plugin import STRATEGY_LABEL, WHOLE, Group, Ints
 
 

@@ -1,4 +1,13 @@
-"""Scheduling round: turns pending tasks into updates of tasks."""
+"""Scheduling round: turns pending tasks into updates of tasks.
+
+**The problem.** Many tasks wait at once, each decision takes room from the next, and the store changes only after the
+round, when its changes are committed.
+
+**The idea.** Equal tasks form a group, which a strategy places in one call. After each placement the round continues on
+the branch of its view that has these tasks, so it never hands out room twice. The tasks with the least choice come
+first: those that have their node already, then those that need one, and last the new tasks of moves, which can be
+dropped. A task that stays pending gets its reason after all groups were placed, so that the reason is still true.
+"""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -12,6 +21,17 @@ from swarmlab import api
 from swarmlab.component import Record
 from swarmlab.manager.moves import MOVE_FROM, MOVE_REASON, MOVE_RELEASES, MOVE_TO
 from swarmlab.manager.scheduler.backlog import LEAST_BACKLOG, Backlog
+from swarmlab.manager.scheduler.columns.demand import (
+    choose_units,
+    held_units,
+    is_active,
+    job_of,
+    merge_holdings,
+    occupies_node,
+    to_group,
+)
+from swarmlab.manager.scheduler.columns.devices import DeviceChoice
+from swarmlab.manager.scheduler.columns.node_columns import NodeColumns
 from swarmlab.manager.scheduler.decision_history import (
     MAX_RECORDS,
     DecisionHistory,
@@ -22,19 +42,8 @@ from swarmlab.manager.scheduler.decision_history import (
     record_placement,
     refused_rows,
 )
-from swarmlab.manager.scheduler.demand import (
-    choose_units,
-    held_units,
-    is_active,
-    job_of,
-    merge_holdings,
-    occupies_node,
-    to_group,
-)
-from swarmlab.manager.scheduler.devices import DeviceChoice
 from swarmlab.manager.scheduler.filters import count_shortages, pending_code, pending_reason
 from swarmlab.manager.scheduler.gangs import GANG, job_shortage, plan_with_gangs
-from swarmlab.manager.scheduler.node_columns import NodeColumns
 from swarmlab.manager.scheduler.pending_tasks import PendingTasks, TaskBatch
 from swarmlab.manager.scheduler.pods.pod_batches import merge_steps
 from swarmlab.manager.scheduler.view import SchedulerView

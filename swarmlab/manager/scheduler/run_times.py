@@ -28,8 +28,8 @@ from swarmlab.component import (
 )
 from swarmlab.manager.job_labels import STOPPED
 from swarmlab.manager.moves import MOVE_FROM, is_move, running_since
-from swarmlab.manager.orchestrator.slots import has_stopped, is_live
-from swarmlab.manager.scheduler.demand import occupies_node, reservation_of
+from swarmlab.manager.scheduler.columns.demand import occupies_node, reservation_of
+from swarmlab.manager.task_states import has_stopped, is_live
 from swarmlab.plugin import AGE_CLASSES, Host, Reservation, RunTimeHistory, RunTimes
 from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
 

@@ -10,15 +10,15 @@ from swarmlab import api
 from swarmlab.component import CancelTimer, Effect, Event, ProposalQueue, Proposed, Record, SetTimer, TimerFired
 from swarmlab.manager.scheduler.affinity_index import AffinityIndex
 from swarmlab.manager.scheduler.backlog import Backlog
+from swarmlab.manager.scheduler.columns.demand import is_active, job_of, occupies_node, to_group
+from swarmlab.manager.scheduler.columns.node_columns import FailureHistory, NodeColumns, RepeatedFailure
+from swarmlab.manager.scheduler.columns.node_table import BaseColumns
 from swarmlab.manager.scheduler.decision_history import DecisionHistory, DecisionRecord
-from swarmlab.manager.scheduler.demand import is_active, job_of, occupies_node, to_group
-from swarmlab.manager.scheduler.explain import explain_observed_task, explain_service, explain_task
-from swarmlab.manager.scheduler.job_queue import JobQueue, TurnRecord
-from swarmlab.manager.scheduler.node_columns import FailureHistory, NodeColumns, RepeatedFailure
-from swarmlab.manager.scheduler.node_table import BaseColumns
+from swarmlab.manager.scheduler.explain.explain import explain_observed_task, explain_service, explain_task
 from swarmlab.manager.scheduler.pending_tasks import OBSERVED, PendingTasks
+from swarmlab.manager.scheduler.queue.job_queue import JobQueue, TurnRecord
+from swarmlab.manager.scheduler.queue.turn_draft import reserved_nodes
 from swarmlab.manager.scheduler.round import SchedulingRound
-from swarmlab.manager.scheduler.turn_draft import reserved_nodes
 from swarmlab.manager.scheduler.view import SchedulerView, SharedViewState
 from swarmlab.plugin import (
     NOT_SEARCHED,
@@ -30,9 +30,9 @@ from swarmlab.plugin import (
     by_label,
     choices_of,
 )
+from swarmlab.plugin.hosting.pool import NEVER
 from swarmlab.plugin.job_sizes import SizeModel
 from swarmlab.plugin.jobs import JobAttempts, JobState
-from swarmlab.plugin.pool import NEVER
 from swarmlab.store import BecameLeader, Committed, Snapshot
 
 #: {state of a circuit breaker: its event}

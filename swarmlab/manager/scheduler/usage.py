@@ -6,7 +6,7 @@ from typing import NamedTuple
 import numpy as np
 
 from swarmlab import api
-from swarmlab.manager.scheduler.demand import occupies_node, reservations
+from swarmlab.manager.scheduler.columns.demand import occupies_node, reservations
 from swarmlab.plugin import Flags, Group, Ints, NodeTable, Reservation, Samples, Usage, read_only
 from swarmlab.plugin.nodes import INTERVALS
 from swarmlab.store import Snapshot

@@ -1,31 +1,39 @@
-"""Views of the cluster for strategies and plugins, built from columns."""
+"""The cluster as strategies and plugins see it, built from columns.
+
+**The problem.** A strategy asks what fits where, tries a placement, and asks again, perhaps thousands of times in one
+round. Nothing of that may change the store, and afterwards its plan has to be checked.
+
+**The idea.** A view never changes. `after` returns a *branch*: a new view whose table shares all unchanged columns.
+Refusals, capacities and scores are computed at their first use, and cached for each group and branch. `branches`
+remembers the steps that fitted, so the check of a plan seldom computes anything.
+
+An answer joins four sources: the built-in `filters`, the `affinity` terms, the hooks of plugins, and the `GroupRules`
+that a group brings along, as the pods of Kubernetes do.
+"""
 
 import random
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
 from contextlib import AbstractContextManager, contextmanager
-from functools import cached_property, lru_cache
+from functools import cached_property
 from typing import Any
 
 import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.kubernetes.rules import POD_LABEL, ZONE, NodeRules, parse_label, to_label, to_label_name
-from swarmlab.kubernetes.store_labels import DEFAULT_SPREAD, is_node_bound
 from swarmlab.manager.allocator import future_networks
-from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.scheduler import affinity, filters
 from swarmlab.manager.scheduler.affinity_index import AffinityIndex
+from swarmlab.manager.scheduler.branches import BranchCache, BranchStep, NoteFunction
+from swarmlab.manager.scheduler.columns.demand import group_of_service, occupies_node
+from swarmlab.manager.scheduler.columns.node_table import BaseColumns, BranchNodeTable, with_task_moved
 from swarmlab.manager.scheduler.decision_history import LazyDecisionRecord
-from swarmlab.manager.scheduler.demand import group_of_service, occupies_node, reservation_of
-from swarmlab.manager.scheduler.node_table import BaseColumns, BranchNodeTable, with_task_moved
-from swarmlab.manager.scheduler.pods import default_spread
+from swarmlab.manager.scheduler.object_views import to_reservation, to_service_view, to_task_view
+from swarmlab.manager.scheduler.pod_violations import find_pod_violations
+from swarmlab.manager.scheduler.pods.group_rules import GroupRules, condition_mask, rules_of
 from swarmlab.manager.scheduler.pods.pod_batches import split_batch
-from swarmlab.manager.scheduler.pods.pod_filter import PodFilter, filter_of
-from swarmlab.manager.scheduler.pods.pod_preferences import assumed_requests, pod_preferences, preference_scores
-from swarmlab.manager.scheduler.pods.pod_violations import find_pod_violations
-from swarmlab.manager.scheduler.pods.preference_costs import preference_ranks, spread_preferences
-from swarmlab.manager.scheduler.run_times import load_run_times, run_time
+from swarmlab.manager.scheduler.pods.pod_preferences import assumed_requests
+from swarmlab.manager.scheduler.run_times import load_run_times
 from swarmlab.manager.scheduler.usage import MeasuredUsage, branch_usage, measure_usage, stale_nodes
 from swarmlab.plugin import (
     PERCENTILE,
@@ -58,154 +66,11 @@ from swarmlab.plugin import (
 from swarmlab.store import Snapshot
 from swarmlab.store.persistent_map import PersistentMap
 
-
-def to_service_view(service: api.Service) -> ServiceView:
-    """Return the service as strategies see it."""
-    spec, mode = service.spec, api.mode_of(service.spec)
-    wanted = 0
-    if mode is api.Mode.REPLICATED and spec.replicated is not None:
-        wanted = spec.replicated.replicas
-    elif mode is api.Mode.REPLICATED_JOB and spec.replicated_job is not None:
-        wanted = spec.replicated_job.total_completions
-    return ServiceView(
-        id=service.id,
-        name=spec.annotations.name,
-        labels=spec.annotations.labels,
-        mode=mode.value,
-        replicas=wanted,
-        spec_version=service.spec_version.index if service.spec_version is not None else 0,
-        is_node_bound=is_node_bound(service),
-    )
-
-
-def to_task_view(task: api.Task, now: api.Instant) -> TaskView:
-    """Return the task as strategies see it."""
-    return TaskView(
-        id=task.id,
-        service=task.service_id,
-        slot=task.slot,
-        node_id=task.node_id,
-        state=task.status.state,
-        desired_state=task.desired_state,
-        spec_version=task.spec_version.index if task.spec_version is not None else 0,
-        age=api.Duration(now - (task.meta.created_at or now)),
-        labels=task.annotations.labels,
-        local_volumes=find_local_volumes(task),
-        reservation=_to_reservation(task.spec.resources),
-        image=task.spec.container.image if task.spec.container is not None else "",
-        run_time=run_time(task, now),
-    )
-
-
-@lru_cache(1024)
-def _to_reservation(resources: api.ResourceRequirements | None) -> Reservation:
-    """Cached: a plan of moves reads every task, and most have one of a few sizes."""
-    return reservation_of(api.TaskSpec(resources=resources))
-
-
 #: Moves of a branch without any.
 NOWHERE: PersistentMap[api.TaskId, api.NodeId] = PersistentMap()
-#: Number of cached branches of one view. The others are computed again.
-LIMIT = 100_000
 #: A group and its tasks on each node.
 _Added = tuple[Group, Ints]
 _NOTHING: Mapping[str, _Added] = {}
-
-
-class BranchStep(api.Value, frozen=True, gc=True):
-    """The placement that leads from one branch to the next."""
-
-    before: "SchedulerView"
-    placement: Placement
-
-
-#: Returns the reasons of a step, from the branch before it; None if they are not needed.
-NoteFunction = Callable[["SchedulerView", Placement], LazyDecisionRecord | None]
-
-
-class BranchCache:
-    """Placements that were tried on each branch and fitted.
-
-    Branches have numbers; the root has 0. A strategy that reads the capacity, places tasks within it and continues on
-    the new branch has already done the work of a check. So its plan is checked by following the numbers.
-
-    The same is true for the decision records. Everything in them was computed on the branch when the strategy chose,
-    and the branch is dropped with its caches when the strategy continues. So while `notes` is set, each step is noted
-    when the next one is taken.
-    """
-
-    __slots__ = ("_branches", "_fitted", "notes")
-
-    def __init__(self) -> None:
-        self._branches = 0
-        #: {(branch, placement object): the next branch} of the placements that fitted.
-        self._fitted: dict[tuple[int, Placement], int] = {}
-        self.notes: BranchNotes | None = None
-
-    def new_branch(self) -> int:
-        """Return the number of a new branch that is not cached."""
-        self._branches += 1
-        return self._branches
-
-    def add(self, branch: int, placement: Placement) -> int:
-        """Return the number of the branch after `placement`, which fits there."""
-        number = self._branches = self._branches + 1
-        if number < LIMIT:
-            self._fitted[branch, placement] = number
-        return number
-
-    def find(self, branch: int, placement: Placement) -> int | None:
-        """Return the branch after exactly this placement object; None if it was not tried or did not fit."""
-        return self._fitted.get((branch, placement))
-
-    @contextmanager
-    def observing(self, note: NoteFunction) -> Iterator[None]:
-        """Call `note` for each step within the context, with the branch before it."""
-        self.notes = BranchNotes(note)
-        try:
-            yield
-        finally:
-            self.notes = None
-
-
-class BranchNotes:
-    """Notes about steps, by the number of the branch after each."""
-
-    def __init__(self, note: NoteFunction) -> None:
-        self._note = note
-        self._notes: dict[int, LazyDecisionRecord | None] = {}
-        #: The latest branch, and the step that led to it.
-        self._latest: tuple[SchedulerView, BranchStep] | None = None
-        #: The last branch that the strategy continued from.
-        self._base: SchedulerView | None = None
-
-    def on_step(self, step: BranchStep, to: "SchedulerView") -> None:
-        """Register a new branch. If it continues the latest one, the step to that one is final and is noted.
-
-        A strategy that fills a group task by task only tries: steps within one group are not noted.
-        """
-        if self._latest is not None:
-            branch, last = self._latest
-            if branch is step.before and last.placement.group != step.placement.group:
-                self._add_note(branch.branch, last)
-                self._base = branch
-        self._latest = (to, step)
-
-    def view(self, branch: int) -> "SchedulerView | None":
-        """Return the branch with that number and its caches, if it is one of the last two."""
-        if self._latest is not None and self._latest[0].branch == branch:
-            return self._latest[0]
-        return self._base if self._base is not None and self._base.branch == branch else None
-
-    def pop(self, branch: int) -> LazyDecisionRecord | None:
-        """Return and remove the note about the step to that branch; None if there is none."""
-        if branch not in self._notes and self._latest is not None and self._latest[0].branch == branch:
-            self._add_note(branch, self._latest[1])
-        return self._notes.pop(branch, None)
-
-    def _add_note(self, branch: int, step: BranchStep) -> None:
-        if branch not in self._notes and len(self._notes) < LIMIT:
-            self._notes[branch] = self._note(step.before, step.placement)
 
 
 class SharedViewState:
@@ -231,7 +96,7 @@ class SharedViewState:
         self.batched: tuple[Group, ...] = ()
         #: {group id: (group, terms that apply to it)}
         self.binding_terms: dict[str, tuple[Group, tuple[ResolvedTerm, ...]]] = {}
-        self.branches: BranchCache = BranchCache()
+        self.branches: BranchCache[SchedulerView] = BranchCache()
         #: The nodes before any branch.
         self.table = BranchNodeTable.of(base)
         #: {(percentile, window): usage computed from the samples}
@@ -303,7 +168,7 @@ class SchedulerView(ClusterView):
         branch: int = 0,
         moved_tasks: PersistentMap[api.TaskId, api.NodeId] = NOWHERE,
         added: Mapping[str, _Added] = _NOTHING,
-        last_step: BranchStep | None = None,
+        last_step: "BranchStep[SchedulerView] | None" = None,
     ) -> None:
         self._root = root
         self._table = root.table if table is None and last_step is None else table
@@ -389,20 +254,20 @@ class SchedulerView(ClusterView):
         return service not in base.shared and active == self.services[service].replicas
 
     def task(self, task: api.TaskId) -> TaskView | None:
-        found = self.snapshot.task(task)
-        return self._to_task_view(found) if found is not None and occupies_node(found) else None
+        stored = self.snapshot.task(task)
+        return self._to_task_view(stored) if stored is not None and occupies_node(stored) else None
 
     def _to_task_view(self, task: api.Task) -> TaskView:
-        found = to_task_view(task, self.now)
+        seen = to_task_view(task, self.now)
         if task.id in self._root.base.replaced:
-            found = replace(found, replaced=True)
-        return replace(found, node_id=self._moved_tasks[task.id]) if task.id in self._moved_tasks else found
+            seen = replace(seen, replaced=True)
+        return replace(seen, node_id=self._moved_tasks[task.id]) if task.id in self._moved_tasks else seen
 
     def group_of(self, service: api.ServiceId, count: int = 1) -> Group:
-        found = self.snapshot.service(service)
-        if found is None:
+        stored = self.snapshot.service(service)
+        if stored is None:
             raise api.NotFound(f"service {service} not found")
-        return self.register_group(group_of_service(found, count, future_networks(found, self.snapshot)))
+        return self.register_group(group_of_service(stored, count, future_networks(stored, self.snapshot)))
 
     def register_group(self, group: Group) -> Group:
         """Store the group under its id. Of groups that differ only in their count, the largest is kept."""
@@ -428,17 +293,20 @@ class SchedulerView(ClusterView):
 
     def _compute_refusals(self, group: Group) -> list[Refusals]:
         root, table = self._root, self.table
-        found = filters.refusals(group, table)
+        refused = filters.refusals(group, table)
         if root.has_filters:
-            found += self._filter(group)
+            refused += self._filter(group)
         terms = self.binding_terms(group)
         if terms:
-            found += affinity.hard_refusals(group, terms, table)
+            refused += affinity.hard_refusals(group, terms, table)
         if root.has_limits:
-            found += [refusal for refusal in map(_limit_refusals, self.limits(group)) if refusal.mask.any()]
-        if default_spread.is_marked(group) and (pod := self.spread_by_default(group)) is not None:
-            found += default_spread.crowded_nodes(pod, group.service, table, found)
-        return found
+            refused += [refusal for refusal in map(_limit_refusals, self.limits(group)) if refusal.mask.any()]
+        refused += self.rules(group).last_refusals(group, table, refused)
+        return refused
+
+    def rules(self, group: Group) -> GroupRules:
+        """Return the rules that the group brings along."""
+        return rules_of(group, self._root.base, self._root.host)
 
     def _filter(self, group: Group) -> list[Refusals]:
         root = self._root
@@ -464,7 +332,7 @@ class SchedulerView(ClusterView):
         cached = self._cache_of(group)
         if cached.capacity is None:
             root = self._root
-            has_filters = root.has_filters or root.has_limits or default_spread.is_marked(group)
+            has_filters = root.has_filters or root.has_limits or self.rules(group).has_last_refusals(group)
             if group.count == 1 and not (has_filters or self.binding_terms(group)):
                 # Only built-in filters refuse nodes, and few callers need to know which one does.
                 cached.capacity = filters.fits_one(group, self.table)
@@ -474,7 +342,7 @@ class SchedulerView(ClusterView):
 
     def _compute_capacity(self, group: Group) -> Ints:
         table = self.table
-        room = self._limit_pods(filters.capacity(group, table, self.refusals(group)), group)
+        room = self._limit_by_rules(filters.capacity(group, table, self.refusals(group)), group)
         terms = self.binding_terms(group)
         if terms:
             service = self.snapshot.service(group.service) if group.service else None
@@ -488,8 +356,7 @@ class SchedulerView(ClusterView):
     def total_room(self, group: Group) -> int:
         """Return the room of all nodes for the group. Pods that are placed one by one may have more than `capacity`."""
         room = int(self.capacity(group).sum())
-        pod = filter_of(group, self._root.base) if 0 < room < group.count else None
-        if pod is None or not pod.is_stepwise(self.table):
+        if not (0 < room < group.count and self.rules(group).is_stepwise(self.table)):
             return room
         view, one, placed = self, self._to_single(group), 0
         while placed < group.count and (allowed := view.capacity(one)).any():
@@ -497,39 +364,23 @@ class SchedulerView(ClusterView):
             view, placed = view.after(Placement(one.id, np.array([node]), np.ones(1, np.int64))), placed + 1
         return max(room, placed)
 
-    def _limit_pods(self, room: Ints, group: Group, *, with_spread: bool = True) -> Ints:
-        """Return `room`, reduced so that pods of the group keep the rules about each other, however it is filled."""
-        pod = filter_of(group, self._root.base) if group.count > 1 and POD_LABEL in group.labels else None
-        if pod is not None and room.any():
-            # Narrow domains first: the wider ones distribute what these leave.
-            for spare, codes in sorted(
-                pod.limits(room, self.table, with_spread=with_spread), key=lambda limit: -len(limit.spare)
-            ):
+    def _limit_by_rules(self, room: Ints, group: Group, *, with_spread: bool = True) -> Ints:
+        """Return `room`, reduced so that the tasks keep their rules about each other, however it is filled."""
+        if group.count > 1:
+            for spare, codes in self.rules(group).limits(room, self.table, with_spread=with_spread):
                 room = affinity.cap_per_domain(room, spare, codes, group, self.table)
         return room
 
     def batches(self, groups: Sequence[Group]) -> tuple[tuple[Group, ...], ...]:
         if not self._root.base.pod_services:
             return (tuple(groups),)
-        found = tuple(split_batch([*map(self.to_offered, groups)], self.table, self._to_single))
-        self._root.batched = tuple(groups) if len(found) > 1 else ()
-        return found
-
-    def spread_by_default(self, group: Group) -> PodFilter | None:
-        """Return the filter of pods that keep the default spreading of Kubernetes; None for other tasks."""
-        pod = filter_of(group, self._root.base) if DEFAULT_SPREAD in group.labels else None
-        if pod is None or not default_spread.wants_spreading(group, pod.rules):
-            return None
-        return None if default_spread.gives_up_spreading(self._root.host.registry.select(group).strategy) else pod
+        batches = tuple(split_batch([*map(self.to_offered, groups)], self.table, self._to_single))
+        self._root.batched = tuple(groups) if len(batches) > 1 else ()
+        return batches
 
     def to_offered(self, group: Group) -> Group:
-        """Return the group as its strategy gets it: marked, if default spreading needs the filter."""
-        pod = self.spread_by_default(group)
-        if pod is None:
-            return group
-        strategy = self._root.host.registry.select(group).strategy
-        needs_mark = default_spread.needs_mark(pod, group.service, self.table, strategy)
-        return default_spread.with_mark(group) if needs_mark else group
+        """Return the group as its strategy gets it."""
+        return self.rules(group).to_offered(group, self.table)
 
     @property
     def batched_groups(self) -> tuple[Group, ...]:
@@ -540,34 +391,23 @@ class SchedulerView(ClusterView):
         return single
 
     def node_conditions(self, group: Group) -> tuple[str, ...]:
-        pod = filter_of(group, self._root.base) if POD_LABEL in group.labels else None
-        return (*group.constraints, to_label(pod.rules.nodes)) if pod is not None else group.constraints
+        return self.rules(group).node_conditions(group)
 
     def move_domains(self, group: Group) -> Ints:
-        pod = filter_of(group, self._root.base)
-        return super().move_domains(group) if pod is None else read_only(pod.move_domains())
+        return read_only(self.rules(group).move_domains(self._root.table))
 
     @property
     def depended_services(self) -> tuple[api.ServiceId, ...]:
         return self._root.depended_services
 
     def pod_preferences(self, group: Group) -> PodPreferences | None:
-        pod = filter_of(group, self._root.base)
-        return None if pod is None else pod_preferences(pod, self.table)
+        return self.rules(group).preferences(self.table)
 
     def spread_preferences(self, group: Group) -> tuple[str, ...]:
-        pod = filter_of(group, self._root.base) if POD_LABEL in group.labels else None
-        if pod is None:
-            return group.preferences
-        keys = (*group.preferences, *spread_preferences(pod, self.table))
-        by_default = self.spread_by_default(group) is not None and not default_spread.is_marked(group)
-        if by_default and default_spread.can_level_zones(pod, group.service, self.table):
-            return tuple(dict.fromkeys((*keys, f"node.labels.{to_label_name(ZONE)}")))
-        return keys
+        return self.rules(group).spread_preferences(group, self.table)
 
     def preference_ranks(self, group: Group) -> Ints | None:
-        pod = filter_of(group, self._root.base) if POD_LABEL in group.labels else None
-        return None if pod is None else preference_ranks(pod, group.service, self.table)
+        return self.rules(group).preference_ranks(group, self.table)
 
     def assumed_requests(self) -> AssumedRequests | None:
         return assumed_requests(self.table)
@@ -591,7 +431,7 @@ class SchedulerView(ClusterView):
             return self.capacity(group)
         refused = filters.refusals(group, self.table)
         refused += self._filter(group)
-        room = self._limit_pods(filters.capacity(group, self.table, refused), group, with_spread=False)
+        room = self._limit_by_rules(filters.capacity(group, self.table, refused), group, with_spread=False)
         for mask in affinity.excluded_nodes(self.binding_terms(group), self.table):
             room[mask] = 0
         return read_only(room)
@@ -599,9 +439,7 @@ class SchedulerView(ClusterView):
     def score_parts(self, group: Group) -> tuple[Scores, ...]:
         cached = self._cache_of(group)
         if cached.parts is None:
-            parts = self._root.host.score(group, self)
-            if POD_LABEL in group.labels and (pod := filter_of(group, self._root.base)) is not None:
-                parts = (*parts, *preference_scores(pod, self.table))
+            parts = (*self._root.host.score(group, self), *self.rules(group).scores(self.table))
             terms = self.binding_terms(group)
             cached.parts = (*parts, *affinity.weighted_scores(group, terms, self.table)) if terms else parts
         return cached.parts
@@ -628,7 +466,7 @@ class SchedulerView(ClusterView):
         host = self._root.host
         return stale_nodes(host.usage(self.now), self.table, self.now) if host.hooks.usages else frozenset()
 
-    def observing(self, note: NoteFunction) -> AbstractContextManager[None]:
+    def observing(self, note: "NoteFunction[SchedulerView]") -> AbstractContextManager[None]:
         """Call `note` for each step on any branch of this view, as `BranchCache.observing`."""
         return self._root.branches.observing(note)
 
@@ -667,8 +505,8 @@ class SchedulerView(ClusterView):
         for placement in plan.placements[start:]:
             group = self._root.groups[placement.group]
             if group.id in self._root.singles and placement.total == 1:
-                # Default spreading is a preference, so a plan against it is valid.
-                group = default_spread.without_mark(self._root.singles[group.id])
+                # The last refusals are a preference, so a plan against them is valid.
+                group = self.rules(group).without_last_refusals(self._root.singles[group.id])
             room = view.capacity(group)
             # `capacity` splits the limit of a domain among its nodes. More tasks on one node are fine if no term is
             # broken.
@@ -691,7 +529,7 @@ class SchedulerView(ClusterView):
         """Return a node on which the placement, as a whole, puts more tasks than it can take; None if there is none."""
         counts = np.zeros(len(self.table), np.int64)
         counts[placement.nodes] = placement.counts
-        over = np.flatnonzero(counts > self._limit_pods(self.capacity_without_affinity(group), group))
+        over = np.flatnonzero(counts > self._limit_by_rules(self.capacity_without_affinity(group), group))
         if len(over):
             return int(over[0])
         return affinity.find_broken_node(counts, group, self.binding_terms(group), self.table)
@@ -757,7 +595,7 @@ class SchedulerView(ClusterView):
         for name in tasks:
             task = stored(name)
             if task and not (task.service_id or task.endpoint or self._moved_tasks) and occupies_node(task):
-                reservation = _to_reservation(task.spec.resources)
+                reservation = to_reservation(task.spec.resources)
                 if task.node_id in places and not table.has_devices(reservation):
                     released.append((places[task.node_id], reservation))
                     continue
@@ -791,10 +629,12 @@ class SchedulerView(ClusterView):
     def violations(self) -> tuple[api.Violation, ...]:
         root = self._root
         services = root.constrained_services | root.affinity_index.services_with_terms
-        found = affinity.find_violations(services, root.affinity_index, self.table, self.node_of) if services else ()
+        broken = affinity.find_violations(services, root.affinity_index, self.table, self.node_of) if services else ()
         if not root.base.pod_services:
-            return found
-        return tuple(sorted((*found, *find_pod_violations(self.table, self.node_of)), key=lambda each: each.service_id))
+            return broken
+        return tuple(
+            sorted((*broken, *find_pod_violations(self.table, self.node_of)), key=lambda each: each.service_id)
+        )
 
     def _with_move(self, table: BranchNodeTable, task_id: api.TaskId, to: api.NodeId | None) -> BranchNodeTable:
         task = self.snapshot.task(task_id)
@@ -803,11 +643,8 @@ class SchedulerView(ClusterView):
         return with_task_moved(table, task, self.snapshot.service(task.service_id), self.node_of(task), to)
 
     def holds(self, term: Term) -> Flags:
-        if term.node.startswith("{"):
-            # One of `node_conditions`.
-            traits = self._root.base.traits
-            return traits.cached(term, lambda: traits.allowed(parse_label(term.node, NodeRules, POD_LABEL)).allowed)
-        return affinity.node_term_mask(term, self.table)
+        mask = condition_mask(term, self._root.base)
+        return affinity.node_term_mask(term, self.table) if mask is None else mask
 
     def binding_terms(self, group: Group) -> tuple[ResolvedTerm, ...]:
         root = self._root

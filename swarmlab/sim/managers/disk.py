@@ -30,9 +30,9 @@ class SimDisk:
     """Raft storage of one manager. It survives restarts of the manager."""
 
     def __init__(
-        self, heap: EventQueue, rng: random.Random, model: Callable[[], DiskModel], recovered: RecoveredState
+        self, events: EventQueue, rng: random.Random, model: Callable[[], DiskModel], recovered: RecoveredState
     ) -> None:
-        self._heap = heap
+        self._events = events
         self._rng = rng
         self._model = model
         #: Durable content.
@@ -65,7 +65,7 @@ class SimDisk:
         """End a stall and complete the pending writes."""
         self.stalled = False
         for _ in self._pending:
-            self._heap.schedule_at(self._heap.now, self._end_next)
+            self._events.schedule_at(self._events.now, self._end_next)
 
     def crash(self, kept: int = 0) -> None:
         """Simulate a power failure. The first `kept` pending writes are durable, but their callbacks are not called."""
@@ -83,8 +83,8 @@ class SimDisk:
         pending = _Pending(change, done)
         queue = self._pending
         queue.append(pending)
-        self._last = max(self._last, api.after(self._heap.now, self._model().delay.draw(self._rng)))
-        self._heap.schedule_at(self._last, lambda: self._end(queue, pending))
+        self._last = max(self._last, api.after(self._events.now, self._model().delay.draw(self._rng)))
+        self._events.schedule_at(self._last, lambda: self._end(queue, pending))
 
     def _end(self, queue: deque[_Pending], pending: _Pending) -> None:
         if queue is self._pending and not self.stalled and queue and queue[0] is pending:

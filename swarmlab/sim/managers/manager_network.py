@@ -21,8 +21,8 @@ class ManagerNetworkModel(api.Value, frozen=True, kw_only=True):
 class ManagerNetwork:
     """Delivers messages between running replicas, to the address that the sender has for the receiver."""
 
-    def __init__(self, heap: EventQueue, rng: random.Random, model: Callable[[], ManagerNetworkModel]) -> None:
-        self._heap = heap
+    def __init__(self, events: EventQueue, rng: random.Random, model: Callable[[], ManagerNetworkModel]) -> None:
+        self._events = events
         self._rng = rng
         self._model = model
         self._up: dict[RaftId, Replica] = {}
@@ -63,13 +63,13 @@ class ManagerNetwork:
         address = member.addr if member is not None else ""
         if self._receiver(sender, address) is None or bernoulli(self._rng, model.loses):
             # The sender notices the loss after a delay.
-            self._heap.schedule_after(model.delay.draw(self._rng), lambda: self._on_lost(sender, message, image))
+            self._events.schedule_after(model.delay.draw(self._rng), lambda: self._on_lost(sender, message, image))
             return
         origin = MessageOrigin(sender.member.node_id, self._addresses[message.sender])
         for _ in range(1 + bernoulli(self._rng, model.duplicates)):
-            arrival = api.after(self._heap.now, model.delay.draw(self._rng))
+            arrival = api.after(self._events.now, model.delay.draw(self._rng))
             arrival = self._last[pair] = max(arrival, self._last.get(pair, arrival))
-            self._heap.schedule_at(arrival, lambda: self._arrive(sender, origin, address, message, image))
+            self._events.schedule_at(arrival, lambda: self._arrive(sender, origin, address, message, image))
 
     send_snapshot = send
 
@@ -117,9 +117,9 @@ class ManagerNetwork:
     def _is_frozen(self, member: RaftId, action: Callable[[], None]) -> bool:
         """Return whether the member's process is frozen. If so, `action` runs when it continues."""
         end = self.frozen.get(member)
-        if end is None or end <= self._heap.now:
+        if end is None or end <= self._events.now:
             return False
-        self._heap.schedule_at(end, action)
+        self._events.schedule_at(end, action)
         return True
 
     def _is_up(self, sender: Replica) -> bool:

@@ -50,11 +50,11 @@ class GroupModel(api.Value, frozen=True, kw_only=True):
 class ReplicatedManager(SimManager):
     """Manager of a Raft group. Its disk survives restarts."""
 
-    def __init__(self, name: str, disk: SimDisk, heap: EventQueue) -> None:
+    def __init__(self, name: str, disk: SimDisk, events: EventQueue) -> None:
         super().__init__(name)
         self.node_id = api.NodeId(name)
         self.disk = disk
-        self._heap = heap
+        self._events = events
         #: Times in which its process was stopped, as by SIGSTOP, with the end of each.
         self.freezes: list[tuple[api.Instant, api.Instant]] = []
         #: The machine was removed from the Raft group, and runs no manager until it is promoted again.
@@ -73,7 +73,7 @@ class ReplicatedManager(SimManager):
     @property
     def is_frozen(self) -> bool:
         """Whether its process is stopped at present. It will continue with the same state."""
-        return bool(self.freezes) and self._heap.now < self.freezes[-1][1]
+        return bool(self.freezes) and self._events.now < self.freezes[-1][1]
 
     def freeze(self, duration: api.Duration) -> None:
         """Stop the process for this time. Events that it should handle wait, and those of others go on.
@@ -82,8 +82,8 @@ class ReplicatedManager(SimManager):
         """
         if not self.up or self.is_frozen:
             raise api.Precondition(f"manager {self.name} is {'already frozen' if self.up else 'down'}")
-        end = api.after(self._heap.now, duration)
-        self.freezes.append((self._heap.now, end))
+        end = api.after(self._events.now, duration)
+        self.freezes.append((self._events.now, end))
         self.timers.postpone(end)
 
     def run(self, action: Callable[[], None]) -> None:
@@ -97,11 +97,11 @@ class ReplicatedManager(SimManager):
             if self.up and self.incarnation == incarnation:
                 self.run(action)
 
-        self._heap.schedule_at(self.freezes[-1][1], resume)
+        self._events.schedule_at(self.freezes[-1][1], resume)
 
     def running_since(self, duration: api.Duration) -> api.Instant:
         """Return the time since which the process has run for `duration`, freezes left out."""
-        now = self._heap.now
+        now = self._events.now
         for start, end in reversed(self.freezes):
             if min(end, now) <= now - duration:
                 break
@@ -111,7 +111,7 @@ class ReplicatedManager(SimManager):
     def stop(self) -> None:
         """End the manager, as in the base class, and its replica."""
         if self.is_frozen:
-            self.freezes[-1] = (self.freezes[-1][0], self._heap.now)
+            self.freezes[-1] = (self.freezes[-1][0], self._events.now)
         super().stop()
         self.replica.close()
 
@@ -134,7 +134,7 @@ class ReplicatedManagers:
     Args:
         count: Number of the first managers.
         model: Their network, disks and Raft settings.
-        heap: The events of the simulation.
+        events: The events of the simulation.
         rng: Returns the random generator with this name.
         new_manager: Creates the manager of a machine, given its proposer, state and replica.
         on_leader_change: Called after a machine has become leader or follower.
@@ -156,7 +156,7 @@ class ReplicatedManagers:
         self,
         count: int,
         model: GroupModel,
-        heap: EventQueue,
+        events: EventQueue,
         rng: Callable[[str], random.Random],
         *,
         new_manager: Callable[[SimManager, Proposer, Snapshot, Replica], Manager],
@@ -165,7 +165,7 @@ class ReplicatedManagers:
         record: Callable[[str, str, Mapping[str, Any]], None],
     ) -> None:
         self.model = model
-        self._heap = heap
+        self._events = events
         self._rng = rng
         self._new_manager = new_manager
         self._on_leader_change = on_leader_change
@@ -173,7 +173,7 @@ class ReplicatedManagers:
         self._record_event = record
         #: Decides which writes survive a power failure.
         self._crash_rng = rng("managers")
-        self.mesh = ManagerNetwork(heap, rng("mesh"), lambda: self.model.mesh)
+        self.mesh = ManagerNetwork(events, rng("mesh"), lambda: self.model.mesh)
         #: {manager: model of its disk}, if it differs from the others.
         self.disks: dict[str, DiskModel] = {}
         #: {manager: factor of its ticks' duration}
@@ -208,9 +208,9 @@ class ReplicatedManagers:
 
         Raises `Precondition` if no manager was elected in time.
         """
-        end = self._heap.now + ELECTION_TIMEOUT
+        end = self._events.now + ELECTION_TIMEOUT
         while (leader := self.leader) is None:
-            if self._heap.now > end or not self._heap.step():
+            if self._events.now > end or not self._events.step():
                 raise api.Precondition(
                     f"no manager leads after {format_duration(ELECTION_TIMEOUT)}: too many are down or disconnected"
                 )
@@ -241,7 +241,7 @@ class ReplicatedManagers:
     def freeze(self, machine: ReplicatedManager, duration: api.Duration) -> None:
         """Stop a manager's process for this time. Raises the same as `ReplicatedManager.freeze`."""
         machine.freeze(duration)
-        self.mesh.frozen[machine.raft_id] = api.after(self._heap.now, duration)
+        self.mesh.frozen[machine.raft_id] = api.after(self._events.now, duration)
 
     def crash(self, machine: ReplicatedManager, kept: int = 0) -> None:
         """Cut the power of a manager. The first `kept` pending writes are on its disk.
@@ -333,14 +333,14 @@ class ReplicatedManagers:
         if is_withdrawn or (machine is not None and not machine.has_left):
             self._joining.discard(name)
         elif leader is None or node is None or node.role != api.NodeRole.MANAGER:
-            self._heap.schedule_after(JOIN_RETRY, partial(self._try_join, name))
+            self._events.schedule_after(JOIN_RETRY, partial(self._try_join, name))
         else:
             leader.replica.join(api.NodeId(name), name, partial(self._admitted, name))
 
     def _admitted(self, name: str, answer: JoinResult | None, error: Exception | None) -> None:
         if answer is None:
             self._record(name, "not-admitted", {"error": str(error)})
-            self._heap.schedule_after(JOIN_RETRY, partial(self._try_join, name))
+            self._events.schedule_after(JOIN_RETRY, partial(self._try_join, name))
         else:
             self._joining.discard(name)
             self._start_member(name, joining_manager_state(answer.member, answer.roster))
@@ -395,11 +395,13 @@ class ReplicatedManagers:
 
     def _start_member(self, name: str, recovered: RecoveredState) -> ReplicatedManager:
         """Start a member with this content of its disk, on a new machine or that of a former member."""
-        disk = SimDisk(self._heap, self._rng(f"disk/{name}"), lambda: self.disks.get(name, self.model.disk), recovered)
+        disk = SimDisk(
+            self._events, self._rng(f"disk/{name}"), lambda: self.disks.get(name, self.model.disk), recovered
+        )
         machine = self._find(name)
         if machine is None:
             self.slowdowns[name] = self._rng(f"clock/{name}").uniform(1, self.model.slowest_clock)
-            machine = ReplicatedManager(name, disk, self._heap)
+            machine = ReplicatedManager(name, disk, self._events)
             self.all.append(machine)
         machine.disk, machine.has_left = disk, False
         disk.run = machine.run
@@ -417,15 +419,17 @@ class ReplicatedManagers:
 
         leader.join(api.NodeId(name), name, admitted)
         while not joined:
-            assert self._heap.step(), f"manager {name} has not joined, and no event is scheduled"
+            assert self._events.step(), f"manager {name} has not joined, and no event is scheduled"
         machine = self._start_member(name, joining_manager_state(joined[0].member, joined[0].roster))
         while machine.raft_id not in leader.voters:
-            assert self._heap.step(), f"manager {name} has no vote, and no event is scheduled"
+            assert self._events.step(), f"manager {name} has no vote, and no event is scheduled"
 
     def _on_status(self, machine: ReplicatedManager, replica: Replica, status: ReplicaStatus) -> None:
         """Stop a manager that was removed from the group. It joins again with an empty disk if it is promoted."""
         if status.removed:
-            self._heap.schedule_after(JOIN_RETRY, lambda: self._leave(machine) if machine.replica is replica else None)
+            self._events.schedule_after(
+                JOIN_RETRY, lambda: self._leave(machine) if machine.replica is replica else None
+            )
 
     def _leave(self, machine: ReplicatedManager) -> None:
         if machine.has_left:
@@ -441,7 +445,7 @@ class ReplicatedManagers:
         machine = self._find(node.id)
         if machine is not None and node.role == api.NodeRole.WORKER:
             disk = machine.disk
-            self._heap.schedule_after(JOIN_RETRY, lambda: self._leave(machine) if machine.disk is disk else None)
+            self._events.schedule_after(JOIN_RETRY, lambda: self._leave(machine) if machine.disk is disk else None)
 
     def _on_commit(self, machine: ReplicatedManager, event: Committed) -> None:
         """Pass on the first commit of a version, and compare later ones with it.
@@ -474,9 +478,9 @@ class ReplicatedManagers:
         def tick() -> None:
             if machine.up and machine.replica is replica:
                 replica.tick()
-                self._heap.schedule_after(self._tick_duration(machine), lambda: machine.run(tick))
+                self._events.schedule_after(self._tick_duration(machine), lambda: machine.run(tick))
 
-        self._heap.schedule_after(self._tick_duration(machine), lambda: machine.run(tick))
+        self._events.schedule_after(self._tick_duration(machine), lambda: machine.run(tick))
 
     def _tick_duration(self, machine: ReplicatedManager) -> api.Duration:
         return api.Duration(round(self.model.tick * self.slowdowns[machine.name]))

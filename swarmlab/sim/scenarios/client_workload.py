@@ -39,8 +39,8 @@ class ClientGateway:
     Clients always reach every manager that is up. A partition may cut off a manager from the leader.
     """
 
-    def __init__(self, heap: EventQueue, rng: random.Random, managers: ReplicatedManagers) -> None:
-        self._heap = heap
+    def __init__(self, events: EventQueue, rng: random.Random, managers: ReplicatedManagers) -> None:
+        self._events = events
         self._rng = rng
         self._managers = managers
 
@@ -84,7 +84,7 @@ class ClientGateway:
             else:
                 self._after_delay(lambda: respond(None, api.ProposalDropped(f"manager {machine.name} is down")))
 
-        timeout = self._heap.schedule_after(
+        timeout = self._events.schedule_after(
             REQUEST_TIMEOUT,
             lambda: respond(None, api.ProposalUnknown(f"no response within {format_duration(REQUEST_TIMEOUT)}")),
         )
@@ -126,7 +126,7 @@ class ClientGateway:
         return respond
 
     def _after_delay(self, action: Callable[[], None]) -> None:
-        self._heap.schedule_after(self._managers.model.mesh.delay.draw(self._rng), action)
+        self._events.schedule_after(self._managers.model.mesh.delay.draw(self._rng), action)
 
 
 def _write(leader: ReplicatedManager, request: Request[Any], done: ResponseCallback) -> None:
@@ -232,10 +232,10 @@ class ClientWorkload:
         assert isinstance(cluster.managers, ReplicatedManagers), "a client workload needs several managers"
         self._cluster = cluster
         self._managers = cluster.managers
-        self.heap = cluster.heap
+        self.events = cluster.events
         self.mean_pause = pace
         self.until = until
-        self.gateway = ClientGateway(self.heap, rng, self._managers)
+        self.gateway = ClientGateway(self.events, rng, self._managers)
         self.registers = [Register(f"r{number}", number % 2 == 1) for number in range(REGISTERS)]
         self.history: list[Operation] = []
         #: Number of successful requests.
@@ -278,7 +278,7 @@ class ClientWorkload:
     def tick(self) -> int:
         """Return the next position in the order of all requests and responses."""
         self._order += 1
-        self._positions.append((self.heap.now, self._order))
+        self._positions.append((self.events.now, self._order))
         return self._order
 
     @property
@@ -357,7 +357,7 @@ class ClientWorkload:
         )
 
     def _committed(self, event: Committed) -> None:
-        self._commits.append((self.heap.now, event.view.version))
+        self._commits.append((self.events.now, event.view.version))
 
 
 class _RegisterClient:
@@ -374,11 +374,11 @@ class _RegisterClient:
     def schedule_next(self) -> None:
         """Schedule the next request, or finish."""
         clients = self._clients
-        if clients.heap.now >= clients.until:
+        if clients.events.now >= clients.until:
             clients.client_finished()
         else:
-            clients.heap.schedule_at(
-                api.after(clients.heap.now, clients.mean_pause.draw(self._rng)), self._send_request
+            clients.events.schedule_at(
+                api.after(clients.events.now, clients.mean_pause.draw(self._rng)), self._send_request
             )
 
     def _send_request(self) -> None:

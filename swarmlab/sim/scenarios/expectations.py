@@ -109,7 +109,7 @@ def unsettled_reasons(cluster: SimCluster) -> Iterator[str]:
     """Yield the reasons why the cluster has not converged; none if it has."""
     view = cluster.view
     yield from convergence_errors(view)
-    quiet = api.between(cluster.last_commit, cluster.heap.now)
+    quiet = api.between(cluster.last_commit, cluster.events.now)
     if quiet < QUIET:
         yield f"the last commit was {format_duration(quiet)} ago, wanted {format_duration(QUIET)} without commits"
     for worker in cluster.workers:

@@ -102,7 +102,7 @@ def _kill_leader(cluster: SimCluster, duration: api.Duration) -> None:
         if not leader.up and not leader.has_left:
             managers.start(leader)
 
-    cluster.heap.schedule_after(duration, start)
+    cluster.events.schedule_after(duration, start)
 
 
 def _change_disks(managers: ReplicatedManagers, disks: Mapping[str, str]) -> None:

@@ -226,16 +226,16 @@ class _ScenarioRunner:
             self._join(entry)
         # Deploy after all nodes have registered, not to the first one that does.
         deploy = format_duration(DEPLOY_AFTER)
-        cluster.heap.schedule_at(
-            api.after(cluster.heap.start, DEPLOY_AFTER), lambda: self._add_request(deploy, self._deploy_all)
+        cluster.events.schedule_at(
+            api.after(cluster.events.start, DEPLOY_AFTER), lambda: self._add_request(deploy, self._deploy_all)
         )
         end = parse_duration(scenario.until)
         for event in scenario.events:
             for at, action in self._occurrences(event):
-                cluster.heap.schedule_at(api.after(cluster.heap.start, at), action)
+                cluster.events.schedule_at(api.after(cluster.events.start, at), action)
         steps = 100
         for step in range(1, steps + 1):
-            cluster.heap.run_until(api.after(cluster.heap.start, end * step // steps))
+            cluster.events.run_until(api.after(cluster.events.start, end * step // steps))
             if progress is not None:
                 progress(step / steps)
 
@@ -248,7 +248,7 @@ class _ScenarioRunner:
             return None
         from swarmlab.sim.scenarios.client_workload import ClientWorkload
 
-        until = api.after(self.cluster.heap.start, parse_duration(load.until))
+        until = api.after(self.cluster.events.start, parse_duration(load.until))
         rng = derived_rng(self.cluster.config.seed, "clients")
         return ClientWorkload(self.cluster, load.clients, RandomDuration.parse(load.pace), until, rng)
 
@@ -321,7 +321,7 @@ class _ScenarioRunner:
                 cluster.network.break_connection(cluster.worker(value).node_id)
             case "restart_manager":
                 cluster.managers.crash_leader()
-                cluster.heap.schedule_after(parse_duration(value), cluster.managers.start_all)
+                cluster.events.schedule_after(parse_duration(value), cluster.managers.start_all)
             case "drain" | "pause" | "activate":
                 wanted = AVAILABILITIES[action]
                 self._change_node(value, lambda spec: replace(spec, availability=wanted))

@@ -62,11 +62,11 @@ class ScenarioRecording:
 
     def follow(self, cluster: SimCluster) -> None:
         """Record this cluster, which has not begun to run."""
-        cluster.heap.schedule_at(api.after(cluster.heap.start, self.opening), partial(self._begin, cluster))
+        cluster.events.schedule_at(api.after(cluster.events.start, self.opening), partial(self._begin, cluster))
         for event in self._scenario.events:
             if node := event.stop or event.kill:
-                at = api.after(cluster.heap.start, parse_duration(event.at))
-                cluster.heap.schedule_at(at, partial(self._fall_silent, cluster, node))
+                at = api.after(cluster.events.start, parse_duration(event.at))
+                cluster.events.schedule_at(at, partial(self._fall_silent, cluster, node))
 
     def scene(self) -> Scene:
         """Return the scene, once the scenario has ended. Raises `StateError` if it ended before its services ran."""
@@ -75,20 +75,22 @@ class ScenarioRecording:
         return self._recorder.scene("", api.after(self._last, REST))
 
     def _begin(self, cluster: SimCluster) -> None:
-        recorder = SceneRecorder(cluster.view, cluster.heap.start, self._strategy, self._rule, patience=self._patience)
+        recorder = SceneRecorder(
+            cluster.view, cluster.events.start, self._strategy, self._rule, patience=self._patience
+        )
 
         def apply(committed: Committed) -> None:
             before = recorder.moves, len(recorder.beats), len(recorder.troubles)
-            recorder.apply(committed, cluster.heap.now)
+            recorder.apply(committed, cluster.events.now)
             if (recorder.moves, len(recorder.beats), len(recorder.troubles)) != before:
-                self._last = cluster.heap.now
+                self._last = cluster.events.now
 
         self._recorder = recorder
         cluster.subscribe(apply)
 
     def _fall_silent(self, cluster: SimCluster, node: str) -> None:
         if self._recorder is not None:
-            self._recorder.fall_silent(cluster.worker(node).node_id, cluster.heap.now)
+            self._recorder.fall_silent(cluster.worker(node).node_id, cluster.events.now)
 
 
 if __name__ == "__main__":

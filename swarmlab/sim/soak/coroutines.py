@@ -34,8 +34,8 @@ class SimFuture(Generic[T]):
 class CoroutineTask:
     """Runs a coroutine that awaits only `SimFuture`s. Each step is an event; an exception ends the simulation."""
 
-    def __init__(self, heap: EventQueue, coroutine: Coroutine[Any, Any, None]) -> None:
-        self._heap = heap
+    def __init__(self, events: EventQueue, coroutine: Coroutine[Any, Any, None]) -> None:
+        self._events = events
         self._coroutine = coroutine
         self.is_done = False
         self._schedule()
@@ -46,7 +46,7 @@ class CoroutineTask:
         self._coroutine.close()
 
     def _schedule(self) -> None:
-        self._heap.schedule_at(self._heap.now, self._step)
+        self._events.schedule_at(self._events.now, self._step)
 
     def _step(self) -> None:
         if self.is_done:
@@ -76,8 +76,8 @@ class SimFlag:
         await self._future
 
 
-def sleep(heap: EventQueue, seconds: float) -> SimFuture[None]:
+def sleep(events: EventQueue, seconds: float) -> SimFuture[None]:
     """Return a future that ends after this time."""
     future: SimFuture[None] = SimFuture()
-    heap.schedule_after(api.seconds(seconds), future.finish)
+    events.schedule_after(api.seconds(seconds), future.finish)
     return future

@@ -46,7 +46,7 @@ NO_SESSION = "no manager answers this node"
 class NodeEnvironment(Protocol):
     """The network of the processes, and the observer of what they do."""
 
-    heap: EventQueue
+    events: EventQueue
     rng: random.Random
     network: ManagerNetwork
     raft: ReplicaConfig
@@ -80,8 +80,8 @@ class SimNodeProcess:
         self.load_credentials, self.read_log = self.directory.load_credentials, self.directory.read_log
         #: History of the leader that has admitted it last.
         self.joined_history = 0
-        self._command = CoroutineTask(swarm.heap, self.lifecycle.resume())
-        swarm.heap.schedule_after(api.Duration(swarm.rng.randrange(TICK)), self._tick)
+        self._command = CoroutineTask(swarm.events, self.lifecycle.resume())
+        swarm.events.schedule_after(api.Duration(swarm.rng.randrange(TICK)), self._tick)
 
     @property
     def member(self) -> "SimMember | None":
@@ -98,7 +98,7 @@ class SimNodeProcess:
 
     def run(self, command: Coroutine[Any, Any, None]) -> None:
         assert not self.is_busy, "one command at a time"
-        self._command = CoroutineTask(self.swarm.heap, command)
+        self._command = CoroutineTask(self.swarm.events, command)
 
     def kill(self) -> None:
         """Cut the power. It may be called in the middle of a write."""
@@ -106,7 +106,7 @@ class SimNodeProcess:
         listener = self.swarm.listeners.get(self.address)
         if listener is not None:
             listener.stop_listening()
-        self.swarm.heap.schedule_at(self.swarm.heap.now, self.close)
+        self.swarm.events.schedule_at(self.swarm.events.now, self.close)
 
     def close(self) -> None:
         self.is_alive = False
@@ -137,7 +137,7 @@ class SimNodeProcess:
 
     async def call(self, address: str, caller: Identity | None, handle: "LeaderCall[T]") -> T:
         """Call the leader through the manager at that address."""
-        await sleep(self.swarm.heap, CALL_TIME / api.SECOND)
+        await sleep(self.swarm.events, CALL_TIME / api.SECOND)
         result: SimFuture[T] = SimFuture()
         handle(self.leader_at(address, caller), result.finish)
         return await result
@@ -152,12 +152,12 @@ class SimNodeProcess:
         if leader is None or not leader.replica.is_leader:
             raise api.NotLeader(reason=manager.replica.explain_missing_leader())
         if caller is not None:
-            check_member(leader.cluster, caller, self.swarm.heap.now)
+            check_member(leader.cluster, caller, self.swarm.events.now)
         return leader
 
     def _tick(self) -> None:
         if self.is_alive:
-            self.swarm.heap.schedule_after(TICK, self._tick)
+            self.swarm.events.schedule_after(TICK, self._tick)
             if self.member is not None:
                 self.member.tick()
 
@@ -176,10 +176,10 @@ class SimMember:
         self.lifecycle = MemberLifecycle(start_state, process.directory, self, SimFlag())
         #: The leader with which the worker has its session, and the address of the connection.
         self.session: tuple[SimRaftManager, str] | None = None
-        self.answered_at = self._swarm.heap.now
+        self.answered_at = self._swarm.events.now
         self._received: tuple[object, object] = None, None
         self._renewals = RenewalScheduler(self._swarm.rng)
-        self._timers = Timers(self._swarm.heap, lambda _, name: self._post(TimerFired(name)))
+        self._timers = Timers(self._swarm.events, lambda _, name: self._post(TimerFired(name)))
         self._tasks: list[CoroutineTask] = []
 
     @property
@@ -194,7 +194,7 @@ class SimMember:
         await self.lifecycle.start()
         self.remotes = self.remotes or self.lifecycle.managers
         self._post(self._renewed())
-        self._tasks.append(CoroutineTask(self._swarm.heap, self.lifecycle.follow_role()))
+        self._tasks.append(CoroutineTask(self._swarm.events, self.lifecycle.follow_role()))
 
     async def stop(self) -> None:
         self.close()
@@ -240,7 +240,7 @@ class SimMember:
 
     def _receive(self, leader: "SimRaftManager") -> None:
         node, roster = leader.store.view.node(self.identity.node_id), leader.replica.roster
-        self.answered_at = self._swarm.heap.now
+        self.answered_at = self._swarm.events.now
         before, self._received = self._received, (node, roster)
         if node is None:
             self.session = None
@@ -263,18 +263,18 @@ class SimMember:
         self._post(RenewalRequested())
 
     def _renewed(self) -> Renewed:
-        now = self._swarm.heap.now
+        now = self._swarm.events.now
         return Renewed(role=self.lifecycle.role, not_before=now, not_after=api.after(now, 2000 * api.HOUR))
 
     def _post(self, event: Event) -> None:
-        for effect in self._renewals.step(event, self._swarm.heap.now):
+        for effect in self._renewals.step(event, self._swarm.events.now):
             match effect:
                 case SetTimer(name, at):
                     self._timers.set("", name, at)
                 case CancelTimer(name):
                     self._timers.cancel("", name)
                 case Renew():
-                    self._tasks.append(CoroutineTask(self._swarm.heap, self._renew()))
+                    self._tasks.append(CoroutineTask(self._swarm.events, self._renew()))
 
     async def _renew(self) -> None:
         node_id = self.identity.node_id
@@ -332,7 +332,7 @@ class SimMember:
         await self.process.call(address, self.identity, leave)
 
     async def sleep(self, seconds: float) -> None:
-        await sleep(self._swarm.heap, seconds)
+        await sleep(self._swarm.events, seconds)
 
     def record_event(self, event: str, **fields: object) -> None:
         self._swarm.record(self.process.name, event, fields)
@@ -348,15 +348,15 @@ class SimRaftManager:
         self._is_open = True
         self._has_stopped = False
         self._roles: RoleManager | None = None
-        self._timers = Timers(swarm.heap, lambda _, name: self._post(TimerFired(name)))
-        disk = SimLogFile(process.directory, swarm.heap, lambda: self._is_open and process.is_alive)
+        self._timers = Timers(swarm.events, lambda _, name: self._post(TimerFired(name)))
+        disk = SimLogFile(process.directory, swarm.events, lambda: self._is_open and process.is_alive)
         self.replica = Replica(
             swarm.raft, log, swarm.rng, disk, swarm.network, lambda *event: swarm.record(process.name, *event)
         )
-        self.store = Store(self.replica, swarm.heap.clock, self.replica.snapshot)
+        self.store = Store(self.replica, swarm.events.clock, self.replica.snapshot)
         self.store.watch(None, self._on_commit)
         self.replica.subscribe(self._on_status)
-        self._announcing = CoroutineTask(swarm.heap, lifecycle.announce_address(self.replica))
+        self._announcing = CoroutineTask(swarm.events, lifecycle.announce_address(self.replica))
         if process.is_alive:
             swarm.listeners[process.address] = self
             swarm.network.attach(log.member.raft_id, self.replica, process.address)
@@ -442,12 +442,12 @@ class SimRaftManager:
 
     def _post_later(self, event: Event) -> None:
         """Post an event to the role manager of the present term, after the present step."""
-        roles, heap = self._roles, self._swarm.heap
+        roles, events = self._roles, self._swarm.events
         if roles is not None:
-            heap.schedule_at(heap.now, lambda: self._post(event) if self._roles is roles else None)
+            events.schedule_at(events.now, lambda: self._post(event) if self._roles is roles else None)
 
     def _post(self, event: Event) -> None:
-        for effect in self._roles.step(event, self._swarm.heap.now) if self._roles is not None else ():
+        for effect in self._roles.step(event, self._swarm.events.now) if self._roles is not None else ():
             self._execute(effect)
 
     def _execute(self, effect: object) -> None:

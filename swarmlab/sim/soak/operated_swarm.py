@@ -84,10 +84,10 @@ class OperatedSwarm:
     """
 
     def __init__(self, rng: random.Random, raft: ReplicaConfig, trace: Callable[[str], None] | None = None) -> None:
-        self.heap = EventQueue()
+        self.events = EventQueue()
         self.rng = rng
         self.raft = raft
-        self.network = ManagerNetwork(self.heap, rng, lambda: _NETWORK)
+        self.network = ManagerNetwork(self.events, rng, lambda: _NETWORK)
         self.listeners: dict[str, SimRaftManager] = {}
         self.machines: dict[str, NodeMachine] = {}
         self._trace = trace
@@ -96,7 +96,7 @@ class OperatedSwarm:
         #: The raft ids in the log from which it was recovered.
         self.former_ids: set[RaftId] = set()
         #: Its newest committed state, and the earlier ones by version.
-        self.view: Snapshot = Store(ImmediateProposer(), self.heap.clock).view
+        self.view: Snapshot = Store(ImmediateProposer(), self.events.clock).view
         self._views: dict[int, Snapshot] = {}
         #: Ids of the writes that it has acknowledged.
         self.acknowledged: list[api.ConfigId] = []
@@ -120,19 +120,19 @@ class OperatedSwarm:
 
     def record(self, name: str, event: str, fields: object) -> None:
         if self._trace is not None:
-            self._trace(f"{(self.heap.now - self.heap.start) / api.SECOND:8.3f} {name} {event} {fields or ''}")
+            self._trace(f"{(self.events.now - self.events.start) / api.SECOND:8.3f} {name} {event} {fields or ''}")
 
     def run(self, seconds: float) -> None:
-        steps = self.heap.steps
-        self.heap.run_until(api.after(self.heap.now, api.seconds(seconds)))
-        if seconds >= 1 and self.heap.steps - steps > MAX_EVENT_RATE * seconds:
+        steps = self.events.steps
+        self.events.run_until(api.after(self.events.now, api.seconds(seconds)))
+        if seconds >= 1 and self.events.steps - steps > MAX_EVENT_RATE * seconds:
             raise InvariantViolation("managers exchange messages without a pause")
 
     def run_until(self, holds: Callable[[], object], seconds: float) -> bool:
         """Run until the condition holds. Return False if it does not after this time."""
-        end, step = self.heap.now + api.seconds(seconds), 0.05
+        end, step = self.events.now + api.seconds(seconds), 0.05
         while not holds():
-            if self.heap.now >= end:
+            if self.events.now >= end:
                 return False
             self.run(step)
             step = 1.0
@@ -142,7 +142,7 @@ class OperatedSwarm:
         for machine in self.machines.values():
             if machine.process is not None:
                 machine.process.close()
-        self.heap.run_until(self.heap.now)
+        self.events.run_until(self.events.now)
 
     # Machines
 
@@ -197,7 +197,7 @@ class OperatedSwarm:
 
     def init(self, machine: NodeMachine) -> None:
         """Create the swarm on this machine."""
-        store, node_id = Store(ImmediateProposer(), self.heap.clock), api.NodeId(f"{machine.name}.0")
+        store, node_id = Store(ImmediateProposer(), self.events.clock), api.NodeId(f"{machine.name}.0")
         changes, cluster_id = bootstrap_cluster(store.view, self.rng, heartbeat=api.seconds(5))
         store.commit(changes)
         store.commit(api.Changes.atomic(api.Create(accepted_node(node_id, api.NodeRole.MANAGER, machine.name))))

@@ -87,7 +87,7 @@ def message_of(machine: NodeMachine) -> str:
     assert process is not None, "it runs"
     member = process.member
     has_session = member is None or member.session is not None
-    silence = api.between(member.answered_at, process.swarm.heap.now) if member is not None else api.Duration(0)
+    silence = api.between(member.answered_at, process.swarm.events.now) if member is not None else api.Duration(0)
     status = process.lifecycle.describe_problem("" if has_session else NO_SESSION, silence)
     replica = member.replica if member is not None else None
     return f"{status} {replica.explain_missing_leader() if replica is not None and replica.leader is None else ''}"

@@ -285,7 +285,7 @@ class SwarmOperator:
 
     def _remove_node(self, node_id: api.NodeId) -> None:
         self._set_role(node_id, WORKER)
-        now = self.swarm.heap.now
+        now = self.swarm.events.now
         self._request(lambda leader: remove_node(leader.store.view, node_id, True, now, leader.replica.managers())[0])
 
     def _change_autolock(self, _: NodeMachine) -> None:
@@ -296,7 +296,7 @@ class SwarmOperator:
             is_on = not cluster.unlock_keys or self._rng.random() < 0.75
             spec = replace(cluster.spec, encryption_config=api.EncryptionConfig(is_on))
             rotation = api.KeyRotation(manager_unlock_key=is_on)
-            version, now = cluster.meta.version.index, self.swarm.heap.now
+            version, now = cluster.meta.version.index, self.swarm.events.now
             return update_cluster(leader.store.view, cluster.id, version, spec, rotation, self._rng, now)[0]
 
         self._request(request)
@@ -334,11 +334,11 @@ class SwarmOperator:
     def _check_write(self) -> bool:
         """Check that a write commits while most voters run and reach each other. Return whether one did."""
         swarm = self.swarm
-        end = swarm.heap.now + api.seconds(WRITE_SECONDS)
+        end = swarm.events.now + api.seconds(WRITE_SECONDS)
         while not self._write():
             if not has_quorum(swarm):
                 return False
-            if swarm.heap.now > end:
+            if swarm.events.now > end:
                 raise InvariantViolation(f"most voters run and reach each other, and no write commits: {self._says()}")
             swarm.run(1)
         return True
@@ -401,7 +401,7 @@ class SwarmOperator:
                 is_wrong = swarm.leader and RECOVER in message_of(machine) and not needs_operator(swarm, machine)
                 if not is_wrong:
                     advised_since.pop(machine.name, None)
-                elif swarm.heap.now - advised_since.setdefault(machine.name, swarm.heap.now) > api.seconds(
+                elif swarm.events.now - advised_since.setdefault(machine.name, swarm.events.now) > api.seconds(
                     MESSAGE_SECONDS
                 ):
                     raise InvariantViolation(f"{machine.name} advises a recovery without need: {self._says()}")
@@ -478,7 +478,7 @@ def run_operations(seed: int, managers: int | None = None, trace: Callable[[str]
         managers=operator.managers,
         failures=tuple(failures),
         recipe=f"swarmlab sim soak --operations --seeds 1 --start {seed}{option}",
-        seconds=(swarm.heap.now - swarm.heap.start) / api.SECOND,
+        seconds=(swarm.events.now - swarm.events.start) / api.SECOND,
         commits=swarm.commits,
         requests=operator.operations,
     )

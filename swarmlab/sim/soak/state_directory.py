@@ -162,16 +162,16 @@ class SimLogFile:
     #: Snapshots follow the number of entries, not their size.
     snapshot_bytes = 0
 
-    def __init__(self, directory: SimStateDirectory, heap: EventQueue, is_open: Callable[[], bool]) -> None:
+    def __init__(self, directory: SimStateDirectory, events: EventQueue, is_open: Callable[[], bool]) -> None:
         self._directory = directory
-        self._heap = heap
+        self._events = events
         self._is_open = is_open
 
     def write(self, write: RaftWrite, done: Done) -> None:
-        self._heap.schedule_after(WRITE_TIME, lambda: self._end(lambda log: apply_write(log, write), done))
+        self._events.schedule_after(WRITE_TIME, lambda: self._end(lambda log: apply_write(log, write), done))
 
     def save_snapshot(self, image: RaftSnapshot, done: Done) -> None:
-        self._heap.schedule_after(WRITE_TIME, lambda: self._end(lambda log: apply_snapshot(log, image), done))
+        self._events.schedule_after(WRITE_TIME, lambda: self._end(lambda log: apply_snapshot(log, image), done))
 
     def _end(self, change: Callable[[RecoveredState], RecoveredState], done: Done) -> None:
         if self._is_open():

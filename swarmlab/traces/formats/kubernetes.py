@@ -30,7 +30,7 @@ from swarmlab.kubernetes.workloads import (
     workload_key,
 )
 from swarmlab.manager.controlapi.services import find_invalid_labels
-from swarmlab.manager.scheduler.demand import reservations
+from swarmlab.manager.scheduler.columns.demand import reservations
 from swarmlab.traces.documents import is_kubernetes, read_documents
 from swarmlab.traces.formats.detection import TraceReader
 from swarmlab.traces.formats.kubernetes_files import KubernetesObjects, read_objects

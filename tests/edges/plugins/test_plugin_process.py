@@ -214,9 +214,9 @@ def test_a_clone_has_a_process_of_its_own(folder: Path, process: PluginProcess) 
     clone = host.clone()
     process.close()
     assert a_harness(clone).on() == a_harness(host).on()
-    assert clone.caller.watch is not process
-    assert isinstance(clone.caller.watch, PluginProcess)
-    clone.caller.watch.close()
+    assert clone.caller.deadlines is not process
+    assert isinstance(clone.caller.deadlines, PluginProcess)
+    clone.caller.deadlines.close()
 
 
 def test_installed_strategies_of_others_are_loaded_there(

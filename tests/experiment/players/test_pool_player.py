@@ -16,7 +16,7 @@ from swarmlab.experiment.players import player
 from swarmlab.experiment.players.pool_player import POOL_STRATEGIES
 from swarmlab.experiment.runs import CandidateLimits, Run
 from swarmlab.experiment.simulate import simulate
-from swarmlab.plugin.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.traces.sources import as_pool
 
 POOL = "1x8cpu/16GiB/gpu=4"

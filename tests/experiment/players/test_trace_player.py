@@ -72,8 +72,8 @@ class ClusterAdapter:
     """Gives a `SimCluster` the interface of `VirtualCluster` that the player uses."""
 
     def __init__(self, cluster: SimCluster) -> None:
-        self.cluster, self.heap, self.host, self.ids = cluster, cluster.heap, cluster.host, cluster.manager._ids
-        self.is_metered, self.switching_until = False, cluster.heap.now
+        self.cluster, self.events, self.host, self.ids = cluster, cluster.events, cluster.host, cluster.manager._ids
+        self.is_metered, self.switching_until = False, cluster.events.now
 
     @property
     def view(self) -> Any:
@@ -136,8 +136,8 @@ def test_control_plane_places_like_a_full_cluster(strategy: str, seed: int, monk
     )
     control_plane.ids.setstate(cluster.manager._ids.getstate())
     # Both begin at the same time and with the same state.
-    control_plane.heap.run_until(cluster.heap.now)
-    control_plane.heap.start = cluster.heap.start = cluster.heap.now
+    control_plane.events.run_until(cluster.events.now)
+    control_plane.events.start = cluster.events.start = cluster.events.now
     in_cluster: list[tuple[str, int, str, str]] = []
     in_control_plane: list[tuple[str, int, str, str]] = []
     cluster.subscribe(record_placements(in_cluster))
@@ -147,7 +147,7 @@ def test_control_plane_places_like_a_full_cluster(strategy: str, seed: int, monk
 
     def on_commit(event: Committed) -> None:
         if any(node.status.state is NodeState.DOWN for node in event.view.nodes()):
-            lost_at.append(cluster.heap.now - cluster.heap.start)
+            lost_at.append(cluster.events.now - cluster.events.start)
 
     cluster.subscribe(on_commit)
     TracePlayer(trace, specs, ClusterAdapter(cluster), ids).run_until(end)  # type: ignore[arg-type]

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from swarmlab import api
 from swarmlab.manager.meter import NodeLoads
 from swarmlab.manager.meter.node_loads import ARM_NODES, ARM_SERVICES
-from swarmlab.manager.scheduler.node_columns import NodeColumns
+from swarmlab.manager.scheduler.columns.node_columns import NodeColumns
 from swarmlab.metrics.arm_sample import ArmSample
 from swarmlab.store import ImmediateProposer, Store
 

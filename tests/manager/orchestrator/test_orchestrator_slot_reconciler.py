@@ -31,7 +31,8 @@ from swarmlab.api import (
     Version,
 )
 from swarmlab.manager.orchestrator.slot_reconciler import SlotChanges, needs_no_task, reconcile_slot, replace_tasks
-from swarmlab.manager.orchestrator.slots import ServiceContext, ServiceContexts, SlotKey
+from swarmlab.manager.orchestrator.slots import ServiceContext, ServiceContexts
+from swarmlab.manager.task_states import SlotKey
 from swarmlab.store import EMPTY, apply
 
 S = SECOND

@@ -43,7 +43,7 @@ class MoveInvariants:
     @property
     def now(self) -> int:
         assert self.cluster is not None
-        return self.cluster.heap.now
+        return self.cluster.events.now
 
     def on_commit(self, event: Committed) -> None:
         view = event.view

@@ -115,7 +115,7 @@ def test_a_day_of_churn_has_no_ping_pong(tmp_path: Path) -> None:
     )
     run = _play(tmp_path, text, 24)
     names: dict[str, str] = {node.id: node_name(node) for node in run.cluster.view.nodes()}
-    begin = run.cluster.heap.now - 24 * HOUR
+    begin = run.cluster.events.now - 24 * HOUR
     for before, after in run.watch.ping_pongs():
         assert after.at - before.at >= HOUR, (before, after)
         ends = (names[before.source], names[before.target])

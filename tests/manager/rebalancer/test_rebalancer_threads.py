@@ -124,7 +124,7 @@ def test_cockroach_66818_a_node_that_flaps_gets_few_moves_and_none_while_suspect
     run = run_watched_scenario(EXAMPLES / "flapping-node.yml")
     suspect_since = run.records("node-flapping")[0]["at"]
     flapper = run.cluster.worker("w4").node_id
-    start = run.cluster.heap.start
+    start = run.cluster.events.start
     to_it = [move.at - start for move in run.watch.begun if move.target == flapper]
     # It is flapping from its third return until it was stable for a minute, ten and a half minutes after the start.
     assert [at for at in to_it if suspect_since < at < 10.5 * MINUTE] == []

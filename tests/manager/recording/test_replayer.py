@@ -63,7 +63,7 @@ class ScenarioRecorder:
     def frames(self) -> list[AnyFrame]:
         """All frames so far, and the end of the recording."""
         assert self.cluster is not None
-        return [*decode_frames(self.parts), RecordingEnd(at=self.cluster.heap.now)]
+        return [*decode_frames(self.parts), RecordingEnd(at=self.cluster.events.now)]
 
 
 #: A plugin with measured usage.

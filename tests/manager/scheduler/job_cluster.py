@@ -8,8 +8,8 @@ from swarmlab import api
 from swarmlab.component.virtual_time import RandomDuration
 from swarmlab.manager.controlapi.services import create_service, remove_service
 from swarmlab.manager.job_labels import STOPPED
-from swarmlab.manager.orchestrator.slots import is_live, node_is_lost
-from swarmlab.manager.scheduler.demand import occupies_node
+from swarmlab.manager.scheduler.columns.demand import occupies_node
+from swarmlab.manager.task_states import is_live, node_is_lost
 from swarmlab.plugin import Host, with_default_plugins
 from swarmlab.sim.cluster import SimCluster, SimClusterConfig
 from swarmlab.sim.executor import TaskModel
@@ -37,11 +37,11 @@ class JobCluster:
             self.sim.add_worker(f"w{number}", a_node("", hostname=f"w{number}", cpus=count).description)
         self.sim.subscribe(self._on_commit)
         self.run(1)
-        self.begun = self.sim.heap.now
+        self.begun = self.sim.events.now
 
     @property
     def now(self) -> float:
-        return (self.sim.heap.now - self.begun) / api.SECOND
+        return (self.sim.events.now - self.begun) / api.SECOND
 
     def run(self, seconds: float) -> None:
         self.sim.run_for(api.seconds(seconds))

@@ -6,7 +6,7 @@ import pytest
 from manager.scheduler.job_cluster import JobCluster
 
 from swarmlab import api
-from swarmlab.manager.scheduler.turn_draft import JOB_BUDGET
+from swarmlab.manager.scheduler.queue.turn_draft import JOB_BUDGET
 from swarmlab.plugin import Plan, Strategy
 
 ON_FAILURE = api.RestartPolicy(condition=api.RestartCondition.ON_FAILURE, delay=api.seconds(5), max_attempts=1)

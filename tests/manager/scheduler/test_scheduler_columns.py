@@ -22,7 +22,7 @@ from swarmlab.api import (
     parse_generic_resources,
 )
 from swarmlab.manager.scheduler import SchedulerColumns
-from swarmlab.manager.scheduler.node_columns import CopyOnWriteCounters
+from swarmlab.manager.scheduler.columns.node_columns import CopyOnWriteCounters
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Host, Placement
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, an_endpoint

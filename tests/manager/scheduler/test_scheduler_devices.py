@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from swarmlab.api import PluginError, TaskState, format_generic_resources, generic_amount
-from swarmlab.manager.scheduler.devices import FEW, WHOLES, WIDEST, DeviceTable
+from swarmlab.manager.scheduler.columns.devices import FEW, WHOLES, WIDEST, DeviceTable
 from swarmlab.plugin import (
     Host,
     Move,

@@ -25,7 +25,7 @@ from swarmlab.api import (
     parse_cpus,
 )
 from swarmlab.manager.scheduler.decision_history import DecisionHistory, DecisionRecord, LazyDecisionRecord
-from swarmlab.manager.scheduler.suggestions import format_bytes_rounded_down
+from swarmlab.manager.scheduler.explain.suggestions import format_bytes_rounded_down
 from swarmlab.plugin import Host, Scores, Strategy
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_spec, a_task, an_endpoint, tasks_of
 

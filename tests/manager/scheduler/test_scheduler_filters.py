@@ -26,7 +26,7 @@ from swarmlab.api import (
     VolumeOptions,
 )
 from swarmlab.manager.scheduler import filters
-from swarmlab.manager.scheduler.demand import to_group
+from swarmlab.manager.scheduler.columns.demand import to_group
 from swarmlab.manager.scheduler.filters import count_shortages, format_shortage, pending_reason
 from swarmlab.plugin import Host, Refusals
 from swarmlab.testing import CPU, SchedulerHarness, a_node, a_service, a_spec, a_task

@@ -12,7 +12,7 @@ import pytest
 from swarmlab.api import NodeId, Service, ServiceId, TaskState, Version
 from swarmlab.cli.laboratory.data_folder import DATA
 from swarmlab.experiment.players.trace_objects import node_of, service_spec, task_spec
-from swarmlab.manager.scheduler.demand import to_group
+from swarmlab.manager.scheduler.columns.demand import to_group
 from swarmlab.plugin import Host, with_default_plugins
 from swarmlab.testing import SchedulerHarness, a_task
 from swarmlab.traces import Trace

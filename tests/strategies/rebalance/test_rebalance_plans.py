@@ -13,7 +13,7 @@ from plan_checker import PlanChecker, vetted
 
 from swarmlab.api import Delete, Service, Task, TaskId, TaskStatus
 from swarmlab.plugin import Host, Moves, TaskState, Trigger
-from swarmlab.plugin.loading import load_installed
+from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.testing import Case, SchedulerHarness, random_case
 
 MANUAL = Trigger("manual")

@@ -305,7 +305,7 @@ def _load_traits(arm: Arm, limits: CandidateLimits) -> tuple[str, bool]:
     """Return the aim of a strategy, and whether it moves tasks. An invalid arm raises now, not at each seed."""
     from swarmlab.experiment.candidate_process import open_catalog
     from swarmlab.plugin import Host, with_default_plugins
-    from swarmlab.plugin.loading import queue_specs
+    from swarmlab.plugin.hosting.loading import queue_specs
 
     plugins = with_default_plugins(arm.plugins)
     with open_catalog([arm.strategy, *plugins, *queue_specs(arm.queue)], limits) as catalog:

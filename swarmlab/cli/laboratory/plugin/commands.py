@@ -77,7 +77,7 @@ def new(options: argparse.Namespace) -> None:
 
 def check(options: argparse.Namespace) -> int:
     """Run the conformance suite; exit code 1 if a check fails."""
-    from swarmlab.plugin.circuit_breaker import LimitExceeded
+    from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
     from swarmlab.testing import Report, Result
 
     with _open_catalog(options, limits_of(options)) as catalog:
@@ -154,7 +154,7 @@ def trace(options: argparse.Namespace) -> None:
 def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> "AbstractContextManager[Catalog]":
     """Return the catalog. What does not ship with swarmlab runs in one process for the whole command."""
     from swarmlab.experiment.candidate_process import open_catalog
-    from swarmlab.plugin.loading import queue_specs
+    from swarmlab.plugin.hosting.loading import queue_specs
 
     names = [options.subject, options.strategy, *queue_specs(options.queue or "")]
     return open_catalog([name for name in names if name], limits)
@@ -162,8 +162,8 @@ def _open_catalog(options: argparse.Namespace, limits: CandidateLimits) -> "Abst
 
 def _subject_with_queue(options: argparse.Namespace, catalog: "Catalog") -> tuple[str, tuple[str, ...], str]:
     """Return the strategy, the plugins and the queue to check. The argument may be any of them."""
-    from swarmlab.plugin.hook_implementations import hooks_of
-    from swarmlab.plugin.loading import QUEUE_PREFIX, is_file, is_strategy, load_plugin
+    from swarmlab.plugin.hosting.hook_implementations import hooks_of
+    from swarmlab.plugin.hosting.loading import QUEUE_PREFIX, is_file, is_strategy, load_plugin
 
     subject, strategy, queue = options.subject, options.strategy or "spread", options.queue or ""
     if not subject:
@@ -183,7 +183,7 @@ def _subject_with_queue(options: argparse.Namespace, catalog: "Catalog") -> tupl
 
 def _subject(options: argparse.Namespace, catalog: "Catalog") -> tuple[str, tuple[str, ...]]:
     """Return the strategy and the plugins to use."""
-    from swarmlab.plugin.loading import file_with_power_hook, is_strategy
+    from swarmlab.plugin.hosting.loading import file_with_power_hook, is_strategy
 
     if is_strategy(options.subject, catalog):
         file = file_with_power_hook(options.subject)
@@ -201,7 +201,7 @@ async def _rows(options: argparse.Namespace) -> Sequence[api.PluginInfo]:
             if named:
                 raise
             print(f"Warning: {error}; the list shows what is installed on this machine", file=sys.stderr)
-    from swarmlab.plugin.listing import list_plugins
-    from swarmlab.plugin.loading import load_installed
+    from swarmlab.plugin.hosting.listing import list_plugins
+    from swarmlab.plugin.hosting.loading import load_installed
 
     return list_plugins(load_installed())

@@ -146,16 +146,16 @@ def _simulate(
 
     results, summaries = [], []
     for place, run in enumerate(runs):
-        watch = export.arms[place].follow if export else None
+        observer = export.arms[place].follow if export else None
         title = f"{run.queue or run.strategy} on {run.workload}"[:40]
         with progress_bar(title, quiet=bool(options.quiet or options.debug), lines=True) as progress:
             if options.scenario:
                 with open_host(run) as host:
-                    result, summary = simulate_scenario(run, host, log, progress, watch, every_plan=True)
+                    result, summary = simulate_scenario(run, host, log, progress, observer, every_plan=True)
                 summaries.append(summary)
             else:
                 try:
-                    result = simulate(run, log=log, progress=progress, watch=watch)
+                    result = simulate(run, log=log, progress=progress, watch=observer)
                 except Interrupted as error:
                     result = error.outcome
         results.append(result)

@@ -23,11 +23,11 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.kubernetes.rules import ZONE, PodRules
 from swarmlab.kubernetes.store_labels import DEFAULT_SPREAD
-from swarmlab.manager.scheduler.node_table import BranchNodeTable
+from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
+from swarmlab.manager.scheduler.columns.service_index import sibling_selector
 from swarmlab.manager.scheduler.pods.pod_counts import PodCounter
 from swarmlab.manager.scheduler.pods.pod_filter import PodFilter
 from swarmlab.manager.scheduler.pods.preference_costs import preference_costs, preference_ranks, to_ranks
-from swarmlab.manager.scheduler.pods.service_index import sibling_selector
 from swarmlab.plugin import Group, Ints, Refusals, Strategy, parse_switch, read_only
 
 #: Name of the filter.

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 import numpy as np
 
 from swarmlab import api
-from swarmlab.manager.scheduler.node_table import BranchNodeTable
+from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.manager.scheduler.pods.default_spread import is_marked
 from swarmlab.manager.scheduler.pods.pod_filter import filter_of
 from swarmlab.plugin import Group, Placement

@@ -6,8 +6,8 @@ from typing import NamedTuple
 import numpy as np
 
 from swarmlab import api
-from swarmlab.manager.scheduler.node_table import AddedTasks, BaseColumns, BranchNodeTable, Lineage
-from swarmlab.manager.scheduler.pods.service_index import ServiceSet
+from swarmlab.manager.scheduler.columns.node_table import AddedTasks, BaseColumns, BranchNodeTable, Lineage
+from swarmlab.manager.scheduler.columns.service_index import ServiceSet
 from swarmlab.plugin import Ints, read_only
 
 _NO_ROWS: Mapping[int, int] = {}

@@ -22,10 +22,10 @@ from swarmlab.kubernetes.rules import (
     format_expressions,
     pod_rules,
 )
-from swarmlab.manager.scheduler.node_table import BaseColumns, BranchNodeTable
-from swarmlab.manager.scheduler.pods.node_traits import NODE_SELECTOR, TAINTS, LabelDomains, TraitColumns
+from swarmlab.manager.scheduler.columns.node_table import BaseColumns, BranchNodeTable
+from swarmlab.manager.scheduler.columns.node_traits import NODE_SELECTOR, TAINTS, LabelDomains, TraitColumns
+from swarmlab.manager.scheduler.columns.service_index import PodServiceIndex, ServiceSet
 from swarmlab.manager.scheduler.pods.pod_counts import PodCounter
-from swarmlab.manager.scheduler.pods.service_index import PodServiceIndex, ServiceSet
 from swarmlab.plugin import Flags, Group, Ints, Refusals, read_only
 
 #: Names of the filters.

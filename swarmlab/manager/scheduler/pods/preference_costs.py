@@ -7,7 +7,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.kubernetes.rules import HOSTNAME, PodRules, PodTerm, SpreadTerm, to_label_name
-from swarmlab.manager.scheduler.node_table import BranchNodeTable
+from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable
 from swarmlab.manager.scheduler.pods.pod_counts import PodCounter
 from swarmlab.manager.scheduler.pods.pod_filter import BoundSpread, PodFilter, format_domain, format_pods
 from swarmlab.manager.scheduler.pods.pod_preferences import attractions, preferred_nodes, soft_taints

@@ -14,7 +14,8 @@ from random_pods import NAMESPACES, RandomPods
 from swarmlab import api
 from swarmlab.kubernetes.workloads import ClusterKnowledge
 from swarmlab.manager.scheduler import SchedulerColumns
-from swarmlab.manager.scheduler.pods import node_traits, pod_counts
+from swarmlab.manager.scheduler.columns import node_traits
+from swarmlab.manager.scheduler.pods import pod_counts
 from swarmlab.plugin import ClusterView, Group, Host, Placement, Plan, Strategy
 
 KNOWN = ClusterKnowledge(namespaces=NAMESPACES)

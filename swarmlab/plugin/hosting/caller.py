@@ -5,7 +5,8 @@ from typing import Any, TypeVar
 
 from swarmlab import api
 from swarmlab.api import summarize_exception
-from swarmlab.plugin.circuit_breaker import (
+from swarmlab.plugin.decisions import InvalidResult
+from swarmlab.plugin.hosting.circuit_breaker import (
     BreakerChange,
     CallCancelled,
     CallStack,
@@ -17,7 +18,6 @@ from swarmlab.plugin.circuit_breaker import (
     PluginTimeout,
 )
 from swarmlab.plugin.strategy import Strategy
-from swarmlab.plugin.validation import InvalidResult
 
 _T = TypeVar("_T")
 _U = TypeVar("_U")
@@ -31,18 +31,18 @@ class PluginCaller:
     """Makes the calls of one host and handles their faults.
 
     A fault is an exception, an invalid result or a timeout. If `strict`, a fault raises PluginError. Otherwise it is
-    stored for `pop_faults`, and the hook of that plugin is blocked until then. With a `watch`, a circuit breaker also
+    stored for `pop_faults`, and the hook of that plugin is blocked until then. With `deadlines`, a circuit breaker also
     blocks a hook that times out or fails often, and tries it again later.
     """
 
-    def __init__(self, *, strict: bool, watch: DeadlineRunner | None, limits: FaultPolicy) -> None:
+    def __init__(self, *, strict: bool, deadlines: DeadlineRunner | None, limits: FaultPolicy) -> None:
         #: Whether a fault ends the run.
         self.strict = strict
-        self.watch = watch
+        self.deadlines = deadlines
         self.limits = limits
         #: Called for each result, for observers; it cannot change anything.
         self.on_call: CallCallback | None = None
-        #: Called with the duration of each call, if there is a watch: plugin, hook, duration.
+        #: Called with the duration of each call, if there are deadlines: plugin, hook, duration.
         self.on_duration: DurationCallback | None = None
         self._faults: list[api.PluginError] = []
         self._blocked: set[tuple[str, str]] = set()
@@ -68,11 +68,11 @@ class PluginCaller:
         """
         if (self._blocked or self._breakers) and self.is_blocked(plugin, hook):
             return otherwise
-        watch = self.watch
-        began = None if watch is None else self.now_if_timed()
+        deadlines = self.deadlines
+        began = None if deadlines is None else self.now_if_timed()
         try:
             result = (
-                work() if watch is None else self.call_with_timeout(work, plugin, hook, timeout or self.limits.hook)
+                work() if deadlines is None else self.call_with_timeout(work, plugin, hook, timeout or self.limits.hook)
             )
         except (CallCancelled, KeyboardInterrupt):
             raise
@@ -95,12 +95,12 @@ class PluginCaller:
 
     def now_if_timed(self) -> api.Instant | None:
         """Return the current time if durations are recorded, else None."""
-        return None if self.on_duration is None or self.watch is None else self.watch.now()
+        return None if self.on_duration is None or self.deadlines is None else self.deadlines.now()
 
     def record_duration(self, plugin: str, hook: str, began: api.Instant | None) -> None:
         """Record the duration of a call that began at `began`."""
-        if began is not None and self.on_duration is not None and self.watch is not None:
-            self.on_duration(plugin, hook, api.between(began, self.watch.now()))
+        if began is not None and self.on_duration is not None and self.deadlines is not None:
+            self.on_duration(plugin, hook, api.between(began, self.deadlines.now()))
 
     def call_with_timeout(self, call: Callable[[], _T], plugin: str, hook: str, span: api.Duration) -> _T:
         """Return the result of `call`, or raise its exception, within the timeout `span`.
@@ -108,8 +108,8 @@ class PluginCaller:
         The time of a nested call of another plugin does not count. If a nested call times out, its hook is blocked, and
         `call` runs again.
         """
-        watch = self.watch
-        if watch is None:
+        deadlines = self.deadlines
+        if deadlines is None:
             return call()
         stack = self._calls
         if stack is not None:
@@ -119,10 +119,10 @@ class PluginCaller:
             finally:
                 stack.pop()
         while True:
-            stack = self._calls = CallStack(watch.now)
+            stack = self._calls = CallStack(deadlines.now)
             stack.push(plugin, hook, span)
             try:
-                return watch.run(call, stack.deadline)
+                return deadlines.run(call, stack.deadline)
             except DeadlineExceeded as error:
                 timeout = stack.timeout_error(str(error))
                 if isinstance(error, CodeInterrupted):
@@ -156,7 +156,7 @@ class PluginCaller:
         if (plugin, hook) in self._blocked:
             return True
         breaker = self._breakers.get((plugin, hook))
-        return breaker is not None and self.watch is not None and not breaker.allows_call(self.watch.now())
+        return breaker is not None and self.deadlines is not None and not breaker.allows_call(self.deadlines.now())
 
     def was_blocked(self, plugin: str, hook: str) -> bool:
         """Return whether the last call was blocked or failed. Unlike `is_blocked`, this never starts a trial call."""
@@ -185,7 +185,7 @@ class PluginCaller:
 
     @property
     def breakers(self) -> Collection[CircuitBreaker]:
-        """Circuit breakers of all hooks that ever failed under a watch."""
+        """Circuit breakers of all hooks that ever failed under a deadline."""
         return self._breakers.values()
 
     def add_fault(self, fault: api.PluginError) -> None:
@@ -219,11 +219,11 @@ class PluginCaller:
             raise fault from (error.__cause__ if isinstance(error, api.PluginError | InvalidResult) else error)
         self._faults.append(fault)
         self._blocked.add((plugin, hook))
-        if self.watch is not None:
+        if self.deadlines is not None:
             breaker = self._breakers.get((plugin, hook))
             if breaker is None:
                 breaker = self._breakers[plugin, hook] = CircuitBreaker(plugin, hook, self.limits, self._on_change)
-            breaker.record_failure(str(fault), self.watch.now(), at_once=isinstance(fault, PluginTimeout))
+            breaker.record_failure(str(fault), self.deadlines.now(), at_once=isinstance(fault, PluginTimeout))
 
     def _on_change(self, change: BreakerChange) -> None:
         self._changes.append(change)

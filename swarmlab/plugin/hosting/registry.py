@@ -8,11 +8,11 @@ from msgspec import field
 
 from swarmlab import api
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hook_implementations import HookImplementations
-from swarmlab.plugin.loading import Catalog, is_file, load_offers, load_strategy_class, look_up
+from swarmlab.plugin.hosting.hook_implementations import HookImplementations
+from swarmlab.plugin.hosting.loading import Catalog, is_file, load_offers, load_strategy_class, look_up
+from swarmlab.plugin.hosting.validation import coerce_parameter, constructor_parameters, validate_strategy_class
 from swarmlab.plugin.move_rules import MoveRules
 from swarmlab.plugin.strategy import Strategy, are_opposed
-from swarmlab.plugin.validation import coerce_parameter, constructor_parameters, validate_strategy_class
 
 #: Label of the cluster object and of services.
 STRATEGY_LABEL = "swarmlab.strategy"

@@ -12,9 +12,9 @@ import numpy as np
 from swarmlab import api
 from swarmlab.kubernetes.rules import POD_LABEL, PodRules
 from swarmlab.manager.scheduler.affinity import to_violation
-from swarmlab.manager.scheduler.demand import is_active, occupies_node
-from swarmlab.manager.scheduler.node_table import BaseColumns, BranchNodeTable
-from swarmlab.manager.scheduler.pods.node_traits import NODE_SELECTOR
+from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node
+from swarmlab.manager.scheduler.columns.node_table import BaseColumns, BranchNodeTable
+from swarmlab.manager.scheduler.columns.node_traits import NODE_SELECTOR
 from swarmlab.manager.scheduler.pods.pod_counts import PodCounter
 from swarmlab.manager.scheduler.pods.pod_filter import (
     POD_AFFINITY,

@@ -9,14 +9,16 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.job_labels import preemption_times
-from swarmlab.manager.scheduler.demand import occupies_node, reservation_of, to_group
+from swarmlab.manager.scheduler.columns.demand import occupies_node, reservation_of, to_group
 from swarmlab.manager.scheduler.filters import allowed_nodes, count_shortages, pending_reason
 from swarmlab.manager.scheduler.gangs import plan_with_gangs
-from swarmlab.manager.scheduler.job_index import JobIndex
-from swarmlab.manager.scheduler.node_units import free_units, to_held_units, to_units
+from swarmlab.manager.scheduler.queue.job_index import JobIndex
+from swarmlab.manager.scheduler.queue.node_units import free_units, to_held_units, to_units
 from swarmlab.manager.scheduler.room import ShapeRefusals, must_displace
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Flags, Group, Host, Ints, NodeTable, Placement, Plan, Refusals, Reservation, StrategyPlan
+from swarmlab.plugin.decisions import InvalidResult
+from swarmlab.plugin.hosting.shortcuts import PlanShortcuts
 from swarmlab.plugin.jobs import (
     ClusterPlacer,
     JobAttempts,
@@ -26,8 +28,6 @@ from swarmlab.plugin.jobs import (
     check_resize,
     spare_victims,
 )
-from swarmlab.plugin.shortcuts import PlanShortcuts
-from swarmlab.plugin.validation import InvalidResult
 
 #: Sliding window of the budgets of preemptions, and how often one job may be preempted in it.
 BUDGET_WINDOW = api.Duration(10 * api.MINUTE)

@@ -10,13 +10,12 @@ from typing import Any, NamedTuple, Self, TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin.caller import PluginCaller
-from swarmlab.plugin.circuit_breaker import DeadlineRunner, FaultPolicy
 from swarmlab.plugin.decisions import (
     Decision,
     DeferredGroups,
     Floats,
     Ints,
+    InvalidResult,
     Limit,
     Moves,
     Placement,
@@ -27,15 +26,17 @@ from swarmlab.plugin.decisions import (
     Trigger,
 )
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hook_implementations import (
+from swarmlab.plugin.hosting.caller import PluginCaller
+from swarmlab.plugin.hosting.circuit_breaker import DeadlineRunner, FaultPolicy
+from swarmlab.plugin.hosting.hook_implementations import (
     HookFunction,
     HookImplementations,
+    check_power_plugins,
+    check_simulation_plugins,
     collect_hook_implementations,
-    is_simulation_only,
 )
-from swarmlab.plugin.jobs import JobPlacer, RunFacts, TurnUpdate
-from swarmlab.plugin.listing import list_plugins, list_strategies
-from swarmlab.plugin.loading import (
+from swarmlab.plugin.hosting.listing import list_plugins, list_strategies
+from swarmlab.plugin.hosting.loading import (
     Catalog,
     PluginLoader,
     is_file,
@@ -44,11 +45,9 @@ from swarmlab.plugin.loading import (
     load_queue,
     load_strategy_class,
 )
-from swarmlab.plugin.nodes import Samples
-from swarmlab.plugin.plan_evaluator import NO_EVALUATION, PlanEvaluator
-from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan, validate_power_plan
-from swarmlab.plugin.queue_runner import MOST_QUICK_TURNS
-from swarmlab.plugin.registry import (
+from swarmlab.plugin.hosting.plan_evaluator import NO_EVALUATION, PlanEvaluator
+from swarmlab.plugin.hosting.queue_runner import MOST_QUICK_TURNS
+from swarmlab.plugin.hosting.registry import (
     NO_SOURCES,
     PluginRegistry,
     PluginSources,
@@ -56,12 +55,8 @@ from swarmlab.plugin.registry import (
     create_strategy,
     reset_strategy,
 )
-from swarmlab.plugin.run_times import RunTimeHistory
-from swarmlab.plugin.shortcuts import PlanShortcuts, find_shortcuts
-from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult, PlacedJob
-from swarmlab.plugin.strategy import Strategy
-from swarmlab.plugin.validation import (
-    InvalidResult,
+from swarmlab.plugin.hosting.shortcuts import PlanShortcuts, find_shortcuts
+from swarmlab.plugin.hosting.validation import (
     check_type,
     constructor_parameters,
     validate_gang,
@@ -70,6 +65,7 @@ from swarmlab.plugin.validation import (
     validate_moves,
     validate_order,
     validate_plan,
+    validate_power_plan,
     validate_refusals,
     validate_samples,
     validate_scores,
@@ -78,6 +74,12 @@ from swarmlab.plugin.validation import (
     validate_terms,
     validate_thinking,
 )
+from swarmlab.plugin.jobs import JobPlacer, RunFacts, TurnUpdate
+from swarmlab.plugin.nodes import Samples
+from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
+from swarmlab.plugin.run_times import RunTimeHistory
+from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult, PlacedJob
+from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView
 
 _T = TypeVar("_T")
@@ -137,10 +139,10 @@ class Host:
     ) -> None:
         catalog = catalog or Catalog()
         hooks = collect_hook_implementations(plugins or {}, parameters or {})
-        self.caller = PluginCaller(strict=strict, watch=watch, limits=limits)
+        self.caller = PluginCaller(strict=strict, deadlines=watch, limits=limits)
         self.registry = PluginRegistry(strategy, hooks, catalog, origin, mover, sources, self.caller.add_fault)
-        _check_simulation_plugins(hooks, is_live=watch is not None)
-        _check_power_plugins(hooks, is_live=watch is not None)
+        check_simulation_plugins(hooks, is_live=watch is not None)
+        check_power_plugins(hooks, is_live=watch is not None)
         self.evaluator = yardstick or NO_EVALUATION
         self.fallback = fallback
         #: Texts of `Turn.note`.
@@ -182,11 +184,11 @@ class Host:
             fallback: Strategy that decides if the selected one fails.
             catalog: Catalog for names; by default the installed one.
             yardstick: Strategy that evaluates plans, without any effect on them; see `PlanEvaluator`.
-            measure: {"parameter": value} of the yardstick; its `objective` is by default the aim of `strategy`.
+            measure: {"parameter": value} of that strategy; its `objective` is by default the aim of `strategy`.
             sample: Share of the plans of a live cluster to evaluate, above 0 to 1.
             mover: Rebalance strategy, if another strategy than `strategy` moves tasks.
             watch: Runs calls with a deadline in a live cluster; without it there are no timeouts and circuit breakers.
-            limits: Timeouts and circuit breaker settings for the watch.
+            limits: Timeouts and circuit breaker settings for those calls.
             queue: Name or file of the plugin that decides when jobs start; empty: each one as soon as it fits.
             preemption_budget: Number of jobs of services that it may preempt in ten minutes.
 
@@ -262,16 +264,16 @@ class Host:
             UnknownPlugin: There is no strategy of that name.
             PluginError: It cannot be loaded or is not valid.
         """
-        watch = copy.copy(self.caller.watch)  # The clone's plugins run in a process of their own.
-        work = partial(self._clone, strategy, parameters, watch)
-        if watch is None:
+        deadlines = copy.copy(self.caller.deadlines)  # The clone's plugins run in a process of their own.
+        work = partial(self._clone, strategy, parameters, deadlines)
+        if deadlines is None:
             return work()
-        caller = PluginCaller(strict=True, watch=watch, limits=self.caller.limits)
+        caller = PluginCaller(strict=True, deadlines=deadlines, limits=self.caller.limits)
         name = strategy if isinstance(strategy, str) else strategy.name
         return caller.call_with_timeout(work, name or self.strategy.name, "import", caller.limits.decision)
 
     def _clone(
-        self, strategy: str | type[Strategy], parameters: Mapping[str, Any] | None, watch: DeadlineRunner | None
+        self, strategy: str | type[Strategy], parameters: Mapping[str, Any] | None, deadlines: DeadlineRunner | None
     ) -> Self:
         own = self.registry
 
@@ -298,7 +300,7 @@ class Host:
             catalog=replace(own.catalog, broken={}, left_out={}),
             origin=origin,
             mover=rebalancing,
-            watch=watch,
+            watch=deadlines,
             limits=self.caller.limits,
             sources=sources,
         )
@@ -634,30 +636,6 @@ def _call_hook(hook: HookFunction, arguments: Mapping[str, Any], check: Callable
 
 def _check_timer(result: object, _: int, __: str) -> int:
     return check_type(result, int)
-
-
-def _check_simulation_plugins(hooks: HookImplementations, *, is_live: bool) -> None:
-    """Raise PluginError if a live cluster cannot run a plugin, or speeds or metrics come from the judged queue."""
-    for name, plugin in hooks.plugins.items() if is_live else ():
-        if is_simulation_only(plugin):
-            why = "needs what a live cluster cannot do (is_simulation_only)"
-            raise api.PluginError(name, "", f"{why}, wanted: with `sim run` or `ab`")
-    for name in hooks.simulation_plugins:
-        if is_live:
-            raise api.PluginError(name, "", "gives speeds or metrics of simulated jobs, wanted: with `sim run` or `ab`")
-        if any(queue.plugin == name for queue in hooks.queues):
-            raise api.PluginError(
-                name, "", "is a queue that gives speeds or metrics, wanted: these in another --plugin"
-            )
-
-
-def _check_power_plugins(hooks: HookImplementations, *, is_live: bool) -> None:
-    """Raise PluginError if a plugin would switch real machines, or if several switch the same ones."""
-    names = [hook.plugin for hook in hooks.powers]
-    if names and is_live:
-        raise api.PluginError(names[0], "", "switches simulated machines off and on, wanted: with `sim run` or `ab`")
-    if len(names) > 1:
-        raise api.PluginError(names[1], "", f"switches machines, and so does {names[0]}, wanted: only one such plugin")
 
 
 def _check_observer(result: object, _: int, __: str) -> None:

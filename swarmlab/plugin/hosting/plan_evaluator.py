@@ -4,11 +4,11 @@ from collections.abc import Sequence
 from functools import partial
 
 from swarmlab import api
-from swarmlab.plugin.caller import PluginCaller
 from swarmlab.plugin.decisions import PendingEvaluation, Plan, Proof
 from swarmlab.plugin.groups import Group
+from swarmlab.plugin.hosting.caller import PluginCaller
+from swarmlab.plugin.hosting.validation import validate_proof
 from swarmlab.plugin.strategy import Strategy
-from swarmlab.plugin.validation import validate_proof
 from swarmlab.plugin.views import ClusterView
 
 

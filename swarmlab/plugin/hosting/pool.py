@@ -10,11 +10,10 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin.decisions import Flags, Ints, read_only
+from swarmlab.plugin.decisions import Flags, Ints, InvalidResult, read_only
+from swarmlab.plugin.hosting.pool_nodes import PoolNodeTable
 from swarmlab.plugin.jobs import JobPlacer, JobState, RunFacts, TaskDemand, TurnUpdate, Units, spare_victims
 from swarmlab.plugin.nodes import NodeTable
-from swarmlab.plugin.pool_nodes import PoolNodeTable
-from swarmlab.plugin.validation import InvalidResult
 
 #: The function `QueueRunner.run_turn` of a queue.
 TurnFunction = Callable[[TurnUpdate, JobPlacer, Mapping[str, Any]], int | None]

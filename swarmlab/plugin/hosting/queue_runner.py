@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from swarmlab import api
-from swarmlab.plugin.cluster_turn import ClusterTurn, ReportingTurn, WakingTurn
+from swarmlab.plugin.hosting.cluster_turn import ClusterTurn, ReportingTurn, WakingTurn
 from swarmlab.plugin.jobs import (
     JobPlacer,
     JobState,

@@ -24,13 +24,11 @@ from swarmlab.manager.job_labels import (
     preemption_times,
     successor_labels,
 )
-from swarmlab.manager.orchestrator.slots import node_is_lost
-from swarmlab.manager.scheduler.job_index import JobIndex
-from swarmlab.manager.scheduler.node_units import free_units, sum_units, total_units
 from swarmlab.manager.scheduler.pending_tasks import PendingTasks, TaskBatch
-from swarmlab.manager.scheduler.queue_places import describe_places
-from swarmlab.manager.scheduler.round import SchedulingRound
-from swarmlab.manager.scheduler.turn_draft import (
+from swarmlab.manager.scheduler.queue.job_index import JobIndex
+from swarmlab.manager.scheduler.queue.node_units import free_units, sum_units, total_units
+from swarmlab.manager.scheduler.queue.queue_places import describe_places
+from swarmlab.manager.scheduler.queue.turn_draft import (
     BUDGET_WINDOW,
     JOB_BUDGET,
     JobPlan,
@@ -41,10 +39,12 @@ from swarmlab.manager.scheduler.turn_draft import (
     tasks_on_nodes,
     why_no_room,
 )
+from swarmlab.manager.scheduler.round import SchedulingRound
 from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.manager.task_states import node_is_lost
 from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.pool import NEVER
 from swarmlab.plugin.jobs import JobAttempts, TurnUpdate
-from swarmlab.plugin.pool import NEVER
 
 #: A turn has the time of its timer, so that `every` holds, unless the timer is later than this.
 _MOST_DELAY = api.Duration(5 * api.SECOND)

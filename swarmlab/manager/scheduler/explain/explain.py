@@ -11,7 +11,8 @@ from swarmlab import api
 from swarmlab.kubernetes.store_labels import HINT
 from swarmlab.manager.job_labels import HELD_NODE, QUEUED, STOPPED
 from swarmlab.manager.moves import MOVE_REASON, MOVE_TO
-from swarmlab.manager.orchestrator.slots import SlotKey, created_at, newest_task, restart_delay, restart_time, tasks_at
+from swarmlab.manager.orchestrator.slots import restart_delay, restart_time
+from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node, to_group
 from swarmlab.manager.scheduler.decision_history import (
     DecisionRecord,
     NodeEvaluation,
@@ -19,13 +20,18 @@ from swarmlab.manager.scheduler.decision_history import (
     count_refusals,
     refused_rows,
 )
-from swarmlab.manager.scheduler.demand import is_active, occupies_node, to_group
+from swarmlab.manager.scheduler.explain.observed_pods import (
+    describe_observed_pod,
+    describe_unknown_causes,
+    other_scheduler,
+)
+from swarmlab.manager.scheduler.explain.suggestions import suggest_changes
 from swarmlab.manager.scheduler.filters import count_shortages, pending_reason, refusal_texts
 from swarmlab.manager.scheduler.gangs import GANG
-from swarmlab.manager.scheduler.observed_pods import describe_observed_pod, describe_unknown_causes, other_scheduler
-from swarmlab.manager.scheduler.suggestions import suggest_changes
-from swarmlab.manager.scheduler.view import SchedulerView, to_service_view
+from swarmlab.manager.scheduler.object_views import to_service_view
+from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.service_health import is_pod
+from swarmlab.manager.task_states import SlotKey, created_at, newest_task, tasks_at
 from swarmlab.plugin import Group, Ints, Proof, Refusals
 
 #: Most nodes that an explanation lists.

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api import node_takes_tasks
 from swarmlab.manager.constraint import attribute_texts, canonical_key
-from swarmlab.manager.scheduler.demand import held_units, to_group
-from swarmlab.manager.scheduler.devices import SUM, DeviceChoice, DeviceTable
-from swarmlab.manager.scheduler.node_columns import CategoricalColumn, CopyOnWriteArray, NodeColumns
-from swarmlab.manager.scheduler.pods.node_traits import TraitColumns
+from swarmlab.manager.scheduler.columns.demand import held_units, to_group
+from swarmlab.manager.scheduler.columns.devices import SUM, DeviceChoice, DeviceTable
+from swarmlab.manager.scheduler.columns.node_columns import CategoricalColumn, CopyOnWriteArray, NodeColumns
+from swarmlab.manager.scheduler.columns.node_traits import TraitColumns
 from swarmlab.plugin import (
     Counts,
     Flags,

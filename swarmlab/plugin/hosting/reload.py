@@ -8,9 +8,9 @@ from typing import Any, NamedTuple
 from swarmlab import api
 from swarmlab.plugin.decisions import Trigger
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.host import Host
-from swarmlab.plugin.loading import Catalog, load_plugin, load_strategy_class
-from swarmlab.plugin.registry import create_strategy
+from swarmlab.plugin.hosting.host import Host
+from swarmlab.plugin.hosting.loading import Catalog, load_plugin, load_strategy_class
+from swarmlab.plugin.hosting.registry import create_strategy
 from swarmlab.plugin.views import ClusterView
 
 #: Maximum number of services in a dry run.
@@ -88,7 +88,7 @@ def _with_current_files(host: Host, files: Mapping[str, str]) -> Host:
         catalog=registry.catalog,
         origin=origin,
         mover=registry.configured_rebalance_strategy,
-        watch=caller.watch,
+        watch=caller.deadlines,
         limits=caller.limits,
     )
 

@@ -14,8 +14,7 @@ from swarmlab.api import node_takes_tasks
 from swarmlab.manager.constraint import attribute_text, attribute_texts
 from swarmlab.manager.moves import MOVE_FROM
 from swarmlab.manager.node_losses import LossTimes, NodeLosses
-from swarmlab.manager.orchestrator.slots import SlotKey, tasks_at
-from swarmlab.manager.scheduler.demand import (
+from swarmlab.manager.scheduler.columns.demand import (
     GenericSupply,
     Held,
     generic_supplies,
@@ -26,8 +25,9 @@ from swarmlab.manager.scheduler.demand import (
     occupies_node,
     reservations,
 )
-from swarmlab.manager.scheduler.pods.node_traits import TraitColumns
-from swarmlab.manager.scheduler.pods.service_index import PodServiceIndex
+from swarmlab.manager.scheduler.columns.node_traits import TraitColumns
+from swarmlab.manager.scheduler.columns.service_index import PodServiceIndex
+from swarmlab.manager.task_states import SlotKey, tasks_at
 from swarmlab.store import Snapshot
 
 K = TypeVar("K")

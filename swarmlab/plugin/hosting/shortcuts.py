@@ -7,7 +7,7 @@ if the code that it would run declares that it does neither.
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from swarmlab.plugin.hook_implementations import HookFunction, HookImplementations
+from swarmlab.plugin.hosting.hook_implementations import HookFunction, HookImplementations
 from swarmlab.plugin.strategy import Strategy
 
 

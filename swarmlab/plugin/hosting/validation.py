@@ -5,6 +5,7 @@ import math
 import re
 from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
+from numbers import Real
 from typing import Any, TypeVar
 
 import numpy as np
@@ -13,8 +14,10 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.plugin.decisions import (
     DeferredGroups,
+    Flags,
     Floats,
     Ints,
+    InvalidResult,
     Limit,
     Moves,
     Placement,
@@ -27,7 +30,8 @@ from swarmlab.plugin.decisions import (
     read_only,
 )
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.nodes import Sample, Samples
+from swarmlab.plugin.nodes import NodeTable, Sample, Samples
+from swarmlab.plugin.power import NodePower, PowerPlan
 from swarmlab.plugin.simulated_jobs import FASTEST, SLOWEST, is_metric, is_speed
 from swarmlab.plugin.strategy import AIMS, API, Strategy
 from swarmlab.plugin.views import ClusterView
@@ -46,6 +50,7 @@ _METHODS = {
 
 
 _DECIDING = ("score", "place", "rebalance", "evaluate")
+_LONGEST_TIMER = 3650 * 24 * api.HOUR
 
 
 def can_decide(cls: type[Strategy]) -> bool:
@@ -140,10 +145,6 @@ def coerce_parameter(value: Any, default: Any, plugin: str, name: str) -> Any:
         if read is not None and (kind is not float or math.isfinite(read)):
             return read
     raise api.PluginError(plugin, "", f"{name} is {value!r}, wanted {kind.__name__} such as {default!r}")
-
-
-class InvalidResult(ValueError):
-    """A result that breaks the rules of the API. `PluginCaller` adds the names of the plugin and its hook."""
 
 
 def validate_refusals(given: object, n: int, plugin: str) -> list[Refusals]:
@@ -346,6 +347,33 @@ def validate_moves(given: object, view: ClusterView) -> Moves:
     if not _is_amount(given.again):
         raise InvalidResult(f"again is {given.again!r}, wanted nanoseconds >= 0")
     return given
+
+
+def validate_power_plan(given: object, power: NodePower, nodes: NodeTable) -> PowerPlan:
+    """Return the plan with masks of the nodes whose state it changes. Raises InvalidResult."""
+    plan = check_type(given, PowerPlan)
+    on, off, at = _to_mask(plan.on, len(nodes), "on"), _to_mask(plan.off, len(nodes), "off"), plan.retry_at
+    for wrong, why in (
+        (off & on, "and on, wanted: one of both"),
+        (off & (power.boot_time < 0), "although it has no label boot_time, wanted: nodes of power.idle"),
+        (off & power.on & ~power.idle, "although it has tasks, wanted: nodes of power.idle"),
+    ):
+        if wrong.any():
+            raise InvalidResult(f"switches {nodes.hostnames[int(wrong.argmax())]} off {why}")
+    if at is not None and not (isinstance(at, Real) and power.now < at < power.now + _LONGEST_TIMER):
+        raise InvalidResult(f"its retry_at is {at!r:.60}, wanted: an instant in the ten years after power.now, or None")
+    at = None if at is None else math.ceil(at) if isinstance(at, float) else int(at)
+    return PowerPlan(on=on & power.off, off=off & (power.on | power.booting), retry_at=at)
+
+
+def _to_mask(given: object, count: int, name: str) -> Flags:
+    chosen, mask = np.asarray(given), np.zeros(count, np.bool_)
+    if chosen.dtype == np.bool_ and chosen.shape == mask.shape:
+        return chosen
+    if chosen.size and (chosen.dtype.kind not in "iu" or chosen.min() < 0 or chosen.max() >= count):
+        raise InvalidResult(f"its `{name}` is {given!r:.60}, wanted: {count} flags, or indexes from 0 to {count - 1}")
+    mask[chosen.astype(np.int64)] = True
+    return mask
 
 
 def _check_indices(placement: Placement, n: int) -> None:

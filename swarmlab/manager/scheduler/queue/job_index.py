@@ -24,11 +24,11 @@ from swarmlab.manager.job_labels import (
     priority_of,
     read_number,
 )
-from swarmlab.manager.orchestrator.slots import created_at, has_stopped, is_live
-from swarmlab.manager.scheduler.demand import group_key, job_of, occupies_node, reservation_of, to_group
-from swarmlab.manager.scheduler.node_units import to_units
+from swarmlab.manager.scheduler.columns.demand import group_key, job_of, occupies_node, reservation_of, to_group
 from swarmlab.manager.scheduler.pending_tasks import OBSERVED, TaskBatch, to_batches
+from swarmlab.manager.scheduler.queue.node_units import to_units
 from swarmlab.manager.scheduler.room import TaskShape, shape_of
+from swarmlab.manager.task_states import created_at, has_stopped, is_live
 from swarmlab.plugin import Group, declared_run_time, parse_switch
 from swarmlab.plugin.job_sizes import SizeModel
 from swarmlab.plugin.jobs import JobState

@@ -13,9 +13,9 @@ import pluggy
 from swarmlab.api import PluginError, summarize_exception
 from swarmlab.plugin import hookspecs
 from swarmlab.plugin.hookspecs import Option
-from swarmlab.plugin.queue_runner import QueueRunner
+from swarmlab.plugin.hosting.queue_runner import QueueRunner
+from swarmlab.plugin.hosting.validation import check_api, source_location, validate_options
 from swarmlab.plugin.queue_state import NEEDS_DECLARATION
-from swarmlab.plugin.validation import check_api, source_location, validate_options
 
 #: Attribute that pluggy sets on functions marked with `hookimpl`.
 _MARK = "swarmlab_impl"
@@ -208,3 +208,25 @@ def collect_hook_implementations(plugins: Mapping[str, Any], parameters: Mapping
         metrics=functions("swarmlab_metrics"),
         powers=functions("swarmlab_power"),
     )
+
+
+def check_simulation_plugins(hooks: HookImplementations, *, is_live: bool) -> None:
+    """Raise PluginError if a live cluster cannot run a plugin, or speeds or metrics come from the judged queue."""
+    for name, plugin in hooks.plugins.items() if is_live else ():
+        if is_simulation_only(plugin):
+            why = "needs what a live cluster cannot do (is_simulation_only)"
+            raise PluginError(name, "", f"{why}, wanted: with `sim run` or `ab`")
+    for name in hooks.simulation_plugins:
+        if is_live:
+            raise PluginError(name, "", "gives speeds or metrics of simulated jobs, wanted: with `sim run` or `ab`")
+        if any(queue.plugin == name for queue in hooks.queues):
+            raise PluginError(name, "", "is a queue that gives speeds or metrics, wanted: these in another --plugin")
+
+
+def check_power_plugins(hooks: HookImplementations, *, is_live: bool) -> None:
+    """Raise PluginError if a plugin would switch real machines, or if several switch the same ones."""
+    names = [hook.plugin for hook in hooks.powers]
+    if names and is_live:
+        raise PluginError(names[0], "", "switches simulated machines off and on, wanted: with `sim run` or `ab`")
+    if len(names) > 1:
+        raise PluginError(names[1], "", f"switches machines, and so does {names[0]}, wanted: only one such plugin")

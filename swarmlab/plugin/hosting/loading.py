@@ -18,9 +18,9 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab.api import PluginError, UnknownPlugin, Value, did_you_mean, summarize_exception
-from swarmlab.plugin.hook_implementations import call_registration_hook, create_manager, require_hooks
+from swarmlab.plugin.hosting.hook_implementations import call_registration_hook, create_manager, require_hooks
+from swarmlab.plugin.hosting.validation import validate_strategy_class
 from swarmlab.plugin.strategy import Strategy
-from swarmlab.plugin.validation import validate_strategy_class
 
 if TYPE_CHECKING:
     from importlib.metadata import EntryPoint

@@ -1,0 +1,7 @@
+"""Explanations of the scheduler's decisions.
+
+Duty: says why a task is on its node or has none, and which change would let it fit.
+Takes: views of the cluster, and the history of decisions.
+Gives: the answers of `swarmlab explain`.
+Never: changes a task.
+"""

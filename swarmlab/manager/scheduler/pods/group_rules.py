@@ -1,0 +1,140 @@
+"""The seam between a view and the rules of Kubernetes. A group without pods gets rules that change nothing."""
+
+# ruff: noqa: ARG002 - the neutral rules need few of their arguments
+
+from collections.abc import Iterable, Sequence
+
+import numpy as np
+
+from swarmlab.kubernetes.rules import POD_LABEL, ZONE, NodeRules, parse_label, to_label, to_label_name
+from swarmlab.kubernetes.store_labels import DEFAULT_SPREAD
+from swarmlab.manager.scheduler.columns.node_table import BaseColumns, BranchNodeTable
+from swarmlab.manager.scheduler.pods import default_spread
+from swarmlab.manager.scheduler.pods.pod_filter import DomainLimit, PodFilter, filter_of
+from swarmlab.manager.scheduler.pods.pod_preferences import pod_preferences, preference_scores
+from swarmlab.manager.scheduler.pods.preference_costs import preference_ranks, spread_preferences
+from swarmlab.plugin import Flags, Group, Host, Ints, PodPreferences, Refusals, Scores, Term
+
+
+class GroupRules:
+    """Rules that a group brings along; here, none. `ClusterView` describes the members that it has, too."""
+
+    def is_stepwise(self, table: BranchNodeTable) -> bool:
+        """Return whether each task changes where the next one may go."""
+        return False
+
+    def limits(self, room: Ints, table: BranchNodeTable, *, with_spread: bool) -> Sequence[DomainLimit]:
+        """Return the limits that the tasks set each other. Wider domains come later: they share out what is left."""
+        return ()
+
+    def spreads_by_default(self, group: Group) -> bool:
+        """Return whether the tasks keep the default spreading of Kubernetes."""
+        return False
+
+    def to_offered(self, group: Group, table: BranchNodeTable) -> Group:
+        """Return the group with `last_refusals`, if its strategy would not keep that spreading without them."""
+        return group
+
+    def has_last_refusals(self, group: Group) -> bool:
+        return False
+
+    def without_last_refusals(self, group: Group) -> Group:
+        return group
+
+    def last_refusals(self, group: Group, table: BranchNodeTable, others: Sequence[Refusals]) -> Sequence[Refusals]:
+        """Return the crowded nodes among those that the `others` leave."""
+        return ()
+
+    def node_conditions(self, group: Group) -> tuple[str, ...]:
+        return group.constraints
+
+    def move_domains(self, table: BranchNodeTable) -> Ints:
+        return np.zeros(len(table), np.int64)
+
+    def preferences(self, table: BranchNodeTable) -> PodPreferences | None:
+        return None
+
+    def spread_preferences(self, group: Group, table: BranchNodeTable) -> tuple[str, ...]:
+        return group.preferences
+
+    def preference_ranks(self, group: Group, table: BranchNodeTable) -> Ints | None:
+        return None
+
+    def scores(self, table: BranchNodeTable) -> Iterable[Scores]:
+        return ()
+
+
+class _PodGroupRules(GroupRules):
+    def __init__(self, pod: PodFilter, host: Host) -> None:
+        self._pod, self._registry = pod, host.registry
+
+    def is_stepwise(self, table: BranchNodeTable) -> bool:
+        return self._pod.is_stepwise(table)
+
+    def limits(self, room: Ints, table: BranchNodeTable, *, with_spread: bool) -> Sequence[DomainLimit]:
+        if not room.any():
+            return ()
+        return sorted(self._pod.limits(room, table, with_spread=with_spread), key=lambda limit: -len(limit.spare))
+
+    def spreads_by_default(self, group: Group) -> bool:
+        return (
+            DEFAULT_SPREAD in group.labels
+            and default_spread.wants_spreading(group, self._pod.rules)
+            and not default_spread.gives_up_spreading(self._registry.select(group).strategy)
+        )
+
+    def to_offered(self, group: Group, table: BranchNodeTable) -> Group:
+        if not self.spreads_by_default(group):
+            return group
+        needs_mark = default_spread.needs_mark(self._pod, group.service, table, self._registry.select(group).strategy)
+        return default_spread.with_mark(group) if needs_mark else group
+
+    def has_last_refusals(self, group: Group) -> bool:
+        return default_spread.is_marked(group)
+
+    def without_last_refusals(self, group: Group) -> Group:
+        return default_spread.without_mark(group)
+
+    def last_refusals(self, group: Group, table: BranchNodeTable, others: Sequence[Refusals]) -> Sequence[Refusals]:
+        if default_spread.is_marked(group) and self.spreads_by_default(group):
+            return default_spread.crowded_nodes(self._pod, group.service, table, others)
+        return ()
+
+    def node_conditions(self, group: Group) -> tuple[str, ...]:
+        return (*group.constraints, to_label(self._pod.rules.nodes))
+
+    def move_domains(self, table: BranchNodeTable) -> Ints:
+        return self._pod.move_domains()
+
+    def preferences(self, table: BranchNodeTable) -> PodPreferences | None:
+        return pod_preferences(self._pod, table)
+
+    def spread_preferences(self, group: Group, table: BranchNodeTable) -> tuple[str, ...]:
+        keys = (*group.preferences, *spread_preferences(self._pod, table))
+        by_default = self.spreads_by_default(group) and not default_spread.is_marked(group)
+        if by_default and default_spread.can_level_zones(self._pod, group.service, table):
+            return tuple(dict.fromkeys((*keys, f"node.labels.{to_label_name(ZONE)}")))
+        return keys
+
+    def preference_ranks(self, group: Group, table: BranchNodeTable) -> Ints | None:
+        return preference_ranks(self._pod, group.service, table)
+
+    def scores(self, table: BranchNodeTable) -> Iterable[Scores]:
+        return preference_scores(self._pod, table)
+
+
+_NO_RULES = GroupRules()
+
+
+def rules_of(group: Group, base: BaseColumns, host: Host) -> GroupRules:
+    """Return the rules that the group brings along."""
+    pod = filter_of(group, base) if POD_LABEL in group.labels else None
+    return _NO_RULES if pod is None else _PodGroupRules(pod, host)
+
+
+def condition_mask(term: Term, base: BaseColumns) -> Flags | None:
+    """Return the nodes that meet a condition which `GroupRules.node_conditions` has added; None for other terms."""
+    if not term.node.startswith("{"):
+        return None
+    traits = base.traits
+    return traits.cached(term, lambda: traits.allowed(parse_label(term.node, NodeRules, POD_LABEL)).allowed)

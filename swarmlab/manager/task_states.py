@@ -1,0 +1,71 @@
+"""Small questions about tasks that all components ask: their slot, their age, and whether they live."""
+
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from swarmlab import api
+from swarmlab.store import Snapshot
+
+# Read for every task of every commit: a name of the module is faster than one of the class.
+_RUNNING, _COMPLETE = api.TaskState.RUNNING, api.TaskState.COMPLETE
+
+
+class SlotKey(NamedTuple):
+    """Key of a slot: a number for replicated services and jobs, a node for global ones."""
+
+    service: api.ServiceId
+    number: int = 0
+    node: api.NodeId = api.NodeId("")
+
+
+def slot_of(task: api.Task, mode: api.Mode) -> SlotKey:
+    """Return the slot of the task of a service with this mode."""
+    if mode.is_global:
+        return SlotKey(task.service_id, 0, task.node_id)
+    return SlotKey(task.service_id, task.slot)
+
+
+def tasks_at(view: Snapshot, key: SlotKey) -> tuple[api.Task, ...]:
+    """Return all tasks in the slot, also ended ones, oldest first."""
+    if key.node:
+        in_slot: Iterable[api.Task] = (task for task in view.tasks_on(key.node) if task.service_id == key.service)
+    else:
+        in_slot = view.tasks_in(key.service, key.number)
+    tasks = tuple(in_slot)
+    return tasks if len(tasks) < 2 else tuple(sorted(tasks, key=age_key))
+
+
+def age_key(task: api.Task) -> tuple[int, str]:
+    """Sort key: oldest first, tasks of the same instant by id."""
+    return task.meta.created_at or 0, task.id
+
+
+def is_live(task: api.Task) -> bool:
+    """Return whether the task fills its slot, or is meant to: its desired state is COMPLETE or an earlier one."""
+    return task.desired_state <= _COMPLETE
+
+
+def has_stopped(task: api.Task) -> bool:
+    """Return whether the task ended for any reason, or was given up."""
+    return task.status.state > _RUNNING
+
+
+def ended_at(task: api.Task) -> api.Instant:
+    """Return when the task ended, by the manager's clock if it recorded the end."""
+    status = task.status
+    return status.applied_at or status.timestamp or api.Instant(0)
+
+
+def created_at(task: api.Task) -> api.Instant:
+    """Return when the task was created."""
+    return task.meta.created_at or api.Instant(0)
+
+
+def node_is_lost(node: api.Node | None) -> bool:
+    """Return whether the node will send no more status of its tasks: it was removed or is DOWN."""
+    return node is None or node.status.state == api.NodeState.DOWN
+
+
+def newest_task(tasks: Sequence[api.Task]) -> api.Task | None:
+    """Return the task that was created last, or None."""
+    return max(tasks, key=age_key, default=None)

@@ -1,0 +1,7 @@
+"""The host of strategies and plugins. Their authors need nothing from here.
+
+Duty: finds and loads strategies and plugins, calls them within their deadlines, and validates their results.
+Takes: names or files, options, and views of a cluster.
+Gives: valid decisions, or a `PluginError` that names the plugin.
+Never: is imported by the modules for authors beside this folder.
+"""
