@@ -12,7 +12,8 @@ what the file's own `stage(steps)` yields. Its `missing()` may name what else th
 import signal
 import sys
 import time
-from collections.abc import Callable, Sequence
+import traceback
+from collections.abc import Callable, Iterator, Sequence
 from importlib import import_module
 from pathlib import Path
 from types import ModuleType
@@ -34,6 +35,8 @@ from interop.host_logs import with_host_logs
 from interop.steps import Steps
 from kubernetes_plane import find_programs
 
+Chapter = Callable[..., object]
+
 STOCK = (stock_moves, stock_empty, stock_leaders, stock_home_lab, stock_search)
 DOCKER = (engines_join, leader_change, swarmlab_joins, container_ports, *STOCK)
 KUBERNETES = tuple(
@@ -50,7 +53,7 @@ def find_missing(module: ModuleType) -> str:
     return module.missing() if hasattr(module, "missing") else ""
 
 
-def run_chapters(module: ModuleType, chapters: Sequence[Callable[..., object]], steps: Steps) -> None:
+def run_until_failure(module: ModuleType, chapters: Iterator[Chapter], steps: Steps) -> None:
     if module in DOCKER:
         with module.stage(steps) as stage, with_host_logs(stage):
             for chapter in chapters:
@@ -62,22 +65,46 @@ def run_chapters(module: ModuleType, chapters: Sequence[Callable[..., object]], 
     else:
         with control_plane() as plane:
             for chapter in chapters:
-                steps.title(name_of(chapter))
                 plane.start()
                 plane.empty()
                 chapter(plane)
 
 
-def name_of(chapter: Callable[..., object]) -> str:
+def run_chapters(module: ModuleType, chapters: Sequence[Chapter], steps: Steps) -> list[str]:
+    """Run each chapter once, and return the failures. After a failure, the other chapters get a new cluster."""
+    begun: list[str] = []
+    failures = []
+
+    def remaining() -> Iterator[Chapter]:
+        for chapter in chapters[len(begun) :]:
+            begun.append(name_of(chapter))
+            steps.title(begun[-1])
+            yield chapter
+
+    while (before := len(begun)) < len(chapters):
+        try:
+            run_until_failure(module, remaining(), steps)
+        except Exception as error:
+            traceback.print_exc()
+            cause = str(error).partition("\n")[0] or type(error).__name__
+            if len(begun) == before:
+                return [*failures, f"{module.__name__}: no cluster for {len(chapters) - before} chapters: {cause}"]
+            failures.append(f"{begun[-1]}: {cause}")
+    return failures
+
+
+def name_of(chapter: Chapter) -> str:
     return f"{chapter.__module__}.{chapter.__name__}"
 
 
 def main(words: list[str]) -> int:
-    """Run the chapters. Return 0 on success, 3 if this machine cannot run all of them."""
+    """Run the chapters. Return 0 on success, 1 if one fails, 3 if this machine cannot run all of them."""
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit(143))
     start = time.monotonic()
     finished = 0
+    failures: list[str] = []
+    times = []
     #: {what is missing: files that need it}
     skipped: dict[str, list[str]] = {}
     steps = Steps(lambda text: print(text, flush=True))
@@ -89,18 +116,18 @@ def main(words: list[str]) -> int:
         if lacking := find_missing(module):
             skipped.setdefault(lacking, []).append(module.__name__.removeprefix("interop."))
             continue
+        file_start = time.monotonic()
         try:
-            run_chapters(module, chapters, steps)
-        except (AssertionError, RuntimeError, TimeoutError) as error:
-            if not str(error):  # a bare `assert`: only its traceback says what failed
-                raise
-            print(f"\nFAILED: {error}", *getattr(error, "__notes__", ()), sep="\n", file=sys.stderr)
-            return 1
+            failures += run_chapters(module, chapters, steps)
         except KeyboardInterrupt:
             print("\nstopped; everything was deleted", file=sys.stderr)
             return 130
         finished += len(chapters)
-    if finished:
+        times.append(f"{time.monotonic() - file_start:5.0f} s  {module.__name__} ({len(chapters)})")
+    print("", *times, sep="\n", flush=True)
+    for failure in failures:
+        print(f"FAILED: {failure}", file=sys.stderr)
+    if finished and not failures:
         what = f"the {'other' if skipped else 'selected'} chapters ({finished})" if words or skipped else "all chapters"
         print(f"\n{what} work ({time.monotonic() - start:.0f} s)")
     for lacking, files in skipped.items():
@@ -108,7 +135,7 @@ def main(words: list[str]) -> int:
     if not finished and not skipped:
         print(f"interop: no chapter has a name with {' or '.join(words)}", file=sys.stderr)
         return 2
-    return 3 if skipped else 0
+    return 1 if failures else 3 if skipped else 0
 
 
 if __name__ == "__main__":
