@@ -4,13 +4,14 @@ import inspect
 import json
 import re
 import sys
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import msgspec
 import yaml
 
-from swarmlab.cli.commands import COMMANDS, SECTIONS, Command
+from swarmlab.cli.commands import COMMANDS, SECTIONS
 from swarmlab.cli.parser import Parser
 from swarmlab.metrics.catalogue import GROUPS, Label, Series
 from swarmlab.settings import SERVICE_SETTINGS
@@ -27,8 +28,14 @@ EXPORTED_BY = {
     "attach": "`swarmlab attach`",
     "arm": "the leader, shadows and runs",
 }
-
-
+#: {first word: summary} of the commands that share one row, since their second words explain themselves.
+FAMILIES = {
+    "network": "Manage networks",
+    "secret": "Manage secrets",
+    "config": "Manage configs",
+    "bench": "Measure [performance](performance.md)",
+    "reproduce": "Repeat [published experiments](../laboratory/reproduced-papers.md)",
+}
 SCENARIO_HEADINGS: dict[type[scenario.ScenarioObject], str] = {
     scenario.Scenario: "The file",
     scenario.NodeEntry: "Nodes",
@@ -47,56 +54,70 @@ def commands_page() -> str:
     """Return docs/reference/commands.md."""
     parts = [
         "# All commands",
-        "`swarmlab help COMMAND` lists the flags of a command.\n"
         "[The command line](command-line.md) describes what all commands share.",
     ]
     for section in SECTIONS:
-        words = section.first_words.split()
-        commands = [command for word in words for command in COMMANDS if command.words.partition(" ")[0] == word]
-        parts += [f"## {section.title}", section.about, _command_table(commands)]
+        rows = [row for word in section.first_words.split() for row in _command_rows(word)]
+        parts += [f"## {section.title}", section.about, _table(("command", "what it does"), rows)]
     parts += [
         "## Settings of a service",
-        "`service create` and `service update` have these flags, and a service in a stack file has these keys. If "
-        "a setting has several values, `service update` has `--NAME-add` and `--NAME-rm` instead of `--NAME`. "
+        "Each key of a service in a stack file corresponds to a flag, which `swarmlab help service create` explains. "
+        "If a setting has several values, `service update` has `--NAME-add` and `--NAME-rm` instead of `--NAME`. "
         "`service create` has arguments instead of `--image` and `--args`.",
-        _table(("flag", "key in a stack file", "meaning"), _settings()),
+        _table(("key", "flag"), [(_code(one.keys), f"`{one.name}`") for one in SERVICE_SETTINGS if one.name]),
+        "These keys have no flag:",
+        _table(("key", "meaning"), [(_code(one.keys), one.help) for one in SERVICE_SETTINGS if not one.name]),
     ]
     return "\n\n".join(parts)
 
 
-def _command_table(commands: Iterable[Command]) -> str:
-    rows = []
+def _command_rows(first_word: str) -> Iterator[tuple[str, str]]:
+    commands = [command for command in COMMANDS if command.words.partition(" ")[0] == first_word]
+    if first_word in FAMILIES:
+        names = _code(command.words.partition(" ")[2] for command in commands)
+        yield f"`{first_word} ...`", f"{FAMILIES[first_word]}: {names}"
+        return
     for command in commands:
         parser = Parser(command.words, "")
         command.declare(parser)
         usage = parser.format_usage().removeprefix("usage: ").replace(" [flags]", "").strip()
-        rows.append((f"`{usage}`", command.summary))
-    return _table(("command", "what it does"), rows)
-
-
-def _settings() -> Iterator[tuple[str, str, str]]:
-    for setting in SERVICE_SETTINGS:
-        flags, keys = ((f"`{name}`" for name in names if name) for names in ((setting.name,), setting.keys))
-        default = f" (default {setting.default})" if setting.default else ""
-        yield "".join(flags), ", ".join(keys), setting.help + default
+        yield f"`{usage}`", command.summary
 
 
 def metrics_page() -> str:
     """Return docs/reference/prometheus-metrics.md."""
+    common_labels = _common_labels()
     parts = [
         "# Metrics, dashboards and alerts",
         "[Monitoring](../own-cluster/monitoring.md) shows how to set up Prometheus and Grafana.",
         "## Dashboards",
         _table(("dashboard", "question that it answers"), _dashboards()),
         "## Alerts",
-        _table(("alert", "meaning", "what to do"), _alerts()),
+        "Each alert says in its description what to do. [The rules](../../grafana/prometheus/rules.yml) have the "
+        "thresholds.",
+        _table(("alert", "meaning"), _alerts()),
         "## Metrics",
-        "A name in brackets is the name of the same series in SwarmKit. Both are exported.",
+        "A name in brackets is the name of the same series in SwarmKit. Both are exported. "
+        "These labels have the same values in several series:",
+        _table(("label", "values"), [(f"`{label.name}`", _values(label)) for label in common_labels]),
     ]
     for heading, group in GROUPS.items():
-        rows = [_series(series) for series in group]
-        parts += [f"### {heading}", _table(("metric", "type, unit", "labels", "meaning", "exported by"), rows)]
+        [(exporter, count)] = Counter(series.shown_by for series in group).most_common(1)
+        exception = "" if count == len(group) else ", unless their row says otherwise"
+        rows = [_series(series, exporter, common_labels) for series in group]
+        parts += [
+            f"### {heading}",
+            f"These are exported by {EXPORTED_BY[exporter]}{exception}.",
+            _table(("metric", "type", "labels", "meaning"), rows),
+        ]
     return "\n\n".join(parts)
+
+
+def _common_labels() -> list[Label]:
+    """Return the labels that several series have, and whose name has other values in none."""
+    uses = Counter(label for group in GROUPS.values() for series in group for label in series.labels)
+    meanings = Counter(label.name for label in uses)
+    return [label for label, count in uses.items() if count > 1 and meanings[label.name] == 1]
 
 
 def _dashboards() -> Iterator[tuple[str, str]]:
@@ -105,27 +126,26 @@ def _dashboards() -> Iterator[tuple[str, str]]:
         yield dashboard["title"], dashboard["description"]
 
 
-def _alerts() -> Iterator[tuple[str, str, str]]:
+def _alerts() -> Iterator[tuple[str, str]]:
     rules = yaml.safe_load((GRAFANA / "prometheus" / "rules.yml").read_text(encoding="utf-8"))
     for rule in (rule for group in rules["groups"] for rule in group["rules"] if "alert" in rule):
+        summary = " ".join(rule["annotations"]["summary"].split())
         # A placeholder of Prometheus is shown as the name of its label.
-        meaning, remedy = (
-            re.sub(r"\{\{ \$(?:labels\.)?(\w+).*?\}\}", r"*\1*", " ".join(rule["annotations"][key].split()))
-            for key in ("summary", "description")
-        )
-        yield f"`{rule['alert']}`", meaning, remedy
+        yield f"`{rule['alert']}`", re.sub(r"\{\{ \$(?:labels\.)?(\w+).*?\}\}", r"*\1*", summary)
 
 
-def _series(series: Series) -> tuple[str, ...]:
+def _series(series: Series, usual_exporter: str, common_labels: list[Label]) -> tuple[str, ...]:
     names = f"`{series.name}`" + (f" (`{series.swarmkit}`)" if series.swarmkit else "")
-    kind = ", ".join(word for word in (series.kind, series.unit) if word)
+    kind = series.kind if series.unit in series.name else f"{series.kind}, {series.unit}"
     if series.buckets:
         kind += " up to " + ", ".join(f"{bound:g}" for bound in series.buckets)
-    return names, kind, "; ".join(map(_label, series.labels)), series.help, EXPORTED_BY[series.shown_by]
+    labels = (f"`{one.name}`" + ("" if one in common_labels else f": {_values(one)}") for one in series.labels)
+    exporter = "" if series.shown_by == usual_exporter else f" (exported by {EXPORTED_BY[series.shown_by]})"
+    return names, kind, "; ".join(labels), series.help + exporter
 
 
-def _label(label: Label) -> str:
-    return f"`{label.name}`: {', '.join(label.values) or label.of}"
+def _values(label: Label) -> str:
+    return ", ".join(label.values) or label.of
 
 
 def scenarios_page() -> str:
@@ -153,6 +173,10 @@ def _scenario_keys(entry: type[scenario.ScenarioObject]) -> Iterator[tuple[str, 
             if inner.__name__ in str(field.type):
                 key = f"[{key}](#{heading.lower().replace(' ', '-')})"
         yield key + (" (required)" if field.required else ""), meaning
+
+
+def _code(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
 
 
 def _table(head: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> str:
