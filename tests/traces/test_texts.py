@@ -10,6 +10,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from command_line import run_command
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -275,13 +276,14 @@ def test_written_trace_is_read_unchanged(name: str, tmp_path: Path) -> None:
 # The documentation
 
 
-def test_page_lists_all_settings_with_defaults() -> None:
+def test_page_has_all_names_and_its_command_lists_all_settings() -> None:
     page = (Path(__file__).parents[2] / "docs/laboratory/workloads.md").read_text()
-    for owner, known in {**GENERATORS, **STEPS}.items():
+    listing = " ".join(run_command(["trace", "generate"]).out.split())
+    for owner, known in (*GENERATORS.items(), *STEPS.items()):
         assert f"`{owner}`" in page
         for setting in known.settings:
-            default = "must be given" if setting.default is None else f"`{setting.default}`" if setting.default else ""
-            assert f"| `{setting.name}` | {default} | {setting.what}" in page, f"{owner}: {setting.name}"
+            default = "required" if setting.default is None else setting.default
+            assert " ".join(filter(None, (setting.name, default, setting.what))) in listing, f"{owner}: {setting.name}"
     assert [name for name in (*FORMATS, *LAWS) if f"`{name}" not in page] == []
 
 

@@ -180,8 +180,8 @@ def test_unused_columns_that_matter_have_a_note(column: str, harmless: str, cell
 
 
 def test_the_manual_has_the_command_of_the_messages() -> None:
-    for page in ("workloads.md", "slurm-log-to-figure.md"):
-        assert set(COMMAND.split()) <= set((Path(__file__).parents[3] / "docs/laboratory" / page).read_text().split())
+    page = Path(__file__).parents[3] / "docs/laboratory/workloads.md"
+    assert set(COMMAND.split()) <= set(page.read_text().split())
 
 
 @pytest.mark.parametrize(
