@@ -38,9 +38,6 @@ JOB_WORKLOAD = (
     " | jobs:users=6,priorities=3,request=uniform:1:3"
 )
 
-#: The queue that models a real scheduler. The seed chooses when its cycles begin.
-SITE_QUEUE = "slurm"
-
 NO_COST = (api.Duration(0), api.Duration(0))
 _LARGEST_COST = 24 * api.HOUR
 
@@ -175,6 +172,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     scene: RunScene | None = None
     #: Notes on the validity of the metrics, such as tasks that fit on no machine.
     notes: tuple[str, ...] = ()
+    #: The inputs that the queue or the reader of the site ignores. The notes name them, too.
+    unmodelled: tuple[str, ...] = ()
     #: Completed share of the run; below 1 after an interruption.
     done: float = 1.0
     #: In the order of their arrivals; empty if the workload has no jobs.
@@ -223,6 +222,8 @@ class Arm(api.Value, frozen=True, kw_only=True):
     parameters: Mapping[str, str] = field(default_factory=dict)
     plugins: tuple[str, ...] = ()
     queue: str = ""
+    #: Whether the queue declares that it models the scheduler of a real site.
+    is_site_model: bool = False
     #: As in `Run`; empty: the one that all arms share.
     cluster: str = ""
     #: Commit, tag or branch whose code runs the arm; empty: the current code.
@@ -246,7 +247,7 @@ class Arm(api.Value, frozen=True, kw_only=True):
 
 def is_about_site(arms: Sequence[Arm]) -> bool:
     """Return whether the baseline stands for a real site: it has that site's queue, or the machines are in question."""
-    return arms[0].queue == SITE_QUEUE or any(arm.cluster for arm in arms)
+    return arms[0].is_site_model or any(arm.cluster for arm in arms)
 
 
 def name_arms(arms: Iterable[Arm]) -> tuple[Arm, ...]:
@@ -259,7 +260,7 @@ def name_arms(arms: Iterable[Arm]) -> tuple[Arm, ...]:
     common = {
         key: value for key, value in arms[0].parameters.items() if all(arm.parameters.get(key) == value for arm in arms)
     }
-    found: list[Arm] = []
+    named: list[Arm] = []
     for arm in arms:
         own = [f"{key}={value}" for key, value in arm.parameters.items() if key not in common]
         words = [_short(arm.strategy)]
@@ -268,13 +269,13 @@ def name_arms(arms: Iterable[Arm]) -> tuple[Arm, ...]:
         if arm.queue and (is_about_site(arms) or any(other.queue != arm.queue for other in arms)):
             words = [*(words if any(other.strategy != arm.strategy for other in arms) else ()), _short(arm.queue)]
         name = " ".join([" ".join(words) + (f"@{arm.ref}" if arm.ref else ""), *own])
-        taken = {other.name for other in found}
+        taken = {other.name for other in named}
         number = 2
         unique = name
         while unique in taken:
             unique, number = f"{name} ({number})", number + 1
-        found.append(replace(arm, name=unique))
-    return tuple(found)
+        named.append(replace(arm, name=unique))
+    return tuple(named)
 
 
 def _short(strategy: str) -> str:

@@ -37,13 +37,21 @@ from swarmlab.experiment.power.machine_labels import boot_time_of, check_machine
 from swarmlab.experiment.recorded_waits import recorded_wait_notes
 from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ClusterSample, RunMetrics
-from swarmlab.experiment.runs import SITE_QUEUE, Interrupted, Run, RunResult
+from swarmlab.experiment.runs import Interrupted, Run, RunResult
 from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, load_simulation_host
 from swarmlab.manager.task_states import is_live
 from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import Group, Host, Strategy, with_default_plugins
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
-from swarmlab.plugin.hosting.loading import Offers, file_with_power_hook, is_file, queue_specs, raw_offers, split_spec
+from swarmlab.plugin.hosting.loading import (
+    Offers,
+    file_with_power_hook,
+    is_file,
+    queue_specs,
+    raw_offers,
+    split_spec,
+    to_plugin_name,
+)
 from swarmlab.plugin.jobs import RunFacts
 from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
 from swarmlab.traces.elastic_jobs import find_elastic_jobs
@@ -170,10 +178,12 @@ def simulate_trace(
     `notes` become part of the result. `on_sample` is called with each sample of the cluster.
     """
     run = replace(run, warmup=earlier) if (earlier := earlier_period(trace)) > run.warmup >= 0 else run
+    unmodelled: Sequence[str] = ()
     if trace.jobs and machines and SLURM_SITE in machines[0].labels:
-        from swarmlab.traces.slurm_site import bind_to_site  # Most runs can save this import.
+        from swarmlab.traces.slurm_site import bind_to_site, list_unmodelled  # Most runs can save this import.
 
         trace, machines, notes = bind_to_site(trace, machines, notes)
+        unmodelled = list_unmodelled(machines)
     prepared = _prepare(run, trace, machines, host, notes)
     trace, date = prepared.trace, trace.about.get("date")
     # The author of a trace in JSON may have put anything there.
@@ -207,6 +217,7 @@ def simulate_trace(
         result = _with_work(replace(result, scene=scene.finish() if scene else None), trace, player, cluster)
         measured = with_plugin_metrics(result.metrics, host, result.jobs, result.periods, node_periods)
         result = replace(result, metrics=measured, job_models=_hash_job_models(run, host))
+        result = replace(result, unmodelled=(*unmodelled, *host.unmodelled))
         rejected = [trace.jobs[job].name for job in np.unique(trace.job[prepared.rejected]).tolist() if job != NO_JOB]
         return replace(result, notes=(*result.notes, *recorded_wait_notes(result)), rejected_jobs=tuple(rejected))
 
@@ -276,7 +287,7 @@ def _prepare(
         notes = [*notes, "No elastic job gets faster with a further task: does swarmlab_speed read job.size?"]
     if late := describe_late_start(trace, run.warmup):
         notes = [*notes, f"{late}, which dilutes the means over time"]
-    notes = [note for note in notes if run.queue != SITE_QUEUE or not note.endswith(ONLY_FOR_QUEUES)]
+    notes = [note for note in notes if not (host.hooks.has_site_model and note.endswith(ONLY_FOR_QUEUES))]
     notes = [*notes, *rejected.notes, *_unused_input_notes(trace, arrives, host, own_machines=own_machines)]
     return PreparedTrace(trace, specs, machines, nodes, arrives, rejected.mask, end, notes, elastic)
 
@@ -348,7 +359,7 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
 
 def _hash_job_models(run: Run, host: Host) -> dict[str, str]:
     """Return `RunResult.job_models`."""
-    files = {member or Path(path).stem: Path(path) for path, member in map(split_spec, filter(is_file, run.plugins))}
+    files = {to_plugin_name(spec): Path(split_spec(spec)[0]) for spec in filter(is_file, run.plugins)}
     hashes = {}
     for name in host.hooks.simulation_plugins:
         options = sorted(option for option in host.hooks.options.items() if option[0].startswith(f"{name}."))

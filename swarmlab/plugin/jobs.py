@@ -128,7 +128,7 @@ class JobPlacer(ABC):
     def run_facts(self) -> RunFacts: ...
 
     @abstractmethod
-    def add_note(self, text: str) -> None:
+    def add_note(self, text: str, is_unmodelled: bool) -> None:
         """Show a sentence to the user."""
 
     @abstractmethod

@@ -103,9 +103,12 @@ class Turn:
             microseconds=(self.now - facts.start + facts.log_start) // 1000
         )
 
-    def note(self, text: str) -> None:
-        """Add a sentence to the notes of the run, or to the events of a live cluster. It is shown once."""
-        self._placer.add_note(str(text))
+    def note(self, text: str, *, is_unmodelled: bool = False) -> None:
+        """Add a sentence to the notes of the run, or to the events of a live cluster. It is shown once.
+
+        `is_unmodelled`: it names an input that the queue ignores. `ab` warns if two models of a site differ in these.
+        """
+        self._placer.add_note(str(text), bool(is_unmodelled))
 
     def room(self, job: QueuedJob) -> Ints:
         """Return how many tasks of the job each node could take now. Unequal tasks count as the largest one."""

@@ -27,6 +27,7 @@ from swarmlab.traces.trace import (
 
 #: Remarks of the readers of logs that do not hold on a site.
 _OUTDATED = re.compile("all partitions share all machines|all kinds of GPUs count as one|may run on any kind of node")
+_ASSUMED = "Settings that the site does not state, and that are assumed"
 
 
 class NodeRequest(NamedTuple):
@@ -62,6 +63,11 @@ def bind_to_site(
     return replace(trace, kinds=tuple(kinds), kind=kind_of_task, machines=own), bound, notes
 
 
+def list_unmodelled(machines: Sequence[TraceMachine]) -> list[str]:
+    """Return the keys and kinds of Gres that the reader of the site has ignored."""
+    return list(json.loads(machines[0].labels[SLURM_SITE]).get("unmodelled", ()))
+
+
 def _count_gpus(resources: api.Resources) -> int:
     return sum(one.discrete_resource_spec.value for one in resources.generic if one.discrete_resource_spec)
 
@@ -88,6 +94,10 @@ class SiteBinding:
         self._sets: dict[NodeRequest, tuple[str, list[tuple[int, int]]]] = {}
         #: {note: the names that it lists}
         self._notes: dict[str, set[str]] = defaultdict(set)
+        if "selecttype" not in site["settings"]:
+            self._notes[_ASSUMED].add("SelectType=select/cons_tres (older versions of Slurm give a job whole nodes)")
+        if "selecttypeparameters" not in site["settings"] and not self._is_linear:
+            self._notes[_ASSUMED].add(f"SelectTypeParameters={self._parameters}")
 
     def to_request(self, job: TraceJob) -> NodeRequest:
         """Return the request of a job."""

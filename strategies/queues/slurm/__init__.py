@@ -14,6 +14,7 @@ from .config import OF_SITE, PARAMETERS, SETTINGS
 from .controller import SlurmController
 
 is_simulation_only = True
+is_site_model = True
 
 
 @hookimpl

@@ -167,14 +167,16 @@ class SlurmAccounting:
         return [*self.associations.values(), *self.classes.values()]
 
     def list_notes(self) -> Iterator[str]:
-        """Yield what is assumed, and what is not modelled."""
+        """Yield what is assumed."""
         if not self.has_associations:
             shares = "the shares of slurm.sshare" if self.has_usage else "one share each, from their first job on"
             yield f"Without slurm.associations, accounts and users have no limits, and {shares}"
         if not self.has_qos:
             yield "Without slurm.qos, no QOS has a priority or limits"
-        if names := sorted({name for owner in self.list_owners() for name in owner.unmodelled}):
-            yield f"Settings of associations and QOS that are not modelled: {', '.join(names)}"
+
+    def list_unmodelled(self) -> list[str]:
+        """Return the settings that affect scheduling and are not modelled."""
+        return sorted({name for owner in self.list_owners() for name in owner.unmodelled})
 
 
 def _to_key(row: ExportRow) -> tuple[str, str, str]:

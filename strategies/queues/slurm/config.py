@@ -172,15 +172,13 @@ class SlurmConfig:
         return self.text(name).lower()
 
     def list_notes(self) -> Iterator[str]:
-        """Yield what is assumed, and what is not modelled."""
+        """Yield what is assumed."""
         if not self._has_settings:
             yield "The cluster has no settings of Slurm, so its defaults hold; --cluster takes a slurm.conf"
         if any(self.weights.values()) and not self.is_multifactor:
             yield "The weights of priorities have no effect, since PriorityType is priority/basic"
         elif any(self.weights.values()) and "prioritytype" not in self._settings:
             yield "PriorityType is not set, and is assumed to be priority/multifactor"
-        if names := list(self._list_unmodelled()):
-            yield f"Settings of Slurm that are not modelled: {', '.join(names)}"
 
     def _group_partitions(self, setting: str) -> dict[str, str]:
         """Return {value of a setting: the name of the partition that has it, or their number}."""
@@ -189,7 +187,8 @@ class SlurmConfig:
             groups.setdefault(partition.values.get(setting.lower(), ""), []).append(name)
         return {value: f"{len(names)} partitions" if names[1:] else names[0] for value, names in groups.items()}
 
-    def _list_unmodelled(self) -> Iterator[str]:
+    def list_unmodelled(self) -> Iterator[str]:
+        """Yield the settings that affect scheduling and are not modelled."""
         for name in _NOT_MODELLED:
             if not _HARMLESS.fullmatch(value := self._settings.get(name.lower(), "")):
                 yield f"{name}={value}"

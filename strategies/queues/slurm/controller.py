@@ -69,6 +69,12 @@ class SlurmController:
         self._has_begun = False
         self._free, self._last_change = turn.free, turn.now
         accounting.notes += [*config.list_notes(), *accounting.list_notes()]
+        for owner, names in (
+            ("Slurm", config.list_unmodelled()),
+            ("associations and QOS", accounting.list_unmodelled()),
+        ):
+            if listed := ", ".join(names):
+                turn.note(f"Settings of {owner} that are not modelled: {listed}", is_unmodelled=True)
 
     def run_turn(self, turn: Turn) -> None:
         """Follow the changes since the last turn, run the passes that are due, and set the timers."""
@@ -95,9 +101,14 @@ class SlurmController:
         self._free = turn.free
         if table.queue and (now < self._last_change + _LONGEST_STANDSTILL or self._has_time_limits()):
             turn.at(min([self._calculation.next, *(one.next for one in (self._main, self._backfill) if one.is_needed)]))
-        for note in self._accounting.notes:
-            turn.note(note)
-        self._accounting.notes.clear()
+        if self._accounting.notes or table.limits.unmodelled:
+            self._send_notes(turn)
+
+    def _send_notes(self, turn: Turn) -> None:
+        for notes, is_unmodelled in ((self._accounting.notes, False), (self.table.limits.unmodelled, True)):
+            for note in notes:
+                turn.note(note, is_unmodelled=is_unmodelled)
+            notes.clear()
 
     def _has_time_limits(self) -> bool:
         return any(job.requested for job in self.table.running)

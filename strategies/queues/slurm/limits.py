@@ -54,6 +54,8 @@ class SlurmLimits:
         self._is_enforced = bool({"limits", "safe", "all", "2"} & set(enforced))
         if not self._is_enforced and any(owner.limits for owner in accounting.list_owners()):
             accounting.notes.append("Limits of associations and QOS are off: AccountingStorageEnforce lacks `limits`")
+        #: Notes about the rules that jobs have broken in this turn.
+        self.unmodelled: list[str] = []
         self._counters: dict[Hashable, LimitCounter] = defaultdict(LimitCounter)
         self._on_nodes: dict[Hashable, Ints] = defaultdict(lambda: np.zeros(len(config.cluster.nodes), np.int64))
         self._claims: dict[SlurmJob, JobClaims] = {}
@@ -158,7 +160,7 @@ class SlurmLimits:
                     defined.add(key)
 
     def _note_excess(self, limit: str, owner: str) -> None:
-        self._accounting.notes.append(f"Some jobs break {limit} of {owner}. They run here, but Slurm would refuse them")
+        self.unmodelled.append(f"Some jobs break {limit} of {owner}. They run here, but Slurm would refuse them")
 
 
 def list_broken_rules(job: SlurmJob) -> Iterator[str]:

@@ -533,6 +533,7 @@ def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: Loade
         api=described.api,
         is_stateless=described.is_stateless,
         is_simulation_only=described.is_simulation_only,
+        is_site_model=described.is_site_model,
         __file__=remote.spec,
     )
 

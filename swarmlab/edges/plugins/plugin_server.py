@@ -37,7 +37,12 @@ from swarmlab.edges.plugins.plugin_wire import (
     types_of,
 )
 from swarmlab.plugin import API, Catalog, ClusterView, NodeTable, Option, Strategy
-from swarmlab.plugin.hosting.hook_implementations import HookFunction, collect_hook_implementations, is_simulation_only
+from swarmlab.plugin.hosting.hook_implementations import (
+    HookFunction,
+    collect_hook_implementations,
+    is_simulation_only,
+    is_site_model,
+)
 from swarmlab.plugin.hosting.loading import (
     is_file,
     is_strategy,
@@ -206,6 +211,7 @@ class PluginServer(PluginConnection):
             options=tuple(Option(option.partition(".")[2], value) for option, value in hooks.options.items()),
             is_stateless=is_stateless_plugin(plugin),
             is_simulation_only=is_simulation_only(plugin),
+            is_site_model=is_site_model(plugin),
             source=used.get(spec, b""),
         )
 

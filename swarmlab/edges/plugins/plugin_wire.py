@@ -98,6 +98,7 @@ class LoadedPlugin(api.Value, frozen=True, kw_only=True):
     options: tuple[Option, ...] = ()
     is_stateless: bool = False
     is_simulation_only: bool = False
+    is_site_model: bool = False
     source: bytes = b""
 
 

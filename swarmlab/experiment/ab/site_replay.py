@@ -1,6 +1,5 @@
 """Questions about a real site: how far the baseline's replay is from the log, and the waits of users and accounts."""
 
-import re
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from statistics import fmean
@@ -23,8 +22,6 @@ _MOST_MEAN_ERROR, _MOST_USER_ERROR, _LEAST_CORRELATION = 0.25, 0.35, 0.6
 _NOISE = 30.0
 #: It is also far off if it leaves out a greater share of the jobs.
 _MOST_REJECTED = 0.05
-#: The part of a note that names what a replay ignores, without the file before it.
-_IGNORED = re.compile("not modelled.*|^.*Slurm would refuse")
 
 
 class ReplayGap(api.Value, frozen=True, kw_only=True):
@@ -159,8 +156,7 @@ def measure_gap(runs: Sequence[RunWaits]) -> ReplayGap | None:
 
 def describe_blind_spot(baseline: RunResult, candidate: RunResult, *, is_identical: bool) -> str:
     """Return a caveat if two replays of a site may not show the effect of the change between them; otherwise ""."""
-    old, new = ({part for note in run.notes for part in _IGNORED.findall(note)} for run in (baseline, candidate))
-    if old != new:
+    if set(baseline.unmodelled) != set(candidate.unmodelled):
         return "the arms differ in something that the replay ignores (see the notes)"
     if is_identical and baseline.run.cluster != candidate.run.cluster:
         return "no decision changed, so the replay may ignore this change"

@@ -31,7 +31,7 @@ from swarmlab.experiment.ab.summary import describe_objection, verdict_sentence
 from swarmlab.experiment.backends import Backend, RunJob
 from swarmlab.experiment.measures import ADVISORY, find_metric
 from swarmlab.experiment.paired_runs import PairedRuns
-from swarmlab.experiment.runs import SITE_QUEUE, Arm, FailedRun, Run, RunResult, is_about_site
+from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult, is_about_site
 
 if TYPE_CHECKING:
     from swarmlab.experiment.versions import CodeVersion
@@ -62,7 +62,7 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     @property
     def has_intervals(self) -> bool:
         """Whether readers get intervals: the seeds vary the workload, or what varies on a real site, too."""
-        return not self.same_tasks or any(arm.queue == SITE_QUEUE for arm in self.arms)
+        return not self.same_tasks or any(arm.is_site_model for arm in self.arms)
 
     def setting_at(self, seed: int) -> Run:
         """Return the setting of the runs of a seed."""
@@ -308,7 +308,7 @@ class Trial:
         )
         runs = list(pairs.values())
         comparison = replace(comparison, caveats=(*describe_setting(runs), *find_caveats(comparison, runs)))
-        is_site = baseline.queue == candidate.queue == SITE_QUEUE
+        is_site = baseline.is_site_model and candidate.is_site_model
         if is_site and runs and (caveat := describe_blind_spot(*runs[0], is_identical=comparison.identical)):
             comparison = replace(comparison, caveats=(caveat, *comparison.caveats))
         if replay is not None and replay.objection:

@@ -304,8 +304,8 @@ class PoolPlayer:
         """Carry out decisions. Raises InvalidResult if a queue could not have made them."""
         if not isinstance(decisions, PoolDecisions):
             raise InvalidResult(f"gave {type(decisions).__name__}, wanted: decisions")
-        for text in decisions.notes:
-            self._cluster.host.add_note(text)
+        for note in decisions.notes:
+            self._cluster.host.add_note(*note)
         events, next_sample = self._cluster.events, 0
         for now, victims, starts, span in decisions.turns:
             if not events.now <= now <= until:

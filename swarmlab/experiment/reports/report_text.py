@@ -174,7 +174,7 @@ def _interval_notes(plan: TrialPlan) -> list[str]:
         found.append("A period inherits no backlog from the one before, so waits can be shorter than in one whole run.")
     elif plan.same_tasks:
         found.append(
-            "Each seed ran the same jobs, and began Slurm's cycles at other times. The intervals cover that chance, "
+            "Each seed ran the same jobs, with the scheduler's cycles at other times. The intervals cover that chance, "
             "but neither the error of the replay nor other days; --windows N compares on N parts of the log."
         )
     elif is_scenario(plan.setting.workload):

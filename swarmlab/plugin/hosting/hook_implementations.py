@@ -130,6 +130,16 @@ class HookImplementations(NamedTuple):
         """Names of the plugins with hooks that only simulated jobs call."""
         return list(dict.fromkeys(hook.plugin for hook in (*self.speeds, *self.metrics)))
 
+    @property
+    def has_site_model(self) -> bool:
+        """Whether the queue models the scheduler of a real site."""
+        return any(is_site_model(self.plugins[queue.plugin]) for queue in self.queues)
+
+
+def is_site_model(plugin: object) -> bool:
+    """Return whether a queue declares that it models the scheduler of a real site, with its chance."""
+    return getattr(plugin, "is_site_model", False) is True
+
 
 def is_simulation_only(plugin: object) -> bool:
     """Return whether a plugin declares that it needs what a live cluster cannot do."""
@@ -208,6 +218,13 @@ def collect_hook_implementations(plugins: Mapping[str, Any], parameters: Mapping
         metrics=functions("swarmlab_metrics"),
         powers=functions("swarmlab_power"),
     )
+
+
+def check_missing_prefix(strategy: str, name: str, plugins: Mapping[str, Any]) -> None:
+    """Raise PluginError if a parameter that the strategy lacks is the option of a plugin."""
+    options = collect_hook_implementations(plugins, {}).options
+    if meant := [option for option in options if option.lower().endswith(f".{name.lower()}")]:
+        raise PluginError(strategy, "", f"has no parameter {name!r}; did you mean {' or '.join(meant)}?")
 
 
 def check_simulation_plugins(hooks: HookImplementations, *, is_live: bool) -> None:

@@ -31,6 +31,7 @@ from swarmlab.plugin.hosting.circuit_breaker import DeadlineRunner, FaultPolicy
 from swarmlab.plugin.hosting.hook_implementations import (
     HookFunction,
     HookImplementations,
+    check_missing_prefix,
     check_power_plugins,
     check_simulation_plugins,
     collect_hook_implementations,
@@ -147,6 +148,8 @@ class Host:
         self.fallback = fallback
         #: Texts of `Turn.note`.
         self.notes: list[str] = []
+        #: Those of them that name an input which the queue ignores.
+        self.unmodelled: list[str] = []
         #: Number of plans in a row that have requested a round within a millisecond.
         self._quick_retries = 0
         #: Usage samples, and when they were read.
@@ -221,6 +224,8 @@ class Host:
         def create(name: str, parameters: Mapping[str, Any]) -> Strategy:
             return create_strategy(load_strategy_class(name, catalog)[0], parameters, name)
 
+        if unknown := [name for name in own if name not in constructor_parameters(chosen, strategy)]:
+            check_missing_prefix(chosen.name, unknown[0], loaded)
         placing = create_strategy(chosen, own, strategy)
         rebalancing = create(mover, {}) if mover and mover != strategy else None
         if rebalancing is not None:
@@ -374,13 +379,15 @@ class Host:
         timeout = self.caller.limits.decision
         return self.caller.call(call, queue.plugin, "swarmlab_schedule", None, timeout=timeout, arguments=arguments)
 
-    def add_note(self, text: str) -> None:
+    def add_note(self, text: str, is_unmodelled: bool) -> None:
         """Store a note of the queue, once and as one line. Raises InvalidResult if there are too many."""
         line = "".join(letter if letter.isprintable() else " " for letter in text[:LONGEST_NOTE])
         if line not in self.notes:
             if len(self.notes) == MOST_NOTES:
                 raise InvalidResult(f"gives {MOST_NOTES + 1} different notes, wanted: at most {MOST_NOTES}")
             self.notes.append(line)
+            if is_unmodelled:
+                self.unmodelled.append(line)
 
     def score(self, group: Group, view: ClusterView) -> tuple[Scores, ...]:
         """Return the scores of the group's strategy, then those of each plugin."""

@@ -406,6 +406,14 @@ def _load_strategy_file(spec: str) -> tuple[type[Strategy], str]:
     return validate_strategy_class(classes[0], spec), path
 
 
+def to_plugin_name(spec: str) -> str:
+    """Return the name of the plugin or queue of `spec`, with which its options begin."""
+    if not is_file(spec):
+        return spec
+    path, member = split_spec(spec)
+    return member or Path(path).stem
+
+
 def load_plugin(spec: str, catalog: Catalog) -> tuple[Any, str]:
     """Return the plugin that `spec` names, and its name. `spec`: a name, "./file.py", or "./file.py:member".
 
@@ -417,10 +425,9 @@ def load_plugin(spec: str, catalog: Catalog) -> tuple[Any, str]:
         path, name = split_spec(spec)
         module = import_file(path)
         plugin: Any = member_of(module, path, name) if name else module
-        name = name or Path(path).stem
     else:
         plugin, _ = look_up(spec, catalog.plugins, "plugin", catalog)
-        name = spec
+    name = to_plugin_name(spec)
     if isinstance(plugin, type):
         try:
             plugin = plugin()

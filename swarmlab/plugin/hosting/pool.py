@@ -52,7 +52,8 @@ class PoolDecisions(api.Value, frozen=True, kw_only=True):
     #: Whether the queue has a later timer.
     has_timer: bool
     #: New texts of `Turn.note`.
-    notes: Sequence[str] = ()
+    #: The arguments of each `add_note`.
+    notes: Sequence[tuple[str, bool]] = ()
 
 
 class PoolLoop(JobPlacer):
@@ -92,7 +93,7 @@ class PoolLoop(JobPlacer):
     def advance(self, request: PoolRequest, options: Mapping[str, Any]) -> PoolDecisions:
         """Handle events until `request.until`, a turn with preemptions, or the end of `TIME_SLICE`."""
         self._total = total = request.total
-        self._request, self._notes = request, list[str]()
+        self._request, self._notes = request, list[tuple[str, bool]]()
         arrivals, ends, jobs, clock = self._arrivals, self._ends, self._jobs, self._clock
         waiting, needs_room = self._waiting, self._needs_room
         arrivals.extend(request.arrivals)
@@ -211,8 +212,8 @@ class PoolLoop(JobPlacer):
     def run_facts(self) -> RunFacts:
         return self._request.facts
 
-    def add_note(self, text: str) -> None:
-        self._notes.append(text)
+    def add_note(self, text: str, is_unmodelled: bool) -> None:
+        self._notes.append((text, is_unmodelled))
 
     def node_table(self) -> NodeTable:
         tasks = self._count_tasks()

@@ -49,7 +49,8 @@ def read_site(path: Path) -> Trace:
             shown = ", ".join(listed[:LISTED_IN_NOTE]) + ", ..." * (len(listed) > LISTED_IN_NOTE)
             remarks.note(f"{path}: {what}: {len(listed):,} ({shown})")
 
-    note("keys that are misspelt, misplaced or not modelled", dict.fromkeys(list_unknown_keys(records)))
+    unknown_keys = dict.fromkeys(list_unknown_keys(records))
+    note("keys that are misspelt, misplaced or not modelled", unknown_keys)
     settings = {key: value for one in records if one.kind not in OBJECTS for key, value in one.values.items()}
     if not any(node.is_shown for node in nodes.values()):
         advice = "`scontrol show nodes` has the real ones"
@@ -61,9 +62,6 @@ def read_site(path: Path) -> Trace:
     memberships = _find_memberships(records, nodes, partitions)
     undescribed = sorted({name for names in memberships.values() for name in names} - set(partitions))
     note("partitions without a PartitionName, which get Slurm's defaults", undescribed)
-    site = _describe_site(
-        settings, {**{name: {} for name in undescribed}, **{n: p.values for n, p in partitions.items()}}
-    )
     down = _find_down(records, nodes)
     note("nodes left out, since their State is DOWN, DRAIN, FAIL or FUTURE", filter(down.__contains__, nodes))
     nodes = {name: node for name, node in nodes.items() if name not in down}
@@ -80,13 +78,17 @@ def read_site(path: Path) -> Trace:
     note("nodes without CPUs, sockets or cores, which get one CPU", unsized)
     others = {item[0] for node in nodes.values() for item in _split_gres(node)} - {"gpu"}
     note("kinds of Gres that are not modelled", sorted(others))
+    values = {name: dict[str, str]() for name in undescribed} | {name: one.values for name, one in partitions.items()}
+    site = _describe_site(settings, values, sorted({*unknown_keys, *others}))
     machines = [_to_machine(name, node, memberships[name], site) for name, node in nodes.items()]
     mixed = (machine.name for machine in machines if "," in machine.labels.get(GPU_KINDS, ""))
     note("nodes with several kinds of GPUs, on which a job may get any of them", mixed)
     return machine_trace(path.stem, "slurm-conf", path, machines, remarks)
 
 
-def _describe_site(settings: Mapping[str, str], partitions: Mapping[str, Mapping[str, str]]) -> str:
+def _describe_site(
+    settings: Mapping[str, str], partitions: Mapping[str, Mapping[str, str]], unmodelled: Sequence[str]
+) -> str:
     """Return the value of the label `SLURM_SITE`."""
     return json.dumps(
         {
@@ -95,6 +97,7 @@ def _describe_site(settings: Mapping[str, str], partitions: Mapping[str, Mapping
                 name: {key: value for key, value in values.items() if value and key not in ("partitionname", "nodes")}
                 for name, values in partitions.items()
             },
+            **({"unmodelled": unmodelled} if unmodelled else {}),
         }
     )
 

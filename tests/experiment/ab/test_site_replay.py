@@ -76,7 +76,7 @@ def test_the_cycles_of_slurm_give_one_log_its_intervals(tmp_path):
     assert "(?)" in compare(tmp_path, *MORE_NODES).out
     output = compare(tmp_path, *MORE_NODES[2:], "--queue", "slurm").out
     assert "(?)" not in output
-    assert "began Slurm's cycles at other times" in output
+    assert "the scheduler's cycles at other times" in output
 
 
 @pytest.mark.parametrize("queue", ["--baseline-queue", "--candidate-queue"])
@@ -118,3 +118,40 @@ def test_the_verdict_says_if_a_change_is_not_modelled(tmp_path, change, caveat):
     summary = json.loads(output)["comparisons"][0]["summary"]
     assert caveat in summary
     assert ("ignore" in summary) == bool(caveat)
+
+
+OWN_MODEL = """
+from swarmlab.plugin import Option, hookimpl
+
+class Pbs:
+    is_site_model = True
+
+    @hookimpl
+    def swarmlab_add_options(self):
+        return [Option("colour", "red", "has no effect")]
+
+    @hookimpl
+    def swarmlab_schedule(self, turn, options):
+        turn.note(options["Pbs.colour"], is_unmodelled=True)
+        turn.start_each(turn.waiting)
+"""
+
+
+@pytest.mark.parametrize("cluster", ["1x1cpu/1GiB", "2x1cpu/1GiB"])
+def test_any_queue_can_model_a_site(tmp_path, cluster):
+    (tmp_path / "own.py").write_text(OWN_MODEL)
+    flags = "--queue", f"{tmp_path}/own.py:Pbs", "--candidate-set", "Pbs.colour=blue"
+    output = compare(tmp_path, *flags, cluster=cluster).out
+    assert output.startswith("The baseline's replay is")
+    assert "the replay ignores" in output
+
+
+def test_the_settings_of_a_queue_that_is_a_class_have_its_name(tmp_path):
+    (tmp_path / "own.py").write_text(OWN_MODEL)
+    queues = "--baseline-queue", "fcfs", "--candidate-queue", f"{tmp_path}/own.py:Pbs"
+    assert "Pbs at seed 1: blue" in compare(tmp_path, *queues, "--set", "Pbs.colour=blue").out
+
+
+def test_a_setting_without_the_name_of_its_queue(tmp_path):
+    error = compare(tmp_path, "--queue", "slurm", "--candidate-set", "priorityweightage=0").err
+    assert "did you mean slurm.PriorityWeightAge?" in error

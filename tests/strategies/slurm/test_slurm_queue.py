@@ -221,6 +221,7 @@ def test_passes_after_events_keep_a_distance(replay, settings):
 @pytest.mark.parametrize(
     ("conf", "flags", "settings", "name"),
     [
+        ("SelectTypeParameters=CR_Core", "", {}, "assumed: SelectType=select/cons_tres"),
         ("SelectTypeParameters=CR_Memory", "", {}, "not modelled: CR_MEMORY"),
         ("PartitionName=q SelectTypeParameters=CR_Socket", "", {}, "CR_SOCKET of q"),
         ("PartitionName=q State=DOWN;PartitionName=r State=DOWN", "", {}, "State=DOWN of 2 partitions"),

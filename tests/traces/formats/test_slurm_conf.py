@@ -52,6 +52,7 @@ def test_includes_defaults_sets_and_any_case(read, tmp_path):
     usual = 16, 2**31, "main"
     assert describe(machines) == {"c1": usual, "c2": usual, "g1": (14, 2**30, 3, "main,gpu"), "old": (3, 2**31, "main")}
     assert json.loads(machines[0].labels["slurm.site"]) == {
+        "unmodelled": ["mps"],
         "settings": {"priorityweightage": "5"},
         "partitions": {"main": {"maxtime": "60"}, "gpu": {"maxtime": "5"}},
     }

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
@@ -35,6 +35,7 @@ from swarmlab.experiment.ab.sweep import SweepReport, SweepRow, runs_csv
 from swarmlab.experiment.ab.trial import Trial, TrialPlan, TrialReport, worst_verdict
 from swarmlab.experiment.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
 from swarmlab.experiment.backends import create_backend
+from swarmlab.experiment.candidate_process import open_catalog
 from swarmlab.experiment.measures import parse_measures
 from swarmlab.experiment.reports.report_text import (
     WAITS_TITLE,
@@ -51,12 +52,14 @@ from swarmlab.experiment.runs import (
     JOB_CLUSTER,
     JOB_WORKLOAD,
     NO_COST,
-    SITE_QUEUE,
     Arm,
     CandidateLimits,
     Run,
     name_arms,
 )
+from swarmlab.plugin import Host, with_default_plugins
+from swarmlab.plugin.hosting.hook_implementations import is_site_model
+from swarmlab.plugin.hosting.loading import load_installed, load_plugin, queue_specs, to_plugin_name
 from swarmlab.traces.machines import SLURM_SITE
 from swarmlab.traces.sources import as_pool, is_recorded, is_scenario, open_machines, open_trace, window_length
 
@@ -212,7 +215,7 @@ def _plan(options: argparse.Namespace, swept: SweptWorkload, arms: tuple[Arm, ..
         cluster, workload = (JOB_CLUSTER, JOB_WORKLOAD) if any(arm.queue for arm in arms) else (CLUSTER, WORKLOAD)
     elif not cluster and any(arm.queue for arm in arms) and not all(arm.cluster for arm in arms):
         workload = as_pool(workload)  # Also for an arm without a queue, so that all have the same machines.
-    _check_sites([arm.cluster or cluster for arm in arms if arm.queue == SITE_QUEUE])
+    _check_sites([arm.cluster or cluster for arm in arms if arm.is_site_model])
     if options.windows and not is_recorded(workload):
         raise UsageError("--windows needs a --workload with recorded tasks; for others, use --seeds", "swarmlab ab")
     rules = ComparisonRules(
@@ -284,33 +287,46 @@ def _arms(options: argparse.Namespace) -> tuple[tuple[Arm, ...], str, tuple[str,
         for cluster in options.candidate_cluster or [""]
         for point in parameter_points(options)
     ]
-    arms = name_arms([baseline, *candidates])
-    arms = tuple(_without_other_queues(arm, arms, common) for arm in arms)
+    arms = (baseline, *candidates)
     for cluster in dict.fromkeys(arm.cluster for arm in arms if arm.cluster):
         open_machines(cluster)  # Raises its error before any run.
-    traits = {arm.name: _load_traits(arm, limits_of(options)) for arm in arms if not arm.ref}
-    aims = [aim for aim, _ in traits.values()]
-    rebalancing = tuple(name for name, (_, can_move) in traits.items() if can_move)
+    traits = [_load_traits(_without_other_queues(arm, arms, common), limits_of(options)) for arm in arms]
+    # The names come first, so that none has a setting of `--set`.
+    arms = name_arms(replace(arm, is_site_model=own.is_site_model) for arm, own in zip(arms, traits, strict=True))
+    arms = tuple(_without_other_queues(arm, arms, common) for arm in arms)
+    aims = [own.aim for own in traits if own.aim is not None]
+    rebalancing = tuple(arm.name for arm, own in zip(arms, traits, strict=True) if own.moves_tasks)
     return arms, "pack" if aims[:1] == ["pack"] else "spread", rebalancing
 
 
 def _without_other_queues(arm: Arm, arms: Sequence[Arm], common: Mapping[str, str]) -> Arm:
     """Return the arm without those settings of `--set` that belong to a queue which only other arms have."""
-    others = {Path(other.queue).stem for other in arms} - {Path(own).stem for own in (arm.queue, *arm.plugins)}
+    others = {to_plugin_name(other.queue) for other in arms} - {
+        to_plugin_name(own) for own in (arm.queue, *arm.plugins)
+    }
     foreign = {(key, value) for key, value in common.items() if key.startswith(tuple(f"{name}." for name in others))}
     return replace(arm, parameters=dict(pair for pair in arm.parameters.items() if pair not in foreign))
 
 
-def _load_traits(arm: Arm, limits: CandidateLimits) -> tuple[str, bool]:
-    """Return the aim of a strategy, and whether it moves tasks. An invalid arm raises now, not at each seed."""
-    from swarmlab.experiment.candidate_process import open_catalog
-    from swarmlab.plugin import Host, with_default_plugins
-    from swarmlab.plugin.hosting.loading import queue_specs
+class ArmTraits(NamedTuple):
+    """What the strategy and the queue of an arm declare."""
 
+    is_site_model: bool
+    #: None for another version of the code.
+    aim: str | None = None
+    moves_tasks: bool = False
+
+
+def _load_traits(arm: Arm, limits: CandidateLimits) -> ArmTraits:
+    """Load an arm. An invalid one raises now, not at each seed."""
+    if arm.ref:  # Its code cannot be loaded here, but a shipped queue models the same in each version.
+        shipped = load_installed(shipped=True)
+        queues = [load_plugin(spec, shipped)[0] for spec in queue_specs(arm.queue) if spec in shipped.plugins]
+        return ArmTraits(any(map(is_site_model, queues)))
     plugins = with_default_plugins(arm.plugins)
     with open_catalog([arm.strategy, *plugins, *queue_specs(arm.queue)], limits) as catalog:
         host = Host.load(arm.strategy, plugins, dict(arm.parameters), strict=True, catalog=catalog, queue=arm.queue)
-        return host.strategy.aim, host.registry.rebalance_strategy is not None
+        return ArmTraits(host.hooks.has_site_model, host.strategy.aim, host.registry.rebalance_strategy is not None)
 
 
 def _versions(plan: TrialPlan) -> "dict[str, CodeVersion]":

@@ -260,8 +260,8 @@ class TurnDraft(ClusterPlacer):
     def run_facts(self) -> RunFacts:
         return self._host.run_facts
 
-    def add_note(self, text: str) -> None:
-        self._host.add_note(text)
+    def add_note(self, text: str, is_unmodelled: bool) -> None:
+        self._host.add_note(text, is_unmodelled)
 
     def node_table(self) -> NodeTable:
         return self.view.nodes
