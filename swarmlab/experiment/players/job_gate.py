@@ -1,4 +1,15 @@
-"""Holds back the jobs that need others or exceed their array's throttle, and cancels those that wait too long."""
+"""Holds back the jobs that need others or exceed their array's throttle, and cancels those that wait too long.
+
+| state | ends when | next state |
+|---|---|---|
+| held | its time of hold has passed | dependent |
+| dependent | the jobs that it needs have started or ended | throttled |
+| throttled | its array has fewer active jobs than its throttle | eligible |
+| eligible | the queue starts it | started |
+
+Before its start, a job can be cancelled in each state: by its own time, or because a job that it needs will never run.
+Each change is a timer, even one that is due at once, so a long chain of dependencies needs no recursion.
+"""
 
 from collections import Counter, defaultdict, deque
 from collections.abc import Sequence

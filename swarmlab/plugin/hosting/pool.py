@@ -1,4 +1,9 @@
-"""Event loop of jobs that share one pool of resources. In the process of the queue, one call has many turns."""
+"""Event loop of jobs that share one pool of resources.
+
+A queue file runs in a process of its own, and a message for each turn would cost more than the turn. So this loop runs
+beside the queue, gets the arrivals and lifetimes in advance, and returns the decisions of many turns at once. It
+returns after a turn with preemptions, since only the player knows what they cost; the next call finishes that turn.
+"""
 
 from bisect import bisect_left, insort
 from collections import deque
