@@ -21,8 +21,9 @@ $(RUNS): pyproject.toml
 	$(BIN)/python -m pip install --quiet --editable .
 	@touch $(RUNS)
 
+# The tests import a small part of the tools' files, so Python compiles them on demand.
 $(STAMP): $(RUNS) .ci/constraints.txt
-	$(BIN)/python -m pip install --quiet --constraint .ci/constraints.txt --editable '.[dev]'
+	$(BIN)/python -m pip install --quiet --no-compile --constraint .ci/constraints.txt --editable '.[dev]'
 	@touch $(STAMP)
 
 # A cluster with four workers on this machine, until Ctrl-C.

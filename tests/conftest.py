@@ -1,9 +1,11 @@
 """Options of all tests. This folder is on the import path, so the tests share its modules."""
 
+import fcntl
+import gc
 import os
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from importlib import import_module
 from pathlib import Path
 
@@ -38,10 +40,25 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     )
 
 
-def pytest_collection_finish(session: pytest.Session) -> None:
-    """Exclude the modules and tests from garbage collection: a worker has all of them, and would examine them often."""
-    if hasattr(session.config, "workerinput"):
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Exclude the modules and tests from garbage collection: they stay, and it would examine them often."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
         import_module("swarmlab.edges.loop_driver").freeze_gc()
+        gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
+    """Let one worker at a time import a file, so that only the first one compiles it."""
+    if not isinstance(collector, pytest.Module):
+        return (yield)
+    with collector.path.open() as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        return (yield)
 
 
 @pytest.fixture(scope="module", autouse=True)
