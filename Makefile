@@ -42,7 +42,7 @@ page: $(RUNS)
 quick: $(STAMP)
 	$(BIN)/python tests/quick.py $(SINCE)
 
-# The tests that need only Python, with line coverage.
+# The tests that need only Python. With COVERAGE=yes, their line coverage is checked.
 test: $(STAMP)
 	.ci/test $(TESTS)
 
