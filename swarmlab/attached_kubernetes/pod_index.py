@@ -17,7 +17,8 @@ from swarmlab.attached_kubernetes.released_pods import (
     read_note,
     to_owner_pod,
 )
-from swarmlab.kubernetes.objects import Labels, ObjectMeta, Pod
+from swarmlab.kubernetes.decoding import to_instant
+from swarmlab.kubernetes.objects import Labels, ObjectMeta, Pod, PodCondition
 from swarmlab.plugin import MoveRules
 from swarmlab.plugin.move_rules import NODE_ADDRESS, VOLUMES, split_list
 
@@ -76,6 +77,8 @@ class PodFacts(api.Value, frozen=True, kw_only=True):
     is_stopping: bool = False
     has_ended: bool = False
     has_restarted: bool = False
+    #: Its status shows that it was ready before, also to a process that has not seen that.
+    has_turned_unready: bool = False
     #: The message of kube-scheduler if that has found no node; and that of the condition Ready while it is false.
     unschedulable: str = ""
     unready: str = ""
@@ -146,12 +149,19 @@ def to_facts(seen: Pod) -> PodFacts:
         is_stopping=metadata.deletion_timestamp is not None,
         has_ended=pod.status.phase in ("Succeeded", "Failed"),
         has_restarted=_has_restarted(pod),
+        has_turned_unready=ready is not None and _has_changed_since_start(ready, pod),
         unschedulable=(scheduled.message or "no node") if scheduled and scheduled.reason == "Unschedulable" else "",
         unready=ready.message if ready is not None else "",
         note=None if pod is seen else read_note(seen),
         is_relabelled=pod is not seen and HASH in seen.metadata.labels,
         costs=costs or _NOTHING,
     )
+
+
+def _has_changed_since_start(condition: PodCondition, pod: Pod) -> bool:
+    """The kubelet dates its first conditions just before it sets `startTime`, by the same clock."""
+    started_at, changed_at = to_instant(pod.status.start_time), to_instant(condition.last_transition_time)
+    return started_at is not None and changed_at is not None and changed_at > started_at
 
 
 def _has_restarted(pod: Pod) -> bool:

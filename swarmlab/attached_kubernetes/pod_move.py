@@ -226,7 +226,7 @@ class PodMove(Struct, kw_only=True):
         if not new.node:
             why = _failed("service", "the new pod has got no node; does kube-scheduler run, and has it another gate?")
             return why._replace(patience=api.Duration(2 * ANSWER_TIME))
-        if needs_target and (new.has_restarted or self.was_ready) and new.fault:
+        if needs_target and (new.has_restarted or new.has_turned_unready or self.was_ready) and new.fault:
             return _failed("target", "the new pod {} {}", new.name, new.fault)
         available_at = self.available_at(around)
         if available_at is None or now < available_at:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from attached_kubernetes.harm_invariants import OTHER_GATE, HarmInvariants, app_of, find_remains, gates_of, target_of
-from attached_kubernetes.kubernetes_model import BROKEN_IMAGE, Json, merge, name_of, node_of
+from attached_kubernetes.kubernetes_model import BROKEN_IMAGE, Json, merge, name_of, node_of, to_unready_status
 from attached_kubernetes.move_witness import budget, serves
 from kubernetes_builders import GATE, ZONE, deployment, node, pod
 from waiting import PATIENCE_SECONDS
@@ -247,7 +247,7 @@ class HarmCase:
         self._crash(is_late=True)
 
     def _crash(self, *, is_late: bool) -> None:
-        """It never gets ready again, with or without a restart."""
+        """It never gets ready again, with or without a restart. swarmlab may be killed just before or after."""
         pods = self._seen.pods
 
         def find_moved() -> Json | None:
@@ -261,11 +261,17 @@ class HarmCase:
         if (moved := find_moved()) is None:
             self.history.pop()
             return
-        # To a successor of swarmlab, an early one without a restart is a slow start: the old pod serves for minutes.
-        is_silent = is_late and self._rng.random() < 0.5
+        is_silent, kill = self._rng.random() < 0.5, self._rng.choice(("", "", "before", "after"))
+        if kill:
+            self.history.append(f"kill_{kill}_{'unready' if is_silent else 'restart'}")
+        if kill == "before":
+            self.kill_swarmlab()
         self._untouched.remove(app_of(moved))
         self._seen.lost[name_of(moved)], self._has_crash = app_of(moved), True
-        self._stage.patch("Pod", name_of(moved), {"status": _UNREADY | ({} if is_silent else _CRASHED)})
+        self._stage.patch("Pod", name_of(moved), {"status": to_unready_status(moved) | ({} if is_silent else _CRASHED)})
+        if kill == "after":
+            self._pause()
+            self.kill_swarmlab()
 
     def lose_node(self) -> None:
         """The source or the target of a move dies. Its pods turn unready and are deleted, as the controllers do it."""

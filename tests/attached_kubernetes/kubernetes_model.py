@@ -10,7 +10,7 @@ import json
 import math
 from collections import Counter
 from collections.abc import Callable, Iterator
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple
 from zlib import crc32
 
@@ -74,6 +74,12 @@ def is_active(pod: Json) -> bool:
 
 def selects(selector: Json, pod: Json) -> bool:
     return selector["matchLabels"].items() <= pod["metadata"]["labels"].items()
+
+
+def to_unready_status(pod: Json) -> Json:
+    """Return the patch of a kubelet for a running pod whose probe fails, dated one shortest period after its start."""
+    time = datetime.fromisoformat(pod["status"]["startTime"]) + timedelta(seconds=1)
+    return {"conditions": [{"type": "Ready", "status": "False", "lastTransitionTime": f"{time:%Y-%m-%dT%H:%M:%SZ}"}]}
 
 
 def _owned_by(owner: Json) -> Json:
@@ -382,7 +388,7 @@ class KubernetesModel:
                 yield True
             elif pod["status"]["phase"] == "Running":
                 del self._due[name]
-                yield self.patch("Pod", name, {"status": {"conditions": [{"type": "Ready", "status": "False"}]}})
+                yield self.patch("Pod", name, {"status": to_unready_status(pod)})
             elif pod["spec"]["containers"][0].get("image") == BROKEN_IMAGE:
                 continue
             elif node_of(pod) not in self.broken and is_ready(self.objects["Node"][node_of(pod)]):
@@ -391,7 +397,7 @@ class KubernetesModel:
                     self._due[name] = api.after(self.now, self.crashing[node_of(pod)])
                 ready = {"type": "Ready", "status": "True", "lastTransitionTime": self._time()}
                 yield is_active(pod) and self.patch(
-                    "Pod", name, {"status": {"phase": "Running", "conditions": [ready]}}
+                    "Pod", name, {"status": {"phase": "Running", "startTime": self._time(), "conditions": [ready]}}
                 )
 
 

@@ -1,6 +1,7 @@
 """A new pod that fails before its cool-down ends is a failed move, and its replica comes back."""
 
 import pytest
+from attached_kubernetes.kubernetes_model import to_unready_status
 from attached_kubernetes.move_cases import (
     AFTER,
     BEFORE,
@@ -153,3 +154,21 @@ def test_the_cool_down_outlasts_the_process():
     harness.run(60)
     check_tidy(harness)
     assert (harness.model.serving(), failures(harness)) == (BEFORE, ["n3"])
+
+
+@pytest.mark.parametrize("steps", [pytest.param(each, marks=[pytest.mark.long] * bool(each % 9)) for each in range(40)])
+@pytest.mark.parametrize("stage", ["ready", "evicted", "made"])
+def test_an_unready_pod_fails_its_move_also_if_the_process_is_killed(stage, steps):
+    harness = moving(seed=steps)
+    model = harness.model
+    harness.run(60, lambda: {"ready": model.serving()["n3"], "evicted": model.evicted, "made": False}[stage])
+    name = replacement(model)
+    model.patch("Pod", name, {"status": to_unready_status(model.objects["Pod"][name])})
+    for _ in range(steps):
+        harness.step(api.after(model.now, api.SECOND))
+    harness.kill(keeps_state=True)
+    harness.run(steps % 2 * 30)
+    harness.start()
+    harness.run(30)
+    check_tidy(harness)
+    assert (model.serving(), failures(harness)) == (BEFORE, ["n3"])

@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
+import msgspec
 import yaml
 from interop.attach_process import AttachProcess
 from interop.hosts import missing_tools, run, tool
@@ -20,11 +21,18 @@ from interop.steps import Steps
 from kubernetes_plane import MANIFEST, KubernetesPlane, deployment, find_programs, is_ready
 from waiting import PATIENCE_SECONDS, wait_until
 
+from swarmlab.attached_kubernetes.pod_index import PodFacts, to_facts
+from swarmlab.kubernetes.objects import Pod
+
 _ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 #: Notes its start and its end in a folder of the machine. It is ready after a second, and ends at SIGTERM.
+#: Files in that folder delay its start, and make it unready.
 _PROGRAM = """
 trap 'echo "stopped $POD $NODE" >>/notes/log; exit' TERM
+while [ -e /notes/slow ]; do sleep 0.5; done
 sleep 1; echo "ready $POD $NODE" >>/notes/log; touch /tmp/ready
+while [ ! -e /notes/$POD.unready ]; do sleep 0.5; done
+rm /tmp/ready
 sleep 1000000 & wait
 """
 
@@ -59,12 +67,13 @@ class KubeletStage:
     def __init__(self, plane: KubernetesPlane, folder: Path) -> None:
         self.plane, self.folder = plane, folder
         self.steps = Steps(lambda text: print(text, flush=True))
-        self._notes = folder / "notes"
-        self._notes.mkdir()
+        self.notes = folder / "notes"
+        self.notes.mkdir()
 
     def deploy(self, name: str, replicas: int, **fields: object) -> None:
-        volume = {"name": "notes", "hostPath": {"path": str(self._notes)}}
-        annotations = {"swarmlab.rebalance.shared": str(self._notes), "swarmlab.rebalance.order": "start-first"}
+        volume = {"name": "notes", "hostPath": {"path": str(self.notes)}}
+        annotations = {"swarmlab.rebalance.shared": str(self.notes), "swarmlab.rebalance.order": "start-first"}
+        annotations["swarmlab.rebalance.allow"] = "node-address"
         wanted = deployment(name, replicas, hostNetwork=True, volumes=[volume], annotations=annotations, **fields)
         names = {"POD": "metadata.name", "NODE": "spec.nodeName"}
         wanted["spec"]["template"]["spec"]["containers"][0] |= {
@@ -80,7 +89,7 @@ class KubeletStage:
     def running(self, name: str) -> list[Counter[str]]:
         """Return {node: ready containers} of a Deployment after each note of its containers."""
         now, history = Counter[str](), []
-        for line in (self._notes / "log").read_text().splitlines():
+        for line in (self.notes / "log").read_text().splitlines():
             what, pod, node = line.split()
             if pod.startswith(f"{name}-"):
                 now[node] += 1 if what == "ready" else -1
@@ -152,6 +161,22 @@ def move(stage: KubeletStage) -> None:
     stage.remove("web")
 
 
+def turn_unready(stage: KubeletStage) -> None:
+    stage.steps.step("a pod alone shows whether it starts slowly or has turned unready")
+
+    def wait_for_facts(*, ready: bool) -> PodFacts:
+        [pod] = stage.plane.wait_for_pods(1, lambda pod: (pod["status"]["phase"], is_ready(pod)) == ("Running", ready))
+        return to_facts(msgspec.convert(pod, Pod))
+
+    (stage.notes / "slow").touch()
+    stage.deploy("probed", 1)
+    stage.steps.checked(not wait_for_facts(ready=False).has_turned_unready, "its container runs, and is not ready yet")
+    (stage.notes / "slow").unlink()
+    (stage.notes / f"{wait_for_facts(ready=True).name}.unready").touch()
+    stage.steps.checked(wait_for_facts(ready=False).has_turned_unready, "its probe has passed, and fails now")
+    stage.remove("probed")
+
+
 def open_gates(stage: KubeletStage) -> None:
     plane = stage.plane
     stage.steps.step("without swarmlab, the watchdog's pod opens the gates")
@@ -195,7 +220,7 @@ def main(folder: Path) -> None:
             node.wait_until_ready()
         stage.steps.shown("kubectl get nodes -o wide", plane.kubectl("get", "nodes", "-o", "wide"))
         try:
-            for part in (place, move, open_gates):
+            for part in (place, move, turn_unready, open_gates):
                 part(stage)
         except AssertionError as error:
             error.add_note(plane.kubectl("get", "events", "--all-namespaces", "--field-selector=type=Warning"))
