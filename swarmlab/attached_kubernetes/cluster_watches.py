@@ -85,9 +85,11 @@ class KindWatch(Generic[T]):
                 elif isinstance(item, ListPage):
                     if item.is_first:
                         listed, self.unreadable = {}, {}
-                    for key, found in map(self._read, item.items):
-                        if found is not None:
-                            listed[key] = found if found.metadata.resource_version != self._versions.get(key) else None
+                    for key, decoded in map(self._read, item.items):
+                        if decoded is not None:
+                            listed[key] = (
+                                decoded if decoded.metadata.resource_version != self._versions.get(key) else None
+                            )
                     if not item.is_last:
                         continue
                     self._take_list(listed)
@@ -99,25 +101,25 @@ class KindWatch(Generic[T]):
 
     def apply(self, raw: msgspec.Raw, *, is_gone: bool) -> None:
         """Take one event of the watch."""
-        key, found = self._read(raw)
-        self._set(key, None if is_gone else found)
+        key, decoded = self._read(raw)
+        self._set(key, None if is_gone else decoded)
         if is_gone:
             self.unreadable.pop(key, None)
-            if found is not None and not found.metadata.deletion_timestamp:
+            if decoded is not None and not decoded.metadata.deletion_timestamp:
                 self.ended.add(key)
 
     def _read(self, raw: msgspec.Raw) -> tuple[str, T | None]:
         """Return the key and the object; None if it is skipped."""
         try:
-            found = self._read_whole(raw)
+            decoded = self._read_whole(raw)
         except api.InvalidSpec as error:
             identity = read_identity(raw)
             key = self._to_key(identity)
             self.unreadable[key] = identity.describe(self._kind), str(error)
             return key, self._read_rest(raw)
-        key = self._to_key(found.metadata)
+        key = self._to_key(decoded.metadata)
         self.unreadable.pop(key, None)
-        return key, found
+        return key, decoded
 
     def _to_key(self, metadata: ObjectMeta | ObjectIdentity) -> str:
         return metadata.name if self._kind == "node" else metadata.uid
@@ -126,17 +128,17 @@ class KindWatch(Generic[T]):
         """Take a whole list, in which None stands for an object that has not changed."""
         for key in [key for key in self._versions if key not in listed]:
             self._set(key, None)
-        for key, found in listed.items():
-            if found is not None:
-                self._set(key, found)
+        for key, changed in listed.items():
+            if changed is not None:
+                self._set(key, changed)
         self.is_current, self.error = True, None
 
-    def _set(self, key: str, found: T | None) -> None:
-        self._changes[key] = found
-        if found is None:
+    def _set(self, key: str, changed: T | None) -> None:
+        self._changes[key] = changed
+        if changed is None:
             self._versions.pop(key, None)
         else:
-            self._versions[key] = found.metadata.resource_version
+            self._versions[key] = changed.metadata.resource_version
 
 
 class ClusterWatches:

@@ -1,8 +1,18 @@
 """Follows the new pods of moves until their cool-down ends.
 
-A container that crashes is restarted in its pod, so the task never ends, and its ReplicaSet never replaces it. A pod
-that restarts a container or turns unready in this time has *failed*: the mover reports that, and moves it back. So has
-one that ends, as when its kubelet evicts it; its ReplicaSet replaces that one.
+**The problem.** A container that crashes is restarted in its pod. So the task never ends, the rebalancer sees no
+failure, and the ReplicaSet never replaces the pod.
+
+**The idea.** The status of the pod shows the failure. The mover reports it, and takes the pod back with another move.
+
+| state | ends when | then |
+|---|---|---|
+| cooling | the cool-down is over, or the pod is deleted | the move has held |
+| cooling | the pod restarts a container or turns unready | failed |
+| cooling | the pod ends, as when its kubelet evicts it | reported; its ReplicaSet replaces it |
+| failed | the pod is gone, or after `MOST_RETURNS` moves or `RETURN_TIME` | nothing more |
+
+A new process reads the moves from the saved state, and finds their failures again.
 """
 
 from collections.abc import Collection, Iterator
@@ -82,8 +92,8 @@ class CoolingPods:
     @property
     def failed(self) -> list[tuple[PodFacts, CoolingPod]]:
         """The pods that have to move back."""
-        found = ((self._pods.get(uid), each) for uid, each in self._cooling.items() if each.failure is not None)
-        return [(pod, each) for pod, each in found if pod is not None and each.returns < MOST_RETURNS]
+        failed = ((self._pods.get(uid), each) for uid, each in self._cooling.items() if each.failure is not None)
+        return [(pod, each) for pod, each in failed if pod is not None and each.returns < MOST_RETURNS]
 
 
 def find_way_back(view: SchedulerView, uid: str, move: Move) -> api.NodeId | None:
@@ -96,5 +106,7 @@ def find_way_back(view: SchedulerView, uid: str, move: Move) -> api.NodeId | Non
         allowed &= ~refusal.mask
     closed = {move.to, *(each.target for each in load_state(view.snapshot).failures if each.service == task.service_id)}
     order = np.lexsort((nodes.tasks_of(task.service_id), np.arange(len(nodes)) != nodes.index(move.source)))
-    found = (view.snapshot.node(nodes.ids[at]) for at in order[allowed[order]].tolist())
-    return next((node.id for node in found if node is not None and node.id not in closed and not is_closed(node)), None)
+    candidates = (view.snapshot.node(nodes.ids[at]) for at in order[allowed[order]].tolist())
+    return next(
+        (node.id for node in candidates if node is not None and node.id not in closed and not is_closed(node)), None
+    )

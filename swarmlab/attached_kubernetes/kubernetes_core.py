@@ -167,19 +167,19 @@ class KubernetesCore(AttachedCore):
 
     def explain_service(self, service_id: api.ServiceId) -> api.ServiceExplanation:
         """Explain the service, with the pods that its ReplicaSet has not created."""
-        found, task = super().explain_service(service_id), next(iter(self.view.tasks_of(service_id)), None)
+        explanation, task = super().explain_service(service_id), next(iter(self.view.tasks_of(service_id)), None)
         lack = self._pod_mover.find_lacking_beside(task.id) if task is not None else None
         if lack is None:
-            return found
-        wanted = found.wanted + lack.lacking
-        summary = found.summary.replace(f" of {found.wanted} run", f" of {wanted} run", 1)
-        return replace(found, wanted=wanted, summary=f"{summary}; {lack}")
+            return explanation
+        wanted = explanation.wanted + lack.lacking
+        summary = explanation.summary.replace(f" of {explanation.wanted} run", f" of {wanted} run", 1)
+        return replace(explanation, wanted=wanted, summary=f"{summary}; {lack}")
 
     def with_pod_facts(self, status: api.KubernetesStatus) -> api.KubernetesStatus:
         """Return the status with what the components know."""
         placer, gated, unbound = self._placer, self._waiting(BY_HINT), self._waiting(BY_BINDING)
         unbound.sort(key=age_key)
-        unmodelled = [(pod_name(pod), ", ".join(found)) for pod in unbound if (found := find_unmodelled(pod))]
+        unmodelled = [(pod_name(pod), ", ".join(features)) for pod in unbound if (features := find_unmodelled(pod))]
         return replace(
             status,
             is_acting=self.is_acting,

@@ -162,7 +162,8 @@ class KubernetesMirror:
 
     def _to_task(self, pod: Pod, old: api.Task | None) -> api.Task:
         """Return the task of a pod. It has units only if it keeps those of `old`."""
-        workload, slot, _, _, spec, _ = self._workloads.members[pod.metadata.uid]
+        member = self._workloads.members[pod.metadata.uid]
+        workload, spec = member.workload, member.task
         hinted = old.node_id if old is not None and old.annotations.labels.get(PLACED_BY) == BY_HINT else ""
         old = old if old is not None and (old.service_id, old.spec) == (workload.id, spec) else None
         role = None if pod.spec.node_name else self._role_of(pod.metadata.uid)
@@ -187,7 +188,7 @@ class KubernetesMirror:
             spec=spec,
             spec_version=SPEC_VERSION if pod.spec.node_name else workload.version_of(spec),
             service_id=workload.id,
-            slot=slot,
+            slot=member.slot,
             node_id=node,
             annotations=annotations,
             service_annotations=workload.annotations,

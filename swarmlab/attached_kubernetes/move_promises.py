@@ -1,6 +1,6 @@
 """What the mover of pods can promise for a service, and the writer that keeps these promises in the store."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Container, Iterable, Iterator, Mapping
 from itertools import groupby
 
 from msgspec.structs import replace
@@ -223,6 +223,14 @@ class PromiseWriter:
         """Check the promises of these services again. They may be new or gone."""
         self._stale.update(dict.fromkeys(services))
 
+    def mark_commit(self, changes: Iterable[api.Change]) -> None:
+        """Check the promises of the services again that have changed, or have a new task."""
+        for change in changes:
+            if isinstance(change.object, api.Service):
+                self._stale[change.object.id] = None
+            elif isinstance(change.object, api.Task) and change.kind == api.ChangeKind.CREATED:
+                self._stale[change.object.service_id] = None
+
     def mark_all(self) -> None:
         """Check all promises again."""
         self.mark_services(self._samples)
@@ -247,7 +255,7 @@ class PromiseWriter:
             if any(each.selects(one) for each in selecting.get(pod.namespace, ()) for one in self._labels[service]):
                 self._stale[service] = None
 
-    def pop_changes(self, view: Snapshot, moving: Mapping[OwnerKey, object], only_on_request: str) -> api.Changes:
+    def pop_changes(self, view: Snapshot, moving: Container[OwnerKey], only_on_request: str) -> api.Changes:
         """Return the changes of the marked promises. `moving`: the ReplicaSets of which a pod is being moved."""
         stale, self._stale = self._stale, {}
         actions = [action for each in sorted(stale) for action in self._check(each, view, moving, only_on_request)]
@@ -256,7 +264,7 @@ class PromiseWriter:
         return api.Changes(tuple((action,) for action in actions))
 
     def _check(
-        self, service: api.ServiceId, view: Snapshot, moving: Mapping[OwnerKey, object], only_on_request: str
+        self, service: api.ServiceId, view: Snapshot, moving: Container[OwnerKey], only_on_request: str
     ) -> Iterator[api.Action]:
         stored, pod = view.get(api.Resource, promise_id(service)), self._update_sample(service, view)
         if pod is None:

@@ -97,12 +97,12 @@ class PodClaims:
     def _find_crowded(self, moves: Iterable[PodMove], now: api.Instant) -> set[_DeploymentKey]:
         """Return the Deployments that have a pod too many, or whose replacement may be among the next pods."""
         self._undone = {key: each for key, each in self._undone.items() if now < each[1]}
-        found = {key for key, (owner, _) in self._undone.items() if self._has_surplus(owner)}
+        crowded = {key for key, (owner, _) in self._undone.items() if self._has_surplus(owner)}
         for moving in moves:
             old = self._pods.get(moving.move.task)
             if moving.is_released and not (moving.new and (old is None or old.is_stopping)):
-                found.add(_deployment_of_move(moving))
-        return found
+                crowded.add(_deployment_of_move(moving))
+        return crowded
 
     def _has_surplus(self, owner: OwnerKey) -> bool:
         replica_set = self._workloads.replica_sets.get(owner)

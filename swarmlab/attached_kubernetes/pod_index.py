@@ -19,6 +19,7 @@ from swarmlab.attached_kubernetes.released_pods import (
 )
 from swarmlab.kubernetes.decoding import to_instant
 from swarmlab.kubernetes.objects import Labels, ObjectMeta, Pod, PodCondition
+from swarmlab.kubernetes.pod_mounts import SAFE_TO_EVICT
 from swarmlab.plugin import MoveRules
 from swarmlab.plugin.move_rules import NODE_ADDRESS, VOLUMES, split_list
 
@@ -35,7 +36,7 @@ _KINDS = {
 }
 #: {annotation that forbids evictions: its values that do not}
 _NO_EVICTION = {
-    "cluster-autoscaler.kubernetes.io/safe-to-evict": ("true",),
+    SAFE_TO_EVICT: ("true",),
     "karpenter.sh/do-not-disrupt": ("false",),
     "karpenter.sh/do-not-evict": ("false",),
     "descheduler.alpha.kubernetes.io/prefer-no-eviction": (),
@@ -129,7 +130,7 @@ def to_facts(seen: Pod) -> PodFacts:
         return PodFacts(uid=metadata.uid, name=metadata.name, namespace=namespace, objection=why)
     refusals = {each.type: each for each in pod.status.conditions if each.status == "False"}
     scheduled, ready = refusals.get("PodScheduled"), refusals.get("Ready")
-    objection, protection = _find_objection(pod), _find_protection(pod) or find_veto(pod)
+    objection, protection = _find_objection(pod), _find_eviction_ban(pod) or find_veto(pod)
     costs = {key: str(metadata.annotations[key]) for key in (SURPLUS, DELETION_COST) if key in metadata.annotations}
     return PodFacts(
         uid=metadata.uid,
@@ -200,7 +201,7 @@ def _find_tie(pod: Pod) -> str:
     return ""
 
 
-def _find_protection(pod: Pod) -> str:
+def _find_eviction_ban(pod: Pod) -> str:
     for key, harmless in _NO_EVICTION.items():
         value = pod.metadata.annotations.get(key)
         if value is not None and str(value).lower() not in harmless:

@@ -78,8 +78,8 @@ class MoveSurroundings(NamedTuple):
 
     def is_up(self, node: str) -> bool:
         """Return whether the node exists and is ready."""
-        found = self.view.node(api.NodeId(node))
-        return found is not None and found.status.state == api.NodeState.READY
+        stored = self.view.node(api.NodeId(node))
+        return stored is not None and stored.status.state == api.NodeState.READY
 
     def serves(self, pod: PodFacts | None) -> bool:
         """Return whether the pod takes requests. On a dead node, it may seem ready for a while."""
@@ -138,19 +138,19 @@ class PodMove(Struct, kw_only=True):
     def find_replacement(self, pods: PodIndex, taken: Collection[str]) -> PodFacts | None:
         """Return a pod that has come since the release: one for the target, else one that can still get a hint."""
         others, target = frozenset(self.note.others.split()), self.note.target
-        found = (
+        newcomers = (
             pod
             for pod in pods.replicas_of(self.owner).values()
             if to_suffix(pod.name) not in others and pod.uid not in self.earlier and pod.uid not in taken
         )
         return min(
-            found, key=lambda pod: ((pod.node or pod.nominated) != target, not pod.is_gated, pod.name), default=None
+            newcomers, key=lambda pod: ((pod.node or pod.nominated) != target, not pod.is_gated, pod.name), default=None
         )
 
     def find_replica_set_uid(self, workloads: WorkloadIndex) -> str:
         """Return the uid of the ReplicaSet. The Deployment creates a deleted one again, with the same name."""
-        found = workloads.replica_sets.group((self.namespace, self.note.deployment_uid))
-        uids = (each.metadata.uid for each in found if each.metadata.name == self.note.replica_set)
+        replica_sets = workloads.replica_sets.group((self.namespace, self.note.deployment_uid))
+        uids = (each.metadata.uid for each in replica_sets if each.metadata.name == self.note.replica_set)
         return next(uids, self.note.replica_set_uid)
 
     def limit(self, workloads: WorkloadIndex) -> api.Duration:

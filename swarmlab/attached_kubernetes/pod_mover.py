@@ -15,6 +15,16 @@ killed between any two requests.
 A move that cannot end is *undone*: the new pod is marked as surplus, and the old one returns to its ReplicaSet. That
 has one pod too many then, and deletes one that is not ready, or else the marked one. If it needs all, the mark goes.
 
+**The states** of a `PodMove`, which `_advance` derives in each step:
+
+| state | shown by | next write |
+|---|---|---|
+| releasing | not `is_released` | release |
+| placing | `new` is missing, or at the gate | hint, then open |
+| waiting | an `Obstacle` | none, until it ends or becomes the `failure` |
+| evicting | no obstacle | evict; the move ends when the old pod stops |
+| undoing | `failure` | mark, then restore; the move ends when the note is gone |
+
 **Why it is correct.** Only two things remove a pod: the eviction, while the ReplicaSet has all its pods ready, and the
 ReplicaSet, while it has too many. So no move lowers the ready pods below the wanted number. The release is one patch,
 and has all that is needed to end the move. Every later step follows from the objects alone, so any instance ends what
@@ -29,7 +39,7 @@ reported as `NewTaskFailed`. A preemption that a move may have caused halts all 
 A pod that fails between the last event of the watch and the eviction is caught only by a disruption budget.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 
 from msgspec.structs import replace
@@ -45,19 +55,19 @@ from swarmlab.attached_kubernetes.messages import (
     KubernetesRequest,
     ObjectsSeen,
     PodsSeen,
-    event_request,
     hint_request,
     open_gate_request,
 )
 from swarmlab.attached_kubernetes.move_promises import NOT_ACTING, PromiseWriter, make_promise
+from swarmlab.attached_kubernetes.move_reporter import EVENT_TAG, MoveReporter
 from swarmlab.attached_kubernetes.pod_claims import RESERVING_TIME, PodClaims, ViewFunction, find_lack
-from swarmlab.attached_kubernetes.pod_index import OwnerKey, PodFacts, PodIndex
+from swarmlab.attached_kubernetes.pod_index import PodFacts, PodIndex
 from swarmlab.attached_kubernetes.pod_move import ANSWER_TIME, MoveSurroundings, Obstacle, PodMove
 from swarmlab.attached_kubernetes.preemptions import PreemptionMonitor
 from swarmlab.attached_kubernetes.released_pods import HASH, ReleaseNote
 from swarmlab.attached_kubernetes.workload_index import BUDGETS, DEPLOYMENTS, REPLICA_SETS, SERVICES, WorkloadIndex
 from swarmlab.attached_kubernetes.write_queue import PodWrite, WriteKind, WriteQueue, is_refusal
-from swarmlab.component import CancelTimer, Effect, Event, PostEvent, Propose, Proposed, Record, SetTimer, TimerFired
+from swarmlab.component import CancelTimer, Effect, Event, PostEvent, Proposed, Record, SetTimer, TimerFired
 from swarmlab.kubernetes.objects import Pod
 from swarmlab.manager.moves import (
     MOVE_BEGUN,
@@ -80,8 +90,6 @@ from swarmlab.plugin import Move
 from swarmlab.store import EMPTY, BecameLeader, Committed
 
 _TIMER = "moves"
-#: Tag of the requests that create events. They are not repeated.
-_EVENT = "event"
 #: The names of writes in the log, where they differ from their kinds.
 _LOGGED = {"open": "open the gate", "mark": "mark as surplus", "unmark": "remove the mark"}
 _STOPPED = Obstacle(api.Reason("other", "the program that makes the moves was stopped"))
@@ -110,6 +118,7 @@ class PodMover:
         self._to_view, self._acts = to_view, acts
         self._pods, self._workloads, self._view = PodIndex(), WorkloadIndex(), EMPTY
         self._promises, self._writes = PromiseWriter(self._pods, self._workloads), WriteQueue()
+        self._reporter = MoveReporter(self._promises, self._workloads)
         #: The requests that this step needs. Each step derives them from the pods again.
         self._requests: dict[PodWrite, KubernetesRequest] = {}
         #: {uid of the old pod: its move}
@@ -118,20 +127,16 @@ class PodMover:
         self._cooling, self._preemptions = CoolingPods(self._pods), PreemptionMonitor()
         #: {surplus pod: when its mark goes at the latest; None while its move is under way}
         self._surplus: dict[str, api.Instant | None] = {}
-        #: Events for the rebalancer that wait until the promises are stored.
-        self._reports: list[Event] = []
         #: The times at which this step has to be repeated, and the timer that is set.
         self._due: list[api.Instant] = []
         self._timer: api.Instant | None = None
-        self._unanswered_events = 0
-        self._has_pods = self._is_acting = self._is_stopped = self._is_proposing = False
+        self._has_pods = self._is_acting = self._is_stopped = False
 
     @property
     def is_idle(self) -> bool:
         """Whether nothing of a move is left to do, as far as this instance may do it."""
         has_work = bool(self._moves or self._claims or self._surplus)
-        is_sending = self._unanswered_events > 0 or bool(self._writes.sent)
-        return not is_sending and not self._reports and not (has_work and self._is_acting)
+        return self._reporter.is_idle and not self._writes.sent and not (has_work and self._is_acting)
 
     @property
     def unreadable(self) -> dict[str, str]:
@@ -167,7 +172,10 @@ class PodMover:
         effects += self._writes.pop_requests(now, self._requests.get)
         effects += self._claims.hand_back(self._moves.values(), now)
         self._due += self._claims.deadlines
-        return [*effects, *self._store_promises(), *self._set_timer(now)]
+        if self._has_pods:
+            only_on_request = NOT_ACTING if self._acts and not self._is_acting else ""
+            effects += self._reporter.flush(self._view, {each.owner for each in self._moves.values()}, only_on_request)
+        return [*effects, *self._set_timer(now)]
 
     @property
     def _around(self) -> MoveSurroundings:
@@ -183,9 +191,9 @@ class PodMover:
                 self._promises.mark_services(service.id for service in view.services())
             case Committed(view, changes):
                 self._view = view
-                self._promises.mark_services(_find_changed_services(changes))
+                self._promises.mark_commit(changes)
             case Proposed():
-                self._is_proposing = False
+                self._reporter.on_proposed()
             case PodsSeen(changed, gone):
                 self._has_pods = True
                 new = {pod.metadata.uid for pod in changed if self._pods.get(pod.metadata.uid) is None}
@@ -215,9 +223,8 @@ class PodMover:
                     self._accept(move, now)
             case StopMoves():
                 self._is_stopped = True
-            case KubernetesAnswer(tag) if tag == _EVENT:
-                self._unanswered_events -= 1
-                yield from [Record("write-failed", {"write": "event", "error": event.error})] if event.error else ()
+            case KubernetesAnswer(tag) if tag == EVENT_TAG:
+                yield from self._reporter.on_answer(event)
             case KubernetesAnswer():
                 yield from self._on_answer(event, now)
             case TimerFired():
@@ -382,9 +389,9 @@ class PodMover:
     def _follow_replacement(self, moving: PodMove, now: api.Instant) -> PodFacts | None:
         """Return the new pod; None before it has come, and after it is gone."""
         if not moving.new and moving.failure is None:
-            found = moving.find_replacement(self._pods, [each.new for each in self._moves.values()])
-            if found is not None:
-                moving.new = found.uid
+            replacement = moving.find_replacement(self._pods, [each.new for each in self._moves.values()])
+            if replacement is not None:
+                moving.new = replacement.uid
         new = self._pods.get(moving.new)
         moving.last_new = new or moving.last_new
         if not self._around.serves(new):
@@ -453,8 +460,8 @@ class PodMover:
         for pod, move, why in self._cooling.pop_failures({each.new for each in self._moves.values()}, now):
             new = api.TaskId(pod.uid)
             yield move_record(MOVE_FAILED, move, self._view.task(new), None, **{"from": move.source}, why=str(why))
-            yield from self._create_event(pod.owner, move, str(why), now)
-            self._reports.append(NewTaskFailed(move, new, why))
+            yield from self._reporter.create_event(pod.owner, move, str(why), now)
+            self._reporter.add(NewTaskFailed(move, new, why))
 
     def _return_failed_pods(self, now: api.Instant) -> Iterator[Effect]:
         """Begin to move the pods back that have failed in their cool-down."""
@@ -521,53 +528,20 @@ class PodMover:
             why, seconds = str(failure.why) if failure else "", api.between(moving.begun_at, now) / api.SECOND
             yield self._record(MOVE_FAILED if failure else MOVED, moving, why=why, seconds=seconds)
             self._report_end(moving.move, failure)
-            if moving.is_released:
-                yield from self._create_event(moving.owner, moving.move, why, now)
-
-    def _create_event(self, owner: OwnerKey, move: Move, failure: str, now: api.Instant) -> Iterator[Effect]:
-        """Leave the result of a move at the Deployment, which outlasts both pods."""
-        replica_set = self._workloads.replica_sets.get(owner)
-        deployment = self._workloads.deployments.get(replica_set.owner) if replica_set is not None else None
-        if deployment is not None and self._is_acting:
-            namespace, uid = deployment.key
-            subject = {"apiVersion": "apps/v1", "kind": "Deployment", "namespace": namespace, "uid": uid}
-            subject["name"] = deployment.metadata.name
-            verb, reason = ("Could not move", "MoveFailed") if failure else ("Moved", "Moved")
-            text = f"{verb} a pod from {move.source} to {move.to}: {failure or move.reason}"
-            self._unanswered_events += 1
-            yield event_request(_EVENT, subject, reason, text, now, is_warning=bool(failure))
+            if moving.is_released and self._is_acting:
+                yield from self._reporter.create_event(moving.owner, moving.move, why, now)
 
     def _report_end(self, move: Move, failure: Obstacle | None) -> None:
-        self._reports.append(MoveEnded(move.task, failure.why, failure.scope) if failure else MoveEnded(move.task))
+        self._reporter.add(MoveEnded(move.task, failure.why, failure.scope) if failure else MoveEnded(move.task))
         if failure is not None and not failure.scope and not self._is_stopped:
-            self._reports.append(PlanOutdated())
+            self._reporter.add(PlanOutdated())
 
     def _record(self, name: str, moving: PodMove, **more: str | float) -> Effect:
         new, old = self._view.task(api.TaskId(moving.new)), self._view.task(moving.move.task)
         return move_record(name, moving.move, new, old, **{"from": moving.move.source}, **more)
-
-    def _store_promises(self) -> Iterator[Effect]:
-        if self._is_proposing:
-            return
-        only_on_request = NOT_ACTING if self._acts and not self._is_acting else ""
-        moving = {each.owner: each for each in self._moves.values()}
-        if self._has_pods and (changes := self._promises.pop_changes(self._view, moving, only_on_request)):
-            self._is_proposing = True
-            yield Propose(changes)
-            return
-        reports, self._reports = self._reports, []
-        yield from (PostEvent(REBALANCER, report) for report in reports)
 
     def _set_timer(self, now: api.Instant) -> Iterator[Effect]:
         at = min((each for each in (*self._due, self._writes.next_retry or now) if each > now), default=None)
         if at != self._timer:
             self._timer = at
             yield CancelTimer(_TIMER) if at is None else SetTimer(_TIMER, at)
-
-
-def _find_changed_services(changes: Iterable[api.Change]) -> Iterator[api.ServiceId]:
-    for change in changes:
-        if isinstance(change.object, api.Service):
-            yield change.object.id
-        elif isinstance(change.object, api.Task) and change.kind == api.ChangeKind.CREATED:
-            yield change.object.service_id

@@ -305,14 +305,14 @@ class KindTable(Generic[_Object]):
 
     def _read(self, raw: bytes) -> tuple[OwnerKey, _Object | None]:
         try:
-            found = self._decoder.decode(raw)
+            decoded = self._decoder.decode(raw)
         except api.InvalidSpec as error:
             identity = read_identity(raw)
             key = identity.namespace or "default", identity.uid
             self.unreadable[key] = identity.describe(self._plural.removesuffix("s")), str(error)
             return key, None
-        self.unreadable.pop(found.key, None)
-        return found.key, found
+        self.unreadable.pop(decoded.key, None)
+        return decoded.key, decoded
 
     def _replace(self, key: OwnerKey, new: _Object | None) -> Iterator[_Object]:
         old = self._objects.get(key)
@@ -364,8 +364,8 @@ class WorkloadIndex:
 
     def budgets_of(self, namespace: str, labels: Labels) -> list[DisruptionBudget]:
         """Return the budgets that protect a pod with these labels, by name."""
-        found = (each for each in self.budgets.group((namespace, "")) if each.selects(labels))
-        return sorted(found, key=lambda each: each.metadata.name)
+        selecting = (each for each in self.budgets.group((namespace, "")) if each.selects(labels))
+        return sorted(selecting, key=lambda each: each.metadata.name)
 
     def is_rolling(self, deployment: Deployment, own: ReplicaSet) -> bool:
         """Return whether another ReplicaSet of the Deployment is the newest, or has replicas."""

@@ -1,9 +1,14 @@
 """Workload table: sorts pods into services, and gives each pod a slot.
 
-Equal pods of a controller are one service. So are replicas that differ only in their requests, as after a resize in
-place, in images or tolerations, or in labels that no term is about, as after the election of a leader. Each task has
-the requests of its own pod. The service has the spec of the newest pod, which is most likely that of the template.
-A label that keeps a single replica in place does not reach the service: the mover names that pod in its promise.
+**The problem.** The scheduler takes the tasks of a service for equal. Replicas come to differ, as after a resize in
+place or the election of a leader, and must still be spread as one workload.
+
+**The idea.** A pod has two keys. Its `workload_key` finds the service of equal pods with one lookup. Its `family_key`
+leaves out requests, images, tolerations and ordinary labels. A family is one service, unless a term is about a label
+in which its pods differ. Such a term may come later; `pop_regrouped` then splits the service.
+
+Each task has the requests of its own pod. The service has the spec of the newest pod, which is most likely that of the
+template. A label that keeps a single replica in place does not reach the service: the mover's promise names that pod.
 """
 
 import hashlib
@@ -204,14 +209,14 @@ class WorkloadTable:
 
     def pop_regrouped(self) -> list[Pod]:
         """Return the pods that leave their service now, since a new term is about a label in which they differ."""
-        found = []
+        regrouped = []
         for uid, (pod, created) in list(self._relabelled.items()) if self._has_new_terms else ():
             member = self.members[uid]
             if not self._looks_equal(pod, member.workload.pod_labels):
                 self.add(pod, created, is_replica=member.is_replica)
-                found.append(pod)
+                regrouped.append(pod)
         self._has_new_terms = False
-        return found
+        return regrouped
 
     def _looks_equal(self, pod: Pod, others: Labels) -> bool:
         """Return whether no term tells the pod from one with these labels."""
@@ -234,8 +239,8 @@ class WorkloadTable:
             shared_labels(pod, NO_KNOWLEDGE),
         )
         relatives = self._by_family.setdefault(family, [])
-        if found := next((each for each in relatives if self._looks_equal(pod, each.pod_labels)), None):
-            return found
+        if relative := next((each for each in relatives if self._looks_equal(pod, each.pod_labels)), None):
+            return relative
         is_taken = any(each.identity == family for each in relatives)
         identity = family + msgspec.json.encode(labels, order="deterministic") if is_taken else family
         workload = self._by_key[key] = LiveWorkload(identity, family, pod, created, default_spread=self._default_spread)

@@ -18,7 +18,7 @@ def to_mounts(pod: Pod) -> tuple[api.Mount, ...]:
 
     If containers mount several at one path, each further one has that path with a slash more.
     """
-    volumes = {each.get("name"): found for each in pod.spec.volumes if (found := _to_options(each)) is not None}
+    volumes = {each.get("name"): storage for each in pod.spec.volumes if (storage := _to_options(each)) is not None}
     for each in pod.spec.volumes if volumes else ():
         if "emptyDir" in each and _is_safe_to_evict(pod, each.get("name", "")):
             volumes.pop(each.get("name"), None)
