@@ -69,7 +69,9 @@ def check_tidy(harness: MoveHarness) -> None:
 
 
 def result(harness: MoveHarness) -> tuple[str, str]:
-    [fields] = harness.process.fields_of("rebalance-move")
+    """Return the outcome of the only move, and its reason. A failure in the cool-down corrects an earlier success."""
+    *earlier, fields = harness.process.fields_of("rebalance-move")
+    assert [(each["outcome"], "cool-down" in fields["why"]) for each in earlier] in ([], [("moved", True)])
     return fields["outcome"], fields["why"]
 
 

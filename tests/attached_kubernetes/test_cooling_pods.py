@@ -14,6 +14,7 @@ from attached_kubernetes.move_cases import (
     moving,
     on_pod,
     on_web,
+    released,
     replacement,
     uneven,
 )
@@ -156,7 +157,9 @@ def test_the_cool_down_outlasts_the_process():
     assert (harness.model.serving(), failures(harness)) == (BEFORE, ["n3"])
 
 
-@pytest.mark.parametrize("steps", [pytest.param(each, marks=[pytest.mark.long] * bool(each % 9)) for each in range(40)])
+@pytest.mark.parametrize(
+    "steps", [pytest.param(each, marks=[pytest.mark.long] * bool(each % 21)) for each in range(40)]
+)
 @pytest.mark.parametrize("stage", ["ready", "evicted", "made"])
 def test_an_unready_pod_fails_its_move_also_if_the_process_is_killed(stage, steps):
     harness = moving(seed=steps)
@@ -167,8 +170,11 @@ def test_an_unready_pod_fails_its_move_also_if_the_process_is_killed(stage, step
     for _ in range(steps):
         harness.step(api.after(model.now, api.SECOND))
     harness.kill(keeps_state=True)
+    # A kill between the undoing and its record leaves no trace of the move, so the target gets another try.
+    is_undone = not (model.evicted or released(model))
     harness.run(steps % 2 * 30)
     harness.start()
     harness.run(30)
     check_tidy(harness)
-    assert (model.serving(), failures(harness)) == (BEFORE, ["n3"])
+    assert model.serving() == BEFORE
+    assert is_undone or failures(harness) == ["n3"]

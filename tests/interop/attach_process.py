@@ -7,8 +7,13 @@ import tempfile
 from pathlib import Path
 from typing import Self
 
+import msgspec
 from kubernetes_plane import KubernetesPlane
 from waiting import PATIENCE_SECONDS, wait_until
+
+from swarmlab import api
+from swarmlab.manager.rebalancer.settings import RebalancerSettings
+from swarmlab.manager.rebalancer.state import RebalancerState
 
 
 class AttachProcess:
@@ -23,6 +28,13 @@ class AttachProcess:
         self.environment = plane.environment(kubeconfig) | {"SWARMLAB_SOCKET": str(self._folder / "control.sock")}
         self._words = ["attach", "--kube", f"--state-dir={self._folder / 'state'}", *flags]
         self._words += [] if any(flag.startswith("--metrics") for flag in flags) else ["--metrics=off"]
+
+    def without_min_age(self) -> Self:
+        """Let it start as after `rebalance set min-age=0s`, so that the first plan moves the new pods of a test."""
+        state = RebalancerState(settings=RebalancerSettings(min_age=api.Duration(0)))
+        (self._folder / "state").mkdir(0o700)
+        (self._folder / "state" / "rebalancer.json").write_bytes(msgspec.json.encode(state))
+        return self
 
     def __enter__(self) -> Self:
         with (self._folder / "log").open("wb") as log:

@@ -12,6 +12,7 @@ import sys
 from collections import Counter
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 from attached_kubernetes.move_witness import (
     RIGHTS,
@@ -37,6 +38,11 @@ def swarmlab(environment: dict[str, str], *words: str, fails: bool = False) -> s
     )
     assert bool(done.returncode) == fails, f"swarmlab {' '.join(words)}: {done.stdout}{done.stderr}"
     return done.stdout + done.stderr * fails
+
+
+def attach_for_moves(plane: KubernetesPlane, *flags: str, kubeconfig: Path | None = None) -> AttachProcess:
+    """Return `attach` for moves of new pods. By default, it has only the rights that these need."""
+    return AttachProcess(plane, *flags, kubeconfig=kubeconfig or plane.user(*RIGHTS)).without_min_age()
 
 
 def find_events(attach: AttachProcess, name: str) -> list[dict]:
@@ -75,7 +81,7 @@ def in_the_middle(plane: KubernetesPlane, fewest: int = 4, **spec: object) -> It
     plane.create(node("n1"), node("n2", unschedulable=True))
     web = safe_deployment("web", 4)
     web["spec"] |= spec
-    with AttachProcess(plane, "--auto", kubeconfig=plane.user(*RIGHTS)) as attach:
+    with attach_for_moves(plane, "--auto") as attach:
         plane.create(web)
         wait_for_counts(plane, "web", 4)
         plane.kubelets.hold(start=lambda _: True)
@@ -213,7 +219,7 @@ def the_target_dies(plane: KubernetesPlane) -> None:
 
 def a_quota_allows_no_further_pod(plane: KubernetesPlane) -> None:
     plane.create(node("n1"), node("n2", unschedulable=True))
-    with AttachProcess(plane, "--auto", kubeconfig=plane.user(*RIGHTS)) as attach:
+    with attach_for_moves(plane, "--auto") as attach:
         plane.create(safe_deployment("web", 2))
         wait_for_counts(plane, "web", 2)
         plane.kubectl("create", "quota", "pods", "--hard=pods=2")
@@ -233,7 +239,7 @@ def killed_at(plane: KubernetesPlane, write: int, *more: dict) -> Iterator[MoveW
     """
     plane.empty()
     plane.create(node("n1"), node("n2", unschedulable=True))
-    with WriteTrap(plane) as trap, AttachProcess(plane, "--auto", kubeconfig=trap.kubeconfig) as attach:
+    with WriteTrap(plane) as trap, attach_for_moves(plane, "--auto", kubeconfig=trap.kubeconfig) as attach:
         plane.create(safe_deployment("web", 2))
         wait_for_counts(plane, "web", 2)
         trap.arm(write, attach.process.kill)
@@ -254,7 +260,7 @@ def it_is_killed_at_each_step_of_a_move(plane: KubernetesPlane) -> None:
             assert bool(plane.list("pods", **_RELEASED)) or name == "eviction"
             if write > 1:  # Otherwise the next process waits for 15 s, as it does once.
                 plane.delete("leases", "swarmlab", "kube-system")
-            with AttachProcess(plane, "--auto", kubeconfig=plane.user(*RIGHTS)) as attach:
+            with attach_for_moves(plane, "--auto") as attach:
                 wait_for_counts(plane, "web", 1, 1)
                 check_plan_is_empty(attach)
         assert (witness.fewest, len(witness.created)) == ({"web": 2}, 1), vars(witness)
@@ -267,7 +273,7 @@ def it_is_killed_at_each_step_of_an_undo(plane: KubernetesPlane) -> None:
         with killed_at(plane, write, budget("web", maxUnavailable=0)) as witness:
             plane.delete("leases", "swarmlab", "kube-system")
             plane.kubelets.release()
-            with AttachProcess(plane, kubeconfig=plane.user(*RIGHTS)):
+            with attach_for_moves(plane):
                 wait_for_counts(plane, "web", 2)
         assert (witness.fewest, len(witness.created)) == ({"web": 2}, 1), vars(witness)
         print(f"  killed after the {name}: a new process has undone the move")
@@ -315,8 +321,7 @@ def count_zones(plane: KubernetesPlane) -> list[int]:
 def twelve_deployments_keep_three_zones(plane: KubernetesPlane) -> None:
     """On nine nodes that are named by zone: with the gate, and by `rebalance apply` after a zone has returned."""
     plane.create(*(node(f"{zone}{number}", labels={ZONE: zone}) for zone in "abc" for number in range(3)))
-    with AttachProcess(plane, kubeconfig=plane.user(*RIGHTS)) as attach:
-        swarmlab(attach.environment, "rebalance", "set", "min-age=0s")
+    with attach_for_moves(plane) as attach:
         plane.create(*(deployment(f"app{number}", 3, gated=True) for number in range(12)))
         assert count_zones(plane) == [3] * 12, count_zones(plane)
         assert not find_events(attach, "gates-late"), attach.log
@@ -343,9 +348,8 @@ def a_preemption_halts_all_moves(plane: KubernetesPlane) -> None:
     """A pod that names its node takes the room after the gate has opened. The halt outlasts the process."""
     plane.create(node("n1"), node("n2", unschedulable=True))
     plane.kubectl("create", "priorityclass", "urgent", "--value=1000")
-    with AttachProcess(plane, kubeconfig=plane.user(*RIGHTS)) as attach, ThreadPoolExecutor() as threads:
+    with attach_for_moves(plane) as attach, ThreadPoolExecutor() as threads:
         alone = attach.environment | {"XDG_RUNTIME_DIR": str(plane.directory)}
-        swarmlab(alone, "rebalance", "set", "min-age=0s")
         plane.create(safe_deployment("web", 2, cpu=2, priorityClassName="urgent"))
         wait_for_counts(plane, "web", 2)
         plane.stop_program(SCHEDULER)

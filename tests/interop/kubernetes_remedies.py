@@ -9,9 +9,28 @@ import sys
 from attached_kubernetes.move_witness import wait_for_counts
 from interop.attach_process import AttachProcess
 from interop.kubernetes_moves import find_events, safe_deployment, set_cordon, swarmlab, type_remedy
-from interop.kubernetes_search import watchdog
-from kubernetes_plane import GATE, MANIFEST, KubernetesPlane, deployment, node, pod
+from interop.kubernetes_search import create_local_volume, watchdog
+from kubernetes_plane import (
+    API_SERVER,
+    CONTROLLERS,
+    GATE,
+    MANIFEST,
+    SCHEDULER,
+    KubernetesPlane,
+    deployment,
+    is_ready,
+    node,
+    pod,
+)
 from waiting import wait_until
+
+
+def type_first_command(plane: KubernetesPlane, environment: dict[str, str], remedy: str) -> str:
+    """Run the first quoted command, of kubectl or swarmlab, and return its output."""
+    program, *words = shlex.split(re.findall("'(.+?)'", remedy)[0])
+    output = plane.kubectl(*words) if program == "kubectl" else swarmlab(environment, *words)
+    print(f"  {program} {shlex.join(words)}", *(f"    {line}" for line in output.splitlines()[:8]), sep="\n")
+    return output
 
 
 def the_commands_of_doctor_and_of_a_plan_work(plane: KubernetesPlane) -> None:
@@ -39,11 +58,9 @@ def the_commands_of_doctor_and_of_a_plan_work(plane: KubernetesPlane) -> None:
         remedies.update({each["remedy"]: each["check"] for each in findings if each.get("remedy")})
         return set(remedies.values()) >= {"nodes", "released", "created", "services", "tasks"}
 
-    wait_until(is_complete, lambda: remedies, 15)
+    wait_until(is_complete, lambda: remedies, 8)
     for remedy in remedies:
-        program, *words = shlex.split(re.findall("'(.+?)'", remedy)[0])
-        output = plane.kubectl(*words) if program == "kubectl" else swarmlab(alone, *words)
-        print(f"  {program} {shlex.join(words)}", *(f"    {line}" for line in output.splitlines()[:8]), sep="\n")
+        type_first_command(plane, alone, remedy)
     wait_for_counts(plane, "web", 2)
     plane.kubelets.release()
     type_remedy(alone, swarmlab(alone, "rebalance", "plan", "--kube"), "rebalance resume")
@@ -82,8 +99,7 @@ def the_settings_that_a_plan_names_let_pods_move(plane: KubernetesPlane) -> None
     flagged = {"flags": {"replicas": 1, **mounting({"hostPath": {"path": "/nas"}}, readOnly=True)}}
     apps = {app: fields for app, (fields, _) in annotated.items()} | ungated | flagged
     count = sum(fields.get("replicas", 2) for fields in apps.values())
-    with AttachProcess(plane) as attach:
-        swarmlab(attach.environment, "rebalance", "set", "min-age=0s")
+    with AttachProcess(plane).without_min_age() as attach:
         plane.create(*(deployment(app, gated=app not in ungated, **{"replicas": 2} | apps[app]) for app in apps))
         plane.patch("deployments", "recreated", {"spec": {"strategy": {"type": "Recreate", "rollingUpdate": None}}})
         plane.kubectl("expose", "deployment", "local", "--port=80", "--type=NodePort")
@@ -138,7 +154,7 @@ def the_remedies_for_waiting_pods_start_them(plane: KubernetesPlane) -> None:
     patch_template(plane, "bound", spec={"schedulerName": None})
     patch_template(plane, "disk", spec={"schedulerName": None, **gates})
     plane.apply_manifest()
-    with watchdog(plane, MANIFEST):
+    with watchdog(plane, MANIFEST, seconds=4):
         plane.wait_for_pods(3)
     with AttachProcess(plane) as attach:
         plane.create(deployment("typo", schedulingGates=[{"name": "swarmlab/placement"}]))
@@ -175,9 +191,139 @@ def the_remedies_for_missing_rights_end_the_findings(plane: KubernetesPlane) -> 
         wait_for_remedies(attach.environment)
 
 
+_FAULTY = """from swarmlab.plugin import Scores, Strategy
+
+class Mine(Strategy):
+    name = "mine"
+
+    def score(self, group, nodes, view):
+        return Scores(1.0 / (1.0 + nodes.taskz))
+"""
+
+
+def the_remedies_for_a_faulty_strategy_and_a_host_port_work(plane: KubernetesPlane) -> None:
+    (file := plane.directory / "mine.py").write_text(_FAULTY)
+    container = pod("")["spec"]["containers"][0] | {"ports": [{"containerPort": 80, "hostPort": 80}]}
+    web = deployment("web", gated=True, containers=[container])
+    web["spec"]["strategy"] = {"rollingUpdate": {"maxUnavailable": 1}}
+    plane.create(node("n1"), node("n2", unschedulable=True), web, deployment("plain", 4, cpu="500m"))
+    with AttachProcess(plane, f"--strategy={file}", "--allow=one-replica").without_min_age() as attach:
+        remedies = wait_for_remedies(attach.environment, "plugins")
+        file.write_text(_FAULTY.replace("taskz", "tasks"))
+        for command in ("plugin check", "plugin reload"):
+            type_remedy(attach.environment, remedies, command)
+        wait_for_remedies(attach.environment)
+        set_cordon(plane, "n2", False)
+        plan = swarmlab(attach.environment, "rebalance", "plan", "--kube")
+        labels = dict(re.findall(r"(swarmlab.rebalance.allow)=(node-address)", plan))
+        assert labels, plan
+        plane.patch("deployments", "web", {"metadata": {"labels": labels}})
+        plan = swarmlab(attach.environment, "rebalance", "plan", "--kube")
+        assert "pod template" in plan.partition("  web:")[2].partition("  plain:")[0], plan
+        set_cordon(plane, "n2", True)
+        patch_template(plane, "web", metadata={"labels": labels})
+        plane.kubectl("rollout", "status", "deployment/web", "--timeout=100s")
+        plane.wait_for_pods(5)
+        set_cordon(plane, "n2", False)
+        swarmlab(attach.environment, "rebalance", "apply", "--kube", "--wait")
+        plane.wait_for_pods(1, fieldSelector="spec.nodeName=n2")
+
+
+def the_remedies_for_hints_show_and_remove_them(plane: KubernetesPlane) -> None:
+    """Ten pods prefer n1, but their disk is on n2. Then `attach` ends beside a hint, and a pod with two gates."""
+    plane.create(node("n1", labels={"near": "yes"}), node("n2"))
+    near = {"weight": 1, "preference": {"matchExpressions": [{"key": "near", "operator": "Exists"}]}}
+    affinity = {"nodeAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [near]}}
+    volumes = [create_local_volume(plane, "n2")]
+
+    def read_hint() -> str:
+        return plane.get("pods", "untried")["status"].get("nominatedNodeName", "")
+
+    with AttachProcess(plane) as attach:
+        plane.create(*(pod(f"db{number}", gated=True, affinity=affinity, volumes=volumes) for number in range(10)))
+        plane.wait_for_pods(10)
+        remedy = wait_for_remedies(attach.environment, "hints").replace("POD", "db0")
+        assert re.search("hint.* n1", type_first_command(plane, attach.environment, remedy))
+        plane.create(pod("queued", schedulingGates=[{"name": GATE}, {"name": "example.com/queue"}]))
+        plane.create(pod("untried", gated=True, schedulerName="absent"))
+        wait_until(lambda: "schedulingGates" not in plane.get("pods", "untried")["spec"], lambda: attach.log)
+    remedies = wait_for_remedies(attach.environment | {"XDG_RUNTIME_DIR": str(plane.directory)}, "hints", "gate")
+    assert (bool(read_hint()), remedies.count("'swarmlab attach --kube'")) == (True, 2), remedies
+    with AttachProcess(plane) as attach:
+        wait_for_remedies(attach.environment)
+        wait_until(lambda: not read_hint(), lambda: attach.log, 0.2)
+
+
+def the_remedies_for_a_pause_and_a_conflict_end_them(plane: KubernetesPlane) -> None:
+    plane.create(node("n1"))
+    flags = ("--auto", "--rebalance=rebalance")
+    with AttachProcess(plane, *flags, "--strategy=binpack") as attach:
+        [flag] = re.findall(r"'swarmlab attach --kube (\S+) NAME'", wait_for_remedies(attach.environment, "rebalancer"))
+    with AttachProcess(plane, *flags, flag, "spread") as attach:
+        swarmlab(attach.environment, "rebalance", "pause")
+        remedies = wait_for_remedies(attach.environment, "rebalancer")
+        for command in ("rebalance status", "rebalance resume"):
+            type_remedy(attach.environment, remedies, command)
+        wait_for_remedies(attach.environment)
+
+
+def the_remedies_for_an_unreadable_pod_and_a_lost_server_work(plane: KubernetesPlane) -> None:
+    plane.create_namespace("shop")
+    plane.create(node("n1"), pod("odd", namespace="shop"))
+    plane.wait_for_pods(1)
+    field = {"op": "add", "path": "/status/containerStatuses/0/allocatedResources", "value": {"memory": "-5"}}
+    plane.patch("pods/status", "odd", [field], "shop")
+    alone = plane.environment() | {"XDG_RUNTIME_DIR": str(plane.directory)}
+    with AttachProcess(plane) as attach:
+        assert 'memory: "-5"' in type_first_command(plane, alone, wait_for_remedies(attach.environment, "server"))
+        plane.delete("pods", "odd", "shop")
+        wait_for_remedies(attach.environment)
+        plane.stop()
+        remedies = wait_for_remedies(attach.environment, "server"), wait_for_remedies(alone, "cluster")
+        plane.start()
+        for remedy in remedies:
+            assert "n1" in type_first_command(plane, alone, remedy)
+        wait_for_remedies(attach.environment)
+
+
+def the_right_that_openshift_demands_lets_pods_move(plane: KubernetesPlane) -> None:
+    """The API server has the admission plugin of OpenShift. With the right, the watchdog can undo a move, too."""
+    for program in (CONTROLLERS, SCHEDULER, API_SERVER):
+        plane.stop_program(program)
+    plane.start_program(API_SERVER, "--enable-admission-plugins=OwnerReferencesPermissionEnforcement")
+    plane.start()
+    plane.apply_manifest()
+    plane.create(node("n1"), node("n2", unschedulable=True), safe_deployment("web", 3))
+    account = plane.service_account("swarmlab", "swarmlab")
+    with AttachProcess(plane, "--auto", kubeconfig=account).without_min_age() as attach:
+        wait_for_counts(plane, "web", 3)
+        set_cordon(plane, "n2", False)
+        wait_until(lambda: find_events(attach, "rebalance-done"), lambda: attach.log, 0.2)
+        report = swarmlab(attach.environment, "doctor", "--kube", "-o", "json")
+        [(verb, resource, *roles)] = re.findall(r"the verb (\w+) for (\w+) to the roles (\S+) and ([\w-]+)", report)
+        rule = {"apiGroups": [""], "resources": [resource], "verbs": [verb]}
+        for role in roles:
+            plane.patch("clusterroles", role, [{"op": "add", "path": "/rules/-", "value": rule}])
+        type_remedy(attach.environment, report, "rebalance resume")
+        wait_for_counts(plane, "web", 2, 1)
+        plane.kubelets.hold(start=lambda _: True)
+        plane.create(node("n3"))
+        plane.wait_for_pods(4, bool)
+        attach.kill()
+    with watchdog(plane, MANIFEST, seconds=4):
+        plane.wait_for_pods(3, lambda each: is_ready(each) and "pod-template-hash" in each["metadata"]["labels"])
+    print(f"  with '{verb} {resource}' in {' and '.join(roles)}, a pod moves, and the watchdog undoes the next move")
+    plane.stop()  # The next chapter starts it without the plugin.
+
+
 CHAPTERS = (
+    the_remedies_for_hints_show_and_remove_them,
+    the_remedies_for_a_pause_and_a_conflict_end_them,
+    the_remedies_for_an_unreadable_pod_and_a_lost_server_work,
+    the_remedies_for_a_faulty_strategy_and_a_host_port_work,
     the_remedies_for_waiting_pods_start_them,
     the_remedies_for_missing_rights_end_the_findings,
     the_settings_that_a_plan_names_let_pods_move,
     the_commands_of_doctor_and_of_a_plan_work,
+    the_right_that_openshift_demands_lets_pods_move,
 )

@@ -43,12 +43,12 @@ def ignoring_gone() -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def watchdog(plane: KubernetesPlane, manifest: Path) -> Iterator[None]:
+def watchdog(plane: KubernetesPlane, manifest: Path, seconds: int = _WATCHDOG_SECONDS) -> Iterator[None]:
     """Run the watchdog's script with the rights of its service account."""
     [workload] = (each for each in yaml.safe_load_all(manifest.read_text()) if each["kind"] == "Deployment")
     command = workload["spec"]["template"]["spec"]["containers"][0]["command"]
     environment = plane.environment(plane.service_account("swarmlab-watchdog", "swarmlab"))
-    environment["LIMIT_SECONDS"] = str(_WATCHDOG_SECONDS)
+    environment["LIMIT_SECONDS"] = str(seconds)
     with subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, start_new_session=True) as process:
         try:
             yield
@@ -58,6 +58,20 @@ def watchdog(plane: KubernetesPlane, manifest: Path) -> Iterator[None]:
 
 def to_workload(kind: str, name: str, spec: Json, **fields: object) -> Json:
     return merge(deployment(name, **IN_ZONES, **fields), {"kind": kind, "spec": spec})
+
+
+def create_local_volume(plane: KubernetesPlane, node: str) -> Json:
+    """Create a bound claim for a disk of this node, and return it as the volume of a pod."""
+    size, storage = {"storage": "1Gi"}, {"accessModes": ["ReadWriteOnce"], "storageClassName": ""}
+    local = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}]}
+    disk = {"capacity": size, "local": {"path": "/data"}, "nodeAffinity": {"required": {"nodeSelectorTerms": [local]}}}
+    bound = {"name": "data", "annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
+    claim = {"volumeName": "data", "resources": {"requests": size}}
+    plane.create(
+        {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "data"}, "spec": storage | disk},
+        {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": bound, "spec": storage | claim},
+    )
+    return {"name": "data", "persistentVolumeClaim": {"claimName": "data"}}
 
 
 class RealHarmStage:
@@ -124,21 +138,9 @@ class RealHarmStage:
 
     def add_bystanders(self, case: HarmCase) -> None:
         """A finished Job, a DaemonSet in a paused update, a database, and a slow rollout. All have the gate."""
-        size = {"storage": "1Gi"}
-        storage = {"accessModes": ["ReadWriteOnce"], "storageClassName": ""}
-        local = {"matchExpressions": [{"key": "kubernetes.io/hostname", "operator": "In", "values": [NODES[4]]}]}
-        disk = {
-            "capacity": size,
-            "local": {"path": "/data"},
-            "nodeAffinity": {"required": {"nodeSelectorTerms": [local]}},
-        }
-        bound = {"name": "data", "annotations": {"pv.kubernetes.io/bind-completed": "yes"}}
-        claim = {"volumeName": "data", "resources": {"requests": size}}
-        volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
+        volumes = [create_local_volume(self._plane, NODES[4])]
         job = to_workload("Job", "job", {"replicas": None, "selector": None}, cpu=3, gated=True, restartPolicy="Never")
         self.create(
-            {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "data"}, "spec": storage | disk},
-            {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": bound, "spec": storage | claim},
             job | {"apiVersion": "batch/v1"},
             to_workload("DaemonSet", "agent", {"replicas": None, "updateStrategy": {"type": "OnDelete"}}, gated=True),
             to_workload("StatefulSet", "database", {"replicas": 2}, gated=True, volumes=volumes),
