@@ -157,6 +157,7 @@ def test_a_disturbance_with_a_kill_does_no_harm(name: str) -> None:
 
 
 @pytest.mark.long
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", DISTURBANCES)
 def test_a_disturbance_at_any_step_with_a_kill_at_any_step_does_no_harm(name: str) -> None:
     """Each step gets the disturbance without a kill; every sixth also with a kill at each step."""

@@ -69,7 +69,8 @@ def test_the_table_has_each_write_and_no_other():
 @pytest.mark.long
 def test_after_the_removal_new_pods_start_and_nothing_is_left(kubernetes, tmp_path):
     kubernetes.create(node("n1", 16), node("n2", 16))
-    kubernetes.kubectl("apply", *(f"--filename={file}" for file in sorted(MANIFEST.parent.glob("*.yml"))))
+    for path in (MANIFEST, MANIFEST.parent):  # The first has the namespace.
+        kubernetes.kubectl("apply", "--filename", path)
     with AttachProcess(kubernetes):
         kubernetes.wait_for_pods(12, namespace="default")
     environment = kubernetes.environment() | {"SWARMLAB_SOCKET": str(tmp_path / "none.sock")}

@@ -256,10 +256,10 @@ def the_remedies_for_hints_show_and_remove_them(plane: KubernetesPlane) -> None:
 
 def the_remedies_for_a_pause_and_a_conflict_end_them(plane: KubernetesPlane) -> None:
     plane.create(node("n1"))
-    flags = ("--auto", "--rebalance=rebalance")
-    with AttachProcess(plane, *flags, "--strategy=binpack") as attach:
+    with AttachProcess(plane, "--strategy=binpack") as attach:
+        swarmlab(attach.environment, "rebalance", "set", "mode=auto")
         [flag] = re.findall(r"'swarmlab attach --kube (\S+) NAME'", wait_for_remedies(attach.environment, "rebalancer"))
-    with AttachProcess(plane, *flags, flag, "spread") as attach:
+    with AttachProcess(plane, "--auto", flag, "spread") as attach:
         swarmlab(attach.environment, "rebalance", "pause")
         remedies = wait_for_remedies(attach.environment, "rebalancer")
         for command in ("rebalance status", "rebalance resume"):
