@@ -10,6 +10,7 @@ from cli_harness import CliHarness, a_node, a_service, a_task
 from msgspec.structs import replace
 
 from swarmlab.api import (
+    SECOND,
     Annotations,
     Availability,
     EngineDescription,
@@ -20,6 +21,7 @@ from swarmlab.api import (
     NodeDescription,
     NodeState,
     PluginDescription,
+    PullOptions,
     ReplicatedJob,
     ReplicatedService,
     Secret,
@@ -33,6 +35,8 @@ from swarmlab.api import (
 from swarmlab.api.networks import PROCESS_NETWORK
 from swarmlab.cli.compose.docker_form import keep_equal_parts
 from swarmlab.cli.exit_codes import Exit
+from swarmlab.cli.service.fields import change_field
+from swarmlab.docker_json import parse_service_spec
 
 
 def test_service_create_prints_the_id_and_warns(ground: CliHarness) -> None:
@@ -285,8 +289,8 @@ def test_a_stack_has_a_network_like_with_docker(ground: CliHarness, tmp_path: Pa
     assert {service.spec.annotations.name: service.spec.task.networks for service in ground.view.services()} == {
         "s_db": (NetworkAttachmentConfig(target=network.id, aliases=("db",)),),
         "s_web": (
-            NetworkAttachmentConfig(target="host", aliases=("web",)),
-            NetworkAttachmentConfig(target=network.id, aliases=("web", "www")),
+            NetworkAttachmentConfig(target="host"),
+            NetworkAttachmentConfig(target=network.id, aliases=("www", "web")),
         ),
     }
     assert ground.cli(*deploy).lines == ["Unchanged service s_db", "Unchanged service s_web"]
@@ -341,6 +345,81 @@ configs: {page: {content: x}}
         assert keep_equal_parts(service.spec, present) == present
         scaled = replace(service.spec, replicated=ReplicatedService(3))
         assert keep_equal_parts(scaled, present) == replace(present, replicated=ReplicatedService(3))
+
+
+SHARED_FILE = """
+services:
+  web:
+    image: i
+    cap_add: [SYS_TIME, NET_ADMIN]
+    cap_drop: [MKNOD, CHOWN]
+    volumes: ["kept:/kept", /own]
+    networks: {default: {aliases: [www]}, host: }
+    deploy: {restart_policy: {condition: any}}
+volumes: {kept: {external: true}}
+networks: {host: {external: true}}
+"""
+
+
+def test_a_new_service_has_the_tasks_that_docker_would_request(ground: CliHarness, tmp_path: Path) -> None:
+    """Otherwise a deploy by docker replaces them. The form is that of docker 20.10 and 28.2."""
+    file = tmp_path / "stack.yml"
+    file.write_text(SHARED_FILE)
+    ground.put(with_networks("w1", "local@m1"))
+    deploy(ground, file)
+    [service], [network] = ground.view.services(), ground.view.networks()
+    template = {
+        "ContainerSpec": {
+            "Image": "i:latest",
+            "Labels": {"com.docker.stack.namespace": "s"},
+            "Privileges": {"CredentialSpec": None, "SELinuxContext": None},
+            "Mounts": [
+                {"Type": "volume", "Source": "kept", "Target": "/kept", "VolumeOptions": {}},
+                {"Type": "volume", "Target": "/own"},
+            ],
+            "CapabilityAdd": ["CAP_NET_ADMIN", "CAP_SYS_TIME"],
+            "CapabilityDrop": ["CAP_CHOWN", "CAP_MKNOD"],
+        },
+        "Resources": {},
+        "RestartPolicy": {"Condition": "any"},
+        "Placement": {},
+        "Networks": [{"Target": "host"}, {"Target": network.id, "Aliases": ["www", "web"]}],
+    }
+    sent, _ = parse_service_spec({"Name": "s_web", "TaskTemplate": template, "EndpointSpec": {}})
+    assert (service.spec.task, service.spec.endpoint) == (sent.task, sent.endpoint)
+
+
+def test_a_service_of_an_earlier_version_changes_only_where_its_file_does(ground: CliHarness, tmp_path: Path) -> None:
+    """More replicas, a constraint or a new login must not replace all tasks."""
+    file = tmp_path / "stack.yml"
+    file.write_text(SHARED_FILE)
+    ground.put(with_networks("w1", "local@m1"))
+    deploy(ground, file)
+    [service] = ground.view.services()
+    host, default = service.spec.task.networks
+    earlier = service.spec
+    for path, change in {
+        "endpoint": lambda _: None,
+        "task.resources": lambda _: None,
+        "task.placement": lambda _: None,
+        "task.restart.delay": lambda _: 5 * SECOND,
+        "task.networks": lambda _: (replace(host, aliases=("web",)), replace(default, aliases=("web", "www"))),
+        "task.container.privileges": lambda _: None,
+        "task.container.capability_add": lambda names: names[::-1],
+        "task.container.mounts": lambda mounts: tuple(replace(one, volume_options=None) for one in mounts),
+    }.items():
+        earlier = change_field(earlier, path, change)
+    assert keep_equal_parts(service.spec, earlier) == earlier
+    for path, change in {
+        "replicated": lambda _: ReplicatedService(3),
+        "task.placement.constraints": lambda _: ("node.role==worker",),
+        "task.restart.delay": lambda _: 0,
+        "task.networks": lambda _: (host, replace(default, aliases=("web",))),
+        "task.container.pull_options": lambda _: PullOptions("login"),
+        "task.container.privileges.no_new_privileges": lambda _: True,
+    }.items():
+        updated = keep_equal_parts(change_field(service.spec, path, change), earlier)
+        assert updated == change_field(earlier, path, change), path
 
 
 def test_stack_prune_removes_services_that_are_not_in_the_file(ground: CliHarness, stack_file: Path) -> None:

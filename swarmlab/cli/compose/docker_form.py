@@ -1,46 +1,49 @@
-"""The form that `docker stack deploy` gives to specs. With it, a later deploy by either program restarts nothing."""
+"""The form that `docker stack deploy` gives to specs. With it, a later deploy by either program restarts nothing.
+
+Managers compare specs to the letter: another order of a list, or an empty object in place of none, replaces all tasks.
+So a new service gets exactly the spec that docker would send, and an update keeps each stored part that means the same.
+"""
 
 import re
+from collections.abc import Callable
+from typing import TypeVar
 
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.cli.completion.names import STACK_LABEL
 
 _DEFAULT_MONITOR = api.update_config(api.ServiceSpec()).monitor
 _DOCKER_HUB = re.compile(r"(?:(?:index\.)?docker\.io/)?(?:library/(?=[^/]+$))?")
 
+V = TypeVar("V", bound=api.Value)
+
 
 def docker_form(spec: api.ServiceSpec) -> api.ServiceSpec:
-    """Return `spec` with a tag in the image name, with sorted lists, and without the default monitor time."""
-    endpoint = spec.endpoint
-    if endpoint is not None:
-        ports = sorted(endpoint.ports, key=lambda port: (port.published_port, port.target_port, port.protocol))
-        endpoint = replace(endpoint, ports=tuple(ports))
+    """Return `spec` with a tag in the image name, sorted lists, docker's empty objects, and no default monitor time."""
+    endpoint = spec.endpoint or api.EndpointSpec()
+    ports = sorted(endpoint.ports, key=lambda port: (port.published_port, port.target_port, port.protocol))
     return replace(
         spec,
         task=_task_form(spec.task),
-        endpoint=endpoint,
+        endpoint=replace(endpoint, ports=tuple(ports)),
         update=_policy_form(spec.update),
         rollback=_policy_form(spec.rollback),
     )
 
 
 def keep_equal_parts(wanted: api.ServiceSpec, present: api.ServiceSpec) -> api.ServiceSpec:
-    """Return `wanted` in docker's form, with the parts of `present` that mean the same: another text restarts tasks.
+    """Return `wanted` in docker's form, with the parts of `present` that mean the same.
 
     The --force counter stays, the digest that docker has added to the image, and the credentials for its registry.
     """
     wanted = docker_form(wanted)
-    task = replace(wanted.task, force_update=present.task.force_update)
-    if task.container is not None and present.task.container is not None:
-        container = task.container
-        container = replace(container, pull_options=container.pull_options or present.task.container.pull_options)
-        image = present.task.container.image
-        if familiar_image(image.partition("@")[0]) == container.image:
-            container = replace(container, image=image)
-        task = replace(task, container=container)
-    wanted = replace(wanted, task=present.task if _meaning(task) == _meaning(present.task) else task)
-    return present if docker_form(wanted) == docker_form(present) else wanted
+    task = replace(wanted.task, force_update=present.task.force_update, networks=_keep_networks(wanted, present))
+    if (container := task.container) is not None and (stored := present.task.container) is not None:
+        image = stored.image if familiar_image(stored.image.partition("@")[0]) == container.image else container.image
+        container = replace(container, image=image, pull_options=container.pull_options or stored.pull_options)
+        task = replace(task, container=_keep_fields(container, stored, _container_meaning))
+    return _keep_fields(replace(wanted, task=_keep_fields(task, present.task, _task_meaning)), present, docker_form)
 
 
 def familiar_image(name: str) -> str:
@@ -56,31 +59,64 @@ def is_pinned(spec: api.ServiceSpec) -> bool:
     return spec.task.container is None or "@" in spec.task.container.image
 
 
+def _keep_fields(wanted: V, present: V, meaning: Callable[[V], V]) -> V:
+    """Return `wanted` with those fields of `present` that are equal in the `meaning` of both."""
+    new, old = meaning(wanted), meaning(present)
+    equal = [name for name in wanted.__struct_fields__ if getattr(new, name) == getattr(old, name)]
+    return replace(wanted, **{name: getattr(present, name) for name in equal})
+
+
+def _keep_networks(wanted: api.ServiceSpec, present: api.ServiceSpec) -> tuple[api.NetworkAttachmentConfig, ...]:
+    """Return the wanted networks. Earlier versions have stored the short name as the first alias on each."""
+    key = wanted.annotations.name.removeprefix(f"{wanted.annotations.labels.get(STACK_LABEL)}_")
+    earlier = tuple(
+        replace(one, aliases=(key, *(one.aliases[:-1] if one.aliases[-1:] == (key,) else one.aliases)))
+        for one in wanted.task.networks
+    )
+    return earlier if earlier == present.task.networks else wanted.task.networks
+
+
 def _task_form(task: api.TaskSpec) -> api.TaskSpec:
-    container = task.container
-    if container is None:
-        return task
-    container = replace(
+    return replace(
+        task,
+        container=task.container and _container_form(task.container),
+        resources=task.resources or api.ResourceRequirements(),
+        placement=task.placement or api.Placement(),
+    )
+
+
+def _task_meaning(task: api.TaskSpec) -> api.TaskSpec:
+    """Return `task` in a form that is equal for equal tasks."""
+    return replace(_task_form(task), restart=task.restart and api.restart_policy(task))
+
+
+def _container_form(container: api.ContainerSpec) -> api.ContainerSpec:
+    return replace(
         container,
         image=familiar_image(container.image),
         env=tuple(sorted(container.env)),
+        privileges=container.privileges or api.Privileges(),
+        mounts=tuple(map(_mount_form, container.mounts)),
         secrets=tuple(sorted(container.secrets, key=lambda one: one.secret_name)),
         configs=tuple(sorted(container.configs, key=lambda one: one.config_name)),
+        capability_add=tuple(sorted(container.capability_add)),
+        capability_drop=tuple(sorted(container.capability_drop)),
         ulimits=tuple(sorted(container.ulimits, key=lambda one: one.name)),
     )
-    return replace(task, container=container)
 
 
-def _meaning(task: api.TaskSpec) -> api.TaskSpec:
-    """Return `task` in a form that is equal for equal tasks: a config `page` is the file `/page`."""
-    task = _task_form(task)
-    if task.container is None:
-        return task
+def _container_meaning(container: api.ContainerSpec) -> api.ContainerSpec:
+    """Return `container` in a form that is equal for equal ones: a config `page` is the file `/page`."""
     configs = tuple(
         one if one.file is None else replace(one, file=replace(one.file, name=f"/{one.file.name.lstrip('/')}"))
-        for one in task.container.configs
+        for one in container.configs
     )
-    return replace(task, container=replace(task.container, configs=configs))
+    return _container_form(replace(container, configs=configs))
+
+
+def _mount_form(mount: api.Mount) -> api.Mount:
+    is_named = mount.type is api.MountType.VOLUME and mount.source
+    return replace(mount, volume_options=mount.volume_options or api.VolumeOptions()) if is_named else mount
 
 
 def _policy_form(policy: api.UpdateConfig | None) -> api.UpdateConfig | None:

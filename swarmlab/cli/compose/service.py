@@ -207,12 +207,12 @@ def _environment(section: Section) -> tuple[str, ...]:
 
 def _restart(section: Section, present: api.RestartPolicy | None) -> api.RestartPolicy | None:
     """Return the policy of `deploy`, else that of `restart`: no, always, unless-stopped, on-failure[:N]."""
+    if present is not None and section.at("deploy.restart_policy.delay") is None:
+        present = replace(present, delay=None)  # docker leaves the default to the managers.
     item = section.get("restart")
-    if item is None:
+    if item is None or not item.text():
         return present
     word, sign, attempts = item.text().partition(":")
-    if not item.text():
-        return present
     if word == "on-failure" and (not sign or attempts.isdigit()):
         return present or api.RestartPolicy(condition=api.RestartCondition.ON_FAILURE, max_attempts=int(attempts or 0))
     if word in ("always", "unless-stopped") and (not sign or attempts.isdigit()):  # docker drops the number, too

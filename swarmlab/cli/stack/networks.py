@@ -88,6 +88,6 @@ def _connected(spec: api.ServiceSpec, stack: str, present: Mapping[str, str]) ->
     key = spec.annotations.name.removeprefix(f"{stack}_")
     networks = []
     for name in _names(spec, f"{stack}_default"):
-        aliases = labels.get(f"{ALIASES_LABEL}{name}", "").split(",")
-        networks.append(api.NetworkAttachmentConfig(target=present[name], aliases=(key, *filter(None, aliases))))
+        aliases = [*labels.get(f"{ALIASES_LABEL}{name}", "").split(","), "" if name in PREDEFINED else key]
+        networks.append(api.NetworkAttachmentConfig(target=present[name], aliases=tuple(filter(None, aliases))))
     return replace(spec, task=replace(spec.task, networks=tuple(networks)))
