@@ -1,6 +1,6 @@
 """Shortens names where they are equal, so that they stay distinct."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable
 from os.path import commonprefix
 
@@ -13,11 +13,17 @@ def shorten_names(names: Iterable[str], length: int) -> dict[str, str]:
     families: dict[str, set[str]] = defaultdict(set)
     for name in names:
         families[name[:_FAMILY_LETTERS]].add(name)
-    short: dict[str, str] = {}
+    shared: dict[str, tuple[int, int]] = {}
     for family in families.values():
         head = len(commonprefix(list(family))) if len(family) > 1 else 0  # noqa: RUF071 - no paths
         tail = len(commonprefix([name[head:][::-1] for name in family])) if len(family) > 1 else 0  # noqa: RUF071
-        short |= {name: _shorten(name, head, tail, length) for name in family}
+        shared |= dict.fromkeys(family, (head, tail))
+    short = {name: _shorten(name, head, tail, length) for name, (head, tail) in shared.items()}
+    # Names of two families may differ only in the beginning that they have lost. Then both families keep it.
+    uses = Counter(text for family in families.values() for text in {short[name] for name in family})
+    for family in families.values():
+        if any(uses[short[name]] > 1 for name in family):
+            short |= {name: _shorten(name, 0, shared[name][1], length) for name in family}
     return short
 
 
