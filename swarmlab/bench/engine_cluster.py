@@ -179,12 +179,12 @@ class EngineCluster:
     def tasks(self, service: str) -> list[TaskContainer]:
         """Return the tasks of a service that run and shall run, by the name of their host."""
         names = {node["id"]: node.get("description", {}).get("hostname", "") for node in self.json("node", "ls")}
-        found = [
+        running = [
             TaskContainer(task["id"], names[task["node_id"]], task["status"]["container"]["container_id"])
             for task in self.json("service", "ps", service)
             if task["status"]["state"] == "running" == task["desired_state"]
         ]
-        return sorted(found, key=lambda task: (task.host, task.id))
+        return sorted(running, key=lambda task: (task.host, task.id))
 
     def wait_tasks(self, service: str, number: int) -> list[TaskContainer]:
         """Wait until exactly so many tasks of a service run, at least one. Return them."""
@@ -205,8 +205,8 @@ def wait_until(find: Callable[[], T], what: str, seconds: float = STEP_SECONDS) 
     while True:
         failure = ""
         try:
-            if found := find():
-                return found
+            if result := find():
+                return result
         except RuntimeError as error:
             failure = f": {error}"
         if time.monotonic() > deadline:

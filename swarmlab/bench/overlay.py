@@ -59,33 +59,33 @@ def overlay_bench(bench: OverlayBench, progress: ProgressCallback) -> dict[str, 
     """
     if missing := missing_for_engines("nft", *PROGRAMS):
         raise api.StateError(f"hosts with Docker Engines and load tools need {missing}")
-    found: dict[str, Any] = {"rounds": bench.rounds, "seconds": bench.seconds}
+    figures: dict[str, Any] = {"rounds": bench.rounds, "seconds": bench.seconds}
     if "change" in bench.cases:
         progress(f"changes among {bench.services} services")
-        found["change"] = measure_change(bench.services, _TASKS_PER_SERVICE * bench.services)
+        figures["change"] = measure_change(bench.services, _TASKS_PER_SERVICE * bench.services)
     if set(bench.cases) - {"change"}:
-        found |= _measure_on_engines(bench, progress)
-    return found
+        figures |= _measure_on_engines(bench, progress)
+    return figures
 
 
 def _measure_on_engines(bench: OverlayBench, progress: ProgressCallback) -> dict[str, Any]:
-    found: dict[str, Any] = {}
+    figures: dict[str, Any] = {}
     with EngineHosts(*_NODES) as hosts:
         progress(f"starting {len(_NODES)} nodes")
         hosts.start_engines(*_NODES)
         for host in hosts:
             host.import_busybox(_IMAGE, programs=PROGRAMS)
-        found["engine"] = hosts[_MANAGER].docker("version", "--format", "{{.Server.Version}}")
+        figures["engine"] = hosts[_MANAGER].docker("version", "--format", "{{.Server.Version}}")
         cluster = EngineCluster(hosts)
         cluster.create()
         cluster.cli("network", "create", "--driver", "overlay", _NETWORK)
         _create_service(cluster, "client", "--mode", "global", *CLIENT_FLAGS, _IMAGE, *IDLE)
         clients = {task.host: task for task in cluster.wait_tasks("client", len(_NODES))}
         if "new-task" in bench.cases:
-            found["new_task_seconds"] = _measure_new_tasks(cluster, clients, bench, progress)
+            figures["new_task_seconds"] = _measure_new_tasks(cluster, clients, bench, progress)
         if "traffic" in bench.cases:
-            found |= _measure_traffic(cluster, clients[_CLIENT], bench, progress)
-    return found
+            figures |= _measure_traffic(cluster, clients[_CLIENT], bench, progress)
+    return figures
 
 
 def _create_service(cluster: EngineCluster, name: str, *words: str) -> None:

@@ -37,16 +37,7 @@ def measure_change(services: int, tasks: int) -> dict[str, Any]:
     """Return the seconds of the first setup, and those of single changes, with all tasks on one overlay."""
     with NetworkHosts(NetworkHost, "node") as hosts:
         host = hosts["node"]
-        words = (
-            sys.executable,
-            "-P",
-            "-m",
-            "swarmlab.bench.overlay_change",
-            host.address,
-            str(services),
-            str(tasks),
-            str(host.home),
-        )
+        words = (sys.executable, "-P", "-m", __name__, host.address, str(services), str(tasks), str(host.home))
         result: dict[str, Any] = json.loads(host.run(*words, seconds=600))
         return result
 

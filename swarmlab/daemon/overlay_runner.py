@@ -1,4 +1,15 @@
-"""Runs the overlays of a process: between the managers, the overlay process, the executor and the Docker API."""
+"""Runs the overlays of a process: between the managers, the overlay process, the executor and the Docker API.
+
+**The problem.** A task and the records of its overlays arrive on separate streams, and another process writes the
+kernel. A container must not start before its tunnel and its isolation exist.
+
+**The idea.** The executor waits twice: in `resolve` for the records, before the Engine creates the bridge, and in
+`set_up` for the overlay process, before the container starts. The managers get only a version that is in the kernel
+(`confirms`).
+
+**The states.** It is closed until `open`, and then reports the facts of the machine. It connects to the overlay process
+with the first overlay, or with the first records if that process runs already. `close` leads back to the beginning.
+"""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator

@@ -76,24 +76,27 @@ async def create_container(client: Client, request: DockerRequest) -> DockerAnsw
     if not any(find_network(networks, name) for name in named):
         return await request.engine.forward(request.http, request.version)
     names = {name: await name_on_engine(client, request, networks, name, attach=True) for name in named}
-    found = {name: find_network(networks, name) for name in named}
-    overlays = {name: network for name, network in found.items() if network is not None and api.is_own_overlay(network)}
+    of_swarm = {name: find_network(networks, name) for name in named}
+    overlays = {
+        name: network for name, network in of_swarm.items() if network is not None and api.is_own_overlay(network)
+    }
     # The mode may name a network by its id, and the endpoint by its name.
     settings = {
         names.get(name, name): (name, endpoint) for name, endpoint in (dict.fromkeys(overlays) | endpoints).items()
     }
     renamed = {
-        there: await attach_endpoint(client, found.get(name), endpoint) for there, (name, endpoint) in settings.items()
+        there: await attach_endpoint(client, of_swarm.get(name), endpoint)
+        for there, (name, endpoint) in settings.items()
     }
     changed: dict[str, Any] = body | {
         "HostConfig": host | {"NetworkMode": names.get(mode, mode)},
         "NetworkingConfig": networking | {"EndpointsConfig": renamed},
     }
-    for network in list(overlays.values())[:1]:
+    if overlays:
         from swarmlab.executors.docker.networks import OVERLAY_DNS_LABEL, overlay_dns  # A slow import.
         from swarmlab.overlay.host import read_resolver_config
 
-        changed["HostConfig"] |= overlay_dns(host, network)
+        changed["HostConfig"] |= overlay_dns(host, next(iter(overlays.values())))
         if not host.get("Dns"):
             # It needs other servers once it is disconnected from the overlay.
             changed["HostConfig"]["Dns"] += [

@@ -55,12 +55,12 @@ async def inspect_network(client: Client, request: DockerRequest) -> DockerAnswe
         if name in PREDEFINED:
             return DockerAnswer(value=network_to_json(predefined_network(name), request.version))
     network = await queries.find(client, api.Network, name)
-    found = network_to_json(network, request.version)
+    document = network_to_json(network, request.version)
     if api.is_own_overlay(network):
-        found |= await _members(client, request, network)
+        document |= await _members(client, request, network)
     if queries.boolean(request, "verbose"):
-        found["Services"] = await _services_on(client, network.id)
-    return DockerAnswer(value=found)
+        document["Services"] = await _services_on(client, network.id)
+    return DockerAnswer(value=document)
 
 
 async def create_network(client: Client, request: DockerRequest) -> DockerAnswer:
@@ -146,11 +146,11 @@ async def _members(client: Client, request: DockerRequest, network: api.Network)
         if any(one.network is not None and one.network.id == network.id for one in task.networks)
     }
     peers = {node.status.addr: api.name_of(node) for node in await client.list_nodes() if node.id in hosts}
-    found: dict[str, Any] = {"Peers": [{"Name": name, "IP": address} for address, name in sorted(peers.items())]}
+    members: dict[str, Any] = {"Peers": [{"Name": name, "IP": address} for address, name in sorted(peers.items())]}
     engine = await request.engine.client()
     if engine is not None and await engine.list_json("/networks", name=[engine_name(network)]):
-        found["Containers"] = (await engine.get_json(f"/networks/{engine_name(network)}"))["Containers"]
-    return found
+        members["Containers"] = (await engine.get_json(f"/networks/{engine_name(network)}"))["Containers"]
+    return members
 
 
 async def _services_on(client: Client, network_id: str) -> dict[str, Any]:

@@ -7,8 +7,8 @@ from typing import Any
 import msgspec
 
 from swarmlab import api
+from swarmlab.overlay.programs import run_program
 from swarmlab.overlay.ruleset import TIMEOUTS, Ruleset, nft_commands
-from swarmlab.overlay.tools import run_program
 
 _log = logging.getLogger(__name__)
 

@@ -3,7 +3,6 @@
 import fcntl
 import hashlib
 import os
-import shutil
 import socket
 import struct
 import subprocess
@@ -17,6 +16,7 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.edges.interface_address import interface_address
+from swarmlab.overlay.programs import find_program
 from swarmlab.overlay.state import OverlaySite
 
 #: With the value `off`, a node carries no overlays.
@@ -29,11 +29,6 @@ _AGGREGATE_PREFIX = 8
 _LOOPBACK_MTU = 1500 + api.VXLAN_BYTES + api.WIREGUARD_BYTES
 _SIOCGIFMTU, _RTF_GATEWAY = 0x8921, 0x2
 _CAP_NET_ADMIN, _CAP_NET_RAW = 12, 13
-
-
-def find_program(name: str) -> str:
-    """Return the path of a program; empty if it is not installed."""
-    return shutil.which(name, path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin") or ""
 
 
 def machine_id() -> str:

@@ -11,7 +11,8 @@ from pyroute2 import AsyncIPRoute, NetlinkError
 from swarmlab import api
 from swarmlab.overlay.firewall import Firewall
 from swarmlab.overlay.flows import delete_flows
-from swarmlab.overlay.links import Links, explain_error
+from swarmlab.overlay.links import Links
+from swarmlab.overlay.netlink import explain_error
 from swarmlab.overlay.state import OverlaySite, pool_of
 from swarmlab.overlay.wanted import ADDRESS, KernelState
 from swarmlab.overlay.wireguard import WireGuard

@@ -1,7 +1,6 @@
 """Writes tunnels, virtual addresses, neighbours and forwarding entries to the kernel, through netlink."""
 
 import errno
-import os
 import socket
 import struct
 from collections.abc import Mapping
@@ -14,8 +13,8 @@ from pyroute2.netlink.rtnl.ifaddrmsg import ifaddrmsg
 from pyroute2.netlink.rtnl.ndmsg import NTF_MASTER, NTF_SELF, NUD_NOARP, NUD_PERMANENT, ndmsg
 
 from swarmlab import api
+from swarmlab.overlay.netlink import attributes, dump, explain_error, list_devices
 from swarmlab.overlay.state import OverlaySite
-from swarmlab.overlay.tools import attributes, dump
 from swarmlab.overlay.wanted import ADDRESS, BEHIND, NEIGHBOUR, REMOTE, EntryKey, KernelState, Tunnel
 
 #: Attributes of a neighbour, and the bytes before them.
@@ -27,11 +26,6 @@ _IFF_UP = 1
 _ARP, _ARP_REQUEST = 0x0806, struct.pack("!HHBBH", 1, 0x0800, 6, 4, 1)
 #: Errors about what has gone meanwhile, as a container or a bridge does at any time.
 _GONE = (errno.ENODEV, errno.ENOENT, errno.EADDRNOTAVAIL)
-
-
-def list_devices() -> dict[str, int]:
-    """Return {name: index} of the devices of this machine."""
-    return {name: index for index, name in socket.if_nameindex()}
 
 
 async def has_address(site: OverlaySite, address: str) -> bool:
@@ -47,11 +41,6 @@ async def has_address(site: OverlaySite, address: str) -> bool:
     request["family"] = socket.AF_INET
     await dump(socket.NETLINK_ROUTE, request, RTM_GETADDR, add_address)
     return address in addresses
-
-
-def explain_error(error: NetlinkError | OSError) -> str:
-    """Return the text of an error of the kernel."""
-    return os.strerror(error.code) if isinstance(error, NetlinkError) else str(error.strerror or error)
 
 
 class Links:

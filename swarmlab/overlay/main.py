@@ -1,8 +1,21 @@
 """The overlay process, `python -m swarmlab.overlay.main CLUSTER`. `OverlayProcess` starts it.
 
-There is one for each cluster on a machine, whatever the number of node processes. It outlives them while the Engine
-has a bridge of the cluster, since containers need their names. The process that has the socket in /run is in charge:
-a new one takes the socket when it has set up everything, and the earlier one then ends and leaves the kernel alone.
+**The problem.** Containers need their names and tunnels while their node process is stopped or upgraded. Several node
+processes may share a machine, and other programs may change the kernel at any time.
+
+**The idea.** One process for each cluster on a machine outlives the node processes. After each change it computes the
+whole wanted state from the newest records, and writes the difference. It also reads the kernel again at intervals, and
+soon after a failure. The process that has the socket in /run is in charge, so a successor takes over without a gap.
+
+**The states.** After each change, the first row that applies is taken.
+
+| state | the process |
+|---|---|
+| another process has taken its socket | ends, and leaves the kernel alone |
+| no node process is connected, and none has sent records | ends, and leaves the kernel alone |
+| none is connected, and the last node has left or no bridge remains | removes everything, and ends |
+| it has no records yet | waits |
+| it has records | writes them, takes the socket, and reports |
 """
 
 import asyncio
@@ -23,8 +36,9 @@ from swarmlab.overlay.events import watch_kernel
 from swarmlab.overlay.firewall import has_timeouts
 from swarmlab.overlay.host import has_wireguard, machine_id
 from swarmlab.overlay.kernel import OverlayKernel
-from swarmlab.overlay.links import has_address, list_devices
+from swarmlab.overlay.links import has_address
 from swarmlab.overlay.names import NameTable
+from swarmlab.overlay.netlink import list_devices
 from swarmlab.overlay.probes import Prober
 from swarmlab.overlay.resolver import Resolver
 from swarmlab.overlay.state import OverlaySite, OverlayState, pool_of

@@ -88,7 +88,7 @@ class OverlayProcess:
                 finally:
                     stream.close()
         except OSError as error:
-            _log.warning("overlay_not_removed error=%s", error or "timeout")
+            _log.warning("overlay_not_removed error=%s", str(error) or "timeout")
         self.release()
 
     def release(self) -> None:

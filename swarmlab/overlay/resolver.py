@@ -47,17 +47,17 @@ def build_answer(query: bytes, names: NameTable, scope: NameScope, *, is_stream:
         response.set_rcode(dns.rcode.NOTIMP)
         return response.to_wire(), False
     question = request.question[0]
-    found = names.look_up(question.name.to_text(omit_final_dot=True), scope)
+    answer = names.look_up(question.name.to_text(omit_final_dot=True), scope)
     texts: list[str] = []
-    if found is NoAnswer.FORWARD:
+    if answer is NoAnswer.FORWARD:
         return None, False
-    if not isinstance(found, NameAnswer):
-        response.set_rcode(dns.rcode.REFUSED if found is NoAnswer.REFUSE else dns.rcode.NXDOMAIN)
+    if not isinstance(answer, NameAnswer):
+        response.set_rcode(dns.rcode.REFUSED if answer is NoAnswer.REFUSE else dns.rcode.NXDOMAIN)
     elif question.rdtype == dns.rdatatype.A:
-        texts = random.sample(found.addresses, min(len(found.addresses), _MOST_ADDRESSES))
-    elif question.rdtype == dns.rdatatype.PTR and found.name:
+        texts = random.sample(answer.addresses, min(len(answer.addresses), _MOST_ADDRESSES))
+    elif question.rdtype == dns.rdatatype.PTR and answer.name:
         # A label has at most 63 characters, and a task's name may have a longer one.
-        texts = [".".join(label[:63] for label in found.name.split(".")) + "."]
+        texts = [".".join(label[:63] for label in answer.name.split(".")) + "."]
     if texts:
         response.answer.append(dns.rrset.from_text_list(question.name, api.NAME_TTL, "IN", question.rdtype, texts))
     limit = 65535 if is_stream else max(512, request.payload)

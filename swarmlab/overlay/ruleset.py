@@ -2,6 +2,16 @@
 
 Rules depend on the networks. What depends on services and tasks is in sets, so that a change writes a few elements.
 Only addresses, numbers and the names of our own devices appear in them, never a text of a user.
+
+| chain | packets | duty |
+|---|---|---|
+| `guard`, `frames_in` | all that arrive | admit VXLAN frames only from peers, encrypted ones only through WireGuard |
+| `balance` | the first of a connection | lead a query to the resolver, and a virtual address to `pick_N` |
+| `pick_N` | to a service with N tasks | choose a task at random |
+| `inbound` | to this machine | refuse a service without tasks, and close the gateways to other networks |
+| `transit` | forwarded or bridged | isolate the networks, and fit TCP segments to the MTU |
+| `source` | from a task to itself | change the source, so that the answer is translated back |
+| `outbound`, `frames_out` | from this machine | drop frames of encrypted networks that would miss WireGuard |
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from pyroute2 import AsyncIPRoute, NetlinkError
 
-from swarmlab.overlay.links import list_devices
-from swarmlab.overlay.tools import run_program
+from swarmlab.overlay.netlink import list_devices
+from swarmlab.overlay.programs import run_program
 from swarmlab.overlay.wanted import WireGuardDevice
 
 #: The mode of `rp_filter` that accepts a packet on another device than that of the route to its sender.

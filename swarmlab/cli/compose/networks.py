@@ -39,13 +39,13 @@ def _read_network(section: Section, key: str, stack: str) -> tuple[str, api.Netw
         return name, None
     if section.text_at("enable_ipv4").lower() == "false":
         section["enable_ipv4"].warn("ignored: every network has IPv4")
-    found = replace(
+    spec = replace(
         default_network(name, stack),
         annotations=api.Annotations(name, {**section["labels"].labels(), STACK_LABEL: stack}),
         driver_config=api.Driver(section.text_at("driver") or OVERLAY, section["driver_opts"].labels()),
         ipam=section.parse_at("ipam", _read_ipam),
     )
-    return name, section.fill(found, "attachable", "internal", ipv6_enabled="enable_ipv6")
+    return name, section.fill(spec, "attachable", "internal", ipv6_enabled="enable_ipv6")
 
 
 def _read_ipam(section: Section) -> api.IPAMOptions:

@@ -145,19 +145,19 @@ def _network_labels(section: Section, declared: Declared) -> dict[str, str]:
     if item is None:
         return {NETWORKS_LABEL: default} if "default" in declared.networks else {}
     entries = [(one.text(), one) for one in item.items()] if item.is_list else item.entries()
-    found = {}
+    networks = {}
     aliases = {}
     for name, one in entries:
         if name != "default" and name not in declared.networks:
             raise one.error(
                 f"{name!r} is not under networks of this file{suggest_names(name, sorted(declared.networks))}"
             )
-        network = found[name] = declared.networks.get(name, default)
+        network = networks[name] = declared.networks.get(name, default)
         if one.is_mapping:
             names = one.parse(lambda entry: entry["aliases"].texts(), ignored=_IGNORED_OF_NETWORKS)
             if names:
                 aliases[f"{ALIASES_LABEL}{network}"] = ",".join(names)
-    return {NETWORKS_LABEL: ",".join(found.values()), **aliases} if found else {}
+    return {NETWORKS_LABEL: ",".join(networks.values()), **aliases} if networks else {}
 
 
 def _with_swap(section: Section, resources: api.ResourceRequirements | None) -> api.ResourceRequirements | None:

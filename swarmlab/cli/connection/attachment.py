@@ -61,7 +61,7 @@ def temporary_socket() -> Iterator[Path]:
 
 
 def wait_for_moves(options: argparse.Namespace) -> None:
-    """Let the command wait for its moves, since its own process makes them. Without --timeout, it has no limit."""
+    """Let the command wait for its moves. Without --timeout, it has no limit."""
     if options.detach:
         raise UsageError(
             "--detach: this command makes the moves itself; 'swarmlab attach' would make them in the background"

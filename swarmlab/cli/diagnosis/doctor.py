@@ -37,17 +37,17 @@ async def doctor(options: argparse.Namespace) -> int:
     """Run all checks; exit code 1 if there is an error."""
     try:
         async with connect(options) as client:
-            found = await _collect_findings(client, socket_path(options.socket))
+            findings = await _collect_findings(client, socket_path(options.socket))
     except Unreachable as error:
         remedy = "start a cluster with 'swarmlab'; for a swarm, 'swarmlab swarm status' shows the node process"
         if is_kube(options):
             remedy = "'kubectl get nodes,pods -A' must work with the same kubeconfig and context"
-        found = [Finding(check="cluster", level=Level.ERROR, text=str(error), remedy=remedy)]
+        findings = [Finding(check="cluster", level=Level.ERROR, text=str(error), remedy=remedy)]
     if is_kube(options):
-        found = [replace(one, remedy=with_kube_flag(one.remedy, options.kube)) for one in found]
-    shown = [one for one in found if one.level is not Level.OK] if options.quiet else found
+        findings = [replace(one, remedy=with_kube_flag(one.remedy, options.kube)) for one in findings]
+    shown = [one for one in findings if one.level is not Level.OK] if options.quiet else findings
     show(shown, _COLUMNS, output=options.output, name=lambda one: one.check)
-    return Exit.ERROR if any(one.level is Level.ERROR for one in found) else Exit.OK
+    return Exit.ERROR if any(one.level is Level.ERROR for one in findings) else Exit.OK
 
 
 async def _collect_findings(client: Client, control: Path) -> list[Finding]:
@@ -56,12 +56,12 @@ async def _collect_findings(client: Client, control: Path) -> list[Finding]:
     if status.kubernetes is not None:
         return [*run_checks(await _examined(client, status), KUBERNETES_CHECKS)]
     try:
-        found = [*run_checks(await _examined(client, status))]
+        findings = [*run_checks(await _examined(client, status))]
     except api.NotLeader:
-        found = [no_leader_finding(_stopped(status))]
+        findings = [no_leader_finding(_stopped(status))]
     if "docker" in await _executors(client, status):
-        found.append(await _engine(control))
-    return [replace(one, remedy=with_docker_commands(one.remedy, status)) for one in found]
+        findings.append(await _engine(control))
+    return [replace(one, remedy=with_docker_commands(one.remedy, status)) for one in findings]
 
 
 async def _examined(client: Client, status: api.LabStatus) -> ClusterFacts:

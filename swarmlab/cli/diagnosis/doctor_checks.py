@@ -206,16 +206,16 @@ def _networks(facts: ClusterFacts) -> CheckResult:
         key for holders in (facts.tasks, facts.services, facts.nodes) for one in holders for key in held_addresses(one)
     )
     troubles = (*find_node_troubles(facts.nodes, facts.networks, port), *find_full_subnets(facts.networks, used))
-    found = [problem(str(one), one.remedy, severe=one.is_severe) for one in troubles]
-    found += _missing_overlays(facts)
+    problems = [problem(str(one), one.remedy, severe=one.is_severe) for one in troubles]
+    problems += _missing_overlays(facts)
     is_confined = any(driver_state_name(network).startswith(LOCAL_DRIVER) for network in facts.networks)
     if is_confined or not NetworkCarriers(facts.nodes).has_overlays:
-        found += _copied_engines(facts)
+        problems += _copied_engines(facts)
     if overlays := sum(map(api.is_own_overlay, facts.networks)):
         machines = len({api.node_network(node).machine for node in facts.nodes if api.hosts_tasks(node)} - {""})
-        return found or f"{count_text(overlays, 'overlay')} on {count_text(machines, 'machine')}; no probe fails"
+        return problems or f"{count_text(overlays, 'overlay')} on {count_text(machines, 'machine')}; no probe fails"
     lacks = next(filter(None, (api.node_network(node).lacks for node in facts.nodes)), "")
-    return found or (f"services have no virtual addresses: {lacks}" if lacks else "no trouble was found")
+    return problems or (f"services have no virtual addresses: {lacks}" if lacks else "no trouble was found")
 
 
 def _missing_overlays(facts: ClusterFacts) -> Iterator[Finding]:
@@ -281,11 +281,11 @@ def _strategy_command(facts: ClusterFacts) -> str:
 
 
 def _plugins(facts: ClusterFacts) -> CheckResult:
-    found = []
+    problems = []
     for plugin in facts.plugins:
         if plugin.kind == "broken":
             remedy = f"'swarmlab plugin check {plugin.name}' shows details; uninstall the plugin if it is not needed"
-            found.append(problem(f"{plugin.name} cannot be loaded: {plugin.error}", remedy))
+            problems.append(problem(f"{plugin.name} cannot be loaded: {plugin.error}", remedy))
         for fault in plugin.faults:
             left_out = fault.state == "open"
             times = f"{fault.faults} times" if fault.faults > 1 else "once"
@@ -295,8 +295,8 @@ def _plugins(facts: ClusterFacts) -> CheckResult:
             remedy = f"correct it and run 'swarmlab plugin reload {plugin.name}'; '{check}' tests it"
             if plugin.origin == SHIPPED_STRATEGIES:
                 remedy = f"'spread' decides meanwhile; choose another strategy with '{_strategy_command(facts)}'"
-            found.append(problem(text, remedy, severe=left_out))
-    return found or f"{sum(plugin.in_use for plugin in facts.plugins)} in use, no errors"
+            problems.append(problem(text, remedy, severe=left_out))
+    return problems or f"{sum(plugin.in_use for plugin in facts.plugins)} in use, no errors"
 
 
 def _move_problems(status: api.RebalanceStatus, names: Mapping[str, str]) -> Iterator[Finding]:

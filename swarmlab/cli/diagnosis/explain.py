@@ -32,28 +32,30 @@ AnyExplanation = api.Explanation | api.ServiceExplanation | RecordedMovePlan
 async def explain(options: argparse.Namespace) -> None:
     """Print an explanation of each task, service, move and plan that the arguments name."""
     tasks: dict[api.TaskId, api.Task] = {}
-    found: list[AnyExplanation] = []
+    explanations: list[AnyExplanation] = []
     async with connect(options) as client:
         services, status = await client.list_services(), await client.status()
         pods = await read_pod_names(client, options, services, options.tasks)
         for word in options.tasks:
             named = await _find_named(client, word, services, pods)
             if named is None:
-                found += await read_plans(client)
+                explanations += await read_plans(client)
             for one in named or ():
                 if isinstance(one, api.Service) and not options.each:
-                    found.append(await _explain_service(client, one))
+                    explanations.append(await _explain_service(client, one))
                     continue
                 for task in await find_tasks(client, api.name_of(one)) if isinstance(one, api.Service) else (one,):
                     if task.id not in tasks:
                         tasks[task.id] = task
-                        found.append(await client.explain(task.id))
+                        explanations.append(await client.explain(task.id))
         if pods is not None and options.output in ("table", "wide"):
-            found = [await _with_pod_names(client, one) for one in found]
-    if not show_data((one.task_id for one in found if isinstance(one, api.Explanation)), found, options.output):
+            explanations = [await _with_pod_names(client, one) for one in explanations]
+    if not show_data(
+        (one.task_id for one in explanations if isinstance(one, api.Explanation)), explanations, options.output
+    ):
         limit = NODES if options.nodes is None else options.nodes
-        tasks, found = printable_texts(tasks), printable_texts(found)
-        text = "\n\n".join(_text(one, tasks, limit, wide=options.output == "wide") for one in found)
+        tasks, explanations = printable_texts(tasks), printable_texts(explanations)
+        text = "\n\n".join(_text(one, tasks, limit, wide=options.output == "wide") for one in explanations)
         text = with_docker_commands(with_kube_flag(text, options.kube), status)
         print(wrap_text(text, get_terminal_size().columns) if on_terminal() else text)
 

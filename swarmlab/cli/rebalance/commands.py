@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.cli.connection.attachment import wait_for_moves
 from swarmlab.cli.connection.client import Client, ObjectNames, connect, find_node, find_object, names_of
 from swarmlab.cli.connection.convergence import ProgressLine
 from swarmlab.cli.connection.kube_flag import with_kube_flag
@@ -158,14 +159,12 @@ async def _follow_emptying(
     """Wait for a plan that empties nodes, and show what they have then. With --detach, show what they will keep."""
     _show_notes(started)
     names, report, latest = await names_of(client), None, started
-    if started.number and (should_wait(options) or not options.detach):
-        options.timeout = options.timeout if "--timeout" in options.line else 0
+    if started.number and not options.detach:
+        wait_for_moves(options)
         report = await _ended(client, started.number, options)
         present = await names_of(client)
-        names, remaining = (
-            ObjectNames(present | names),
-            tuple(each.node for each in started.nodes if each.node in present),
-        )
+        names = ObjectNames(present | names)
+        remaining = tuple(each.node for each in started.nodes if each.node in present)
         again = api.RebalanceOrder(empty=remaining, allow=order.allow, shared=order.shared)
         now = (await client.rebalance_plan(again)).nodes if remaining else ()
         latest = replace(started, nodes=tuple(replace(each, can_go=not each.tasks) for each in now))

@@ -194,15 +194,15 @@ async def rm(options: argparse.Namespace) -> None:
         # A deployment that was refused may have left only networks.
         unfinished = set(map(_stack_of, await client.list_networks()))
         unfinished -= {"", *map(_stack_of, await client.list_services())}
-        found = {
+        stacks = {
             stack: [] if stack in unfinished else await _services_of(client, stack)
             for stack in dict.fromkeys(options.names)
         }
-        for stack in found:
+        for stack in stacks:
             for kind in ("service", "secret", "config", "network"):
                 for one in sorted(await list_objects(client, kind), key=api.name_of):
                     if _stack_of(one) == stack:
                         await getattr(client, f"remove_{kind}")(one.id)
                         print_line(f"Removed {kind} {api.name_of(one)}")
-        ids = [service.id for members in found.values() for service in members]
-        await wait_for(client, options, services_removed, ids, list(found))
+        ids = [service.id for members in stacks.values() for service in members]
+        await wait_for(client, options, services_removed, ids, list(stacks))

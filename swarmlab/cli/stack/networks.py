@@ -39,7 +39,7 @@ async def connect_services(client: Client, stack: Stack, create: Callable[[api.N
     specs = {spec.annotations.name: spec for spec in stack.network_specs}
     if default in used:
         specs.setdefault(default, default_network(default, stack.name))
-    for name in (name for name in missing if name in used):
+    if name := next((name for name in missing if name in used), ""):
         raise api.NotFound(
             f"network {name} is declared as external, but does not exist; create it: swarmlab network create {name}"
         )

@@ -131,7 +131,7 @@ class Client:
     remove_resource = _of(api.Resource, _remove_object)
 
     async def remove_network(self, network_id: str) -> None:
-        """Remove a network. The managers hear a moment late that a container has ended, so one on it is waited for."""
+        """Remove a network. Retry while it has a container, whose end reaches the managers a moment late."""
         for pause in _CONTAINER_PAUSES:
             try:
                 return await self._remove_object(api.Network, network_id)

@@ -1,4 +1,9 @@
-"""The controller of an attachment: a task that holds an address on an overlay for a container of a user."""
+"""The controller of an attachment: a task that holds an address on an overlay for a container of a user.
+
+Only the managers give addresses, and the Engine needs one to create the container. So the task comes first, and polls
+for the container with its address. It ends if none appears within `CREATE_SECONDS`, or when that container is removed
+or disconnected. A stopped container keeps its address.
+"""
 
 import asyncio
 import logging
@@ -27,10 +32,7 @@ _MARK = "# swarmlab: the names of the cluster"
 
 
 class AttachmentController:
-    """Keeps the network on the Engine, and reports the names of the container that has the address.
-
-    The task ends when no container has the address any more. A stopped container keeps it.
-    """
+    """Keeps the network on the Engine, and reports the names of the container that has the address."""
 
     def __init__(self, node: ContainerContext, task: api.Task) -> None:
         if len(task.networks) != 1 or not api.is_own_overlay(network := task.networks[0].network):
@@ -56,22 +58,22 @@ class AttachmentController:
     async def wait(self) -> None:
         loop = asyncio.get_running_loop()
         deadline, started = loop.time() + CREATE_SECONDS, None
-        while (found := await self._inspect()) is not None or (not self._container and loop.time() < deadline):
-            if found is not None:
-                if found["State"]["Running"] and started != found["State"]["StartedAt"]:
-                    started = found["State"]["StartedAt"]
-                    set_name_server(found, self._node.require_overlays().networks)
-                self._node.on_addresses(self._task.id, container_addresses(found, self._task))
+        while (inspected := await self._inspect()) is not None or (not self._container and loop.time() < deadline):
+            if inspected is not None:
+                if inspected["State"]["Running"] and started != inspected["State"]["StartedAt"]:
+                    started = inspected["State"]["StartedAt"]
+                    set_name_server(inspected, self._node.require_overlays().networks)
+                self._node.on_addresses(self._task.id, container_addresses(inspected, self._task))
             await asyncio.sleep(_POLL_SECONDS[started is not None or loop.time() > deadline])
         await self.remove()
 
     async def shutdown(self) -> None:
         """Disconnect the container, since its address is released."""
-        if (found := await self._inspect()) is not None:
-            body = msgspec.json.encode({"Container": found["Id"], "Force": True})
+        if (inspected := await self._inspect()) is not None:
+            body = msgspec.json.encode({"Container": inspected["Id"], "Force": True})
             await self._engine.request("POST", f"/networks/{engine_name(self._network)}/disconnect", body=body)
             others = [one for one in self._node.require_overlays().networks if one.id != self._network.id]
-            set_name_server(found, others)
+            set_name_server(inspected, others)
 
     terminate = shutdown
 
@@ -99,12 +101,12 @@ class AttachmentController:
         if not self._container:
             return None
         try:
-            found: dict[str, Any] = await self._engine.get_json(f"/containers/{self._container}/json")
+            inspected: dict[str, Any] = await self._engine.get_json(f"/containers/{self._container}/json")
         except EngineApiError as error:
             if error.status != _GONE:
                 raise
             return None
-        return found if self._has_address(found) else None
+        return inspected if self._has_address(inspected) else None
 
     def _has_address(self, container: Mapping[str, Any]) -> bool:
         networks = (container.get("NetworkSettings") or {}).get("Networks") or {}

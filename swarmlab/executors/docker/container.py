@@ -57,8 +57,8 @@ def container_config(task: api.Task, facts: NodeFacts, data: Tree, files: Sequen
         if value or value is False:
             group, _, key = setting.engine.rpartition(".")
             (config[group] if group else config)[key] = _plain(value)
-    for network in overlays_of(task)[:1]:
-        config["HostConfig"] |= overlay_dns(config["HostConfig"], network)
+    if overlays := overlays_of(task):
+        config["HostConfig"] |= overlay_dns(config["HostConfig"], overlays[0])
     return config
 
 

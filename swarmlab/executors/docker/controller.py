@@ -113,10 +113,10 @@ class DockerController:
     async def start(self) -> None:
         """Start the container, at most once, and wait until it is healthy if it has a health check."""
         if not self._is_new:
-            found = await self._inspect()
-            if found is None:
+            inspected = await self._inspect()
+            if inspected is None:
                 raise api.ExecutorError(f"not prepared on this node: no such container: {self._name}")
-            if found["State"]["Status"] != "created":
+            if inspected["State"]["Status"] != "created":
                 await self._wait_healthy()
                 return
         self._inspected = None
@@ -145,7 +145,7 @@ class DockerController:
         while True:
             version = self._watch.version
             try:
-                found = await self._inspect()
+                inspected = await self._inspect()
             except api.ExecutorError as error:
                 if not error.temporary:
                     raise
@@ -155,30 +155,30 @@ class DockerController:
                 await self._watch.wait_changed(version, INSPECT_SECONDS[False])
                 continue
             unavailable = False
-            if found is None:
+            if inspected is None:
                 raise api.ExecutorError(f"no such container: {self._name}")
-            if not _is_running(found):
-                self._check_exit((await self._with_reason(found))["State"])
+            if not _is_running(inspected):
+                self._check_exit((await self._with_reason(inspected))["State"])
                 return
             if overlays_of(self._task):
-                await self._report_health(found)
-            await self._check_health(found)
+                await self._report_health(inspected)
+            await self._check_health(inspected)
             await self._watch.wait_changed(version, INSPECT_SECONDS[self._watch.is_connected])
 
     async def shutdown(self) -> None:
         """Send the stop signal, and SIGKILL after the grace period."""
-        found = await self._inspect()
-        if found is None or not _is_running(found):
+        inspected = await self._inspect()
+        if inspected is None or not _is_running(inspected):
             return
         spec = container_of(self._task)
-        signal = spec.stop_signal or found["Config"].get("StopSignal") or STOP_SIGNAL
+        signal = spec.stop_signal or inspected["Config"].get("StopSignal") or STOP_SIGNAL
         if await self._kill(signal) and not await self._wait_ended(api.stop_grace_period(self._task.spec) / api.SECOND):
             await self.terminate()
 
     async def terminate(self) -> None:
         """Send SIGKILL and wait for the end."""
-        found = await self._inspect()
-        if found is not None and _is_running(found) and await self._kill("SIGKILL"):
+        inspected = await self._inspect()
+        if inspected is not None and _is_running(inspected) and await self._kill("SIGKILL"):
             await self._wait_ended(None)
 
     async def remove(self) -> None:
@@ -199,20 +199,20 @@ class DockerController:
 
     async def status(self) -> RuntimeStatus:
         """Return the container's id, pid, exit code and host ports."""
-        found = await self._inspect()
-        if found is None:
+        inspected = await self._inspect()
+        if inspected is None:
             return RuntimeStatus()
-        state = found["State"]
+        state = inspected["State"]
         return RuntimeStatus(
             api.ContainerStatus(
-                container_id=found["Id"],
+                container_id=inspected["Id"],
                 pid=state.get("Pid") or 0,
                 exit_code=state.get("ExitCode") or 0,
-                networks=container_addresses(found, self._task),
-                image=image_facts_from_json(found),
+                networks=container_addresses(inspected, self._task),
+                image=image_facts_from_json(inspected),
             ),
-            port_status(found, self._task),
-            direct_addresses(found),
+            port_status(inspected, self._task),
+            direct_addresses(inspected),
         )
 
     async def logs(self, options: LogOptions) -> AsyncIterator[TaskLogLine]:
@@ -264,19 +264,19 @@ class DockerController:
         """Wait until the container is healthy, or return at once if it has no health check."""
         while True:
             version = self._watch.version
-            found = await self._inspect()
-            if found is None:
+            inspected = await self._inspect()
+            if inspected is None:
                 raise api.ExecutorError(f"no such container: {self._name}")
-            health = _health(found)
+            health = _health(inspected)
             if health in ("", "none", "healthy"):
                 return
-            if not _is_running(found):
-                code = found["State"].get("ExitCode") or 0
+            if not _is_running(inspected):
+                code = inspected["State"].get("ExitCode") or 0
                 raise api.ExecutorError(f"ended before it was healthy ({code})", exit_code=code)
-            await self._check_health(found)
+            await self._check_health(inspected)
             await self._watch.wait_changed(version, INSPECT_SECONDS[self._watch.is_connected])
 
-    async def _with_reason(self, found: dict[str, Any]) -> dict[str, Any]:
+    async def _with_reason(self, inspected: dict[str, Any]) -> dict[str, Any]:
         """Return the ended container as it is once the engine can have set `OOMKilled`.
 
         The engine receives the end and the OOM kill of a container in any order. Only an exit by a SIGKILL of unknown
@@ -285,18 +285,18 @@ class DockerController:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + OOM_SECONDS
         while (
-            found["State"].get("ExitCode") == _KILLED
-            and not found["State"].get("OOMKilled")
+            inspected["State"].get("ExitCode") == _KILLED
+            and not inspected["State"].get("OOMKilled")
             and not self._signalled
             and self._inspected is not None
             and (left := deadline - loop.time()) > 0
         ):
             await self._watch.wait_changed(self._inspected[0], left)
             try:
-                found = await self._inspect() or found
+                inspected = await self._inspect() or inspected
             except api.ExecutorError:
                 break
-        return found
+        return inspected
 
     def _check_exit(self, state: dict[str, Any]) -> None:
         """Raise the error that the end of the container means, if any."""
@@ -314,30 +314,30 @@ class DockerController:
         if is_unhealthy:
             await asyncio.sleep(api.WITHDRAWAL_SECONDS)
 
-    async def _check_health(self, found: dict[str, Any]) -> None:
+    async def _check_health(self, inspected: dict[str, Any]) -> None:
         """Stop an unhealthy container, and raise why it is."""
-        if _health(found) == "unhealthy":
+        if _health(inspected) == "unhealthy":
             await self.shutdown()
             ended = await self._inspect()
             code = ended["State"].get("ExitCode") if ended is not None else None
-            raise api.ExecutorError(f"unhealthy: {_last_probe(found)}", exit_code=code)
+            raise api.ExecutorError(f"unhealthy: {_last_probe(inspected)}", exit_code=code)
 
     async def _inspect(self) -> dict[str, Any] | None:
         """Return the engine's inspection of the container, or None if it does not exist. Cached until an event."""
         version = self._watch.version
         if self._inspected is not None and self._inspected[0] == version and self._watch.is_connected:
             return self._inspected[1]
-        found: dict[str, Any] | None
+        inspected: dict[str, Any] | None
         try:
-            found = await self._engine.get_json(f"{self._path}/json")
+            inspected = await self._engine.get_json(f"{self._path}/json")
         except EngineApiError as error:
             if error.status != _GONE:
                 raise
-            found = None
-        if found is not None and (found["Config"].get("Labels") or {}).get(TASK_LABEL) != self._task.id:
+            inspected = None
+        if inspected is not None and (inspected["Config"].get("Labels") or {}).get(TASK_LABEL) != self._task.id:
             raise api.ExecutorError(f"container {self._name!r} exists and does not belong to this task")
-        self._inspected = (version, found)
-        return found
+        self._inspected = (version, inspected)
+        return inspected
 
     async def _kill(self, signal: str) -> bool:
         """Send a signal. Return whether the container was running."""
@@ -357,8 +357,8 @@ class DockerController:
         end = None if seconds is None else loop.time() + seconds
         while True:
             version = self._watch.version
-            found = await self._inspect()
-            if found is None or not (gone or _is_running(found)):
+            inspected = await self._inspect()
+            if inspected is None or not (gone or _is_running(inspected)):
                 return True
             left = INSPECT_SECONDS[self._watch.is_connected]
             if end is not None:
@@ -368,16 +368,16 @@ class DockerController:
             await self._watch.wait_changed(version, left)
 
 
-def _is_running(found: dict[str, Any]) -> bool:
-    return found["State"]["Status"] in ("running", "paused", "restarting", "removing")
+def _is_running(inspected: dict[str, Any]) -> bool:
+    return inspected["State"]["Status"] in ("running", "paused", "restarting", "removing")
 
 
-def _health(found: dict[str, Any]) -> str:
-    return str((found["State"].get("Health") or {}).get("Status") or "")
+def _health(inspected: dict[str, Any]) -> str:
+    return str((inspected["State"].get("Health") or {}).get("Status") or "")
 
 
-def _last_probe(found: dict[str, Any]) -> str:
-    probes = (found["State"].get("Health") or {}).get("Log") or []
+def _last_probe(inspected: dict[str, Any]) -> str:
+    probes = (inspected["State"].get("Health") or {}).get("Log") or []
     if not probes:
         return "its health check failed"
     return format_probe_failure(probes[-1].get("ExitCode"), str(probes[-1].get("Output") or ""))

@@ -63,7 +63,7 @@ class DockerExecutor:
             policy,
             self._present,
             overlays,
-            lambda *found: post(AddressesFound(*found)),
+            lambda task_id, networks: post(AddressesFound(task_id, networks)),
         )
 
     async def describe(self) -> api.NodeDescription:

@@ -114,10 +114,10 @@ def overlays_of(task: api.Task) -> list[api.Network]:
 
 def container_addresses(inspected: Mapping[str, Any], task: api.Task) -> tuple[api.ContainerNetwork, ...]:
     """Return the addresses of an inspected container on the networks of the cluster. They are lost when it ends."""
-    found = (inspected.get("NetworkSettings") or {}).get("Networks") or {}
+    endpoints = (inspected.get("NetworkSettings") or {}).get("Networks") or {}
     addresses = []
     for network in created_networks(task):
-        settings = found.get(engine_name(network)) or {}
+        settings = endpoints.get(engine_name(network)) or {}
         texts = [
             f"{settings[address]}/{settings[prefix]}"
             for address, prefix in (("IPAddress", "IPPrefixLen"), ("GlobalIPv6Address", "GlobalIPv6PrefixLen"))

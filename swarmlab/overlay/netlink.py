@@ -1,40 +1,29 @@
-"""Runs the programs `nft` and `wg`, and reads long lists from netlink."""
+"""Reads from netlink: the devices, long lists, messages and errors."""
 
 import asyncio
 import os
 import socket
 import struct
-import subprocess
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from pyroute2 import NetlinkError
 from pyroute2.netlink import NLM_F_DUMP, NLM_F_REQUEST, NLMSG_MIN_TYPE
 
-from swarmlab import api
-from swarmlab.overlay.host import find_program
-
-#: Time limit of a program.
+#: Time limit of each read.
 _SECONDS = 30.0
 #: Bytes of the header of a netlink message.
 _HEADER = 16
 
 
-async def run_program(name: str, *words: str, text: str = "") -> str:
-    """Return the output of a program that gets `text` as its input. Raises `StateError` with its first error."""
-    path = find_program(name)
-    if not path:
-        raise api.StateError(f"{name} is not installed")
-    try:
-        done = await asyncio.to_thread(
-            subprocess.run, [path, *words], input=text, capture_output=True, text=True, timeout=_SECONDS
-        )
-    except subprocess.TimeoutExpired:
-        raise api.StateError(f"{name} has not ended after {_SECONDS:g} s") from None
-    except OSError as error:
-        raise api.StateError(f"{name} cannot be started: {error.strerror}") from error
-    if done.returncode != 0:
-        raise api.StateError(f"{name}: {' '.join(done.stderr.splitlines()[:2])[:300] or done.returncode}")
-    return done.stdout
+def list_devices() -> dict[str, int]:
+    """Return {name: index} of the devices of this machine."""
+    return {name: index for index, name in socket.if_nameindex()}
+
+
+def explain_error(error: NetlinkError | OSError) -> str:
+    """Return the text of an error of the kernel."""
+    return os.strerror(error.code) if isinstance(error, NetlinkError) else str(error.strerror or error)
 
 
 async def dump(protocol: int, request: Any, kind: int, on_message: Callable[[bytes], None]) -> None:
@@ -72,9 +61,9 @@ def messages(data: bytes) -> Iterator[tuple[int, bytes]]:
 
 def attributes(body: bytes, offset: int = 0) -> dict[int, bytes]:
     """Return {type: value} of the netlink attributes from `offset` on."""
-    found = {}
+    values = {}
     while offset + 4 <= len(body):
         length, kind = struct.unpack_from("HH", body, offset)
-        found[kind & 0x3FFF] = body[offset + 4 : offset + length]
+        values[kind & 0x3FFF] = body[offset + 4 : offset + length]
         offset += max(4, (length + 3) & ~3)
-    return found
+    return values
