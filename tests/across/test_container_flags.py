@@ -174,4 +174,4 @@ def test_networks_of_a_stack(cluster, tmp_path):
     labels = cluster.service("site_web").spec.annotations.labels
     assert (labels["swarmlab.networks"], labels["swarmlab.aliases.site_front"]) == ("site_front", "www")
     [attachment] = cluster.tasks("site_web")[0].networks
-    assert (attachment.network.spec.annotations.name, attachment.aliases) == ("site_front", ("web", "www"))
+    assert (attachment.network.spec.annotations.name, attachment.aliases) == ("site_front", ("www", "web"))
