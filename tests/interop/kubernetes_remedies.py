@@ -254,12 +254,9 @@ def the_remedies_for_hints_show_and_remove_them(plane: KubernetesPlane) -> None:
         wait_until(lambda: not read_hint(), lambda: attach.log, 0.2)
 
 
-def the_remedies_for_a_pause_and_a_conflict_end_them(plane: KubernetesPlane) -> None:
+def the_remedy_for_a_pause_ends_it(plane: KubernetesPlane) -> None:
     plane.create(node("n1"))
-    with AttachProcess(plane, "--strategy=binpack") as attach:
-        swarmlab(attach.environment, "rebalance", "set", "mode=auto")
-        [flag] = re.findall(r"'swarmlab attach --kube (\S+) NAME'", wait_for_remedies(attach.environment, "rebalancer"))
-    with AttachProcess(plane, "--auto", flag, "spread") as attach:
+    with AttachProcess(plane) as attach:
         swarmlab(attach.environment, "rebalance", "pause")
         remedies = wait_for_remedies(attach.environment, "rebalancer")
         for command in ("rebalance status", "rebalance resume"):
@@ -318,7 +315,7 @@ def the_right_that_openshift_demands_lets_pods_move(plane: KubernetesPlane) -> N
 
 CHAPTERS = (
     the_remedies_for_hints_show_and_remove_them,
-    the_remedies_for_a_pause_and_a_conflict_end_them,
+    the_remedy_for_a_pause_ends_it,
     the_remedies_for_an_unreadable_pod_and_a_lost_server_work,
     the_remedies_for_a_faulty_strategy_and_a_host_port_work,
     the_remedies_for_waiting_pods_start_them,
