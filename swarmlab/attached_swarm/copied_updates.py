@@ -1,4 +1,4 @@
-"""Gives an update its safety net back if it has copied the temporary spec of a move. Pure functions on Docker's JSON.
+"""Gives an update its safety net back if it has copied the temporary spec of a move.
 
 `docker service update` reads a spec, changes it, and writes it. During a move, it copies the temporary parts. Docker
 then replaces one task and waits. To remove these parts takes a write, which would make the new version the one for
@@ -8,13 +8,14 @@ rollbacks. So the mover takes the update back, and repeats it without them:
 |---|---|---|
 | by the owner | new, temporary | last good, temporary |
 | `to_reverted_spec` | last good, with the label `REPEAT` | new, temporary |
-| `to_due_spec`, once all replicas run | last good, with the new one in that label | last good, with the label |
-| `find_due_write` | last good | last good, with the new one in the label |
+| `to_parked_spec`, once all replicas run | new, with no node for a new task | last good, with the label |
+| `find_due_write` | last good | new, parked |
 | `find_due_write` | new | last good |
 
 Docker then makes the update with the owner's settings. In each row, Docker has both versions, and the label shows any
 instance which write is next. If a further update comes before all replicas run, `merge_updates` combines both. A
 rollback cancels the update: `find_cancelled`. The last three writes follow each other at once.
+No label holds a part of the tasks' spec: that may have secrets, and proxies and monitoring read labels.
 
 A task of the new version that has already replaced its predecessor is not taken back unless it fails: it may have
 migrated data. If it runs for the `monitor` of the service, the update goes on; only the tasks then have the last good
@@ -27,16 +28,17 @@ from typing import NamedTuple
 import msgspec
 
 from swarmlab import api
-from swarmlab.attached_swarm.move_attempt import FAILURES
+from swarmlab.attached_swarm.move_attempt import BEGIN_TIMEOUT, FAILURES
 from swarmlab.attached_swarm.spec_edits import (
+    NOT_DUE,
     Json,
     differs,
     find_label,
     find_live,
+    find_repair,
+    find_repeat_label,
     has_older_tasks,
-    has_repeat_label,
     is_running,
-    read_due_update,
     read_label,
     to_digest,
     to_owner_spec,
@@ -52,6 +54,38 @@ class RevertedUpdate(NamedTuple):
     at: api.Instant
     before: Json
     after: Json
+
+
+class UpdateRepetition(msgspec.Struct):
+    """What an instance stores about the copied update of one service, beyond what Docker has."""
+
+    #: The update while it waits for the replicas, and during the last two writes.
+    reverted: RevertedUpdate | None = None
+    due: RevertedUpdate | None = None
+
+    def follow_due(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> bool:
+        """Return whether the spec of `find_due_write` may be written now.
+
+        The waiting task of the parked spec has to go first: it could take a node that the update frees.
+        """
+        spec, before = service["Spec"], service["PreviousSpec"]
+        good, parked = (spec, before) if find_label(spec) is None else (before, spec)
+        self.reverted, self.due = None, self.due or RevertedUpdate(now, to_owner_spec(good), to_owner_spec(parked))
+        is_waiting = any(not task.get("NodeID") for task in find_live(tasks))
+        return parked is spec or not is_waiting or now > api.after(self.due.at, BEGIN_TIMEOUT)
+
+    def follow(self, service: Json, now: api.Instant) -> tuple[Json | None, bool]:
+        """Return the spec of an update that waits for its repetition, and whether one is lost."""
+        repeat, is_overwritten = find_repeat(service), _is_overwritten(service)
+        if repeat is not None and self.reverted is None:
+            self.reverted = RevertedUpdate(now, to_owner_spec(service["Spec"]), repeat)
+        elif self.reverted is not None and is_overwritten:
+            repeat = merge_updates(self.reverted, service["Spec"])
+        is_lost = repeat is None and is_overwritten and bool(self.reverted or find_repair(service))
+        if self.due is not None and not update_state(service).startswith("rollback"):
+            is_lost = is_lost or _is_overtaken(service, self.due)
+        self.reverted, self.due = None if repeat is None else self.reverted, None
+        return repeat, is_lost
 
 
 def to_reverted_spec(service: Json, tasks: Sequence[Json]) -> Json | None:
@@ -83,7 +117,7 @@ def find_cancelled(service: Json, tasks: Sequence[Json]) -> Json | None:
         return None
     if before is None:  # Docker has rolled back by itself. The same update would fail again, without end.
         return _recover_spec(service, tasks) or None
-    return to_owner_spec(before) if has_repeat_label(before) else None
+    return to_owner_spec(before) if find_repeat_label(before) or _is_parked(service["Spec"], before) else None
 
 
 def _recover_spec(service: Json, tasks: Sequence[Json]) -> Json:
@@ -113,13 +147,15 @@ def find_first_updated(service: Json, tasks: Sequence[Json]) -> Json | None:
 def find_repeat(service: Json) -> Json | None:
     """Return the owner's spec of an update that was taken back, and has to be repeated; None if there is none."""
     before = service.get("PreviousSpec")
-    is_reverted = has_repeat_label(service["Spec"]) and find_label(service["Spec"]) is None
+    is_reverted = find_repeat_label(service["Spec"]) and find_label(service["Spec"]) is None
+    if update_state(service).startswith("rollback"):
+        return None
     return to_owner_spec(before) if is_reverted and before is not None and find_label(before) is not None else None
 
 
-def to_due_spec(service: Json, update: Json) -> Json:
-    """Return the spec that begins the repetition of this update."""
-    return with_repeat_label(service["Spec"], msgspec.json.encode(update).decode())
+def _is_parked(spec: Json, good: Json) -> bool:
+    """Return whether the first spec parks an update of the second."""
+    return find_repeat_label(spec) == to_digest(good)
 
 
 def find_due_write(service: Json) -> Json | None:
@@ -127,24 +163,22 @@ def find_due_write(service: Json) -> Json | None:
     spec, before = service["Spec"], service.get("PreviousSpec")
     if before is None or update_state(service).startswith("rollback"):
         return None
-    if update := read_due_update(before):
-        return update if spec == to_owner_spec(before) else None
-    return to_owner_spec(spec) if read_due_update(spec) else None
+    is_first = find_label(before) is None and _is_parked(spec, to_owner_spec(before))
+    return to_owner_spec(before) if is_first or _is_parked(before, spec) else None
 
 
-def is_overtaken(service: Json, due: Json) -> bool:
-    """Return whether a further update has come before the last write of the repetition that the spec `due` began."""
-    update = read_due_update(due)
-    if update is None or service.get("PreviousSpec") != to_owner_spec(due):
+def _is_overtaken(service: Json, due: RevertedUpdate) -> bool:
+    """Return whether a further update has come before the last write of this repetition."""
+    if service.get("PreviousSpec") != due.before:
         return False
-    spec = service["Spec"]
+    spec, update = service["Spec"], due.after
     has_other_settings = any(update.get(key) != spec.get(key) for key in ("Mode", "EndpointSpec", "Labels"))
     return has_other_settings or differs(update["TaskTemplate"], spec["TaskTemplate"])
 
 
-def is_overwritten(service: Json) -> bool:
+def _is_overwritten(service: Json) -> bool:
     """Return whether a further update has copied the spec that took the first one back."""
-    return has_repeat_label(service["Spec"]) and has_repeat_label(service.get("PreviousSpec"))
+    return find_repeat_label(service["Spec"]) == find_repeat_label(service.get("PreviousSpec")) == NOT_DUE
 
 
 def merge_updates(first: RevertedUpdate, spec: Json) -> Json | None:

@@ -9,7 +9,7 @@ write, and takes a task that appears later in a fitting slot for the new one. It
 | `TaskRemoval` | the removal of a task | the same holds |
 | `LoginProbe` | the spec `PROBE` | no new task has appeared for `PROBE_TIME` |
 | `ReplicaReturn` | the spec `RETURN` | each replica has a task on an allowed node; it never reports a failure |
-| `SlotRefill` | a rollback to the same spec | that is over, and each replica has a node; it never fails either |
+| `SlotRefill` | a rollback; see `replica_returns` | that is over, and each replica has a node; it never fails |
 
 Each attempt has a timeout, so it ends as long as the service can be read. `to_attempt` needs only the temporary spec
 and the tasks, so any instance can follow a write of another one.
@@ -78,6 +78,12 @@ class MoveAttempt(ABC):
 
     def end(self, now: api.Instant, why: api.Reason | None = None, scope: FailureScope = "") -> None:
         self.ended_at, self.why, self.scope = now, why, scope
+
+    def was_written(self, service: Json, tasks: Sequence[Json]) -> bool:
+        """Return whether the write that begins this attempt has happened."""
+        if self.label is None:
+            return all(task["ID"] != self.old for task in tasks)
+        return find_label(service["Spec"]) == self.label
 
     def has_arrived(self, tasks: Sequence[Json]) -> bool:
         """Return whether the new task runs in place of the old one."""
@@ -242,10 +248,10 @@ class ReplicaReturn(MoveAttempt):
 
 
 class SlotRefill(MoveAttempt):
-    """The start of replicas that their restart policy has given up; see `replica_returns`."""
+    """The start of replicas that their restart policy has given up; `spec`: that of the rollback."""
 
-    def __init__(self, tasks: Sequence[Json], now: api.Instant) -> None:
-        super().__init__(None, STOP_FIRST, tasks, now)
+    def __init__(self, spec: Json, tasks: Sequence[Json], now: api.Instant) -> None:
+        super().__init__(find_label(spec), STOP_FIRST, tasks, now)
 
     def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
         placed = [task for task in find_live(tasks) if task.get("NodeID")]

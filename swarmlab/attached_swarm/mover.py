@@ -26,10 +26,10 @@ again later.
 | `WAITING` | the service cannot be read | refuses the request | `WAITING` |
 | | a temporary spec, as of another instance | refuses the request, follows that spec | `FOLLOWING` |
 | | an update that was taken back | refuses the request, repeats the update | `WAITING` |
-| | a failed move has cost a replica | writes `RETURN`, or `PROBE` before it | `FOLLOWING` |
+| | a failed move has cost a replica | writes `RETURN`, or `PROBE` before it: `replica_returns` | `FOLLOWING` |
 | | the same, and only a rollback brings it back | reads the target, to mark it | `MARKING` |
 | | a temporary spec as the one for rollbacks | writes the spec again, after any update | `WAITING` |
-| | no request, and no task to monitor | forgets the service | `WAITING` |
+| | no request, and no task to monitor | forgets the service; after a passing failure, `PlanOutdated` | `WAITING` |
 | | an objection to the request | refuses it | `WAITING` |
 | | a request whose task can be removed | removes the task | `FOLLOWING` |
 | | a request, and tasks whose login may be old | writes `PROBE` | `FOLLOWING` |
@@ -80,7 +80,7 @@ keep it and stop the old one. So it may if the owner changes the service while t
 node whose id is excluded, SwarmKit stops the old task before the new one runs.
 """
 
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -95,7 +95,6 @@ from swarmlab.attached_swarm.move_attempt import (
     SlotRefill,
     TaskEviction,
     TaskRemoval,
-    has_stopped,
     to_attempt,
 )
 from swarmlab.attached_swarm.mover_messages import (
@@ -110,14 +109,17 @@ from swarmlab.attached_swarm.mover_messages import (
 )
 from swarmlab.attached_swarm.node_marks import MARK_TIME, NodeMarked, NodeMarks, NodeUnmarked
 from swarmlab.attached_swarm.promises import find_objection, is_removable
-from swarmlab.attached_swarm.replica_returns import find_home, find_open_nodes, find_refill, find_return, is_undecided
+from swarmlab.attached_swarm.replica_returns import ReturnStep, find_open_nodes
 from swarmlab.attached_swarm.service_move import (
     MoveState,
     ServiceMove,
+    has_held,
+    is_old_task_stopping,
     report_begin,
     report_end,
+    report_refusal,
     report_side_effects,
-    report_stop,
+    report_unwatched_stops,
 )
 from swarmlab.attached_swarm.spec_edits import (
     Json,
@@ -131,14 +133,13 @@ from swarmlab.attached_swarm.spec_edits import (
     find_undo,
     has_older_tasks,
     has_remains,
-    is_running,
     is_safe_to_restore,
     needs_probe,
-    read_due_update,
     read_label,
     to_digest,
     to_evict_spec,
     to_owner_spec,
+    to_parked_spec,
     to_probe_spec,
     update_state,
 )
@@ -155,15 +156,14 @@ from swarmlab.manager.bystanders import (
 )
 from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.moves import (
-    MOVE_TIMEOUT,
     REBALANCER,
     STOP_FIRST,
     TASK_GONE,
     TASKS_CHANGED,
-    FailureScope,
     MoveEnded,
     MovesQueued,
     MovesRequested,
+    PlanOutdated,
     ReturnRequested,
     StopMoves,
     TaskDisturbed,
@@ -218,9 +218,7 @@ class SwarmMover:
     @property
     def is_idle(self) -> bool:
         """Whether nothing of a move is left to do, unless it has to wait for an update by the owner."""
-        moves = self._services.values()
-        is_busy = any(each.is_busy or each.attempt or each.request or each.failed or each.has_written for each in moves)
-        return not is_busy and all(each.reverted is None for each in moves) and self._marks.is_idle
+        return all(each.is_idle for each in self._services.values()) and self._marks.is_idle
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects = list(self._on_event(event, now))
@@ -244,9 +242,7 @@ class SwarmMover:
                 for move in moves:
                     yield from self._accept(move)
             case ReturnRequested(move):
-                moving = self._move_of(move.service)
-                moving.failed[move.slot] = move
-                moving.returns_left, moving.failed_at = len(moving.failed), now
+                self._move_of(move.service).returns.add(move, now)
                 yield from self._read(move.service)
             case RemainsRead(services, marks):
                 self._marks.on_read(marks, now)
@@ -332,7 +328,7 @@ class SwarmMover:
     def _write_temporary(
         self, moving: ServiceMove, service: Json, tasks: Sequence[Json], spec: Json, attempt: MoveAttempt
     ) -> Effect:
-        is_own = moving.state == MoveState.MARKING or not moving.failed
+        is_own = moving.state == MoveState.MARKING or not moving.returns.moves
         moving.state, moving.attempt, moving.has_written = MoveState.FOLLOWING, attempt, True
         moving.is_own, moving.excluded = is_own, find_excluded(spec, tasks)
         return self._write(moving, service, spec)
@@ -369,11 +365,11 @@ class SwarmMover:
             yield from self._on_unreadable(moving, read, now)
             return
         moving.excluded = find_excluded(service["Spec"], tasks)
-        if moving.error and moving.attempt is not None and not _was_written(moving.attempt, service, tasks):
+        if moving.error and moving.attempt is not None and not moving.attempt.was_written(service, tasks):
             why = api.Reason("other", "the service cannot be written: {}", (moving.error,))
             self._return_to_waiting(moving, now)
-            moving.failed.clear()
-            yield from self._refuse(moving, why, "service")
+            moving.returns.moves.clear()
+            yield from report_refusal(moving, why, "service")
         moving.error = ""
         if side_effects.is_cut_short(service, tasks, moving.attempt):
             name = service["Spec"]["Name"]
@@ -395,9 +391,10 @@ class SwarmMover:
         """Refuse a move that has not begun. After an error, the service is read again."""
         self._marks.release(moving.id, now)
         if moving.attempt is None or not read.error:
+            moving.needs_plan |= moving.request is not None
             why = api.Reason("other", "the service cannot be read: {}", (read.error,)) if read.error else TASK_GONE
             self._return_to_waiting(moving, now)
-            yield from self._refuse(moving, why)
+            yield from report_refusal(moving, why)
         if read.error:
             self._readings.schedule(moving.id, api.after(now, RETRY_INTERVAL))
         else:
@@ -407,29 +404,33 @@ class SwarmMover:
 
     def _wait(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
         if due := copied_updates.find_due_write(service):
-            moving.reverted = None
-            moving.due = service["Spec"] if read_due_update(service["Spec"]) else service["PreviousSpec"]
-            yield from self._refuse(moving, _UPDATING)
-            yield self._write(moving, service, due)
+            yield from report_refusal(moving, _UPDATING)
+            if moving.repetition.follow_due(service, tasks, now):
+                yield self._write(moving, service, due)
+            else:
+                self._read_later(moving, now, now)
             return
-        repeat = yield from self._find_repeat(moving, service, now)
+        repeat, is_lost = moving.repetition.follow(service, now)
+        if is_lost:
+            yield PostEvent(REBALANCER, TaskDisturbed(_LOST_UPDATE.format(service["Spec"]["Name"])))
         if find_label(service["Spec"]) is not None:
-            yield from self._refuse(moving, TASKS_CHANGED)
-            yield from self._look_back(moving, service["Spec"], tasks)
+            yield from report_refusal(moving, TASKS_CHANGED)
+            yield from report_unwatched_stops(self._view, moving, service["Spec"], tasks)
             moving.state, moving.attempt = MoveState.FOLLOWING, to_attempt(service["Spec"], tasks, now)
             nodes = sorted(side_effects.find_move_nodes(service["Spec"], tasks))
             moving.overlay_nodes = tuple(
                 node for node in nodes if find_changed_overlay(self._view, moving.id, node, (moving.id,))
             )
-        elif repeat is not None and moving.reverted is not None:
-            yield from self._refuse(moving, _UPDATING)
-            is_late = now > api.after(moving.reverted.at, UPDATE_TIMEOUT)
+        elif repeat is not None and moving.repetition.reverted is not None:
+            yield from report_refusal(moving, _UPDATING)
+            is_late = now > api.after(moving.repetition.reverted.at, UPDATE_TIMEOUT)
             if is_late or copied_updates.has_converged(service, tasks):
-                yield self._write(moving, service, copied_updates.to_due_spec(service, repeat))
+                parked = to_parked_spec(service, tasks, (node.id for node in self._view.nodes()), repeat)
+                yield self._write(moving, service, parked)
             else:
                 self._read_later(moving, now, now)
-        elif moving.failed and (requests := self._bring_back(moving, service, tasks, now)) is not None:
-            yield from requests
+        elif step := moving.returns.next_step(self._view, service, tasks, now):
+            yield from self._bring_back(moving, step, service, tasks, now)
         elif has_remains(service) and not (moving.is_probed and moving.request is not None and moving.has_written):
             yield from self._remove_remains(moving, service, tasks, now)
         elif moving.request is None and now < moving.monitored_until:
@@ -437,26 +438,12 @@ class SwarmMover:
         elif moving.request is None:
             del self._services[moving.id]
             self._readings.schedule(moving.id, None)
+            yield from [PostEvent(REBALANCER, PlanOutdated())] if moving.needs_plan else ()
         elif why := self._find_objection(moving, moving.request, service, tasks):
-            yield from self._refuse(moving, why)
+            yield from report_refusal(moving, why)
             yield from self._read(moving.id)
         else:
             yield from self._begin(moving, moving.request, service, tasks, now)
-
-    def _find_repeat(
-        self, moving: ServiceMove, service: Json, now: api.Instant
-    ) -> Generator[Effect, None, Json | None]:
-        """Return the spec of an update that was taken back, and waits for its repetition. Report one that is lost."""
-        repeat, is_overwritten = copied_updates.find_repeat(service), copied_updates.is_overwritten(service)
-        if repeat is not None and moving.reverted is None:
-            moving.reverted = RevertedUpdate(now, to_owner_spec(service["Spec"]), repeat)
-        elif moving.reverted is not None and is_overwritten and not read_due_update(service["Spec"]):
-            repeat = copied_updates.merge_updates(moving.reverted, service["Spec"])
-        is_lost = repeat is None and is_overwritten and (moving.reverted or find_repair(service))
-        if is_lost or (moving.due and copied_updates.is_overtaken(service, moving.due)):
-            yield PostEvent(REBALANCER, TaskDisturbed(_LOST_UPDATE.format(service["Spec"]["Name"])))
-        moving.reverted, moving.due = None if repeat is None else moving.reverted, None
-        return repeat
 
     def _remove_remains(
         self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant
@@ -464,21 +451,15 @@ class SwarmMover:
         """Replace the spec for rollbacks, after any update, and once the nodes of its move have been read."""
         spec, before = find_repair(service), service.get("PreviousSpec")
         if spec is None:
-            yield from self._refuse(moving, _UPDATING)
+            yield from report_refusal(moving, _UPDATING)
             self._readings.schedule(moving.id, api.after(now, POLL_INTERVAL if moving.has_written else RETRY_INTERVAL))
         elif self._marks.written & side_effects.find_move_nodes(before, tasks):
             self._read_later(moving, now, now)
         else:
-            yield from self._look_back(moving, before, tasks)
+            yield from report_unwatched_stops(self._view, moving, before, tasks)
             if (parts := read_label(before or {})) and parts.digest not in ("", to_digest(spec["TaskTemplate"])):
                 yield Record("rollback-lost", {"service": moving.id, "why": _LOST_ROLLBACK})
             yield self._write(moving, service, spec)
-
-    def _look_back(self, moving: ServiceMove, spec: Json | None, tasks: Sequence[Json]) -> Iterator[Effect]:
-        """Report what the move with this spec has stopped, if another instance has made it."""
-        if not moving.has_written and not load_state(self._view).halted:
-            for task in side_effects.find_unwatched_stops(self._view, spec, tasks):
-                yield from report_stop(self._view, task, side_effects.NODE_WRITTEN)
 
     def _begin(
         self, moving: ServiceMove, move: Move, service: Json, tasks: Sequence[Json], now: api.Instant
@@ -519,6 +500,7 @@ class SwarmMover:
         move = moving.request
         assert move is not None, "only a request reads its source"
         marks = self._needs_mark(move)
+        moving.needs_plan |= bool(read.error)
         why = api.Reason("other", "its node cannot be read: {}", (read.error,)) if read.error else None
         for node, overlay in self._find_node_writes(move).items():
             if why is None and (effect := find_bystander(self._view, node)):
@@ -527,7 +509,7 @@ class SwarmMover:
             why = explain_pause(self._view, move.source, find_displaced(self._view, move.source) - {moving.id})
         if why:
             self._return_to_waiting(moving, now)
-            yield from self._refuse(moving, why)
+            yield from report_refusal(moving, why)
         elif marks:
             yield self._marks.mark(move.source, moving.mark)
             return
@@ -546,8 +528,8 @@ class SwarmMover:
             return
         if event.error:
             yield Record("pause-failed", {"node": event.node, "error": event.error})
-            moving.failed.clear()
-            yield from self._refuse(
+            moving.returns.moves.clear()
+            yield from report_refusal(
                 moving, api.Reason("other", "its node cannot be marked: {}", (event.error,)), "service"
             )
         else:
@@ -572,11 +554,13 @@ class SwarmMover:
         )
 
     def _refill(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
-        move = find_refill(self._view, moving.failed.values(), service, tasks)
-        if move is None or has_remains(service) or service.get("PreviousSpec") != service["Spec"]:
+        is_temporary = find_label(service["Spec"]) is not None
+        step = None if is_temporary else moving.returns.next_step(self._view, service, tasks, now)
+        if step is None or step.refill is None:
             self._return_to_waiting(moving, now)
             return
-        moving.state, moving.attempt, moving.is_busy = MoveState.FOLLOWING, SlotRefill(tasks, now), True
+        moving.state, moving.is_busy = MoveState.FOLLOWING, True
+        moving.attempt = SlotRefill(service["PreviousSpec"], tasks, now)
         nodes = find_open_nodes(self._view)
         moving.overlay_nodes = tuple(node for node in nodes if find_changed_overlay(self._view, moving.id, node))
         yield WriteService(moving.id, service["Version"]["Index"], service["Spec"], rolls_back=True)
@@ -602,18 +586,20 @@ class SwarmMover:
         assert attempt.ended_at is not None, "an attempt has ended"
         is_late = now > api.after(attempt.ended_at, UPDATE_TIMEOUT)
         reverted = copied_updates.to_reverted_spec(service, tasks)
-        if not is_late and attempt.order == STOP_FIRST and self._is_old_task_stopping(attempt, tasks):
+        if not is_late and attempt.order == STOP_FIRST and is_old_task_stopping(self._view, attempt, tasks):
             self._read_later(moving, now, now)  # The task that follows the new one would not wait for it.
-        elif isinstance(attempt, SlotRefill) and update_state(service) == "rollback_completed":
+        elif isinstance(attempt, SlotRefill) and label is None and update_state(service) == "rollback_completed":
             yield self._write(moving, service, service["Spec"])  # Scripts take that status for a failed deployment.
         elif label is None or label != attempt.label:
             moving.state = MoveState.SETTLING
         elif good := copied_updates.find_cancelled(service, tasks):
             yield self._write(moving, service, good)
-        elif reverted and not self._has_held(moving, service, tasks, now):
+        elif reverted and not has_held(self._view, moving, service, tasks, now):
             is_safe = is_late or is_safe_to_restore({**service, "Spec": reverted}, tasks)
             if is_safe and copied_updates.find_first_updated(service, tasks) is None:
-                moving.reverted = RevertedUpdate(now, to_owner_spec(reverted), to_owner_spec(service["Spec"]))
+                moving.repetition.reverted = RevertedUpdate(
+                    now, to_owner_spec(reverted), to_owner_spec(service["Spec"])
+                )
                 yield self._write(moving, service, reverted)
             else:
                 self._read_later(moving, now, now)
@@ -646,9 +632,9 @@ class SwarmMover:
         if isinstance(attempt, LoginProbe) and attempt.why is None:
             moving.is_probed = True
         elif isinstance(attempt, SlotRefill):
-            moving.returns_left -= 1
+            moving.returns.writes_left -= 1
         elif isinstance(attempt, LoginProbe) and not is_own:
-            moving.failed.clear()
+            moving.returns.moves.clear()
         elif is_own and (attempt.why != NOTHING_REPLACED or moving.tries >= TRIES or moving.side_effect):
             yield from report_end(self._view, moving, attempt, tasks, now)
 
@@ -656,41 +642,31 @@ class SwarmMover:
         """Return whether a written node has yet to be read. The result of a move includes what its writes have done."""
         if not isinstance(attempt, TaskEviction | TaskRemoval):
             return False
-        if attempt.source in moving.overlay_nodes and self._is_old_task_stopping(attempt, tasks):
+        if attempt.source in moving.overlay_nodes and is_old_task_stopping(self._view, attempt, tasks):
             return True
         self._marks.check_later(() if moving.is_checking else moving.overlay_nodes, now)
         moving.is_checking = True
         return not self._marks.written.isdisjoint((attempt.source, *moving.overlay_nodes))
 
     def _bring_back(
-        self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant
-    ) -> list[Effect] | None:
-        """Return the next requests that start the replica of a failed move elsewhere; None if nothing is left to do.
-
-        Of several such replicas on one node, SwarmKit chooses one for each write.
-        """
-        view, moves = self._view, moving.failed.values() if moving.returns_left > 0 else ()
-        if is_undecided(moves, tasks) and now < api.after(moving.failed_at, BEGIN_TIMEOUT):
+        self, moving: ServiceMove, step: ReturnStep, service: Json, tasks: Sequence[Json], now: api.Instant
+    ) -> Iterator[Effect]:
+        lost = step.refill
+        if step.attempt and not moving.is_probed and needs_probe(service, tasks):
+            yield self._probe(moving, service, tasks, now)
+        elif step.spec and step.attempt:
+            moving.returns.writes_left -= bool(step.nodes)
+            moving.overlay_nodes = tuple(
+                node for node in step.nodes if find_changed_overlay(self._view, moving.id, node)
+            )
+            yield self._write_temporary(moving, service, tasks, step.spec, step.attempt)
+        elif step.spec:
+            yield self._write(moving, service, step.spec)
+        elif lost and self._marks.free_at(lost.to, lost.source, now) == now and lost.to not in self._excluded_nodes():
+            moving.failed_target = lost.to
+            yield self._take_turn(moving, service, lost.to)
+        else:
             self._read_later(moving, now, now)
-            return []
-        if spec := next(filter(None, (find_return(view, move, service, tasks) for move in moves)), None):
-            if not moving.is_probed and needs_probe(service, tasks):
-                return [self._probe(moving, service, tasks, now)]
-            moving.returns_left -= 1
-            ends = sorted({node for move in moves for node in (move.to, find_home(view, move, tasks)) if node})
-            moving.overlay_nodes = tuple(node for node in ends if find_changed_overlay(view, moving.id, node))
-            return [self._write_temporary(moving, service, tasks, spec, to_attempt(spec, tasks, now))]
-        lost = find_refill(view, moves, service, tasks)
-        if lost is None:
-            moving.failed.clear()
-            return None
-        if has_remains(service) or service.get("PreviousSpec") != service["Spec"]:
-            return [self._write(moving, service, find_repair(service) or service["Spec"])]
-        if self._marks.free_at(lost.to, lost.source, now) != now or lost.to in self._excluded_nodes():
-            self._read_later(moving, now, now)
-            return []
-        moving.failed_target = lost.to
-        return [self._take_turn(moving, service, lost.to)]
 
     # --- facts
 
@@ -736,38 +712,7 @@ class SwarmMover:
             return TASKS_CHANGED
         if not api.node_takes_tasks(self._view.node(move.to)):
             return api.Reason("target", "the target takes no tasks")
-        found = self._view.service(moving.id)
-        if found is not None and not removes and (why := find_misplaced_sibling(self._view, found, move.source)):
+        owners = self._view.service(moving.id)
+        if owners is not None and not removes and (why := find_misplaced_sibling(self._view, owners, move.source)):
             return why
         return NOT_ALONE if move.releases and count_live(tasks)[move.source] > 1 else None
-
-    def _has_held(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> bool:
-        """Return whether the first task of a copied update has run for the monitor, or was awaited for too long."""
-        first, found = copied_updates.find_first_updated(service, tasks), self._view.service(moving.id)
-        moving.updated_since = (moving.updated_since or now) if first is not None and is_running(first) else None
-        if first is None or found is None or moving.attempt is None:
-            return False
-        monitor = api.update_config(found.spec).monitor or api.Duration(0)
-        has_run = moving.updated_since is not None and now >= api.after(moving.updated_since, monitor)
-        return has_run or now > api.after(moving.attempt.ended_at or now, MOVE_TIMEOUT)
-
-    def _is_old_task_stopping(self, attempt: MoveAttempt, tasks: Sequence[Json]) -> bool:
-        """Return whether the old task is to stop and may still run, and its node will report the end."""
-        old = next((task for task in tasks if task["ID"] == attempt.old), None)
-        if old is None or find_live([old]) or has_stopped(old):
-            return False
-        node = self._view.node(api.NodeId(old.get("NodeID") or ""))
-        return node is not None and node.status.state != api.NodeState.DOWN
-
-    def _refuse(self, moving: ServiceMove, why: api.Reason, scope: FailureScope = "") -> Iterator[Effect]:
-        """End the request, if there is one, before it has begun."""
-        move, moving.request, moving.needs_turn = moving.request, None, False
-        if move is not None:
-            yield PostEvent(REBALANCER, MoveEnded(move.task, why, scope))
-
-
-def _was_written(attempt: MoveAttempt, service: Json, tasks: Sequence[Json]) -> bool:
-    """Return whether the write that begins this attempt has happened."""
-    if attempt.label is None:
-        return all(task["ID"] != attempt.old for task in tasks)
-    return find_label(service["Spec"]) == attempt.label

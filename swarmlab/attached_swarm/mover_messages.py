@@ -12,6 +12,7 @@ manual has the same table, in `docs/your-cluster/docker-swarm.md`.
 | | the owner's spec | `update` keeps one task of a slot | nobody | a temporary spec for rollbacks |
 | | the same again | nobody | nobody | nothing |
 | | the last good spec | `update` takes an update back | `docker service update` | an update that is not made |
+| | the copied update, parked | `update` adds a task that waits | `docker service update` | no node for new tasks |
 | | the copied update | `update`, with the owner's settings | nobody | nothing |
 | | a rollback to the same spec | `replicated` fills lost slots | nobody | the status of a rollback |
 | `RemoveTask` | | `replicated` fills the slot; the agent deletes its volumes | nobody | nothing |
@@ -49,7 +50,7 @@ class WriteService(Effect, frozen=True):
     service: api.ServiceId
     version: int
     spec: Json
-    #: Request a rollback instead. The spec for rollbacks is equal to this one.
+    #: Request a rollback instead. The spec for rollbacks has the same tasks as this one.
     rolls_back: bool = False
 
 

@@ -1,4 +1,4 @@
-"""How the replica of a failed move comes back in a Docker Swarm. Pure functions.
+"""How the replica of a failed move comes back in a Docker Swarm.
 
 | on the target | the replica | write |
 |---|---|---|
@@ -6,20 +6,29 @@
 | another one, which an exclusion would stop | waits for its restart | none: Docker starts it |
 | | is given up by its restart policy | a rollback to the same spec, while the target is marked |
 
-During a rollback, SwarmKit fills each slot without a live task, whatever the restart policy says.
+During a rollback, SwarmKit fills each slot without a live task, whatever the restart policy says. If nodes take no
+moves, the spec for rollbacks first becomes one that excludes them. No spec can exclude a node that runs the service
+without stopping that task. The replica then returns although Docker may choose that node.
 """
 
 from collections.abc import Collection, Sequence
+from typing import NamedTuple
+
+from msgspec import Struct, field
 
 from swarmlab import api
-from swarmlab.attached_swarm.move_attempt import has_stopped
+from swarmlab.attached_swarm.move_attempt import BEGIN_TIMEOUT, MoveAttempt, has_stopped, to_attempt
 from swarmlab.attached_swarm.spec_edits import (
     BUSY,
     Json,
     count_live,
     find_live,
+    find_repair,
     has_older_tasks,
+    has_remains,
     is_running,
+    to_closing_spec,
+    to_owner_spec,
     to_return_spec,
     update_state,
 )
@@ -31,10 +40,72 @@ from swarmlab.manager.bystanders import (
     find_misplaced_sibling,
 )
 from swarmlab.manager.constraint import unmet_constraints
+from swarmlab.manager.moves import START_FIRST
 from swarmlab.manager.rebalancer.rules import is_closed
 from swarmlab.manager.rebalancer.state import load_state
 from swarmlab.plugin import Move
 from swarmlab.store import Snapshot
+
+
+class ReturnStep(NamedTuple):
+    """What the mover does next for a missing replica. Without any field, it reads the service again."""
+
+    #: The spec to write, and what follows it if it is a temporary one.
+    spec: Json | None = None
+    attempt: MoveAttempt | None = None
+    #: The nodes that a task leaves or reaches because of that write.
+    nodes: tuple[api.NodeId, ...] = ()
+    #: The move whose target is to be marked for a rollback.
+    refill: Move | None = None
+
+
+class ReplicaReturns(Struct):
+    """The failed moves of one service whose replicas are to return."""
+
+    #: {slot: its move}
+    moves: dict[int, Move] = field(default_factory=dict)
+    #: Of several such replicas on one node, SwarmKit chooses one for each write. So the writes are counted.
+    writes_left: int = 0
+    failed_at: api.Instant = api.Instant(0)
+
+    def add(self, move: Move, now: api.Instant) -> None:
+        self.moves[move.slot] = move
+        self.writes_left, self.failed_at = len(self.moves), now
+
+    def next_step(self, view: Snapshot, service: Json, tasks: Sequence[Json], now: api.Instant) -> ReturnStep | None:
+        """Return the next step of the table above. If there is none, forget the moves."""
+        moves = self.moves.values() if self.writes_left > 0 else ()
+        if _is_undecided(moves, tasks) and now < api.after(self.failed_at, BEGIN_TIMEOUT):
+            return ReturnStep()
+        if spec := next(filter(None, (_find_return(view, move, service, tasks) for move in moves)), None):
+            ends = {node for move in moves for node in (move.to, _find_home(view, move, tasks)) if node}
+            return ReturnStep(spec, to_attempt(spec, tasks, now), tuple(sorted(ends)))
+        if lost := _find_refill(view, moves, service, tasks):
+            return _prepare_rollback(view, lost, service, tasks, now) or ReturnStep(refill=lost)
+        self.moves.clear()
+        return None
+
+
+def _prepare_rollback(
+    view: Snapshot, move: Move, service: Json, tasks: Sequence[Json], now: api.Instant
+) -> ReturnStep | None:
+    """Return the write that gives the service the right spec for rollbacks; None if it has that."""
+    spec, before, count = service["Spec"], service.get("PreviousSpec") or {}, count_live(tasks)
+    closed = tuple(sorted(node for node in _find_barred(view, move) if node != move.to and not count[node]))
+    if not closed or spec["TaskTemplate"].get("Placement") is None:
+        return ReturnStep(find_repair(service) or spec) if has_remains(service) or before != spec else None
+    closing = to_closing_spec(service, closed, START_FIRST)
+    if before.get("TaskTemplate") == closing["TaskTemplate"] and to_owner_spec(before) == spec:
+        return None
+    attempt = to_attempt(closing, tasks, now)
+    attempt.end(now)  # The owner's spec returns at once, which makes this the one for rollbacks.
+    return ReturnStep(closing, attempt)
+
+
+def _find_barred(view: Snapshot, move: Move) -> set[api.NodeId]:
+    """Return the nodes that must not get the replica of this move."""
+    failed = {move.to, *(each.target for each in load_state(view).failures if each.service == move.service)}
+    return {node.id for node in view.nodes() if node.id != move.source and (node.id in failed or is_closed(node))}
 
 
 def find_open_nodes(view: Snapshot) -> list[api.NodeId]:
@@ -42,7 +113,7 @@ def find_open_nodes(view: Snapshot) -> list[api.NodeId]:
     return [node.id for node in view.nodes() if api.node_takes_tasks(node)]
 
 
-def is_undecided(moves: Collection[Move], tasks: Sequence[Json]) -> bool:
+def _is_undecided(moves: Collection[Move], tasks: Sequence[Json]) -> bool:
     """Return whether SwarmKit has yet to decide if the replica of one of these moves restarts, or on which node."""
     slots = {move.slot for move in moves}
     return any(
@@ -53,36 +124,35 @@ def is_undecided(moves: Collection[Move], tasks: Sequence[Json]) -> bool:
     )
 
 
-def find_return(view: Snapshot, move: Move, service: Json, tasks: Sequence[Json]) -> Json | None:
+def _find_return(view: Snapshot, move: Move, service: Json, tasks: Sequence[Json]) -> Json | None:
     """Return the spec that brings the replica of this move back; None if it needs none, or none does that."""
     slot = [task for task in tasks if task.get("Slot") == move.slot]
     # Without a live task, the restart policy has given up. SwarmKit then updates the slot's last task.
     strays = find_live(slot) or [task for task in slot if task.get("NodeID") == move.to][:1]
     # On another node than the target, a task that is starting may go on; one that waits for its restart may not.
     is_late = any(task["DesiredState"] == "ready" or task.get("NodeID") in (move.to, "", None) for task in strays)
-    home = find_home(view, move, tasks)
+    home = _find_home(view, move, tasks)
     can_write = service["Spec"]["TaskTemplate"].get("Placement") is not None
     if len(strays) == 1 and is_late and not is_running(strays[0]) and home and can_write:
         return to_return_spec(service, tasks, find_open_nodes(view), strays[0], home)
     return None
 
 
-def find_home(view: Snapshot, move: Move, tasks: Sequence[Json]) -> api.NodeId | None:
+def _find_home(view: Snapshot, move: Move, tasks: Sequence[Json]) -> api.NodeId | None:
     """Return the node for the replica of a failed move: its source, or else one with the fewest of the service."""
     service, count = view.service(move.service), count_live(tasks)
     if service is None or find_misplaced_sibling(view, service, move.to):
         return None
-    failed = {move.to, *(each.target for each in load_state(view).failures if each.service == service.id)}
+    barred = _find_barred(view, move)
     for node in sorted(
         _find_fitting(view, service), key=lambda node: (node.id != move.source, count[node.id], node.id)
     ):
-        is_allowed = node.id == move.source or not (node.id in failed or is_closed(node))
-        if is_allowed and not _is_disturbed(view, service, node):
+        if node.id not in barred and not _is_disturbed(view, service, node):
             return node.id
     return None
 
 
-def find_refill(view: Snapshot, moves: Collection[Move], service: Json, tasks: Sequence[Json]) -> Move | None:
+def _find_refill(view: Snapshot, moves: Collection[Move], service: Json, tasks: Sequence[Json]) -> Move | None:
     """Return one of these moves whose replica is given up, if a rollback starts only theirs and stops no task."""
     owners, filled = view.service(service["ID"]), {task.get("Slot") for task in find_live(tasks)}
     lost = [move for move in moves if move.slot not in filled]
@@ -98,7 +168,7 @@ def find_refill(view: Snapshot, moves: Collection[Move], service: Json, tasks: S
         or find_displaced(view, target) - {owners.id}
         or any(_is_disturbed(view, owners, node) for node in others)
     )
-    return lost[0] if others and not is_harmful else None
+    return lost[0] if {node.id for node in others} - _find_barred(view, lost[0]) and not is_harmful else None
 
 
 def _find_fitting(view: Snapshot, service: api.Service) -> list[api.Node]:

@@ -11,20 +11,24 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm import side_effects
-from swarmlab.attached_swarm.copied_updates import RevertedUpdate
-from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, TaskEviction
+from swarmlab.attached_swarm.copied_updates import UpdateRepetition, find_first_updated
+from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, TaskEviction, has_stopped
+from swarmlab.attached_swarm.replica_returns import ReplicaReturns
 from swarmlab.attached_swarm.spec_edits import Json, find_live, is_running
 from swarmlab.component import Effect, PostEvent, Record
 from swarmlab.manager.moves import (
     MOVE_BEGUN,
     MOVE_FAILED,
+    MOVE_TIMEOUT,
     MOVED,
     REBALANCER,
+    FailureScope,
     MoveBegun,
     MoveEnded,
     TaskDisturbed,
     move_record,
 )
+from swarmlab.manager.rebalancer.state import load_state
 from swarmlab.plugin import Move
 from swarmlab.store import Snapshot
 
@@ -48,11 +52,10 @@ class ServiceMove(Struct):
     request: Move | None = None
     planned_tasks: set[str] = field(default_factory=set)
     tries: int = 0
-    #: {slot: its failed move}, whose replicas are to return; how many writes are left for that, and since when.
-    failed: dict[int, Move] = field(default_factory=dict)
-    returns_left: int = 0
-    failed_at: api.Instant = api.Instant(0)
-    #: In `MARKING`: the target of such a move, which is marked while its slot is filled; empty: a request marks.
+    #: A move has failed for a passing cause, such as an election. Nothing else may lead to a new plan.
+    needs_plan: bool = False
+    returns: ReplicaReturns = field(default_factory=ReplicaReturns)
+    #: In `MARKING`: the target of a failed move, which is marked while its slot is filled; empty: a request marks.
     failed_target: api.NodeId = api.NodeId("")
     #: What follows the last write, from `FOLLOWING` to `SETTLING`; and whether it is that of `request`.
     attempt: MoveAttempt | None = None
@@ -70,12 +73,9 @@ class ServiceMove(Struct):
     has_written: bool = False
     #: Until then, the rebalancer monitors the new task. Docker has no events for it, so it is read often.
     monitored_until: api.Instant = api.Instant(0)
-    #: Since when the first task of an update that has copied the temporary spec runs; and such an update that waits
-    #: to be repeated.
+    #: Since when the first task of an update that has copied the temporary spec runs.
     updated_since: api.Instant | None = None
-    reverted: RevertedUpdate | None = None
-    #: The spec that has begun the repetition, until that is over.
-    due: Json | None = None
+    repetition: UpdateRepetition = field(default_factory=UpdateRepetition)
     #: Another task that Docker has stopped because of the move.
     side_effect: str = ""
     #: The node whose id the temporary spec excludes. No other move writes it, since that would stop the old task.
@@ -84,6 +84,48 @@ class ServiceMove(Struct):
     #: their last reading was requested.
     overlay_nodes: tuple[api.NodeId, ...] = ()
     is_checking: bool = False
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether nothing is left to do, unless it has to wait for an update by the owner."""
+        is_moving = self.is_busy or self.attempt or self.request or self.has_written
+        return not (is_moving or self.returns.moves or self.repetition.reverted or self.repetition.due)
+
+
+def has_held(view: Snapshot, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> bool:
+    """Return whether the first task of a copied update has run for the monitor, or was awaited for too long."""
+    first, owners = find_first_updated(service, tasks), view.service(moving.id)
+    moving.updated_since = (moving.updated_since or now) if first is not None and is_running(first) else None
+    if first is None or owners is None or moving.attempt is None:
+        return False
+    monitor = api.update_config(owners.spec).monitor or api.Duration(0)
+    has_run = moving.updated_since is not None and now >= api.after(moving.updated_since, monitor)
+    return has_run or now > api.after(moving.attempt.ended_at or now, MOVE_TIMEOUT)
+
+
+def is_old_task_stopping(view: Snapshot, attempt: MoveAttempt, tasks: Sequence[Json]) -> bool:
+    """Return whether the old task is to stop and may still run, and its node will report the end."""
+    old = next((task for task in tasks if task["ID"] == attempt.old), None)
+    if old is None or find_live([old]) or has_stopped(old):
+        return False
+    node = view.node(api.NodeId(old.get("NodeID") or ""))
+    return node is not None and node.status.state != api.NodeState.DOWN
+
+
+def report_unwatched_stops(
+    view: Snapshot, moving: ServiceMove, spec: Json | None, tasks: Sequence[Json]
+) -> Iterator[Effect]:
+    """Report what the move with this spec has stopped, if another instance has made it."""
+    if not moving.has_written and not load_state(view).halted:
+        for task in side_effects.find_unwatched_stops(view, spec, tasks):
+            yield from report_stop(view, task, side_effects.NODE_WRITTEN)
+
+
+def report_refusal(moving: ServiceMove, why: api.Reason, scope: FailureScope = "") -> Iterator[Effect]:
+    """End the request, if there is one, before it has begun."""
+    move, moving.request, moving.needs_turn = moving.request, None, False
+    if move is not None:
+        yield PostEvent(REBALANCER, MoveEnded(move.task, why, scope))
 
 
 def report_begin(view: Snapshot, moving: ServiceMove, attempt: MoveAttempt) -> Iterator[Effect]:
@@ -114,6 +156,7 @@ def report_end(
     if moving.side_effect:
         result = "" if why == NOTHING_REPLACED else f"{why or 'the task has moved'}, and "
         why, scope = api.Reason("other", "{}{}", (result, moving.side_effect)), "service"
+    moving.needs_plan |= why is not None and why.code != "update" and not scope
     moving.request, service = None, view.service(moving.id)
     if why is None and service is not None:
         moving.monitored_until = api.after(now, api.update_config(service.spec).monitor or api.Duration(0))

@@ -32,7 +32,7 @@ Json = dict[str, Any]
 RESTORE = "swarmlab.move.restore"
 #: Label of the spec with which an update was taken back; see `copied_updates`.
 REPEAT = "swarmlab.move.repeat"
-#: Its value until the repetition is due. Then it is the spec of that update, as JSON.
+#: Its value until the repetition is due. Then it is `to_digest` of the last good spec.
 NOT_DUE = "true"
 #: Kinds of temporary specs. That of earlier releases excludes the id of the source, which has to stay paused.
 EVICT, RETURN, PROBE, EARLIER = "evict", "return", "probe", ""
@@ -138,6 +138,20 @@ def to_probe_spec(service: Json, tasks: Sequence[Json], nodes: Iterable[str]) ->
     return _to_temporary(service, tasks, nodes, "", TemporaryParts("", 0, (0, 0), None, START_FIRST, PROBE))
 
 
+def to_parked_spec(service: Json, tasks: Sequence[Json], nodes: Iterable[str], update: Json) -> Json:
+    """Return the spec of an update with the parts of a probe, so that Docker stores it and cannot carry it out."""
+    good = to_owner_spec(service["Spec"])
+    digests = to_digest(good["TaskTemplate"]), to_placement_digest(good)
+    parts = TemporaryParts("", 0, (0, 0), None, START_FIRST, PROBE, digest=digests[0], placement_digest=digests[1])
+    return with_repeat_label(_to_temporary({**service, "Spec": update}, tasks, nodes, "", parts), to_digest(good))
+
+
+def to_closing_spec(service: Json, closed: tuple[str, ...], order: str) -> Json:
+    """Return a spec of the kind `RETURN` that only excludes these nodes, which have no task of the service."""
+    most = service["Spec"]["TaskTemplate"]["Placement"].get("MaxReplicas") or 0
+    return _with_parts(service, TemporaryParts("", 0, (most, most), None, order, RETURN, closed=closed))
+
+
 def needs_probe(service: Json, tasks: Sequence[Json]) -> bool:
     """Return whether one of several tasks may have an earlier login. One with another placement cannot."""
     placement, live = service["Spec"]["TaskTemplate"].get("Placement"), find_live(tasks)
@@ -172,8 +186,7 @@ def find_release(service: Json, tasks: Sequence[Json]) -> Json | None:
     stuck = [task for task in find_live(tasks) if not task.get("NodeID") and task["Spec"].get("Placement") != placement]
     if placement is None or len(stuck) < 2 or has_older_tasks(service, tasks):
         return None
-    most = placement.get("MaxReplicas") or 0
-    return _with_parts({**service, "Spec": spec}, TemporaryParts("", 0, (most, most), None, STOP_FIRST, RETURN))
+    return to_closing_spec({**service, "Spec": spec}, (), STOP_FIRST)
 
 
 def _to_temporary(
@@ -200,8 +213,8 @@ def _with_parts(service: Json, parts: TemporaryParts) -> Json:
         version=service["Version"]["Index"],
         update=_FOR_LATER_RELEASES,
         before=spec.get("UpdateConfig"),
-        digest=to_digest(spec["TaskTemplate"]),
-        placement_digest=to_placement_digest(spec),
+        digest=parts.digest or to_digest(spec["TaskTemplate"]),
+        placement_digest=parts.placement_digest or to_placement_digest(spec),
     )
     if parts.constraints:
         placement["Constraints"] = [*(placement.get("Constraints") or ()), *parts.constraints]
@@ -228,9 +241,9 @@ def read_label(spec: Json) -> TemporaryParts | None:
         return None
 
 
-def has_repeat_label(spec: Json | None) -> bool:
-    """Return whether this spec has taken back an update."""
-    return REPEAT in ((spec or {}).get("Labels") or {})
+def find_repeat_label(spec: Json | None) -> str:
+    """Return the label of a spec that takes back or parks an update; empty for any other."""
+    return str(((spec or {}).get("Labels") or {}).get(REPEAT, ""))
 
 
 def with_repeat_label(spec: Json, text: str = NOT_DUE) -> Json:
@@ -238,23 +251,15 @@ def with_repeat_label(spec: Json, text: str = NOT_DUE) -> Json:
     return {**spec, "Labels": {**spec["Labels"], REPEAT: text}}
 
 
-def read_due_update(spec: Json | None) -> Json | None:
-    """Return the spec in the label `REPEAT`; None if it has none."""
-    try:
-        return msgspec.json.decode(((spec or {}).get("Labels") or {}).get(REPEAT, ""), type=Json)
-    except msgspec.MsgspecError:
-        return None
-
-
 def has_remains(service: Json) -> bool:
     """Return whether a move has left temporary parts in the spec, or in the one that a rollback would restore."""
     specs = service["Spec"], service.get("PreviousSpec")
-    return any(find_label(spec) is not None or has_repeat_label(spec) for spec in specs)
+    return any(find_label(spec) is not None or find_repeat_label(spec) for spec in specs)
 
 
 def to_owner_spec(spec: Json) -> Json:
     """Return the spec without the temporary parts of a move. Whatever its owner changed meanwhile stays."""
-    if has_repeat_label(spec):
+    if find_repeat_label(spec):
         spec = {**spec, "Labels": {key: text for key, text in spec["Labels"].items() if key != REPEAT}}
     if find_label(spec) is None:
         return spec
@@ -302,8 +307,7 @@ def find_repair(service: Json) -> Json | None:
         return to_owner_spec(service["Spec"])
     if not has_remains(service) or update_state(service) in BUSY:
         return None
-    # As the spec for rollbacks, one with a due update would have that repeated.
-    return with_repeat_label(service["Spec"]) if read_due_update(service["Spec"]) else to_owner_spec(service["Spec"])
+    return to_owner_spec(service["Spec"])
 
 
 def is_safe_to_restore(service: Json, tasks: Sequence[Json]) -> bool:

@@ -38,6 +38,7 @@ from swarmlab.manager.moves import (
     MoveEnded,
     MovesQueued,
     MovesRequested,
+    PlanOutdated,
     ReturnRequested,
     TaskDisturbed,
     update_order,
@@ -238,6 +239,8 @@ class MoverHarness:
                 self.begun.append(move)
             case PostEvent("rebalancer", MoveEnded() as ended):
                 self._on_ended(ended)
+            case PostEvent("rebalancer", PlanOutdated()):
+                pass
             case PostEvent("rebalancer", TaskDisturbed(why)):
                 self.disturbed.append(why)
             case _:

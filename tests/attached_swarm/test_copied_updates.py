@@ -117,21 +117,26 @@ def test_wherever_the_repetition_is_killed_a_rollback_finds_the_owners_spec(writ
     swarm = _create(0, "start-first", "rollback")
     good = copy.deepcopy(_spec(swarm))
     _run_into_the_repetition(swarm, writes)
+    assert "next" not in str([swarm.services["shop"][key]["Labels"] for key in ("Spec", "PreviousSpec")])
+    while swarm.step() or swarm.pass_time():
+        assert writes == 3 or _images(swarm) == ["good"] * 5
     later = AttachedHarness(swarm, {"mode": "plan"})
     later.run(90)
     assert (_images(swarm), swarm.services["shop"]["PreviousSpec"]) == (["next"] * 5, good)
+    assert (has_remains(swarm.services["shop"]), swarm.fewest["shop"]) == (False, 5)
     assert later.core.rebalance_status().halted == ""
 
 
 @pytest.mark.parametrize("writes", [1, 2])
 @pytest.mark.parametrize("image", ["third", "good"])
-def test_an_update_or_a_rollback_within_the_repetition_wins_and_is_reported(image: str, writes: int) -> None:
+def test_an_update_or_a_rollback_within_the_repetition_wins(image: str, writes: int) -> None:
     swarm = _create(0, "start-first", "rollback")
     attached = _run_into_the_repetition(swarm, writes)
     swarm.roll_back("shop") if image == "good" else _deploy(swarm, image)
     attached.run(90)
     assert (_images(swarm), has_remains(swarm.services["shop"])) == ([image] * 5, False)
-    assert "a second update has overwritten it" in attached.core.rebalance_status().halted
+    # An update of the parked spec includes the first one.
+    assert ("has overwritten it" in attached.core.rebalance_status().halted) == ((image, writes) == ("third", 2))
 
 
 def test_a_stack_that_is_deployed_during_a_move_is_told_that_it_has_no_rollback() -> None:

@@ -71,6 +71,34 @@ def test_a_replica_whose_source_is_paused_comes_back_once_a_node_takes_it(opened
     assert swarm.spread("shop") == ((2, 0, 0) if opened == "a" else (1, 0, 1))
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_a_replica_that_is_given_up_returns_to_no_closed_node(seed: int) -> None:
+    swarm = SwarmKitModel("a", "b", "closed", seed=seed)
+    swarm.node_specs["closed"]["Labels"]["swarmlab.rebalance"] = "never"
+    swarm.create("site", 1, 3, 0, RestartPolicy={"Condition": "any", "MaxAttempts": 1, "Delay": api.SECOND})
+    service, spec = swarm.services["site"], swarm.services["site"]["Spec"]
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    attached.run(20)
+    moved = max(swarm.live("site"), key=lambda task: task["CreatedAt"])
+    swarm.crash(moved)
+    moved["DesiredState"] = "shutdown"
+    attached.run(30)
+    assert (swarm.spread("site"), len(swarm.stops)) == ((1, 3, 0), 1)
+    assert (service["Spec"], service["PreviousSpec"], service["UpdateStatus"]) == (spec, spec, None)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_move_that_an_election_has_undone_is_planned_again(seed: int) -> None:
+    swarm = SwarmKitModel("a", "b", seed=seed)
+    swarm.images["v2"] = ImageModel(start=6)
+    swarm.create("site", 3, 0)
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    attached.run(4)
+    swarm.change_leader()
+    attached.run(30)
+    assert swarm.spread("site") == (2, 1)
+
+
 def test_no_service_is_taken_down_while_a_failed_move_keeps_another_down() -> None:
     swarm = SwarmKitModel("a", "b", "c")
     names = [f"member{number}" for number in range(6)]

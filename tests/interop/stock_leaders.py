@@ -1,11 +1,15 @@
 """Three stock Docker managers, whose leader dies while swarmlab moves a task."""
 
 import contextlib
+import json
 from collections.abc import Callable, Iterator
 
+from interop.hosts import PATIENCE_SECONDS, until
 from interop.steps import Steps
 from interop.stock_stage import SLOW, Stage, attached
 from interop.stock_swarm import StockSwarm
+
+from swarmlab.attached_swarm.side_effects import CUT_SHORT
 
 
 @contextlib.contextmanager
@@ -14,6 +18,8 @@ def stage(steps: Steps) -> Iterator[Stage]:
     steps.title("the leader of a stock swarm dies while swarmlab moves a task")
     steps.step("three managers and three workers")
     with StockSwarm(workers=3, managers=3) as swarm:
+        # With a shorter period than Docker's own, a worker may count as down before it has found the new leader.
+        swarm.docker("swarm", "update", "--dispatcher-heartbeat", "5s")
         yield Stage(swarm.hosts, swarm, steps)
 
 
@@ -36,12 +42,20 @@ def _check_moves(stage: Stage, leader: str, manager: str) -> None:
     swarm, steps = stage.swarm, stage.steps
     stage.create("web", 6, *SLOW)
     before, spec = swarm.placement("web"), stage.spec("web")
-    with attached(swarm.hosts[manager], "attached", "--auto"):
+    with attached(swarm.hosts[manager], f"attached-{leader}", "--auto") as swarmlab:
         stage.wait_move("web")
         swarm.cut_power(leader)
         steps.shown("docker node ls", swarm.docker("node", "ls"))
         if manager == leader:
             swarm.return_power(leader)
+
+        def is_even() -> bool:
+            # The new leader keeps either task of the move. If that is the new one, swarmlab halts.
+            if CUT_SHORT in (status := swarmlab("rebalance", "status", "-o", "json")) and json.loads(status)["halted"]:
+                steps.shown("swarmlab rebalance resume", swarmlab("rebalance", "resume"))
+            return swarm.spread("web") == (2, 2, 2)
+
+        until(is_even, 2 * PATIENCE_SECONDS, "web is even")
         swarm.wait_spread("web", 2, 2, 2)
         stage.wait_restored("web")
     steps.checked(len(before.keys() - swarm.placement("web").keys()) == 2, "2 of 6 tasks were replaced")
