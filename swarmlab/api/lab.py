@@ -409,6 +409,8 @@ class LabStatus(Value, frozen=True, kw_only=True):
     page: str = ""
     #: None unless the cluster is Kubernetes.
     kubernetes: KubernetesStatus | None = None
+    #: Why the last reading of a Docker Swarm failed; empty if it did not.
+    reading_error: str = ""
 
 
 class RebalanceMove(Value, frozen=True, kw_only=True):

@@ -131,7 +131,7 @@ class AttachedSwarm(AttachedCluster):
         stack.push_async_callback(self._finish_moves)
 
     def _complete_status(self, status: api.LabStatus) -> api.LabStatus:
-        return replace(status, attached=self._connection.engine.url)
+        return replace(status, attached=self._connection.engine.url, reading_error=self._error)
 
     def _reading_error(self) -> str:
         return self._error

@@ -42,11 +42,15 @@ class ModelledScenario:
         swarm, name, second = self._swarm, service.name, service.replicas // 2 * service.is_on_two
         swarm.images[name] = ImageModel(start=5, stop=3, dies_on={service.fatal_worker: 7})
         limit = {"Condition": "on-failure", "MaxAttempts": 1, "Delay": api.SECOND}
-        template = {
+        template: Json = {
             "ContainerSpec": {"Image": name, "Env": [f"VERSION={FIRST}"], "Healthcheck": {"Test": ["CMD", "true"]}},
             "RestartPolicy": limit if service.fatal_worker else {"Condition": "any", "Delay": 8 * api.SECOND},
             "Networks": [{"Target": service.stack}] * service.has_overlay,
         }
+        if service.has_share:
+            template["ContainerSpec"]["Mounts"] = [
+                {"Type": "volume", "Source": f"{service.stack}_share", "Target": "/s"}
+            ]
         swarm.create(name, service.replicas - second, second, 0, **template)
         pace = {"Parallelism": 1, "Order": service.order, "Delay": 2 * api.SECOND, "Monitor": 2 * api.SECOND}
         swarm.services[name]["Spec"] |= {

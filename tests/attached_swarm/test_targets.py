@@ -5,6 +5,7 @@ from attached_swarm.mover_harness import AttachedHarness
 from attached_swarm.swarmkit_model import ImageModel, SwarmKitModel
 
 from swarmlab import api
+from swarmlab.cli.diagnosis.docker_remedies import find_update_notes
 from swarmlab.manager.mounts import find_local_volumes
 
 
@@ -161,3 +162,15 @@ def test_a_single_replica_that_stops_slowly_is_told_both_obstacles() -> None:
         swarm.create(name, 1, 0, ContainerSpec={"Image": "v2", "StopGracePeriod": 90 * api.SECOND})
     reasons = _reasons(AttachedHarness(swarm, {"mode": "plan"}))
     assert ("grace period" in reasons, "also needs --allow one-replica" in reasons) == (True, True)
+
+
+@pytest.mark.parametrize("volumes", ["db www", "www db"])
+def test_a_way_out_warns_of_an_update_that_would_sort_the_mounts(volumes: str) -> None:
+    swarm = SwarmKitModel("a", "b")
+    mounts = [{"Type": "volume", "Source": name, "Target": f"/{name}"} for name in volumes.split()]
+    swarm.create("shop", 2, 0, ContainerSpec={"Image": "v2", "Mounts": mounts})
+    core = AttachedHarness(swarm, {"mode": "plan"}).core
+    status = api.LabStatus(cluster_id="", strategy="", version=0, attached="unix:///docker.sock")
+    advice = find_update_notes("'docker service update shop'", status, list(core.view.services()))
+    for notes in (core.rebalance_plan(api.RebalanceOrder()).notes, advice):
+        assert ("restart all tasks: shop" in str(notes)) == (volumes == "www db")

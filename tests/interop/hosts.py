@@ -45,6 +45,14 @@ def engine_programs() -> Sequence[Path]:
     return unpack_engine(suite, folder / "engine")
 
 
+def unpack_package(name: str, folder: Path) -> Path:
+    """Download a package of this machine's Debian into the folder, and return that. No service is installed."""
+    folder.mkdir()
+    subprocess.run([tool("apt-get"), "-qq", "-o", "APT::Sandbox::User=root", "download", name], cwd=folder, check=True)
+    subprocess.run([tool("dpkg"), "-x", *folder.glob("*.deb"), folder], check=True)
+    return folder
+
+
 def unpack_engine(suite: str, folder: Path) -> Sequence[Path]:
     """Download the Docker Engine of a Debian suite into the folder, and return the directories of its programs.
 

@@ -191,6 +191,31 @@ def a_replica_comes_back_beside_a_sibling(stage: Stage) -> None:
     swarm.docker("service", "rm", "web")
 
 
+def a_replica_comes_back_to_no_closed_node(stage: Stage) -> None:
+    swarm, third = stage.swarm, stage.hosts["worker3"]
+    stage.steps.step("the same beside an empty node with the label never, which Docker prefers")
+    swarm.docker("node", "update", "--availability=pause", "--label-add=swarmlab.rebalance=never", "worker2")
+    with stage.third_worker_drained():
+        limit = ("--restart-max-attempts=1", "--restart-delay=1s")
+        stage.docker("service", "create", "--name=web", "--replicas=4", *QUICK, *limit, *SLEEP)
+        swarm.wait_spread("web", 4, 0, 0)
+    spec = stage.spec("web")
+    with attached(swarm.manager, "closed", "--auto") as swarmlab:
+        until(lambda: "2 of 2 moves made" in swarmlab("rebalance", "status"), what="web has moved")
+        before = swarm.placement("web").keys()
+        for availability in ("pause", "active"):  # Docker's own restart may take any node.
+            swarm.wait_spread("web", 2, 0, 2)
+            swarm.docker("node", "update", "--availability", availability, "worker2")
+            running = swarm.placement("web")
+            third.docker("kill", third.docker("ps", "-qlf", "name=web"))
+            until(lambda old=running: swarm.placement("web") != old, what="Docker sees the crash")
+        swarm.wait_spread("web", 3, 0, 1)
+    stage.steps.checked(len(before & swarm.placement("web").keys()) == 3, "the three other tasks have stayed")
+    stage.steps.checked(stage.spec("web") == spec and not stage.read("web").get("UpdateStatus"), "nothing is left")
+    swarm.docker("service", "rm", "web")
+    swarm.docker("node", "update", "--label-rm=swarmlab.rebalance", "worker2")
+
+
 def a_kill_after_the_mark_hides_no_stop(stage: Stage) -> None:
     swarm, manager, writes = stage.swarm, stage.swarm.manager, itertools.count()
     stage.steps.step("a node loses a label while it is marked, and swarmlab is killed as it removes the mark")
@@ -375,6 +400,7 @@ CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     a_share_has_one_writer,
     a_replica_comes_back_and_its_move_is_not_repeated,
     a_replica_comes_back_beside_a_sibling,
+    a_replica_comes_back_to_no_closed_node,
     a_kill_after_the_mark_hides_no_stop,
     delay_and_monitor_hold,
     a_renewed_login_replaces_nothing_unreported,

@@ -1,15 +1,12 @@
 """The invariants of `stock_search`. They are judged on Docker's JSON alone, and none of them has a time in seconds.
 
-What Docker does by itself is no harm. It replaces the tasks of a lost node. A new leader writes all nodes, and begins
-each update again. That may cost the moving replica, but no other one unless the service is being deployed.
-
-The moving replica may be missing only if its owner accepts that with a label: `swarmlab.rebalance.order=stop-first`,
-or `swarmlab.rebalance=auto` if a deployment is rolled back. The second case is counted in `early_stops`, and swarmlab
-has to halt. `stock_limits` shows why Docker leaves no choice.
+The tasks of a lost node do not count. A move and an update that stop first may lack one replica each. Anything else
+needs an `Excuse`, which names the chapter of `stock_limits` in which Docker does the same without swarmlab.
 """
 
 import json
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from enum import Enum
 from typing import NamedTuple
 
 from attached_swarm.swarmkit_model import Json
@@ -17,8 +14,27 @@ from interop.stock_scenarios import BROKEN, FIRST, GOOD, MovingService, StockSce
 
 #: A mark delays restarts on its node. It may last for so many of swarmlab's readings, also if a killed process left it.
 MARK_READINGS = 12
-#: Bystanders that even a new leader leaves alone.
+#: Bystanders that no update replaces.
 _STURDY = ("db", "cache")
+
+
+class Excuse(Enum):
+    """Where an invariant does not hold. The search counts each use."""
+
+    # a_rollback_keeps_a_task_that_does_not_run; only with the owner's label, and swarmlab has to halt
+    ROLLBACK = "a rollback stops the moving replica early"
+    # an_update_does_not_count_missing_replicas; only with the owner's label
+    TWO_MISSING = "an update and a move stop one replica each"
+    # a_new_leader_begins_each_update_again
+    LEADER_STOPS = "a new leader stops one replica that is being moved or updated"
+    LEADER_RESUMES = "a new leader replaces an outdated bystander"
+    # a_lost_node_fails_an_update_and_uses_up_restarts
+    FAILED_UPDATE = "an update fails with a node"
+    NO_RESTARTS = "a lost node uses up the restarts of a replica"
+    # only_a_pause_protects_excluded_tasks
+    PAUSE = "a node stays paused while swarmlab reaches no leader"
+    # No limit of Docker: the scenario crashes that task. The replica has to run in the end.
+    LATE_CRASH = "a replica is missing after its task has crashed on the target"
 
 
 class SwarmReading(NamedTuple):
@@ -38,6 +54,13 @@ class SwarmReading(NamedTuple):
 
     def tasks_of(self, name: str) -> list[Json]:
         return [task for task in self.tasks if task["ServiceID"] == self.services[name]["ID"]]
+
+    def tasks_on(self, name: str, hosts: set[str]) -> list[Json]:
+        return [task for task in self.tasks_of(name) if task.get("NodeID") and self.host_of(task["NodeID"]) in hosts]
+
+    def template_of(self, name: str) -> Json:
+        template: Json = self.services[name]["Spec"]["TaskTemplate"]
+        return template
 
     def running(self, name: str) -> list[Json]:
         return [task for task in self.tasks_of(name) if task["DesiredState"] == task["Status"]["State"] == "running"]
@@ -92,8 +115,10 @@ class StockInvariants:
         #: Hosts that were down, also for lack of processor time.
         self.lost: set[str] = set()
         self.has_new_leader = self.was_killed = False
-        #: {(service, slot): why its old task has stopped early}
-        self.early_stops: dict[tuple[str, int], str] = {}
+        #: (excuse, service or node)
+        self.excused: set[tuple[Excuse, str]] = set()
+        #: {service: the slot whose old task a rollback has stopped early}
+        self.early_stops: dict[str, int] = {}
         #: {(node, its labels): swarmlab's reading at which it was first seen paused}
         self._paused_at: dict[tuple[str, str], int] = {}
 
@@ -104,42 +129,61 @@ class StockInvariants:
             self.has_new_leader |= node["Status"]["State"] == "unknown"
             if node["Status"]["State"] == "down":
                 self.lost.add(swarm.host_of(key))
-            if node["Spec"]["Availability"] == "pause" and not self.has_new_leader:
-                since = self._paused_at.setdefault((key, str(node["Spec"]["Labels"])), readings)
-                if readings - since > MARK_READINGS:
-                    yield f"bystanders wait: {swarm.host_of(key)} stays paused"
+            if node["Spec"]["Availability"] == "pause":
+                yield from self._check_pause(swarm, key, readings)
         for name in self._bystanders:
-            if name in _STURDY or not self.has_new_leader:
-                kept = {task["ID"] for task in swarm.running(name)} | self.crashed
-                for task in self._first.running(name):
-                    if task["ID"] not in kept and swarm.host_of(task["NodeID"]) not in self.lost:
+            kept = {task["ID"] for task in swarm.running(name)} | self.crashed
+            for task in self._first.running(name):
+                if task["ID"] not in kept and swarm.host_of(task["NodeID"]) not in self.lost:
+                    is_outdated = task["Spec"]["ContainerSpec"] != swarm.template_of(name)["ContainerSpec"]
+                    if not self._excuses(Excuse.LEADER_RESUMES, name, self.has_new_leader and is_outdated):
                         yield f"a bystander restarts: {name} on {swarm.host_of(task['NodeID'])}"
         for service in self._scenario.services:
-            version = self.deployed.get(service.name)
-            # A move and an update that stop first lack one replica each.
-            is_moving = service.move_order == "stop-first" and _lacks_moved_replica(service, swarm)
-            allowed = is_moving + bool(version and service.order == "stop-first")
-            allowed = max(allowed, int(self.has_new_leader))
-            if self._count_missing(service, swarm) > allowed:
-                self._find_early_stop(service, swarm)
-            missing = self._count_missing(service, swarm)
-            if missing > allowed and not service.fatal_worker and not (self.has_new_leader and version):
-                cause = f"a {version} deployment" if version else "a move"
-                yield f"{cause} costs replicas: {service.name} lacks {missing}, wanted: at most {allowed}"
+            yield from self._check_replicas(service, swarm)
+            if "VERSION" in str(swarm.services[service.name]["Spec"]["Labels"]):
+                yield f"a label has the environment: {service.name}"
 
-    def _find_early_stop(self, service: MovingService, swarm: SwarmReading) -> None:
-        """Store the one replica whose move a rollback has cut short, if its owner has accepted that."""
-        if not service.accepts_rollbacks:
-            return
+    def _excuses(self, excuse: Excuse, name: str, applies: object) -> bool:
+        if applies:
+            self.excused.add((excuse, name))
+        return bool(applies)
+
+    def _check_pause(self, swarm: SwarmReading, node: str, readings: int) -> Iterator[str]:
+        mark = node, str(swarm.nodes[node]["Spec"]["Labels"])
+        states = {swarm.host_of(key): each["Status"]["State"] for key, each in swarm.nodes.items()}
+        is_cut_off = "unknown" in states.values() or states.get(self._scenario.manager) == "down"
+        if self._excuses(Excuse.PAUSE, node, is_cut_off):
+            self._paused_at[mark] = readings
+        if readings - self._paused_at.setdefault(mark, readings) > MARK_READINGS:
+            yield f"bystanders wait: {swarm.host_of(node)} stays paused"
+
+    def _check_replicas(self, service: MovingService, swarm: SwarmReading) -> Iterator[str]:
+        name, version, tasks = service.name, self.deployed.get(service.name), swarm.tasks_of(service.name)
+        missing = set(range(1, service.replicas + 1)) - _to_slots(swarm.running(name))
+        missing -= _to_slots(swarm.tasks_on(name, self.lost)) | {self.early_stops.get(name)}
+        crashed = (task for task in swarm.tasks_on(name, {service.fatal_worker}) if task["Status"]["State"] == "failed")
+        if self._excuses(Excuse.LATE_CRASH, name, late := missing & _to_slots(crashed)):
+            missing -= late
+        moving = missing & _to_slots(task for task in tasks if task["Spec"]["Placement"].get("Constraints"))
+        stops = bool(moving) and service.move_order == "stop-first", bool(version) and service.order == "stop-first"
+        allowed = int(any(stops))
+        if len(missing) > allowed:
+            is_accepted = service.accepts_rollbacks or not service.has_default_order
+            allowed += self._excuses(Excuse.TWO_MISSING, name, all(stops) and is_accepted)
+        if len(missing) > allowed:
+            allowed += self._excuses(Excuse.LEADER_STOPS, name, self.has_new_leader and (moving or version))
+        if len(missing) > allowed and moving and self._excuses(Excuse.ROLLBACK, name, self._may_stop_early(service)):
+            self.early_stops[name] = min(moving)
+            allowed += 1
+        if len(missing) > allowed:
+            cause = f"a {version} deployment" if version else "a move"
+            yield f"{cause} costs replicas: {name} lacks {len(missing)}, wanted: at most {allowed}"
+
+    def _may_stop_early(self, service: MovingService) -> bool:
+        """Return whether a rollback may cut one move short, and the owner has accepted that."""
         events = {(each.kind, each.argument) for each in self._scenario.events if each.written == service.name}
         rolls_back = ("deploy", BROKEN) in events and service.failure_action == "rollback"
-        served = {task["Slot"] for task in swarm.running(service.name)}
-        for task in swarm.tasks_of(service.name):
-            if task["Slot"] in served:
-                continue
-            rolls_back = rolls_back and all(name != service.name for name, _ in self.early_stops)
-            if rolls_back and service.name in self.deployed and task["Spec"]["Placement"].get("Constraints"):
-                self.early_stops[service.name, task["Slot"]] = "early stops by a rollback"
+        return rolls_back and service.accepts_rollbacks and service.name in self.deployed.keys() - self.early_stops
 
     def find_paused(self, swarm: SwarmReading) -> list[str]:
         """Return the services whose owners have yet to roll a broken deployment back."""
@@ -175,32 +219,21 @@ class StockInvariants:
                 yield f"something is left: {name} has {_to_settings(each)}"
         if swarm.update_state(name) in ("updating", "rollback_started"):
             yield f"an update does not end: {name}"
-        # Docker may take a lost task for a failure of the update, or miss a failure.
-        hosts = {swarm.host_of(task.get("NodeID", "")) for task in swarm.tasks_of(name)}
-        if (self.has_new_leader or self.lost & hosts) and (version != FIRST or service.fatal_worker):
-            if version == GOOD and not swarm.running(name):
-                yield f"a replica is lost: {name} has none"
-            return
+        on_lost = swarm.tasks_on(name, self.lost)
         wanted, running = GOOD if version == GOOD else FIRST, swarm.running(name)
-        if (seen := version_of(spec["TaskTemplate"])) != wanted:
-            yield f"a {version} deployment ends wrongly: {name} has the version {seen}, wanted: {wanted}"
-        elif any(version_of(task["Spec"]) != wanted for task in running):
-            yield f"a {version} deployment ends wrongly: {name} has tasks of another version"
+        seen = {version_of(spec["TaskTemplate"]), *(version_of(task["Spec"]) for task in running)}
+        has_failed = any(version_of(task["Spec"]) == GOOD for task in on_lost)
+        if seen != {wanted} and not self._excuses(Excuse.FAILED_UPDATE, name, has_failed):
+            yield f"a {version} deployment ends wrongly: {name} has the versions {sorted(seen)}, wanted: {wanted}"
         lasting = [task for task in running if swarm.host_of(task["NodeID"]) != service.fatal_worker]
         if len(lasting) != service.replicas:
-            yield f"a replica is lost: {name} has {len(lasting)} of {service.replicas}"
-
-    def _count_missing(self, service: MovingService, swarm: SwarmReading) -> int:
-        """Return the number of replicas that do not run, although they never had a task on a lost node."""
-        on_lost = (task for task in swarm.tasks_of(service.name) if swarm.host_of(task.get("NodeID", "")) in self.lost)
-        slots = {task["Slot"] for task in (*swarm.running(service.name), *on_lost)}
-        return service.replicas - len(slots | {slot for name, slot in self.early_stops if name == service.name})
+            has_no_restarts = service.fatal_worker and len(_to_slots((*lasting, *on_lost))) == service.replicas
+            if not self._excuses(Excuse.NO_RESTARTS, name, has_no_restarts):
+                yield f"a replica is lost: {name} has {len(lasting)} of {service.replicas}"
 
 
-def _lacks_moved_replica(service: MovingService, swarm: SwarmReading) -> bool:
-    """Return whether a replica does not run for which a move has created a task."""
-    moved = (task for task in swarm.tasks_of(service.name) if task["Spec"]["Placement"].get("Constraints"))
-    return bool({task["Slot"] for task in moved} - {task["Slot"] for task in swarm.running(service.name)})
+def _to_slots(tasks: Iterable[Json]) -> set[int]:
+    return {task["Slot"] for task in tasks}
 
 
 def _to_settings(spec: Json) -> str:

@@ -85,10 +85,47 @@ def a_rollback_to_the_same_spec_fills_a_lost_slot(stage: Stage) -> None:
     swarm.docker("service", "rm", "web")
 
 
+def a_new_leader_begins_each_update_again(stage: Stage) -> None:
+    swarm = stage.swarm
+    stage.steps.step("a new leader, during the delay of one update and while a task of another one starts")
+    stage.create("slow", 2, "--update-delay=1h", "--constraint=node.hostname!=worker3")
+    stage.create("web", 2, *STUCK, "--update-order=start-first")
+    old = swarm.placement("slow").keys()
+    stage.docker("service", "update", "--detach", "--no-resolve-image", "--env-add=A=1", "slow")
+    until(lambda: len(swarm.placement("slow").keys() - old) == 1, what="one task of slow is replaced")
+    stage.docker("node", "update", "--availability=pause", "worker1")
+    _begin_replacement(stage)
+    swarm.manager.stop_engine()
+    swarm.manager.start_engine()
+    until(lambda: old.isdisjoint(swarm.placement("slow")), what="Docker skips the delay")
+    until(lambda: swarm.spread("web") == (0, 1, 0), what="Docker stops the old task, although the new one does not run")
+    until(lambda: swarm.nodes("ready") == swarm.nodes(), what="all nodes are ready")
+    stage.docker("node", "update", "--availability=active", "worker1")
+    swarm.docker("service", "rm", "web", "slow")
+
+
+def a_lost_node_fails_an_update_and_uses_up_restarts(stage: Stage) -> None:
+    swarm = stage.swarm
+    stage.steps.step("a node is lost while a task of an update starts there")
+    stage.create("web", 2, *STUCK, "--restart-max-attempts=1", "--restart-delay=1s")
+    _begin_replacement(stage)
+    stage.create_on("worker3", "once", "--restart-max-attempts=1", "--restart-delay=1s", IMAGE, "sleep", "999")
+    swarm.cut_power("worker3")
+    swarm.return_power("worker3")
+    until(lambda: stage.read("web")["UpdateStatus"]["State"] == "paused", what="the update counts as failed")
+    until(lambda: swarm.placement("once"), what="the other service has restarted")
+    [host] = (swarm.hosts[name] for name in swarm.placement("once").values())
+    host.docker("kill", host.docker("ps", "-qlf", "name=once"))
+    until(lambda: not swarm.live_tasks("once"), what="Docker gives up after the first crash")
+    swarm.docker("service", "rm", "web", "once")
+
+
 CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     a_rollback_to_the_same_spec_fills_a_lost_slot,
     a_rollback_keeps_a_task_that_does_not_run,
     an_update_does_not_count_missing_replicas,
     the_version_for_rollbacks_cannot_be_written,
     only_a_pause_protects_excluded_tasks,
+    a_new_leader_begins_each_update_again,
+    a_lost_node_fails_an_update_and_uses_up_restarts,
 )

@@ -266,6 +266,30 @@ def move_is_killed_at_each_step(stage: Stage) -> None:
         swarm.docker("service", "rm", "web")
 
 
+def a_killed_repetition_has_no_secret_in_labels(stage: Stage) -> None:
+    swarm = stage.swarm
+    stage.steps.step("an update copies a temporary spec, and each instance ends after one write")
+    service = stage.create("web", 2, *stock_limits.STUCK, "--update-order=start-first")
+    good, before = stage.spec("web"), swarm.placement("web")
+    mover, _ = start_mover(swarm.docker_host, service)
+    mover.move(service, stage.node("worker1"), stage.node("worker3"))
+    until(lambda: not mover.act() and mover.begun, what="the move begins")
+    stage.docker(
+        "service", "update", "--detach", "--no-resolve-image", "--env-add=KEY=s3cret", "--no-healthcheck", "web"
+    )
+    for write in ("takes it back", "parks it", "restores the last good spec", "repeats it"):
+        stage.steps.checked(swarm.placement("web") == before, f"the same tasks run before the write that {write}")
+        mover, _ = start_mover(swarm.docker_host, service)
+        spec = stage.read("web")["Spec"]
+        until(lambda mover=mover, spec=spec: mover.act() and stage.read("web")["Spec"] != spec, what=write)
+        labels = [stage.read("web")[key]["Labels"] for key in ("Spec", "PreviousSpec")]
+        stage.steps.checked("s3cret" not in str(labels), "no label has the secret")
+    until(lambda: stage.read("web")["UpdateStatus"]["State"] == "completed", what="the update ends")
+    stage.steps.checked("s3cret" in str(stage.spec("web")), "the update is made, and nothing is left")
+    stage.steps.checked(stage.read("web")["PreviousSpec"] == good, "a rollback would bring the last good spec")
+    swarm.docker("service", "rm", "web")
+
+
 CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     returned_node_gets_the_surplus,
     update_is_not_disturbed,
@@ -276,6 +300,7 @@ CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     command_moves_the_surplus,
     command_moves_the_surplus_to_a_returned_node,
     move_is_killed_at_each_step,
+    a_killed_repetition_has_no_secret_in_labels,
     *(
         chapter
         for module in (stock_attach, stock_stopping, stock_rules, stock_refusals, stock_harm, stock_remedies)

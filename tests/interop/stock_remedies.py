@@ -1,23 +1,37 @@
-"""The commands that plans and `doctor` advise in a stock swarm, typed as they are printed."""
+"""The commands that plans and `doctor` advise in a stock swarm, typed as they are printed.
+
+| source | remedies |
+|---|---|
+| `service_health` | `service ps`, `logs`, `rollback`, `update`, `update --force`; `explain` |
+| `doctor_checks` | `docker pull`, `attach --strategy` |
+| | in `stock_managers`: `node promote`, `demote`, `rm`, `swarm ca` |
+| `docker_remedies` | in `stock_managers`: `swarm init --force-new-cluster` |
+| `network_troubles` | `network create --subnet` |
+| `bystanders`, `planner` | `service rm`, `rollback`, a restart of the leader, a pause of another node |
+| `suggestions` | labels, constraints, limits, reservations, `--update-order` |
+| `move_rules`, `promises`, `mount_order` | labels of services, also in a stack file |
+"""
 
 import json
 import re
 import shlex
 from collections.abc import Callable
 
-from interop.hosts import until
-from interop.stock_stage import Stage
+from interop.hosts import end, unpack_package, until
+from interop.stock_stage import Stage, attached
 from interop.stock_swarm import IMAGE, QUICK
 
 SLEEP = (IMAGE, "sleep", "1000")
 FIRST_WORKER = ("--constraint", "node.hostname==worker1")
 
 
-def _type(stage: Stage, output: str, beginning: str) -> None:
-    """Type the command in quotes that begins with these words."""
+def type_remedy(stage: Stage, output: str, beginning: str, *more: str) -> None:
+    """Type the command in quotes that begins with these words. `more`: in place of its capitals, or at its end."""
     stage.says(output, f"'{beginning}")
     program, *words = shlex.split(re.findall(f"'({beginning}[^']*)'", output)[0])
-    (stage.swarm.docker if program == "docker" else stage.swarmlab)(*words)
+    (stage.swarm.docker if program == "docker" else stage.swarmlab)(
+        *(word for word in words if not word.isupper()), *more
+    )
 
 
 def _break(stage: Stage, name: str) -> None:
@@ -45,7 +59,7 @@ def remedies_of_doctor_work(stage: Stage) -> None:
         "docker service rollback api",
         "docker service update --force shop",
     ):
-        _type(stage, findings, words)
+        type_remedy(stage, findings, words)
     for name in ("api", "shop"):
         swarm.wait_spread(name, 1, 0, 0)
     swarm.docker("service", "rm", "api", "shop")
@@ -62,12 +76,12 @@ def remedies_of_plans_work(stage: Stage) -> None:
     stage.docker("service", "create", "--name", "proxy", *QUICK, *FIRST_WORKER, *keeps_old, *SLEEP)
     swarm.wait_spread("proxy", 1, 0, 0)
     _break(stage, "proxy")
-    _type(stage, stage.settled_plan(), "docker service rollback proxy")
+    type_remedy(stage, stage.settled_plan(), "docker service rollback proxy")
     memory = json.loads(swarm.docker("node", "inspect", "worker1"))[0]["Description"]["Resources"]["MemoryBytes"]
     job = ("--mode=replicated-job", "--replicas=2", "--max-concurrent=1", f"--reserve-memory={memory * 2 // 3}")
     stage.docker("service", "create", "--name", "report", *QUICK, *FIRST_WORKER, *job, IMAGE, "true")
     until(lambda: swarm.docker("service", "ps", "report", "--format={{.CurrentState}}").count("Complete") == 2)
-    _type(stage, stage.swarmlab("rebalance", "plan"), "docker service rm report")
+    type_remedy(stage, stage.swarmlab("rebalance", "plan"), "docker service rm report")
     if "restart Docker on the leading manager" in stage.swarmlab("rebalance", "plan"):
         stage.docker("node", "update", "--availability", "pause", "worker1")
         swarm.manager.stop_engine()
@@ -139,9 +153,114 @@ def ways_out_of_plans_work(stage: Stage) -> None:
     swarm.docker("service", "rm", "web", "db")
 
 
+def a_pulled_image_lets_its_service_move(stage: Stage) -> None:
+    swarm, manager, image = stage.swarm, stage.swarm.manager, "127.0.0.1:5000/web:1"
+    stage.steps.step("an image that the manager lacks, and a registry on the manager's loopback")
+    folder = unpack_package("docker-registry", manager.home / "registry")
+    storage = {"filesystem": {"rootdirectory": str(folder / "images")}}
+    config = folder / "config.yml"
+    config.write_text(json.dumps({"version": "0.1", "storage": storage, "http": {"addr": image.partition("/")[0]}}))
+    registry = manager.start(str(folder / "usr/bin/docker-registry"), "serve", str(config), log="registry.log")
+    for name in (*swarm.managers, *swarm.workers):
+        stage.hosts[name].docker("tag", IMAGE, image)
+    until(lambda: manager.docker("push", image), what="the registry has the image")
+    manager.docker("rmi", image)
+    stage.create("web", 4, image=image)
+    stage.says(stage.settled_plan(), "its image cannot be read")
+    type_remedy(stage, stage.swarmlab("doctor", check=False), "docker pull", image)
+    stage.wait_plan(stage.swarmlab, 1)
+    swarm.docker("service", "rm", "web")
+    end(registry)
+    manager.processes.remove(registry)
+
+
+def a_larger_subnet_has_room(stage: Stage) -> None:
+    stage.steps.step("a network whose addresses are used up")
+    stage.docker("network", "create", "--driver=overlay", "--subnet=10.99.0.0/29", "small")
+    options = ("--replicas=4", "--network=small", "--endpoint-mode=dnsrr")
+    stage.docker("service", "create", "--name=web", *QUICK, *FIRST_WORKER, *options, *SLEEP)
+    stage.swarm.wait_spread("web", 4, 0, 0)
+    type_remedy(stage, stage.swarmlab("doctor", check=False), "docker network create", "10.99.1.0/24", "large")
+    _update(stage, "web", "--network-rm=small", "--network-add=large", "--update-parallelism=0", "--replicas=6")
+    stage.swarm.wait_spread("web", 6, 0, 0)
+    stage.swarm.docker("service", "rm", "web")
+    for name in ("small", "large"):
+        until(lambda name=name: stage.swarm.docker("network", "rm", name), what=f"{name} is removed")
+
+
+def another_strategy_ends_a_conflict(stage: Stage) -> None:
+    stage.steps.step("a strategy that would undo the moves")
+    with attached(stage.swarm.manager, "conflict", "--auto", "--strategy", "binpack") as swarmlab:
+        stage.says(swarmlab("doctor", check=False), "'swarmlab attach --strategy NAME'")
+    with attached(stage.swarm.manager, "conflict", "--auto", "--strategy", "spread") as swarmlab:
+        stage.says(swarmlab("doctor", check=False), "mode auto, strategy rebalance")
+
+
+def a_paused_rival_lets_a_task_move(stage: Stage) -> None:
+    swarm = stage.swarm
+    stage.steps.step("Docker might choose a node with the label never")
+    stage.docker("service", "create", "--name=web", "--replicas=3", *QUICK, *SLEEP)
+    swarm.wait_spread("web", 1, 1, 1)
+    for worker in swarm.workers[1:]:
+        swarm.docker("node", "update", "--availability=pause", worker)
+    swarm.docker("service", "scale", "--detach", "web=5")
+    swarm.wait_spread("web", 3, 1, 1)
+    swarm.docker("node", "update", "--availability=active", "--label-add=swarmlab.rebalance=never", "worker2")
+    swarm.docker("node", "update", "--availability=active", "worker3")
+    type_remedy(stage, stage.settled_plan(), "docker node update --availability pause worker2")
+    with stage.moving("web", 1, 2, 1, 2):
+        stage.apply(1)
+    swarm.docker("service", "rm", "web")
+    swarm.docker("node", "update", "--availability=active", "--label-rm=swarmlab.rebalance", "worker2")
+
+
+def a_label_in_the_stack_file_restarts_nothing(stage: Stage) -> None:
+    swarm, file = stage.swarm, stage.swarm.manager.home / "unsorted.json"
+    stage.steps.step("a service whose mounts are not sorted")
+
+    def deploy(*labels: str) -> None:
+        web = {"image": IMAGE, "command": SLEEP[1:], "stop_grace_period": "1s", "volumes": ["www:/www", "db:/db"]}
+        services = {"web": {**web, "deploy": {"replicas": 4, "labels": labels}}}
+        parts = {"networks": {"default": {"external": True, "name": "bridge"}}, "volumes": {"www": {}, "db": {}}}
+        file.write_text(json.dumps({"version": "3.8", "services": services, **parts}))
+        stage.docker("stack", "deploy", "--resolve-image=never", "-c", str(file), "site")
+
+    with stage.third_worker_drained():
+        deploy()
+        swarm.wait_spread("site_web", 2, 2, 0)
+    before, label = swarm.placement("site_web"), "swarmlab.rebalance.allow=volumes"
+    stage.says(stage.settled_plan(), label, "under deploy.labels", "restart all tasks: site_web")
+    deploy(label)
+    stage.wait_plan(stage.swarmlab, 1)
+    stage.steps.checked(swarm.placement("site_web") == before, "the deployment has restarted no task")
+    _update(stage, "site_web", "--label-add=team=shop")
+    until(lambda: swarm.placement("site_web") != before, what="'docker service update' restarts a task")
+    swarm.docker("stack", "rm", "site")
+
+
+def another_order_ends_a_stuck_update(stage: Stage) -> None:
+    swarm = stage.swarm
+    stage.steps.step("an update that starts first, and needs the port of the old task")
+    options = ("--update-order=start-first", "--publish=mode=host,published=8099,target=80")
+    stage.docker("service", "create", "--name=web", *QUICK, *FIRST_WORKER, *options, *SLEEP)
+    swarm.wait_spread("web", 1, 0, 0)
+    before = swarm.placement("web")
+    _update(stage, "web", "--env-add=VERSION=2")
+    until(lambda: any(task["Status"].get("Err") for task in swarm.live_tasks("web")), what="the new task waits")
+    type_remedy(stage, stage.swarmlab("explain", "web"), "docker service update --update-order")
+    until(lambda: swarm.placement("web") not in ({}, before), what="the new version runs")
+    swarm.docker("service", "rm", "web")
+
+
 CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     remedies_of_doctor_work,
     remedies_of_plans_work,
     remedies_of_explain_work,
     ways_out_of_plans_work,
+    a_pulled_image_lets_its_service_move,
+    a_larger_subnet_has_room,
+    another_strategy_ends_a_conflict,
+    a_paused_rival_lets_a_task_move,
+    a_label_in_the_stack_file_restarts_nothing,
+    another_order_ends_a_stuck_update,
 )

@@ -27,6 +27,12 @@ class MovingService(NamedTuple):
     fatal_worker: str = ""
     #: Its owner accepts with a label that a rollback during a move may cost the moving replica.
     accepts_rollbacks: bool = False
+    #: No label sets the order of its moves. They stop first if it writes to a share, and its updates do.
+    has_default_order: bool = False
+
+    @property
+    def has_share(self) -> bool:
+        return self.has_default_order and self.move_order == "stop-first"
 
     @property
     def name(self) -> str:
@@ -36,12 +42,14 @@ class MovingService(NamedTuple):
         # Without a delay, Docker may begin the second task before it acts on the failure of the first.
         pace = {"parallelism": 1, "order": self.order, "delay": "2s", "monitor": "2s"}
         limit = {"condition": "on-failure", "max_attempts": 1, "delay": "1s"}
-        labels = {"swarmlab.rebalance.order": self.move_order, "swarmlab.rebalance.allow": "one-replica"}
+        labels = {"swarmlab.rebalance.allow": "one-replica", "swarmlab.rebalance.shared": f"{self.stack}_share"}
+        labels |= {} if self.has_default_order else {"swarmlab.rebalance.order": self.move_order}
         service = {
             "image": IMAGE,
             "command": ["sh", "-c", _PROGRAM.replace("$", "$$")],
             "environment": {"VERSION": version, "NODE": "{{.Node.Hostname}}", "FATAL": self.fatal_worker or "none"},
             "healthcheck": {"test": ["CMD", "true"], "interval": "5s", "timeout": "2m"},
+            "volumes": ["share:/share"] * self.has_share,
             "stop_grace_period": "1s",
             "deploy": {
                 "replicas": self.replicas,
@@ -53,7 +61,12 @@ class MovingService(NamedTuple):
             },
         }
         network = {} if self.has_overlay else {"external": True, "name": "bridge"}
-        return {"version": "3.8", "services": {"app": service}, "networks": {"default": network}}
+        return {
+            "version": "3.8",
+            "services": {"app": service},
+            "networks": {"default": network},
+            "volumes": {"share": {}},
+        }
 
 
 class ScenarioEvent(NamedTuple):
@@ -114,4 +127,8 @@ def draw_scenario(seed: int) -> StockScenario:
     worker, manager = rng.choice((WORKERS[0], *WORKERS)), rng.choice(("manager", "manager2", "manager3"))
     has_loose_database = rng.random() < 0.5
     services = [each._replace(accepts_rollbacks=rng.random() < 0.75) for each in services]
+    services = [
+        each._replace(has_default_order=rng.random() < 0.5 and each.move_order in ("start-first", each.order))
+        for each in services
+    ]
     return StockScenario(tuple(services), fragile, worker, has_loose_database, tuple(events), manager)

@@ -27,7 +27,7 @@ from pathlib import Path
 from docker import APIClient
 from interop.hosts import PATIENCE_SECONDS, end, until
 from interop.steps import Steps
-from interop.stock_invariants import StockInvariants, SwarmHistory, SwarmReading, version_of
+from interop.stock_invariants import Excuse, StockInvariants, SwarmHistory, SwarmReading, version_of
 from interop.stock_relay import DockerRelay
 from interop.stock_scenarios import FIRST, WORKERS, MovingService, ScenarioEvent, draw_scenario
 from interop.stock_stage import Stage
@@ -86,7 +86,8 @@ class StockScenarioRun:
                 self._waiting.clear()
                 wait(self._begun)
                 self._kill_swarmlab()
-        self.counts.update(self._invariants.early_stops.values())
+        self.counts.update(excuse.value for excuse, _ in self._invariants.excused)
+        self.counts["default orders"] = sum(each.has_default_order for each in self.scenario.services)
         self.counts.update(
             moves=self._count("moved"), halts=self._count("rebalance-halted"), writes=self._writes.total()
         )
@@ -321,6 +322,8 @@ def no_move_does_harm(stage: Stage) -> None:
             stage.steps.checked(True, f"no harm: {dict(+run.counts)}")
         counts.update(run.counts, scenarios=1)
         run.clear()
+    uses = (f"{counts.pop(excuse.value, 0):3} {excuse.value}" for excuse in Excuse)
+    stage.steps.shown("excuses, once for each service or node of a scenario", "\n".join(uses))
     stage.steps.checked(not failed, "\n".join((f"in all: {dict(counts)}", *failed)))
     # In one scenario, all tasks may have to stay.
     stage.steps.checked(counts["scenarios"] < 5 or counts["moves"] > 0, f"{counts['moves']} tasks have moved")

@@ -15,7 +15,7 @@ from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, is_kube
 from swarmlab.cli.connection.kube_flag import with_kube_flag
 from swarmlab.cli.connection.paths import socket_path
-from swarmlab.cli.diagnosis.docker_remedies import with_docker_commands
+from swarmlab.cli.diagnosis.docker_remedies import find_quorum_remedy, find_update_notes, with_docker_commands
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Finding, Level, no_leader_finding, run_checks
 from swarmlab.cli.diagnosis.kubernetes_checks import KUBERNETES_CHECKS
 from swarmlab.cli.exit_codes import Exit, Unreachable
@@ -40,6 +40,7 @@ async def doctor(options: argparse.Namespace) -> int:
             findings = await _collect_findings(client, socket_path(options.socket))
     except Unreachable as error:
         remedy = "start a cluster with 'swarmlab'; for a swarm, 'swarmlab swarm status' shows the node process"
+        remedy = find_quorum_remedy(str(error)) or remedy
         if is_kube(options):
             remedy = "'kubectl get nodes,pods -A' must work with the same kubeconfig and context"
         findings = [Finding(check="cluster", level=Level.ERROR, text=str(error), remedy=remedy)]
@@ -55,13 +56,22 @@ async def _collect_findings(client: Client, control: Path) -> list[Finding]:
     status = await client.status()
     if status.kubernetes is not None:
         return [*run_checks(await _examined(client, status), KUBERNETES_CHECKS)]
+    if error := status.reading_error:  # The checks would judge an old state.
+        remedy = find_quorum_remedy(error) or "check that Docker runs on that manager"
+        return [Finding(check="cluster", level=Level.ERROR, text=f"the swarm cannot be read: {error}", remedy=remedy)]
     try:
         findings = [*run_checks(await _examined(client, status))]
     except api.NotLeader:
         findings = [no_leader_finding(_stopped(status))]
     if "docker" in await _executors(client, status):
         findings.append(await _engine(control))
-    return [replace(one, remedy=with_docker_commands(one.remedy, status)) for one in findings]
+    services = await client.list_services() if status.attached else ()
+    return [_with_docker_remedy(one, status, services) for one in findings]
+
+
+def _with_docker_remedy(finding: Finding, status: api.LabStatus, services: Sequence[api.Service]) -> Finding:
+    notes = find_update_notes(f"{finding.text} {finding.remedy}", status, services) if finding.remedy else []
+    return replace(finding, remedy="; ".join((with_docker_commands(finding.remedy, status), *notes)))
 
 
 async def _examined(client: Client, status: api.LabStatus) -> ClusterFacts:

@@ -311,8 +311,8 @@ def _move_problems(status: api.RebalanceStatus, names: Mapping[str, str]) -> Ite
         services = ", ".join(sorted(names.get(each) or each for each in status.unknown_images))
         yield problem(
             f"services do not move, since their images cannot be read and may declare volumes: {services}",
-            "pull the images on the manager of a Docker Swarm; if they keep no data, label the services "
-            "swarmlab.rebalance.allow=unknown-image, those of a stack under deploy.labels",
+            "pull the images on the manager of a Docker Swarm ('docker pull IMAGE'); if they keep no data, "
+            "label the services swarmlab.rebalance.allow=unknown-image, those of a stack under deploy.labels",
         )
 
 

@@ -12,7 +12,7 @@ from swarmlab import api
 from swarmlab.cli.connection.client import Client, connect, find_node, find_tasks, names_of
 from swarmlab.cli.connection.kube_flag import with_kube_flag
 from swarmlab.cli.diagnosis.arguments import NODES
-from swarmlab.cli.diagnosis.docker_remedies import with_docker_commands
+from swarmlab.cli.diagnosis.docker_remedies import find_update_notes, with_docker_commands
 from swarmlab.cli.diagnosis.move_plans import MOVE_FROM, MOVE_TO, RecordedMovePlan, plan_text, read_plans
 from swarmlab.cli.diagnosis.pod_names import PodNames, read_pod_names
 from swarmlab.cli.exit_codes import UsageError
@@ -57,6 +57,7 @@ async def explain(options: argparse.Namespace) -> None:
         tasks, explanations = printable_texts(tasks), printable_texts(explanations)
         text = "\n\n".join(_text(one, tasks, limit, wide=options.output == "wide") for one in explanations)
         text = with_docker_commands(with_kube_flag(text, options.kube), status)
+        text = "\n\nnote: ".join((text, *find_update_notes(text, status, services)))
         print(wrap_text(text, get_terminal_size().columns) if on_terminal() else text)
 
 

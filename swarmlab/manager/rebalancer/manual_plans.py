@@ -8,7 +8,8 @@ from msgspec import Struct, field
 from msgspec.structs import asdict, replace
 
 from swarmlab import api
-from swarmlab.manager.moves import is_healthy
+from swarmlab.manager.mount_order import write_mount_order_note
+from swarmlab.manager.moves import is_healthy, load_promise
 from swarmlab.manager.rebalancer.empty_nodes import format_pause, is_open, plan_emptying, plan_spare, write_paused_note
 from swarmlab.manager.rebalancer.plan_execution import FAILED, MOVED, PlanExecution
 from swarmlab.manager.rebalancer.planner import PlanScope, VettedPlan, plan_moves
@@ -73,7 +74,8 @@ class ManualPlans(Struct, eq=False):
         while len(self.shown) > MAX_SHOWN_PLANS:
             self.shown.popitem(last=False)
         paused = () if scope.empty or scope.repair or scope.room_for else write_paused_note(view)
-        return to_api_plan(plan._replace(notes=(*plan.notes, *self._find_gains(view, now, plan), *paused)))
+        notes = (*plan.notes, *self._find_gains(view, now, plan), *paused, *_write_update_note(view, plan))
+        return to_api_plan(plan._replace(notes=notes))
 
     def validate_order(self, view: Snapshot, now: api.Instant, order: api.RebalanceOrder) -> VettedPlan:
         """Return the plan of an order if it may begin now.
@@ -248,6 +250,14 @@ def to_api_plan(plan: VettedPlan) -> api.RebalancePlan:
         notes=plan.notes,
         nodes=plan.nodes,
     )
+
+
+def _write_update_note(view: Snapshot, plan: VettedPlan) -> Iterator[str]:
+    """Yield how to take the ways out of the plan in a Docker Swarm without a restart."""
+    reasons = [(each.service, each.reason) for each in plan.kept] + [(each.service, each.why) for each in plan.refused]
+    advice = " ".join(f"{api.name_of(service)} {why}" for key, why in reasons if (service := view.service(key)))
+    services = (each for each in view.services() if load_promise(view, each.id).edits_placement)
+    return write_mount_order_note(services if advice else (), advice)
 
 
 def _differences(wanted: Sequence[tuple[api.TaskId, api.NodeId]], plan: VettedPlan, view: Snapshot) -> Iterable[str]:
