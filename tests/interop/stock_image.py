@@ -21,8 +21,8 @@ LIBRARIES = (
 )
 BASE = "python-of-this-machine"
 USERS = "root:x:0:0::/root:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n"
-#: Timeout of the download and of the build, on a busy machine.
-BUILD_SECONDS = 400.0
+#: Timeout of the download and of the build. pip computes for minutes, which a busy machine multiplies.
+BUILD_SECONDS = 1200.0
 
 
 def build_image(host: Host, name: str = "swarmlab") -> None:

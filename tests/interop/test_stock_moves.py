@@ -31,7 +31,7 @@ def opened() -> Iterator[Stage]:
         yield made
 
 
-@pytest.mark.timeout(1200)  # One chapter builds an image of swarmlab.
+@pytest.mark.timeout(2400)  # One chapter builds an image of swarmlab.
 @parametrize_chapters(CHAPTERS, SHORT)
 def test_chapter(opened: Stage, chapter: Callable[[Stage], None]) -> None:
     """Run the chapter."""

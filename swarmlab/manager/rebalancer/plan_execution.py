@@ -1,4 +1,4 @@
-"""A plan under way: how far each of its moves is."""
+"""A plan under way: how far each of its moves is. Also the event records of plans."""
 
 from collections.abc import Iterator
 
@@ -6,9 +6,10 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.planner import PlanScope
+from swarmlab.component import Effect, Record
+from swarmlab.manager.rebalancer.planner import PlanScope, VettedPlan
 from swarmlab.manager.rebalancer.state import PlanRecord
-from swarmlab.plugin import Move
+from swarmlab.plugin import Move, Trigger
 
 #: Outcomes of moves; see `Move.outcome`.
 MOVED, FAILED, LEFT, WAITS, BEGUN = "moved", "failed", "left", "waits", "begun"
@@ -79,3 +80,39 @@ class PlanExecution(Struct, kw_only=True):
         whys = (move.why for outcome in (FAILED, LEFT) for move in self.moves if move.outcome == outcome)
         state, why = STOPPED if failed or left or self.disturbance else DONE, self.disturbance or str(next(whys, ""))
         return replace(self.record, state=state, moved=self.count(MOVED), failed=failed, why=why)
+
+
+def to_plan_record(plan: VettedPlan, trigger: Trigger, number: int) -> Record:
+    """Return the event record of a plan. Its number is 0 if it does not begin."""
+    fields = {
+        "plan": number,
+        "trigger": trigger.kind,
+        "nodes": list(trigger.nodes),
+        "version": plan.version,
+        "strategy": plan.strategy,
+        "moves": [
+            {
+                "task": move.task,
+                "service": move.service,
+                "from": move.source,
+                "to": move.to,
+                "reason": move.reason,
+                "gain": move.gain,
+                "cost": move.cost,
+            }
+            for move in plan.moves
+        ],
+        "bound": plan.bound,
+        "before": plan.before,
+        "after": plan.after,
+        "kept": [{"service": kept.service, "reason": kept.reason} for kept in plan.kept],
+        "refused": [{"task": move.task, "to": move.to, "why": str(move.why)} for move in plan.refused],
+    }
+    return Record("rebalance-plan", fields | ({"notes": list(plan.notes)} if plan.notes else {}))
+
+
+def to_trial_records(plan: VettedPlan) -> Iterator[Effect]:
+    """Yield a record of each move that a trial does not make."""
+    for move in plan.moves:
+        fields = {"task": move.task, "service": move.service, "slot": move.slot, "from": move.source, "to": move.to}
+        yield Record("rebalance-trial", {**fields, "order": move.order, "reason": move.reason})

@@ -323,45 +323,45 @@ class PlanExecutor:
 
     def on_begun(self, event: MoveBegun) -> None:
         """Take the task, slot and target that a move really has: for its result, the budgets and the cool-down."""
-        found = self._at_mover.setdefault(event.requested, _OpenMove(event.move, None))
-        planned, actual = found.move, event.move
-        found.move, found.new = replace(planned, task=actual.task, slot=actual.slot, to=actual.to), event.new
+        open_move = self._at_mover.setdefault(event.requested, _OpenMove(event.move, None))
+        planned, actual = open_move.move, event.move
+        open_move.move, open_move.new = replace(planned, task=actual.task, slot=actual.slot, to=actual.to), event.new
         self._tasks |= {actual.task, event.new}
-        if found.place is not None and self.execution is not None:
-            self.execution.set_begun(found.place, actual, event.new)
+        if open_move.place is not None and self.execution is not None:
+            self.execution.set_begun(open_move.place, actual, event.new)
             if self.execution.planned_tasks:
                 changes = {"task": actual.task, "slot": actual.slot, "target": actual.to, "new_task": event.new}
                 self.state_writer.enqueue(lambda state: state.with_last_move(planned.task, **changes))
 
     def on_ended(self, event: MoveEnded, context: VettingContext) -> Iterator[Effect]:
         """Fail the move, or begin its monitor."""
-        found = self._at_mover.pop(event.requested, None)
-        if found is None:
+        open_move = self._at_mover.pop(event.requested, None)
+        if open_move is None:
             return
-        service = context.snapshot.service(found.move.service)
+        service = context.snapshot.service(open_move.move.service)
         if event.why and str(event.why) == context.state.blocking_reason:
-            yield from self._finish(found, LEFT, event.why)
+            yield from self._finish(open_move, LEFT, event.why)
         elif event.why:
-            yield from self._fail(found, event.why, event.scope, context)
+            yield from self._fail(open_move, event.why, event.scope, context)
         elif service is None:
-            yield from self._finish(found, MOVED, "")
+            yield from self._finish(open_move, MOVED, "")
         else:
             update = api.update_config(service.spec)
-            found.monitored_until = api.after(context.now, update.monitor or api.Duration(0))
-            self._monitored.append(found)
+            open_move.monitored_until = api.after(context.now, update.monitor or api.Duration(0))
+            self._monitored.append(open_move)
             if _parallelism(service, context.snapshot):
-                until = max(found.monitored_until, api.after(context.now, update.delay))
-                self.state_writer.enqueue(lambda state: state.with_last_move(found.move.task, rests_until=until))
+                until = max(open_move.monitored_until, api.after(context.now, update.delay))
+                self.state_writer.enqueue(lambda state: state.with_last_move(open_move.move.task, rests_until=until))
         yield from self.continue_plan(context)
 
     def fail_unanswered(self, context: VettingContext) -> Iterator[Effect]:
         """Fail the requested moves that the mover has neither begun nor queued."""
         checks = MoveChecks(context if self.execution is None else self.execution.scope.widen(context))
-        for task, found in list(self._at_mover.items()):
-            if not found.new and not found.is_queued:
+        for task, open_move in list(self._at_mover.items()):
+            if not open_move.new and not open_move.is_queued:
                 del self._at_mover[task]
-                why = checks.permanent_objection(found.move) or "the orchestrator did not begin it"
-                yield from self._finish(found, FAILED, why)
+                why = checks.permanent_objection(open_move.move) or "the orchestrator did not begin it"
+                yield from self._finish(open_move, FAILED, why)
         yield from self.continue_plan(context)
 
     # --- results
@@ -369,18 +369,18 @@ class PlanExecutor:
     def _check_monitored(self, context: VettingContext) -> Iterator[Effect]:
         """End the moves whose new task has failed, was stopped by others, or has run for the whole monitor."""
         view = context.snapshot
-        for found in list(self._monitored):
-            new, service = view.task(found.new), view.service(found.move.service)
-            is_over = context.now >= (found.monitored_until or 0) and _has_left(found.move, view)
+        for open_move in list(self._monitored):
+            new, service = view.task(open_move.new), view.service(open_move.move.service)
+            is_over = context.now >= (open_move.monitored_until or 0) and _has_left(open_move.move, view)
             if new is not None and service is not None and _has_failed(new):
                 monitor = format_duration(api.update_config(service.spec).monitor or api.Duration(0))
                 text = "the new task ended within the monitor of {}, so a replica was missing: {}"
                 why = api.Reason("other", text, (monitor, new.status.err or new.status.state.name))
-                self._monitored.remove(found)
-                yield from self._fail(found, why, "target", context)
+                self._monitored.remove(open_move)
+                yield from self._fail(open_move, why, "target", context)
             elif new is None or not is_live(new) or is_over:
-                self._monitored.remove(found)
-                yield from self._finish(found, MOVED, "")
+                self._monitored.remove(open_move)
+                yield from self._finish(open_move, MOVED, "")
 
     def on_late_failure(self, task: api.Task, held: Sequence[MoveRecord], context: VettingContext) -> Iterator[Effect]:
         """Fail the move whose slot has lost this task after the monitor. `held`: as `find_held_moves` returns them."""
@@ -418,27 +418,27 @@ class PlanExecutor:
                         self.state_writer.enqueue(partial(RebalancerState.with_corrected_plan, plan=record))
 
     def _fail(
-        self, found: _OpenMove, why: api.Reason | str, scope: FailureScope, context: VettingContext
+        self, open_move: _OpenMove, why: api.Reason | str, scope: FailureScope, context: VettingContext
     ) -> Iterator[Effect]:
         """End a move that has failed. If it would fail again, store that, and have its replica brought back."""
-        move = found.move
+        move = open_move.move
         if scope:
             target = move.to if scope == "target" else api.NodeId("")
             failure = api.FailedMove(at=context.now, service=move.service, target=target, why=str(why))
             self.state_writer.enqueue(partial(RebalancerState.with_failure, failure=failure))
             if self.execution is not None:
                 self.execution.has_lasting_failure = True
-            if found.new and move.source:
+            if open_move.new and move.source:
                 yield PostEvent(self._mover, ReturnRequested(move))
-        yield from self._finish(found, FAILED, why)
+        yield from self._finish(open_move, FAILED, why)
 
-    def _finish(self, found: _OpenMove, outcome: str, why: api.Reason | str) -> Iterator[Effect]:
+    def _finish(self, open_move: _OpenMove, outcome: str, why: api.Reason | str) -> Iterator[Effect]:
         """Set the result of a move. After a failure, the waiting moves of its service are left."""
-        self._tasks -= {found.move.task, found.new}
-        if self.execution is not None and found.place is not None:
-            yield from self._records([self.execution.set_outcome(found.place, outcome, why)])
+        self._tasks -= {open_move.move.task, open_move.new}
+        if self.execution is not None and open_move.place is not None:
+            yield from self._records([self.execution.set_outcome(open_move.place, outcome, why)])
             if outcome == FAILED:
-                yield from self._records(self.execution.leave_waiting(SERVICE_FAILED, found.move.service))
+                yield from self._records(self.execution.leave_waiting(SERVICE_FAILED, open_move.move.service))
 
     def _records(self, moves: Iterable[Move]) -> Iterator[Effect]:
         """Return the event record of each move that ended or was left."""
@@ -522,10 +522,12 @@ def _has_failed(task: api.Task) -> bool:
     return task.status.state in _FAILURES and task.desired_state < api.TaskState.REMOVE
 
 
-def _may_cost_replica(found: _OpenMove, view: Snapshot) -> bool:
+def _may_cost_replica(open_move: _OpenMove, view: Snapshot) -> bool:
     """Return whether a stop-first move has a task that counts as a running replica: the old or the new one."""
-    old = view.task(found.move.task)
-    return found.move.order == STOP_FIRST and ((old is not None and is_live(old)) or _runs(view.task(found.new)))
+    old = view.task(open_move.move.task)
+    return open_move.move.order == STOP_FIRST and (
+        (old is not None and is_live(old)) or _runs(view.task(open_move.new))
+    )
 
 
 def _has_left(move: Move, view: Snapshot) -> bool:

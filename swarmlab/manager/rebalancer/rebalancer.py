@@ -1,7 +1,36 @@
 """The rebalancer component: decides when to plan moves, and runs one plan at a time.
 
-It connects four parts. `PendingTriggers` collects the changes that may call for moves. `PlanTiming`, which has the
-table of states, decides when a plan is due. `plan_moves` makes that plan, and `PlanExecutor` carries it out.
+**The problem.** Causes for moves come at any time, also while tasks move, and the moves are changes themselves. An
+operator may pause or change the rules meanwhile, and the leader may change.
+
+**The idea.** `PendingTriggers` collects the causes, `PlanTiming` decides when a plan is due, `plan_moves` makes it, and
+`PlanExecutor` carries it out. This class passes each event to these parts. Causes that come while it cannot plan are
+kept, and one later plan answers all of them.
+
+**The states** follow from those parts: *blocked* if the stored state is paused or halted, *moving* while the executor
+is busy, *due* with `has_pending_plan`, and otherwise *idle*. `plan_timing` has the timers within *due*.
+
+| state | event | the rebalancer | next state |
+|---|---|---|---|
+| idle | a trigger | sets the timer | due |
+| idle | the mover reports an outdated plan | sets the timer | due |
+| idle | a requested plan | begins it | moving |
+| due | the plan has moves | begins it | moving |
+| due | the plan has no moves | | idle |
+| due | the plan has moves, in a trial | records them | idle |
+| due | the hours allow no plan | waits for them | due |
+| due | a pause | | blocked |
+| moving | a trigger | keeps it | moving |
+| moving | the plan ends with a moved task | plans again: more may be possible | due |
+| moving | the plan ends with a lasting failure | plans again: other targets may do | due |
+| moving | the plan ends with a passing failure | | idle |
+| moving | a disturbed task | halts; moves that have begun go on | blocked |
+| moving | a new leader | drops the plan | due |
+| blocked | a trigger | keeps it | blocked |
+| blocked | a resumption | sets the timer | due |
+
+In the mode "plan", nothing is due. Plans that undo each other or keep failing halt it, too: see `OscillationDetector`
+and `RebalancerState.with_result`.
 """
 
 from collections import Counter
@@ -28,7 +57,7 @@ from swarmlab.manager.moves import (
 )
 from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, LossTimes, NodeLosses
 from swarmlab.manager.rebalancer.oscillation import OscillationDetector
-from swarmlab.manager.rebalancer.plan_execution import MOVED, UNDER_WAY
+from swarmlab.manager.rebalancer.plan_execution import MOVED, UNDER_WAY, to_plan_record, to_trial_records
 from swarmlab.manager.rebalancer.plan_executor import PlanExecutor, find_held_moves, find_lost_replicas
 from swarmlab.manager.rebalancer.plan_timing import PlanTiming, RebalancerTimer
 from swarmlab.manager.rebalancer.planner import VettedPlan, plan_moves
@@ -79,9 +108,7 @@ class PlanningMemory(NamedTuple):
 class Rebalancer:
     """Requests moves from the rebalance strategy, and has them made a few at a time.
 
-    It plans when there is a trigger, such as a new node. Only one plan runs at a time. It plans again after a plan that
-    moved a task, and when a task ends that may have blocked a move. In the mode "plan", it plans on request only. The
-    state that must survive a change of leader is in the store: `RebalancerState`.
+    The state that must survive a change of leader is in the store: `RebalancerState`.
 
     The cost of a commit grows with its changes, the cost of a plan with the cluster.
 
@@ -190,6 +217,10 @@ class Rebalancer:
         nodes = self._triggers.arrivals
         return VettingContext(self._view, self.state, trigger, nodes.flapping, now, nodes.arrived, nodes.losses.times)
 
+    def _context(self, now: api.Instant) -> VettingContext:
+        """Return the context for the executor, which takes the trigger from its own plan."""
+        return self.vetting_context(Trigger("drift"), now)
+
     # --- events
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
@@ -206,8 +237,7 @@ class Rebalancer:
                 self._view = view
                 return self._on_commit(changes, now)
             case Proposed():
-                context = self.vetting_context(Trigger("drift"), now)
-                return self._run_executor(self.plan_executor.on_proposal_result(event, context), now)
+                return self._run_executor(self.plan_executor.on_proposal_result(event, self._context(now)), now)
             case PlanRequested(plan):
                 return self._on_plan_requested(plan, now)
             case TimerFired(name=timer):
@@ -217,11 +247,9 @@ class Rebalancer:
             case MoveBegun():
                 self.plan_executor.on_begun(event)
             case MoveEnded():
-                context = self.vetting_context(Trigger("drift"), now)
-                return self._run_executor(self.plan_executor.on_ended(event, context), now)
+                return self._run_executor(self.plan_executor.on_ended(event, self._context(now)), now)
             case NewTaskFailed():
-                context = self.vetting_context(Trigger("drift"), now)
-                return self._run_executor(self.plan_executor.on_new_task_failed(event, context), now)
+                return self._run_executor(self.plan_executor.on_new_task_failed(event, self._context(now)), now)
             case PlanOutdated():
                 return self._plan_again(now)
             case TaskDisturbed(why):
@@ -266,8 +294,7 @@ class Rebalancer:
             case RebalancerTimer.USAGE:
                 yield from self._read_usage(now)
             case RebalancerTimer.PACE:
-                context = self.vetting_context(Trigger("drift"), now)
-                yield from self._run_executor(self.plan_executor.continue_plan(context), now)
+                yield from self._run_executor(self.plan_executor.continue_plan(self._context(now)), now)
             case RebalancerTimer.STABLE:
                 before = self.flapping
                 self._triggers.arrivals.release_stable_nodes(now)
@@ -335,30 +362,32 @@ class Rebalancer:
         if nodes and self.state.failures and any(map(_opens_node, changes)):
             yield from self._check_lost_replicas(now)
         if nodes:
-            yield from self._set_stable_timer()
-            for node in self.flapping:
-                if node not in flapping:
-                    why = (
-                        f"it was lost {REPEATED_LOSSES} times within {format_duration(FLAPPING_WINDOW)}; no task moves "
-                        f"to it until it has been ready for {format_duration(self.state.settings.stable)}"
-                    )
-                    yield Record("node-flapping", {"node": node, "reason": why})
-            self._save_flapping(flapping)
+            yield from self._report_flapping(flapping)
         if self.is_automatic:
             yield from self._update_timers(due, now)
         if self._executor is not None and (moves or (nodes and busy) or self._executor.execution is not None):
-            context = self.vetting_context(Trigger("drift"), now)
-            yield from self._run_executor(self._executor.continue_plan(context), now)
+            yield from self._run_executor(self._executor.continue_plan(self._context(now)), now)
+
+    def _report_flapping(self, before: tuple[api.NodeId, ...]) -> Iterator[Effect]:
+        yield from self._set_stable_timer()
+        for node in self.flapping:
+            if node not in before:
+                why = (
+                    f"it was lost {REPEATED_LOSSES} times within {format_duration(FLAPPING_WINDOW)}; no task moves "
+                    f"to it until it has been ready for {format_duration(self.state.settings.stable)}"
+                )
+                yield Record("node-flapping", {"node": node, "reason": why})
+        self._save_flapping(before)
 
     def _check_lost_replicas(self, now: api.Instant) -> Iterator[Effect]:
         """Bring back the replicas that failed while no rebalancer ran, or while no node could take them."""
-        for task in find_lost_replicas(self.vetting_context(Trigger("drift"), now)):
+        for task in find_lost_replicas(self._context(now)):
             yield from self._check_held_moves(task, now)
 
     def _check_held_moves(self, task: api.Task, now: api.Instant) -> Iterator[Effect]:
         """Fail the earlier move whose slot has lost this task on the target, if its cool-down is not over."""
         if self._executor is None or not self._executor.is_part(task):
-            context = self.vetting_context(Trigger("drift"), now)
+            context = self._context(now)
             if held := find_held_moves(task, context):
                 yield from self.plan_executor.on_late_failure(task, held, context)
 
@@ -494,7 +523,7 @@ class Rebalancer:
         if begins:
             yield from self._run_executor(self.plan_executor.begin(plan, context), now)
         else:
-            yield from _trial_records(plan)
+            yield from to_trial_records(plan)
             self._waiting.postpone(plan.next_movable)
         yield from self._set_room_timer(soon)
 
@@ -541,7 +570,7 @@ class Rebalancer:
         if begins:
             yield from self._run_executor(self.plan_executor.begin(plan, self.vetting_context(trigger, now)), now)
         else:
-            yield from _trial_records(plan)
+            yield from to_trial_records(plan)
 
     def _on_plan_requested(self, plan: VettedPlan, now: api.Instant) -> Iterator[Effect]:
         trigger = Trigger("manual")
@@ -553,31 +582,7 @@ class Rebalancer:
     def _plan_record(self, trigger: Trigger, plan: VettedPlan, *, begins: bool) -> Record:
         """Return the event record of a plan, and count its blocked moves."""
         self.blocked_moves = Counter(api.to_reason(move.why).code for move in plan.refused)
-        fields = {
-            "plan": self.plan_executor.next_number(self.state) if begins else 0,
-            "trigger": trigger.kind,
-            "nodes": list(trigger.nodes),
-            "version": plan.version,
-            "strategy": plan.strategy,
-            "moves": [
-                {
-                    "task": move.task,
-                    "service": move.service,
-                    "from": move.source,
-                    "to": move.to,
-                    "reason": move.reason,
-                    "gain": move.gain,
-                    "cost": move.cost,
-                }
-                for move in plan.moves
-            ],
-            "bound": plan.bound,
-            "before": plan.before,
-            "after": plan.after,
-            "kept": [{"service": kept.service, "reason": kept.reason} for kept in plan.kept],
-            "refused": [{"task": move.task, "to": move.to, "why": str(move.why)} for move in plan.refused],
-        }
-        return Record("rebalance-plan", fields | ({"notes": list(plan.notes)} if plan.notes else {}))
+        return to_plan_record(plan, trigger, self.plan_executor.next_number(self.state) if begins else 0)
 
     def _run_executor(self, effects: Iterator[Effect], now: api.Instant) -> Iterator[Effect]:
         """Return the effects of the plan executor. If they end a plan that moved a task, request the next plan."""
@@ -597,10 +602,9 @@ class Rebalancer:
     def _blocking_objects(self, plan: VettedPlan, trigger: Trigger) -> frozenset[api.NodeId | api.ServiceId]:
         rules = SlotRules(self.vetting_context(trigger, api.Instant(0)))
         services = {kept.service for kept in plan.kept} | {move.service for move in plan.refused}
-        found = (self._view.service(each) for each in services)
         waiting = {
             service.id
-            for service in found
+            for service in map(self._view.service, services)
             if service is not None
             and (
                 load_promise(self._view, service.id).picks_task
@@ -610,13 +614,6 @@ class Rebalancer:
         if not waiting:
             return frozenset()
         return frozenset(waiting | set(trigger.nodes) | {move.to for move in plan.refused})
-
-
-def _trial_records(plan: VettedPlan) -> Iterator[Effect]:
-    """Yield a record of each move that a trial does not make."""
-    for move in plan.moves:
-        fields = {"task": move.task, "service": move.service, "slot": move.slot, "from": move.source, "to": move.to}
-        yield Record("rebalance-trial", {**fields, "order": move.order, "reason": move.reason})
 
 
 def _ended(change: api.Change) -> bool:
