@@ -117,7 +117,9 @@ def find_cancelled(service: Json, tasks: Sequence[Json]) -> Json | None:
         return None
     if before is None:  # Docker has rolled back by itself. The same update would fail again, without end.
         return _recover_spec(service, tasks) or None
-    return to_owner_spec(before) if find_repeat_label(before) or _is_parked(service["Spec"], before) else None
+    if _is_parked(service["Spec"], before):  # Without a label, the next write would be the last one of the table.
+        return with_repeat_label(before, "cancelled")
+    return to_owner_spec(before) if find_repeat_label(before) else None
 
 
 def _recover_spec(service: Json, tasks: Sequence[Json]) -> Json:
@@ -147,7 +149,7 @@ def find_first_updated(service: Json, tasks: Sequence[Json]) -> Json | None:
 def find_repeat(service: Json) -> Json | None:
     """Return the owner's spec of an update that was taken back, and has to be repeated; None if there is none."""
     before = service.get("PreviousSpec")
-    is_reverted = find_repeat_label(service["Spec"]) and find_label(service["Spec"]) is None
+    is_reverted = find_repeat_label(service["Spec"]) == NOT_DUE and find_label(service["Spec"]) is None
     if update_state(service).startswith("rollback"):
         return None
     return to_owner_spec(before) if is_reverted and before is not None and find_label(before) is not None else None
