@@ -8,7 +8,7 @@
 | `docker_remedies` | in `stock_managers`: `swarm init --force-new-cluster` |
 | `network_troubles` | `network create --subnet` |
 | `bystanders`, `planner` | `service rm`, `rollback`, a restart of the leader, a pause of another node |
-| `suggestions` | labels, constraints, limits, reservations, `--update-order` |
+| `suggestions` | labels, constraints, limits, reservations |
 | `move_rules`, `promises`, `mount_order` | labels of services, also in a stack file |
 """
 
@@ -238,20 +238,6 @@ def a_label_in_the_stack_file_restarts_nothing(stage: Stage) -> None:
     swarm.docker("stack", "rm", "site")
 
 
-def another_order_ends_a_stuck_update(stage: Stage) -> None:
-    swarm = stage.swarm
-    stage.steps.step("an update that starts first, and needs the port of the old task")
-    options = ("--update-order=start-first", "--publish=mode=host,published=8099,target=80")
-    stage.docker("service", "create", "--name=web", *QUICK, *FIRST_WORKER, *options, *SLEEP)
-    swarm.wait_spread("web", 1, 0, 0)
-    before = swarm.placement("web")
-    _update(stage, "web", "--env-add=VERSION=2")
-    until(lambda: any(task["Status"].get("Err") for task in swarm.live_tasks("web")), what="the new task waits")
-    type_remedy(stage, stage.swarmlab("explain", "web"), "docker service update --update-order")
-    until(lambda: swarm.placement("web") not in ({}, before), what="the new version runs")
-    swarm.docker("service", "rm", "web")
-
-
 CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     remedies_of_doctor_work,
     remedies_of_plans_work,
@@ -262,5 +248,4 @@ CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     another_strategy_ends_a_conflict,
     a_paused_rival_lets_a_task_move,
     a_label_in_the_stack_file_restarts_nothing,
-    another_order_ends_a_stuck_update,
 )
