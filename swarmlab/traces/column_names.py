@@ -69,6 +69,7 @@ _UNITS: Mapping[str, Mapping[str, object]] = {
 #: {part of a header, or word after the unit: what a column's numbers are for}. Other numbers are for the whole row.
 _BASES = {"node": "node", "pod": "node", "cpu": "cpu", "core": "cpu"}
 _BASIS = re.compile(rf"per({'|'.join(_BASES)})")
+_SEPARATORS = re.compile(r"[^a-z0-9%]+")
 
 
 class ChosenColumn(NamedTuple):
@@ -137,11 +138,12 @@ class ColumnNames:
             else:
                 places = [place for place, header in enumerate(squeezed) if header == squeeze(column.header)]
             take(name, places[0] if places else None)
+        whole_line = " ".join(squeezed)
         for name, others in self._known.items():
             if name in self.chosen:
                 continue
             for word in (squeeze(name), *others):
-                if any(
+                if word in whole_line and any(
                     take(name, place)
                     for units in (False, True)
                     for place, header in enumerate(squeezed)
@@ -247,4 +249,4 @@ def _units(name: str) -> Mapping[str, object]:
 
 def squeeze(header: str) -> str:
     """Return a header without the signs between its words."""
-    return re.sub(r"[^a-z0-9%]+", "", header.lower())
+    return _SEPARATORS.sub("", header.lower())

@@ -274,7 +274,7 @@ def _find_entry_points(_folders: object) -> list[tuple["EntryPoint", str]]:
 def _folder_state(path: str) -> tuple[str, int, int]:
     """Return a value that changes if a package is installed in the folder, or removed from it."""
     try:
-        status = Path(path).stat()
+        status = os.stat(path or ".")  # noqa: PTH116 - each host calls it for each folder, and a Path doubles the time
     except OSError:
         return path, 0, 0
     return path, status.st_ino, status.st_mtime_ns
