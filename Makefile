@@ -2,7 +2,7 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
-# Runtime dependencies are installed first, so that `make run` does not wait for development tools.
+# Runtime dependencies have their own target, so that `make run` does not wait for development tools.
 RUNS := $(VENV)/.runs
 STAMP := $(VENV)/.installed
 JS_TOOLS := $(VENV)/javascript/.installed
@@ -15,16 +15,19 @@ unexport PYTHONDONTWRITEBYTECODE
 
 install: $(STAMP)
 
-$(RUNS): pyproject.toml
+$(BIN)/pip:
 	$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11) and f"swarmlab needs Python 3.11 or newer, this is {sys.version.split()[0]}: make PYTHON=python3.11")'
 	$(PYTHON) -m venv $(VENV)
+
+$(RUNS): pyproject.toml | $(BIN)/pip
 	$(BIN)/python -m pip install --quiet --editable .
 	@touch $(RUNS)
 
-# The tests import a small part of the tools' files, so Python compiles them on demand.
-$(STAMP): $(RUNS) .ci/constraints.txt
-	$(BIN)/python -m pip install --quiet --no-compile --constraint .ci/constraints.txt --editable '.[dev]'
-	@touch $(STAMP)
+# The tests import a small part of the installed files, so Python compiles them on demand.
+quick check test live: INSTALL_FLAGS := --no-compile
+$(STAMP): pyproject.toml .ci/constraints.txt | $(BIN)/pip
+	$(BIN)/python -m pip install --quiet $(INSTALL_FLAGS) --constraint .ci/constraints.txt --editable '.[dev]'
+	@touch $(RUNS) $(STAMP)
 
 # A cluster with four workers on this machine, until Ctrl-C.
 run: $(RUNS)
@@ -52,8 +55,11 @@ live: $(STAMP)
 	.ci/test --live $(TESTS)
 
 # The tests with the marker `long`: load tests and long stories. Those of tests/interop are left to `make interop`.
+# The load tests of overlays run by themselves, since their clients need the processors.
+OVERLAY_LOAD := tests/overlay/test_overlay_load.py
 long: $(STAMP)
-	.ci/test --live -n 4 --dist loadgroup -m long --ignore tests/interop
+	.ci/test --live -n 4 --dist loadgroup -m long --timeout 900 --ignore tests/interop --ignore $(OVERLAY_LOAD); \
+	status=$$?; .ci/test --live $(OVERLAY_LOAD) && exit $$status
 
 # All random searches with new seeds, for a night: make soak MINUTES=480.
 MINUTES ?= 480
@@ -92,7 +98,7 @@ $(VENV)/ray/.installed: pyproject.toml
 	@touch $@
 
 # Node, and the formatter, linter and type check for JavaScript. Only `make check` needs them.
-$(JS_TOOLS): .ci/javascript | $(RUNS)
+$(JS_TOOLS): .ci/javascript | $(STAMP)
 	.ci/javascript install
 	@touch $@
 

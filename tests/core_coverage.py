@@ -1,6 +1,6 @@
 """Line coverage of the packages without I/O, by their fast tests: a tracer makes simulations much slower.
 
-As a plugin of pytest, this module traces only those tests. As a program, it checks the result of `make test`: each
+As a plugin of pytest, this module traces only those tests. As a program, it ends `make test COVERAGE=yes`: each
 package of `CORES` in test_tidy.py, the strategies and the plugins must reach `REQUIRED_PERCENT`, each by itself.
 
 Not counted are the modules with I/O that `NOT_CORES` names, those of `UNTRACED`, and swarmlab/reproduce/roadef, whose

@@ -1,4 +1,4 @@
-"""Gives the marker `live` to the tests that start real programs. `make test` leaves them to `make live`."""
+"""Gives the marker `live` to the slow tests that start real programs. `make test` leaves them to `make live`."""
 
 from pathlib import Path
 
@@ -35,10 +35,43 @@ PREFIXES = (
     "local_cluster/",
     "relay/",
     "strategies/optimal/test_optimal_live.py",
+    # Processes of swarmlab: clusters, commands and candidates.
+    "attached_swarm/test_commands.py",
+    "cli/diagnosis/test_cli_doctor.py::test_the_engine_is_that_of_the_node",
+    "cli/laboratory/test_cli_ab.py::test_a_file_as_it_was_at_a_commit",
+    "cli/laboratory/test_cli_ab.py::test_a_strategy_that_packs_is_worse_by_balance",
+    "cli/laboratory/test_cli_plugin.py::test_what_is_checked_is_reported",
+    "cli/output/test_cli_terminal.py",
+    "cli/service/test_cli_service_health.py::test_a_real_crash_loop_is_an_error",
+    "cli/strategy/test_cli_strategy.py::test_a_choice_that_ends_rebalancing_warns",
+    "cli/strategy/test_cli_strategy.py::test_the_files_of_a_cluster",
+    "cli/swarm/test_cli_swarm.py",
+    "cli/swarm/test_docker_env.py",
+    "docker_api/test_process.py",
+    "edges/grpc/test_raft_kill.py",
+    "edges/plugins/",
+    "experiment/test_candidate_process.py",
+    "experiment/test_job_models.py::test_plugin_check_calls_the_hooks_of_jobs",
+    "strategy_search/test_cheats.py",
+    "strategy_search/test_evaluate.py",
+    "strategy_search/test_evolve.py",
+    # Another Python, with another hash seed or for pytest.
+    "cli/laboratory/test_cli_plugin.py::test_the_tests_of_",
+    "sim/test_random_manager_faults.py::test_a_seed_writes_the_same_log_under_any_hash_seed",
+    "sim/test_scenarios.py::test_decision_log_is_the_same_under_any_hash_seed",
+    "test_searches.py::test_a_seed_that_failed_runs_always",
+    "testing/test_conformance.py::test_no_shipped_strategy_depends_on_the_hash_seed",
+    # The compiler numba, and long runs of the solver.
+    "cli/laboratory/test_cli_roadef.py",
+    "reproduce/roadef/",
+    "reproduce/test_prism.py",
+    "reproduce/test_roadef_bench.py",
     # Earlier releases and other tools, which are installed first, and the commands of the manual.
     "compat/test_stored_data.py",
     "docs/test_manual.py::test_commands_of_a_page",
+    "experiment/test_code_versions.py",
     "experiment/test_github_action.py",
+    "overlay/test_overlay_managers.py::test_the_last_release_",
     "strategy_search/test_evolve_tools.py",
 )
 #: The story in which a node returns stays in `make test`.

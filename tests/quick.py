@@ -200,7 +200,7 @@ def main(words: list[str]) -> int:
         if status == pytest.ExitCode.NO_TESTS_COLLECTED:
             status = 0
     print_files(f"{len(changed)} changed files. The nearest test files", files)
-    print_files("Left to `make test` and `make long`, with the slow tests of the others", distances.keys() - files)
+    print_files("Left to the other targets, with the slow tests of the others", distances.keys() - files)
     status = max([status, *(check.wait() for check in checks)])
     print(f"\nquick: {'FAILED; the output of pytest and ruff is above the lists' if status else 'passed'}")
     return status

@@ -11,6 +11,8 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+import msgspec
+
 from swarmlab import api
 from swarmlab.docker_json import format_time
 
@@ -164,7 +166,9 @@ class SwarmKitModel:
 
     def read(self, service: str) -> tuple[Json | None, tuple[Json, ...]]:
         """Return the service and its tasks."""
-        return copy.deepcopy((self.services.get(service), tuple(self.tasks_of(service))))
+        answer = msgspec.json.encode((self.services.get(service), tuple(self.tasks_of(service))))
+        data, tasks = msgspec.json.decode(answer)
+        return data, tuple(tasks)
 
     def read_nodes(self) -> list[Json]:
         """Return all nodes."""
