@@ -49,8 +49,8 @@ quick: $(STAMP)
 test: $(STAMP)
 	.ci/test $(TESTS)
 
-# The tests with real programs. With root, Debian packages are installed, and a Docker Engine is started if none answers.
-# With micromamba, Kubernetes is installed.
+# The tests with real programs, and further seeds. With root, Debian packages are installed, and a Docker Engine is
+# started if none answers. With micromamba, Kubernetes is installed.
 live: $(STAMP)
 	.ci/test --live $(TESTS)
 

@@ -4,9 +4,12 @@ A test with the marker `search(count)` gets that many seeds as its argument `see
 from which Hypothesis draws its examples. The seeds follow from the commit: each commit examines new cases, and all who
 repeat its tests examine the same ones. Without git, they are always the same. `make soak` draws new ones.
 
-A seed that fails is added to failed_seeds.txt. Those are examined in every run.
+A seed that fails is added to failed_seeds.txt. Those are examined at every commit.
+
+`make test` examines the first quarter of the new seeds of a test with the marker. The others get the marker `live`.
 """
 
+import math
 import random
 import re
 import subprocess
@@ -87,8 +90,10 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         seeds = [option.seed]
     else:
         drawn = random.Random(f"{option.draw} {test}").sample(range(10**6), count * option.times)
-        seeds = list(dict.fromkeys([*_failed_seeds()[test], *drawn]))
-    metafunc.parametrize(argument, seeds, ids=lambda seed: f"seed={seed}", indirect=argument == "hypothesis_seed")
+        seeds = list(dict.fromkeys([*drawn, *_failed_seeds()[test]]))
+    first = math.ceil(count / 4) if marker else len(seeds)
+    cases = [*seeds[:first], *(pytest.param(seed, marks=pytest.mark.live) for seed in seeds[first:])]
+    metafunc.parametrize(argument, cases, ids=lambda seed: f"seed={seed}", indirect=argument == "hypothesis_seed")
 
 
 @pytest.fixture
