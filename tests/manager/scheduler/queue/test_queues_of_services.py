@@ -3,7 +3,7 @@
 import random
 
 import pytest
-from manager.scheduler.job_cluster import JobCluster
+from manager.scheduler.queue.job_cluster import JobCluster
 
 from swarmlab import api
 from swarmlab.manager.scheduler.queue.turn_draft import JOB_BUDGET

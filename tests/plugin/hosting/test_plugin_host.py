@@ -41,7 +41,7 @@ from swarmlab.plugin.hosting.loading import Catalog, load_installed
 from swarmlab.plugin.jobs import TurnUpdate
 from swarmlab.testing import ManualProposer, SchedulerHarness, a_node, a_task, tasks_of
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 
 
 SHIPPED = [
