@@ -6,7 +6,13 @@ Gives: what a manager of swarmlab serves on its control socket; service specs to
 Never: runs tasks or replaces a manager.
 """
 
+from typing import TYPE_CHECKING
+
 from swarmlab.attached_swarm.attached_swarm import AttachedSwarm, SwarmConfig
 from swarmlab.attached_swarm.swarm_connection import SwarmConnection, connect_swarm
+from swarmlab.plugin.renamed import serve_old_names
 
 __all__ = ["AttachedSwarm", "SwarmConfig", "SwarmConnection", "connect_swarm"]
+
+if not TYPE_CHECKING:
+    __getattr__ = serve_old_names(__name__, globals())

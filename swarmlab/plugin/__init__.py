@@ -101,7 +101,7 @@ from swarmlab.plugin.nodes import (
 from swarmlab.plugin.objects import ServiceView, TaskView
 from swarmlab.plugin.pods import POD_SCORES, AssumedRequests, PodPreferences, SoftSpread
 from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
-from swarmlab.plugin.renamed import serve_old_modules, serve_old_names
+from swarmlab.plugin.renamed import MOVED_MODULES, serve_old_modules, serve_old_names
 from swarmlab.plugin.run_times import AGE_CLASSES, RUN_TIME_LABEL, RunTimeHistory, RunTimes, declared_run_time
 from swarmlab.plugin.simulated_jobs import JobNode, JobPeriod, JobResult, PlacedJob
 from swarmlab.plugin.strategy import API, Strategy, are_opposed
@@ -245,8 +245,4 @@ __all__ = [  # noqa: RUF022, grouped by reader
 if not TYPE_CHECKING:
     __getattr__ = serve_old_names(__name__, globals())
 
-#: Modules of `hosting` that earlier versions had here.
-_MOVED = (
-    "caller circuit_breaker hook_implementations host listing loading plan_evaluator pool registry reload validation"
-)
-serve_old_modules(__name__, {name: f"hosting.{name}" for name in _MOVED.split()})
+serve_old_modules(__name__, MOVED_MODULES[__name__])

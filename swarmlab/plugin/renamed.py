@@ -1,4 +1,4 @@
-"""Old names of the plugin API. Each one still works and emits a DeprecationWarning."""
+"""Old names of exports, members and modules. Each one still works and emits a DeprecationWarning."""
 
 import sys
 import warnings
@@ -38,6 +38,33 @@ RENAMED: Mapping[str, Mapping[str, str]] = {
         "Time": "VirtualClock",
         "Wanted": "ServiceCase",
         "drawn": "random_case",
+    },
+    "swarmlab.attached_swarm": {"AttachedConfig": "SwarmConfig"},
+}
+
+
+def _into(folder: str, modules: str) -> dict[str, str]:
+    return {old: f"{folder}.{old.rpartition('.')[2]}" for old in modules.split()}
+
+
+#: {package: {old name of a module: new name}}, both within the package.
+MOVED_MODULES: Mapping[str, Mapping[str, str]] = {
+    "swarmlab.plugin": {
+        **_into("hosting", "caller circuit_breaker hook_implementations host listing loading plan_evaluator pool"),
+        **_into("hosting", "registry reload validation"),
+    },
+    "swarmlab.manager.scheduler": {
+        "pods.pod_violations": "pod_violations",
+        **_into("columns", "demand devices node_columns node_table pods.node_traits pods.service_index"),
+        **_into("explain", "observed_pods suggestions"),
+        **_into("queue", "job_index job_queue queue_places turn_draft"),
+    },
+    "swarmlab.sim": {
+        **_into("managers", "disk manager_network replicated_managers"),
+        **_into("scenarios", "client_workload expectations linearizability manager_faults"),
+        **_into("scenarios", "scenario scenario_loader scenario_runner scenes"),
+        **_into("soak", "coroutines node_process operated_swarm operation_checks state_directory"),
+        **_into("soak", "random_manager_faults random_operations random_scenarios"),
     },
 }
 

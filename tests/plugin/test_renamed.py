@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from swarmlab.plugin import ClusterView, Host, Strategy
-from swarmlab.plugin.renamed import RENAMED
+from swarmlab.plugin.renamed import MOVED_MODULES, RENAMED
 from swarmlab.testing import SchedulerHarness, a_node, a_service
 
 
@@ -74,6 +74,9 @@ def test_members_of_a_view_have_their_old_names() -> None:
     assert set(ClusterView.__renamed__) == {"hurried", "misfit", "room", "wishes"}
 
 
-def test_modules_of_the_host_keep_their_old_paths():
-    with pytest.warns(DeprecationWarning, match="use swarmlab.plugin.hosting.host"):
-        assert importlib.import_module("swarmlab.plugin.host").Host is importlib.import_module("swarmlab.plugin").Host
+@pytest.mark.parametrize("package", MOVED_MODULES)
+def test_moved_modules_keep_their_old_paths(package: str) -> None:
+    for old, new in MOVED_MODULES[package].items():
+        with pytest.warns(DeprecationWarning, match=rf"^{package}\.{old} is deprecated: use {package}\.{new}$"):
+            module = importlib.import_module(f"{package}.{old}")
+        assert module is importlib.import_module(f"{package}.{new}")

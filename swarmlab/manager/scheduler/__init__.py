@@ -6,8 +6,14 @@ Gives: tasks that change from PENDING to ASSIGNED, or the reason in `status.err`
 evaluate placements.
 Never: changes a task that has a node unless a queue stops it, contacts a node, or keeps state that the store does not
 hold, except recent failures.
+
+Begin with `scheduler`, the component. It runs a `round` on a `view`, which applies the `filters`. Imports point from
+`scheduler` to `queue/`, `explain/`, the modules without a folder, `pods/` and `columns/`, in this order.
 """
 
 from swarmlab.manager.scheduler.scheduler import Scheduler, SchedulerColumns
+from swarmlab.plugin.renamed import MOVED_MODULES, serve_old_modules
 
 __all__ = ["Scheduler", "SchedulerColumns"]
+
+serve_old_modules(__name__, MOVED_MODULES[__name__])

@@ -5,3 +5,7 @@ Takes: views of the cluster, and the history of decisions.
 Gives: the answers of `swarmlab explain`.
 Never: changes a task.
 """
+
+from swarmlab.manager.scheduler.explain.explain import explain_observed_task, explain_service, explain_task
+
+__all__ = ["explain_observed_task", "explain_service", "explain_task"]
