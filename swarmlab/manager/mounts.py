@@ -85,7 +85,7 @@ def find_mounted_data(spec: api.TaskSpec) -> Iterator[MountedData]:
 
 def find_own_name(*texts: str) -> str:
     """Return the first template in these texts that names the node or the task; empty if there is none."""
-    return next((found[0] for text in texts if (found := _OWN_NAME.search(text))), "")
+    return next((template[0] for text in texts if (template := _OWN_NAME.search(text))), "")
 
 
 def is_bound_volume(driver: api.Driver) -> bool:

@@ -56,28 +56,26 @@ def find_node_troubles(
 ) -> list[NetworkTrouble]:
     """Return the troubles of nodes and of pairs of them. `port` is the cluster's data path port; 0: the default."""
     #: {trouble without its networks: their names}
-    found: dict[NetworkTrouble, list[str]] = {}
+    affected: dict[NetworkTrouble, list[str]] = {}
     for network in sorted(filter(api.is_own_overlay, networks), key=api.name_of):
         pairs = (
             _pair_trouble(pair, network, port or api.DATA_PATH_PORT)
             for pair in islice(_pairs(network, nodes), MOST_PAIRS)
         )
         for trouble in (*pairs, *(trouble for _, trouble in _node_troubles(network, nodes))):
-            found.setdefault(trouble, []).append(api.name_of(network))
-    return [replace(trouble, networks=tuple(names)) for trouble, names in found.items()]
+            affected.setdefault(trouble, []).append(api.name_of(network))
+    return [replace(trouble, networks=tuple(names)) for trouble, names in affected.items()]
 
 
 def find_full_subnets(networks: Iterable[api.Network], used: Counter[api.NetworkId]) -> list[NetworkTrouble]:
     """Return the networks that are nearly full. `used` has the sums of `held_addresses`."""
-    found = []
+    troubles = []
     for network in sorted((one for one in networks if used[one.id]), key=api.name_of):
         pools = [one for one in (network.ipam.configs if network.ipam is not None else ()) if "." in one.subnet]
         size = sum(map(_usable_addresses, pools))
         if size and used[network.id] >= NEARLY_FULL * size:
-            subnets, state = (
-                ", ".join(one.subnet for one in pools),
-                "full" if used[network.id] >= size else "nearly full",
-            )
+            subnets = ", ".join(one.subnet for one in pools)
+            state = "full" if used[network.id] >= size else "nearly full"
             trouble = NetworkTrouble(
                 cause="nearly-full",
                 networks=(api.name_of(network),),
@@ -85,8 +83,8 @@ def find_full_subnets(networks: Iterable[api.Network], used: Counter[api.Network
                 remedy="move services to a network with a larger subnet ('swarmlab network create --subnet'), or run "
                 "fewer tasks; an update or a move needs a free address for each new task",
             )
-            found.append(trouble)
-    return found
+            troubles.append(trouble)
+    return troubles
 
 
 def held_addresses(holder: api.StoreObject | None) -> Sequence[api.NetworkId]:
@@ -109,10 +107,10 @@ def unreached_nodes(network: api.Network, nodes: Sequence[api.Node], tasks: Iter
     any network, else the newer one. So it is the same for all networks of a service. `tasks` are read only if there is
     such a pair.
     """
-    found: dict[str, str] = {node.id: trouble.text for node, trouble in _node_troubles(network, nodes)}
-    pairs = [pair for pair in _pairs(network, nodes) if pair.one.id not in found and pair.other.id not in found]
+    unreached: dict[str, str] = {node.id: trouble.text for node, trouble in _node_troubles(network, nodes)}
+    pairs = [pair for pair in _pairs(network, nodes) if pair.one.id not in unreached and pair.other.id not in unreached]
     if not pairs:
-        return found
+        return unreached
     load = Counter(task.node_id for task in tasks if held_addresses(task))
     #: {node: {peer that it does not reach: their pair}}. A drained node has no tasks that others could miss.
     peers: dict[api.NodeId, dict[api.NodeId, _BrokenPair]] = {}
@@ -125,12 +123,12 @@ def unreached_nodes(network: api.Network, nodes: Sequence[api.Node], tasks: Iter
         own = peers.pop(worst)
         what = "large packets" if all(pair.passed for pair in own.values()) else "packets"
         others = ", ".join(sorted(_name(known[key]) for key in own)[:3])
-        found[worst] = f"{what} of network {api.name_of(network)} do not pass between it and {others}"
+        unreached[worst] = f"{what} of network {api.name_of(network)} do not pass between it and {others}"
         for key in own:
             del peers[key][worst]
             if not peers[key]:
                 del peers[key]
-    return found
+    return unreached
 
 
 def _pairs(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[_BrokenPair]:
@@ -185,22 +183,22 @@ def _node_troubles(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[
     has_tunnels = len({report.machine for _, report in carriers}) > 1
     for node, report in carriers:
         name = _name(node)
-        found: list[tuple[api.NetworkCause, str, str]] = []
+        troubles: list[tuple[api.NetworkCause, str, str]] = []
         for config in network.ipam.configs if network.ipam is not None else ():
             if (route := api.overlapping_route(report.routes, config.subnet)) is not None:
                 text = f"subnet {config.subnet} overlaps with the route to {route.subnet} on {route.device} of {name}"
                 remedy = "remove that route, or create the network again: without --subnet, it gets a free one"
-                found.append(("overlap", text, remedy))
+                troubles.append(("overlap", text, remedy))
         if has_tunnels and not api.is_tunnel_address(node.status.addr):
             text = f"no tunnel can lead to {name} at {node.status.addr or 'an unknown address'}"
-            found.append(("failed", text, "restart its node process with --advertise-addr and an IPv4 address"))
+            troubles.append(("failed", text, "restart its node process with --advertise-addr and an IPv4 address"))
         if error := report.errors.get(network.id) or report.errors.get(""):
             remedy = "remove the cause; the node tries again every few seconds"
-            found.append(("failed", f"{name} cannot set up its part: {error}", remedy))
+            troubles.append(("failed", f"{name} cannot set up its part: {error}", remedy))
         if report.outage:
             text = f"the tasks on {name} get connections only if their service has no others: {report.outage}"
-            found.append(("failed", text, f"end that, or replace them: 'swarmlab node drain {name}'"))
-        for cause, text, remedy in found:
+            troubles.append(("failed", text, f"end that, or replace them: 'swarmlab node drain {name}'"))
+        for cause, text, remedy in troubles:
             yield node, NetworkTrouble(cause=cause, nodes=(name,), text=text, remedy=remedy)
 
 

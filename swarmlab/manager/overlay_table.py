@@ -14,10 +14,8 @@ from swarmlab.store import Snapshot
 OverlayRecord = api.OverlayNode | api.Network | api.OverlayService | api.OverlayTask
 
 #: A node may report any text, and these reach the configuration of all other nodes.
-_PUBLIC_KEY, _MAC_ADDRESS = (
-    re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]="),
-    re.compile(r"[0-9a-f][02468ace](:[0-9a-f]{2}){5}"),
-)
+_PUBLIC_KEY = re.compile(r"[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=")
+_MAC_ADDRESS = re.compile(r"[0-9a-f][02468ace](:[0-9a-f]{2}){5}")
 
 
 class ChangedRecords(NamedTuple):

@@ -317,18 +317,18 @@ class RouteDistributor:
         return [*effects, *self._delayed.timer()]
 
     def _on_commit(self, table: RouteTable, commit: Committed, now: api.Instant) -> list[Effect]:
-        found = table.apply_commit(commit.view, commit.changes)
+        routes = table.apply_commit(commit.view, commit.changes)
         records = self._overlays.apply_commit(commit.view, commit.changes)
         self._view = commit.view
-        if not (found.ports or records.ids) or not (self._relays or self._expected):
+        if not (routes.ports or records.ids) or not (self._relays or self._expected):
             return []
-        for tasks, grace in ((found.withdrawn, api.Duration(0)), (records.withdrawn, OVERLAY_GRACE)):
+        for tasks, grace in ((routes.withdrawn, api.Duration(0)), (records.withdrawn, OVERLAY_GRACE)):
             withdrawal = _Withdrawal(self._view.version, api.after(now, CONFIRM_TIMEOUT), grace)
             self._withdrawing.update(dict.fromkeys(tasks, withdrawal))
         self._schedule_release()
         if not (self._changed or self._changed_records):
             self._changed_at = now
-        self._changed |= found.ports
+        self._changed |= routes.ports
         self._changed_records |= records.ids
         if now >= self._next_send:
             return self._send(table, now)

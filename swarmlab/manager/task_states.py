@@ -69,3 +69,8 @@ def node_is_lost(node: api.Node | None) -> bool:
 def newest_task(tasks: Sequence[api.Task]) -> api.Task | None:
     """Return the task that was created last, or None."""
     return max(tasks, key=age_key, default=None)
+
+
+def is_overlay_attachment(task: api.Task) -> bool:
+    """Return whether the task stands for a plain container on an overlay of swarmlab's own nodes."""
+    return task.spec.attachment is not None and bool(task.networks) and api.is_own_overlay(task.networks[0].network)

@@ -1,4 +1,11 @@
-"""Availability profile: the free amount of each resource over time, as backfilling schedulers keep it."""
+"""Availability profile: the free amount of each resource over time, as backfilling schedulers keep it.
+
+**The problem.** Backfilling tests each waiting job against all reservations, in each turn and for three resources.
+
+**The idea.** The three amounts are packed into one integer, so one subtraction and one mask test them all. A profile
+has two forms. It begins as the sorted ends of the running jobs with at most one reservation, which is all that EASY
+needs. The first call that needs more turns it into steps: times, each with the amount that is free from then on.
+"""
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterable, Sequence

@@ -1,4 +1,14 @@
-"""The nodes as a queue sees them. It reads each value from the scheduler at its first use, and caches it."""
+"""The nodes as a queue sees them. It reads each value from the scheduler at its first use, and caches it.
+
+Each read may be a call to another process, so a value is kept as long as it holds:
+
+| cache | holds until |
+|---|---|
+| the table, the free units, the room for each demand | a job starts or stops, or the turn ends |
+| the reservations | the turn ends |
+| the nodes of a running job | that job stops, or the nodes have another version |
+| the demands, and the profile, which follows starts and stops | the nodes have another version |
+"""
 
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence

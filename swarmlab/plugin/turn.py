@@ -1,4 +1,21 @@
-"""Turn of a queue: it decides which jobs start and stop now. It runs in the process of the queue."""
+"""Turn of a queue: it decides which jobs start and stop now. It runs in the process of the queue.
+
+**The problem.** A queue may try thousands of jobs in a turn, and nearly none fits. A call of the scheduler for each one
+would be slow, above all from another process.
+
+**The idea.** The turn counts the free resources and the reservations itself. Only a start that passes both goes to the
+`JobPlacer`, which has the strategy choose the nodes. `QueueState` has all that lasts longer than the turn.
+
+| state of a job | list | leaves it by |
+|---|---|---|
+| held back | `held` | becoming eligible, or being cancelled |
+| waiting, perhaps with a reservation | `waiting` | `start`, `resize`, or being cancelled |
+| running | `running` | its end; a preemption lets it wait again |
+| ended | `just_ended`, `ended` | |
+
+A turn reserves either amounts (`availability_profile`) or whole nodes (`node_profile`). This class is enough for one
+machine; `hosting/cluster_turn.py` extends it for several.
+"""
 
 import random
 from collections.abc import Iterable, Sequence

@@ -11,7 +11,7 @@ from swarmlab.manager.allocator.networks import OVERLAY, VXLAN_IDS, vxlan_ids
 NODES_OPTION = "swarmlab.nodes"
 NODE_KINDS = {"swarmlab": api.OWN_OVERLAY, "docker": OVERLAY, "one-machine": LOCAL_DRIVER}
 #: Begins the options that only the bridge of an Engine has.
-_BRIDGE_OPTIONS = "com.docker.network.bridge."
+BRIDGE_OPTIONS = "com.docker.network.bridge."
 #: Counted like drivers: own nodes that could get tasks on an overlay, managers of earlier versions, and the own
 #: nodes of the machine whose id follows.
 _ACTIVE, _EARLIER, _MACHINE = "active", "earlier", "machine "
@@ -77,7 +77,7 @@ class NetworkCarriers:
             return "swarmlab's overlays have no IPv6"
         if len(configs) > 1:
             return "swarmlab's overlays have one subnet"
-        if option := next((key for key in sorted(api.driver_options(network)) if key.startswith(_BRIDGE_OPTIONS)), ""):
+        if option := next((key for key in sorted(api.driver_options(network)) if key.startswith(BRIDGE_OPTIONS)), ""):
             return f"the option {option} is one of a bridge"
         if any(number not in VXLAN_IDS for number in vxlan_ids(network.spec.driver_config)):
             return f"the VXLAN ids of swarmlab's overlays are {VXLAN_IDS[0]} to {VXLAN_IDS[-1]}"
@@ -130,14 +130,14 @@ def is_stock_engine(node: api.Node | None) -> bool:
 
 def carrier_of(node: api.Node | None) -> str:
     """Return Docker's overlay driver if the node has it, else the driver of its machine while it hosts tasks, or ""."""
-    found = ""
+    local_driver = ""
     for plugin in _plugins(node):
         if plugin.type == "Network":
             if plugin.name == OVERLAY:
                 return OVERLAY
             if plugin.name.startswith(LOCAL_DRIVER) and api.hosts_tasks(node):
-                found = plugin.name
-    return found
+                local_driver = plugin.name
+    return local_driver
 
 
 def _drivers_of(node: api.Node | None) -> list[str]:

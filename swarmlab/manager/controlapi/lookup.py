@@ -6,6 +6,7 @@ from typing import TypeVar, cast
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.manager.task_states import is_overlay_attachment
 from swarmlab.store import By, Snapshot
 from swarmlab.store.find import annotations_of, matcher
 
@@ -153,7 +154,7 @@ def require_unused(view: Snapshot, what: str, error: type[api.SwarmlabError], *r
         )
     task = next((task for task in view.find(api.Task, *references) if _needs_references(view, task)), None)
     if task is not None:
-        if task.spec.attachment is not None and task.networks and api.is_own_overlay(task.networks[0].network):
+        if is_overlay_attachment(task):
             node = view.node(task.node_id)
             raise error(f"{what} {api.HAS_CONTAINER} on node {api.name_of(node) if node else task.node_id}")
         service = view.service(task.service_id)

@@ -75,10 +75,10 @@ def trouble_gauges(troubles: Sequence[NetworkTrouble]) -> dict[Labels, float]:
         for trouble in first
         if place < len(trouble.networks)
     )
-    found: Counter[Labels] = Counter()
+    gauges: Counter[Labels] = Counter()
     for trouble in troubles:
-        found[trouble.cause, "", "", ""] += len(trouble.networks)
+        gauges[trouble.cause, "", "", ""] += len(trouble.networks)
     for labels in islice(named, MOST_NETWORK_TROUBLES):
-        found[labels] += 1
-        found[labels[0], "", "", ""] -= 1
-    return dict(+found)
+        gauges[labels] += 1
+        gauges[labels[0], "", "", ""] -= 1
+    return dict(+gauges)

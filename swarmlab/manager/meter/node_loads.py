@@ -44,12 +44,10 @@ class NodeLoads:
 
     def _occupying(self, view: Snapshot) -> npt.NDArray[Any]:
         """Return the tasks of each ready node that keep it from being empty."""
-        bound, there = (
-            np.zeros(int(self._node_rows.rows.max(initial=0)) + 1, np.int32),
-            self._columns.services.snapshot(),
-        )
+        bound = np.zeros(int(self._node_rows.rows.max(initial=0)) + 1, np.int32)
+        tasks_by_service = self._columns.services.snapshot()
         for service in filter(is_node_bound, view.services()):
-            for row, count in there.get(service.id, {}).items():
+            for row, count in tasks_by_service.get(service.id, {}).items():
                 if row < len(bound):
                     bound[row] += count
         occupying: npt.NDArray[Any] = (self.tasks - bound[self._node_rows.rows])[self.ready]

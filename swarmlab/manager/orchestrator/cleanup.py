@@ -20,7 +20,15 @@ from swarmlab.component import (
 from swarmlab.manager.constraint import Constraints
 from swarmlab.manager.orchestrator.slot_reconciler import last_serving_task
 from swarmlab.manager.orchestrator.slots import may_suit_other_tasks, mode_if_any, with_desired_state
-from swarmlab.manager.task_states import SlotKey, age_key, has_stopped, is_live, slot_of, tasks_at
+from swarmlab.manager.task_states import (
+    SlotKey,
+    age_key,
+    has_stopped,
+    is_live,
+    is_overlay_attachment,
+    slot_of,
+    tasks_at,
+)
 from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
 
 MESSAGE = "task rejected by constraint enforcer"
@@ -278,7 +286,7 @@ def _is_disposable(task: api.Task) -> bool:
     """Return whether the task can be deleted regardless of the history of its slot."""
     if task.desired_state == api.TaskState.REMOVE:
         return _cannot_run(task)
-    if task.spec.attachment is not None and task.networks and api.is_own_overlay(task.networks[0].network):
+    if is_overlay_attachment(task):
         return has_stopped(task)  # A stock Engine deletes its attachments itself.
     return not task.service_id and task.status.state == api.TaskState.ORPHANED
 

@@ -55,7 +55,7 @@ class PluginHostConfig(api.Value, frozen=True, kw_only=True):
             queue=sources.plugins.get(queue, queue),
             preemption_budget=host.preemption_budget,
             options=dict(host.hooks.options),
-            mover=sources.mover,
+            mover=sources.rebalance_strategy,
             defaults=1,
             origins={info.name: f"{info.origin}, API {info.api}" for info in host.list_plugins() if info.name in used},
         )

@@ -7,7 +7,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.allocator.carriers import NODES_OPTION
+from swarmlab.manager.allocator.carriers import BRIDGE_OPTIONS, NODES_OPTION
 from swarmlab.manager.mounts import find_own_name, is_bound_volume
 from swarmlab.manager.moves import PROMISE_KIND
 from swarmlab.manager.rebalancer.state import RESOURCE_ID
@@ -20,7 +20,7 @@ CACHE_SIZE = 1000
 #: Options of networks whose values decide which nodes carry them, and which pairs of nodes are broken.
 _KEPT_OPTIONS = (NODES_OPTION, api.MTU_OPTION)
 #: Beginnings of the options that decide the same by their presence.
-_KEPT_NAMES = ("encrypted", "com.docker.network.bridge.")
+_KEPT_NAMES = ("encrypted", BRIDGE_OPTIONS)
 
 
 class Redactor:

@@ -1,4 +1,11 @@
-"""Backlog: the tasks that wait in a simulation without a queue, kept in order and with their shapes between rounds."""
+"""Backlog: the tasks that wait in a simulation without a queue, kept in order and with their shapes between rounds.
+
+**The problem.** Thousands of tasks may wait, and each end of a task begins a round. To group, sort and plan them all
+again would take most of the run.
+
+**The idea.** Only the entries whose tasks have changed are made again. A round calls `keep`, `add` and `offer`, and
+gets only the entries that are new or whose shape has room, as far as `PlanShortcuts` allows it; see `room`.
+"""
 
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -6,9 +6,7 @@ from typing import Generic, Protocol, TypeVar
 
 from swarmlab import api
 from swarmlab.manager.scheduler.decision_history import LazyDecisionRecord
-from swarmlab.plugin import (
-    Placement,
-)
+from swarmlab.plugin import Placement
 
 
 class NumberedBranch(Protocol):

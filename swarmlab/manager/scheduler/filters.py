@@ -179,20 +179,20 @@ def _non_empty(refused: Iterable[Refusals]) -> tuple[Refusals, ...]:
 
 def _task_refusals(group: Group, table: BranchNodeTable) -> list[Refusals]:
     """Return the refusals that depend on the tasks on the nodes."""
-    found = [_host_ports(group, table)] if group.host_ports else []
+    refused = [_host_ports(group, table)] if group.host_ports else []
     if group.max_replicas and table.limited_tasks(group) is not table.base.zeros:
-        found.append(_max_replicas(group, table))
+        refused.append(_max_replicas(group, table))
     for name, unreached in _unreached(group, table).items() if _OWN_OVERLAY in group.drivers else ():
         mask = np.fromiter((node_id in unreached for node_id in table.ids), np.bool_, len(table))
-        found.append(
+        refused.append(
             Refusals(read_only(mask), f"network {name} has a trouble that 'swarmlab doctor' names", plugin=NETWORK)
         )
     if POD_LABEL in group.labels:
-        found += pod_refusals(group, table)
+        refused += pod_refusals(group, table)
     if has_cluster_volumes(group.spec):
         # Earlier versions accepted such services, but nothing provides their volumes.
-        found.append(Refusals(read_only(np.ones(len(table), np.bool_)), REASONS[VOLUMES], plugin=VOLUMES))
-    return found
+        refused.append(Refusals(read_only(np.ones(len(table), np.bool_)), REASONS[VOLUMES], plugin=VOLUMES))
+    return refused
 
 
 def _amounts(group: Group, table: BranchNodeTable, count: int) -> list[tuple[int, Ints, str]]:
@@ -242,12 +242,12 @@ def _suffices(have: Ints, need: int) -> bool:
 
 def _drivers(group: Group, table: BranchNodeTable) -> list[Refusals]:
     """Return the nodes that lack a plugin, and those that are of another kind than the carriers of a network."""
-    found = []
+    refused = []
     for name in (DRIVER, NETWORK):
         if drivers := tuple(driver for driver in group.drivers if _is_carrier(*driver) == (name == NETWORK)):
             mask = _by_text(table.base, DRIVERS, drivers, partial(lacks_driver, drivers))
-            found.append(Refusals(mask, REASONS[name], plugin=name))
-    return found
+            refused.append(Refusals(mask, REASONS[name], plugin=name))
+    return refused
 
 
 def _is_carrier(kind: str, name: str) -> bool:
@@ -259,7 +259,7 @@ def _unreached(group: Group, table: BranchNodeTable) -> dict[str, dict[str, str]
     """Return {name of an overlay of the group: {node that it does not reach: why}}, without those that reach all."""
     view = table.base.view
     service = view.service(group.service)
-    found: dict[str, dict[str, str]] = {}
+    by_network: dict[str, dict[str, str]] = {}
     for request in group.spec.networks or (service.spec.networks if service is not None else ()):
         network = find_network(view, request.target)
         if network is None or not api.is_own_overlay(network):
@@ -268,8 +268,8 @@ def _unreached(group: Group, table: BranchNodeTable) -> dict[str, dict[str, str]
         key = NETWORK, network.id, network.meta.version
         if table.base.cached(key, lambda: unreached_nodes(network, view.nodes(), ())):  # noqa: B023 - called at once
             compute = partial(unreached_nodes, network, view.nodes(), view.tasks())
-            found[api.name_of(network)] = table.base.cached((*key, view.version), compute)
-    return found
+            by_network[api.name_of(network)] = table.base.cached((*key, view.version), compute)
+    return by_network
 
 
 def _network_text(group: Group, table: BranchNodeTable, node: api.Node) -> str:

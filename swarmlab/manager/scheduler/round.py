@@ -255,18 +255,18 @@ class SchedulingRound:
         group, batch, strategy, shortage = unplaced
         if group.job and self._history is None and batch.tasks[-1].status.err:
             return  # It keeps its first reason, and a queue of jobs can be long.
-        found = count_shortages(self._view.refusals(group))
+        shortages = count_shortages(self._view.refusals(group))
         code: api.PendingCode | None = None
         if shortage is not None:
-            found, code = (shortage, *found), GANG
+            shortages, code = (shortage, *shortages), GANG
         elif group.job and 0 < (room := self._view.total_room(group)) < group.count:
-            found, code = (job_shortage(group.job, room, group.count), *found), GANG
+            shortages, code = (job_shortage(group.job, room, group.count), *shortages), GANG
         elif self._view.capacity(group).any():
-            found = (api.Shortage(strategy.name, f"strategy {strategy.name} held it back", 0), *found)
+            shortages = (api.Shortage(strategy.name, f"strategy {strategy.name} held it back", 0), *shortages)
             code = "strategy"
-        reason = pending_reason(found, code)
+        reason = pending_reason(shortages, code)
         pending_tasks.set_codes(zip(batch.names, repeat(reason.code)))
-        self._leave_pending(group, batch.tasks, repeat(str(reason)), found, strategy)
+        self._leave_pending(group, batch.tasks, repeat(str(reason)), shortages, strategy)
 
     def _execute(
         self,

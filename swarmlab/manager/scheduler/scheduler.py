@@ -14,10 +14,10 @@ from swarmlab.manager.scheduler.columns.demand import is_active, job_of, occupie
 from swarmlab.manager.scheduler.columns.node_columns import FailureHistory, NodeColumns, RepeatedFailure
 from swarmlab.manager.scheduler.columns.node_table import BaseColumns
 from swarmlab.manager.scheduler.decision_history import DecisionHistory, DecisionRecord
-from swarmlab.manager.scheduler.explain.explain import explain_observed_task, explain_service, explain_task
+from swarmlab.manager.scheduler.explain import explain_observed_task, explain_service, explain_task
 from swarmlab.manager.scheduler.pending_tasks import OBSERVED, PendingTasks
+from swarmlab.manager.scheduler.queue.job_plans import reserved_nodes
 from swarmlab.manager.scheduler.queue.job_queue import JobQueue, TurnRecord
-from swarmlab.manager.scheduler.queue.turn_draft import reserved_nodes
 from swarmlab.manager.scheduler.round import SchedulingRound
 from swarmlab.manager.scheduler.view import SchedulerView, SharedViewState
 from swarmlab.plugin import (

@@ -137,10 +137,11 @@ class SharedViewState:
 class _GroupCache:
     """Cached values of one group on one branch; None until they are computed."""
 
-    __slots__ = ("capacity", "group", "limits", "parts", "refusals", "scores")
+    __slots__ = ("capacity", "group", "limits", "parts", "refusals", "rules", "scores")
 
-    def __init__(self, group: Group) -> None:
+    def __init__(self, group: Group, rules: GroupRules) -> None:
         self.group = group
+        self.rules = rules
         self.refusals: tuple[Refusals, ...] | None = None
         self.limits: tuple[Limit, ...] | None = None
         self.capacity: Ints | None = None
@@ -282,16 +283,18 @@ class SchedulerView(ClusterView):
         cached = self._group_caches.get(group.id)
         if cached is None or cached.group is not group:
             self.register_group(group)
-            cached = self._group_caches[group.id] = _GroupCache(group)
+            cached = self._group_caches[group.id] = _GroupCache(
+                group, rules_of(group, self._root.base, self._root.host)
+            )
         return cached
 
     def refusals(self, group: Group) -> tuple[Refusals, ...]:
         cached = self._cache_of(group)
         if cached.refusals is None:
-            cached.refusals = tuple(self._compute_refusals(group))
+            cached.refusals = tuple(self._compute_refusals(group, cached.rules))
         return cached.refusals
 
-    def _compute_refusals(self, group: Group) -> list[Refusals]:
+    def _compute_refusals(self, group: Group, rules: GroupRules) -> list[Refusals]:
         root, table = self._root, self.table
         refused = filters.refusals(group, table)
         if root.has_filters:
@@ -301,7 +304,8 @@ class SchedulerView(ClusterView):
             refused += affinity.hard_refusals(group, terms, table)
         if root.has_limits:
             refused += [refusal for refusal in map(_limit_refusals, self.limits(group)) if refusal.mask.any()]
-        refused += self.rules(group).last_refusals(group, table, refused)
+        if rules.has_last_refusals:
+            refused += rules.last_refusals(group, table, refused)
         return refused
 
     def rules(self, group: Group) -> GroupRules:
@@ -332,7 +336,7 @@ class SchedulerView(ClusterView):
         cached = self._cache_of(group)
         if cached.capacity is None:
             root = self._root
-            has_filters = root.has_filters or root.has_limits or self.rules(group).has_last_refusals(group)
+            has_filters = root.has_filters or root.has_limits or cached.rules.has_last_refusals
             if group.count == 1 and not (has_filters or self.binding_terms(group)):
                 # Only built-in filters refuse nodes, and few callers need to know which one does.
                 cached.capacity = filters.fits_one(group, self.table)
@@ -439,7 +443,7 @@ class SchedulerView(ClusterView):
     def score_parts(self, group: Group) -> tuple[Scores, ...]:
         cached = self._cache_of(group)
         if cached.parts is None:
-            parts = (*self._root.host.score(group, self), *self.rules(group).scores(self.table))
+            parts = self._root.host.score(group, self) + cached.rules.scores(self.table)
             terms = self.binding_terms(group)
             cached.parts = (*parts, *affinity.weighted_scores(group, terms, self.table)) if terms else parts
         return cached.parts

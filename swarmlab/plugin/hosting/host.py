@@ -1,9 +1,15 @@
-"""Plugin host: calls the strategies and plugins of a cluster and validates their results."""
+"""Plugin host: calls the strategies and plugins of a cluster and validates their results.
+
+**The problem.** The code of users may raise an exception, hang, or overbook a node. A live cluster has to go on, and a
+simulation has to end with the cause.
+
+**The idea.** Each call takes the same path: `registry` selects the strategy, `caller` runs it under its deadline, and
+`validation` checks the result within that call. So an invalid result is a fault like any other. This module has the
+calls of strategies, and `hook_calls` those of plugins.
+"""
 
 import copy
-import inspect
-import math
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple, Self, TypeVar
 
@@ -11,26 +17,20 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin.decisions import (
-    Decision,
     DeferredGroups,
     Floats,
     Ints,
     InvalidResult,
-    Limit,
     Moves,
     Placement,
     Plan,
-    Refusals,
-    Scores,
-    Term,
     Trigger,
 )
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.caller import PluginCaller
 from swarmlab.plugin.hosting.circuit_breaker import DeadlineRunner, FaultPolicy
+from swarmlab.plugin.hosting.hook_calls import HookCalls
 from swarmlab.plugin.hosting.hook_implementations import (
-    HookFunction,
-    HookImplementations,
     check_missing_prefix,
     check_power_plugins,
     check_simulation_plugins,
@@ -42,11 +42,10 @@ from swarmlab.plugin.hosting.loading import (
     PluginLoader,
     is_file,
     load_installed,
-    load_plugin,
-    load_queue,
+    load_plugins,
     load_strategy_class,
 )
-from swarmlab.plugin.hosting.plan_evaluator import NO_EVALUATION, PlanEvaluator
+from swarmlab.plugin.hosting.plan_evaluator import NO_EVALUATION, PlanEvaluator, load_evaluator
 from swarmlab.plugin.hosting.queue_runner import MOST_QUICK_TURNS
 from swarmlab.plugin.hosting.registry import (
     NO_SOURCES,
@@ -60,26 +59,14 @@ from swarmlab.plugin.hosting.shortcuts import PlanShortcuts, find_shortcuts
 from swarmlab.plugin.hosting.validation import (
     check_type,
     constructor_parameters,
-    validate_gang,
-    validate_limits,
-    validate_metrics,
     validate_moves,
     validate_order,
     validate_plan,
-    validate_power_plan,
-    validate_refusals,
-    validate_samples,
-    validate_scores,
-    validate_speed,
     validate_standing,
-    validate_terms,
     validate_thinking,
 )
-from swarmlab.plugin.jobs import JobPlacer, RunFacts, TurnUpdate
-from swarmlab.plugin.nodes import Samples
-from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
+from swarmlab.plugin.jobs import RunFacts
 from swarmlab.plugin.run_times import RunTimeHistory
-from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult, PlacedJob
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView
 
@@ -89,8 +76,6 @@ _U = TypeVar("_U")
 LIMITS = FaultPolicy()
 #: Default number of jobs that the queue of a cluster may preempt in ten minutes.
 PREEMPTION_BUDGET = 100
-#: Most notes of a queue, and most characters of one.
-MOST_NOTES, LONGEST_NOTE = 100, 2000
 
 
 class StrategyPlan(NamedTuple):
@@ -102,7 +87,7 @@ class StrategyPlan(NamedTuple):
     strategy: Strategy
 
 
-class Host:
+class Host(HookCalls):
     """Calls the strategies and plugins of one cluster, or of one arm of an experiment.
 
     `registry` has the strategies and plugins in use, `caller` makes the calls. If one fails, the host decides without
@@ -140,20 +125,14 @@ class Host:
     ) -> None:
         catalog = catalog or Catalog()
         hooks = collect_hook_implementations(plugins or {}, parameters or {})
-        self.caller = PluginCaller(strict=strict, deadlines=watch, limits=limits)
-        self.registry = PluginRegistry(strategy, hooks, catalog, origin, mover, sources, self.caller.add_fault)
+        caller = PluginCaller(strict=strict, deadlines=watch, limits=limits)
+        super().__init__(caller, PluginRegistry(strategy, hooks, catalog, origin, mover, sources, caller.add_fault))
         check_simulation_plugins(hooks, is_live=watch is not None)
         check_power_plugins(hooks, is_live=watch is not None)
         self.evaluator = yardstick or NO_EVALUATION
         self.fallback = fallback
-        #: Texts of `Turn.note`.
-        self.notes: list[str] = []
-        #: Those of them that name an input which the queue ignores.
-        self.unmodelled: list[str] = []
         #: Number of plans in a row that have requested a round within a millisecond.
         self._quick_retries = 0
-        #: Usage samples, and when they were read.
-        self._samples: tuple[api.Instant, Samples | None] | None = None
         for point, why in catalog.broken.items():
             self.caller.add_fault(api.PluginError(point, "", why))
 
@@ -204,42 +183,22 @@ class Host:
         strategy = strategy if isinstance(strategy, str) else chosen.name
         given = dict(parameters or {})
         own = {name: given.pop(name) for name in list(given) if "." not in name}
-        loaded: dict[str, Any] = {}
-        files: dict[str, str] = {}
-        for spec in plugins:
-            plugin, name = load_plugin(spec, catalog)
-            if name in loaded:
-                raise api.PluginError(name, "", "is given twice, wanted once")
-            loaded[name] = plugin
-            if is_file(spec):
-                files[name] = spec
-        if queue:
-            spec, (plugin, queue) = queue, load_queue(queue, catalog)
-            if queue in loaded:
-                raise api.PluginError(queue, "", "is the name of the queue and of a plugin, wanted: different names")
-            loaded[queue] = plugin
-            if is_file(spec):
-                files[queue] = spec
+        loaded, files, queue = load_plugins(plugins, queue, catalog)
 
-        def create(name: str, parameters: Mapping[str, Any]) -> Strategy:
-            return create_strategy(load_strategy_class(name, catalog)[0], parameters, name)
+        def create(name: str) -> Strategy:
+            return create_strategy(load_strategy_class(name, catalog)[0], {}, name)
 
         if unknown := [name for name in own if name not in constructor_parameters(chosen, strategy)]:
             check_missing_prefix(chosen.name, unknown[0], loaded)
         placing = create_strategy(chosen, own, strategy)
-        rebalancing = create(mover, {}) if mover and mover != strategy else None
+        rebalancing = create(mover) if mover and mover != strategy else None
         if rebalancing is not None:
             check_rebalance_strategy(rebalancing, placing)
-        evaluator = None
-        if yardstick:
-            goal = dict(measure or {})
-            if "objective" in constructor_parameters(load_strategy_class(yardstick, catalog)[0], yardstick):
-                goal.setdefault("objective", "pack" if placing.aim == "pack" else "spread")
-            evaluator = PlanEvaluator(create(yardstick, goal), str(goal.get("objective", "")), sample)
+        evaluator = load_evaluator(yardstick, measure or {}, sample, placing, catalog) if yardstick else None
         host = cls(
             placing,
             loaded,
-            fallback=None if strict or fallback == strategy else create(fallback, {}),
+            fallback=None if strict or fallback == strategy else create(fallback),
             parameters=given,
             strict=strict,
             catalog=catalog,
@@ -332,138 +291,11 @@ class Host:
         return list_plugins(own.catalog, initial, used, own.hooks.plugins, self.caller.breakers)
 
     @property
-    def hooks(self) -> HookImplementations:
-        """Hook implementations of the plugins in use, and their options."""
-        return self.registry.hooks
-
-    @property
     def shortcuts(self) -> PlanShortcuts | None:
         """Which plans of the cluster's strategy may be left out; None: none."""
         if self.real_time or self.registry.pools or self.evaluator is not NO_EVALUATION:
             return None
         return find_shortcuts(type(self.strategy), self.hooks)
-
-    def replace_plugins(self, other: Self, names: Iterable[str]) -> None:
-        """Use the plugins of `other` from the next decision on, and reset the circuit breakers of `names`."""
-        self.registry.replace(other.registry)
-        self.caller.reset_breakers(names)
-        self._samples = None
-
-    def preset_state(self, now: api.Instant, samples: Samples | None, left_out: Iterable[tuple[str, str]]) -> None:
-        """Set the usage samples and blocked hooks for a decision at `now`, to repeat one of another host."""
-        self._samples = (now, samples)
-        self.caller.block(left_out)
-
-    # Hooks of plugins
-
-    def filter(self, group: Group, view: ClusterView) -> tuple[Refusals, ...]:
-        """Return the refusals of all plugins, in their order."""
-        found = self._call_hooks(self.hooks.filters, "swarmlab_filter", validate_refusals, group, view)
-        return tuple(refusals for _, several in found for refusals in several)
-
-    def limit(self, group: Group, view: ClusterView) -> tuple[Limit, ...]:
-        """Return the limits of all plugins for the group, in their order."""
-        found = self._call_hooks(self.hooks.limits, "swarmlab_limit", validate_limits, group, view)
-        return tuple(limit for _, several in found for limit in several)
-
-    def gang(self, group: Group) -> str:
-        """Return the gang of the group, from the first plugin that names one; "" if it has none."""
-        found = self._call_hooks(self.hooks.gangs, "swarmlab_gang", validate_gang, group)
-        return next((name for _, name in found if name), "")
-
-    def schedule(self, update: TurnUpdate, placer: JobPlacer) -> int | None:
-        """Give the queue a turn. Return the time of its timer, if it has set one."""
-        [queue] = self.hooks.queues
-        arguments = {"update": update, "placer": placer, "options": self.hooks.options, "nodes": None}
-        call = partial(_call_hook, queue, arguments, _check_timer)
-        timeout = self.caller.limits.decision
-        return self.caller.call(call, queue.plugin, "swarmlab_schedule", None, timeout=timeout, arguments=arguments)
-
-    def add_note(self, text: str, is_unmodelled: bool) -> None:
-        """Store a note of the queue, once and as one line. Raises InvalidResult if there are too many."""
-        line = "".join(letter if letter.isprintable() else " " for letter in text[:LONGEST_NOTE])
-        if line not in self.notes:
-            if len(self.notes) == MOST_NOTES:
-                raise InvalidResult(f"gives {MOST_NOTES + 1} different notes, wanted: at most {MOST_NOTES}")
-            self.notes.append(line)
-            if is_unmodelled:
-                self.unmodelled.append(line)
-
-    def score(self, group: Group, view: ClusterView) -> tuple[Scores, ...]:
-        """Return the scores of the group's strategy, then those of each plugin."""
-        strategy, scorers = self.registry.select(group).strategy, self.registry.hooks.scorers
-        found: list[Scores] = []
-        if type(strategy).score is not Strategy.score:
-            own = (HookFunction(strategy.name, strategy.score, ("group", "nodes", "view")),)
-            found += [scores for _, scores in self._call_hooks(own, "score", validate_scores, group, view)]
-        if scorers:
-            found += [scores for _, scores in self._call_hooks(scorers, "swarmlab_score", validate_scores, group, view)]
-        return tuple(found)
-
-    def affinity(self, group: Group, view: ClusterView) -> tuple[tuple[str, Term], ...]:
-        """Return (plugin, term) for the affinity terms of all plugins."""
-        found: list[tuple[str, Term]] = []
-        functions = self.registry.hooks.affinities
-        for plugin, terms in self._call_hooks(functions, "swarmlab_affinity", validate_terms, group, view):
-            found += [(plugin, term) for term in terms]
-        return tuple(found)
-
-    def usage(self, now: api.Instant) -> Samples | None:
-        """Return the samples of all usage plugins, read at most once a second; None if there are none."""
-        if self._samples is None or not 0 <= now - self._samples[0] < api.SECOND:
-            found = [*self._call_hooks(self.hooks.usages, "swarmlab_usage", validate_samples, now=now)]
-            combined = tuple(sample for _, source in found for sample in source.samples)
-            interval = max((source.interval for _, source in found), default=None)
-            self._samples = now, None if interval is None else Samples(samples=combined, interval=interval)
-        return self._samples[1]
-
-    def speed(self, job: PlacedJob) -> float:
-        """Return the product of the speeds that the plugins give a simulated job; without any, it follows the size."""
-        speeds = [speed for _, speed in self._call_hooks(self.hooks.speeds, "swarmlab_speed", validate_speed, job=job)]
-        return math.prod(speeds) if speeds else job.size / job.count
-
-    def power(self, power: NodePower, view: ClusterView) -> PowerPlan | None:
-        """Return the plan of the plugin that switches machines, with masks of those whose state changes."""
-
-        def check(given: object, _: int, __: str) -> PowerPlan:
-            return validate_power_plan(given, power, view.nodes)
-
-        plans = self._call_hooks(self.hooks.powers, "swarmlab_power", check, view=view, power=power)
-        return next((plan for _, plan in plans), None)
-
-    def measure(
-        self, jobs: Sequence[JobResult], periods: Sequence[JobPeriod], node_periods: Sequence[NodePeriod] = ()
-    ) -> list[tuple[str, dict[str, float]]]:
-        """Return (plugin, its metrics) for the jobs and machines of a simulation."""
-        rows: dict[str, Any] = {"jobs": jobs, "periods": periods, "node_periods": node_periods}
-        return list(self._call_hooks(self.hooks.metrics, "swarmlab_metrics", validate_metrics, **rows))
-
-    def observe(self, decision: Decision) -> None:
-        """Send the decision to all observers."""
-        for _ in self._call_hooks(self.hooks.observers, "swarmlab_observe", _check_observer, decision=decision):
-            pass
-
-    def _call_hooks(
-        self,
-        functions: Sequence[HookFunction],
-        hook: str,
-        check: Callable[[Any, int, str], _T],
-        group: Group | None = None,
-        view: ClusterView | None = None,
-        **others: Any,
-    ) -> Iterator[tuple[str, _T]]:
-        """Yield the plugin and its validated result for each implementation that is not blocked and has a result."""
-        if not functions:
-            return
-        nodes = None if view is None else view.nodes
-        arguments = {"group": group, "nodes": nodes, "view": view, "options": self.registry.hooks.options, **others}
-        for one in functions:
-            call = partial(_call_hook, one, arguments, check)
-            result = self.caller.call(call, one.plugin, hook, None, arguments=arguments)
-            if result is not None:
-                yield one.plugin, result
-
-    # Plans of strategies
 
     def plan_groups(self, groups: Sequence[Group], view: ClusterView) -> tuple[StrategyPlan, ...]:
         """Return a plan of each strategy for its groups; later plans use the room that earlier ones leave.
@@ -471,13 +303,13 @@ class Host:
         Higher priorities come first. Within a priority, strategies run in the order of their oldest group.
         """
         parts = self._by_strategy(groups)
-        found: list[StrategyPlan] = []
+        plans: list[StrategyPlan] = []
         for strategy, own in parts:
             plan, by = self.place(own, view, strategy)
-            found.append(StrategyPlan(tuple(own), plan, by))
-            if len(found) < len(parts):
+            plans.append(StrategyPlan(tuple(own), plan, by))
+            if len(plans) < len(parts):
                 view = view.after(plan)
-        return tuple(found)
+        return tuple(plans)
 
     def _by_strategy(self, groups: Sequence[Group]) -> list[tuple[Strategy, list[Group]]]:
         """Return the groups by strategy, in the order in which they are placed."""
@@ -558,15 +390,15 @@ class Host:
 
     def think(self, groups: Sequence[Group], view: ClusterView) -> DeferredGroups:
         """Return the groups that their strategies plan in the background; none if a strategy fails."""
-        found: list[DeferredGroups] = []
+        parts: list[DeferredGroups] = []
         for strategy, own in self._by_strategy(groups):
             if type(strategy).plan_in_background is not Strategy.plan_in_background:
                 deferred = self._defer_groups(strategy, own, view)
-                found += [deferred] if deferred.groups else []
-        if not found:
+                parts += [deferred] if deferred.groups else []
+        if not parts:
             return DeferredGroups()
-        waiting = tuple(group for deferred in found for group in deferred.groups)
-        return DeferredGroups(waiting, min(deferred.after for deferred in found))
+        waiting = tuple(group for deferred in parts for group in deferred.groups)
+        return DeferredGroups(waiting, min(deferred.after for deferred in parts))
 
     def _defer_groups(self, strategy: Strategy, groups: Sequence[Group], view: ClusterView) -> DeferredGroups:
         return self._call_strategy(
@@ -630,21 +462,3 @@ def _place_batches(strategy: Strategy, groups: Sequence[Group], view: ClusterVie
             retries.append(plan.retry_at)
             view, unplaced = view.after(plan), None if any(each.total for each in plan.placements) else batch
     return Plan(tuple(placements), retry_at=min(filter(None, retries), default=None))
-
-
-def _call_hook(hook: HookFunction, arguments: Mapping[str, Any], check: Callable[[Any, int, str], _T]) -> _T | None:
-    """Call the implementation with the arguments that it takes. Return its validated result, if it has one."""
-    result = hook.function(*[arguments[name] for name in hook.arguments])
-    if result is None:
-        return None
-    nodes = arguments["nodes"]
-    return check(result, 0 if nodes is None else len(nodes), hook.plugin)
-
-
-def _check_timer(result: object, _: int, __: str) -> int:
-    return check_type(result, int)
-
-
-def _check_observer(result: object, _: int, __: str) -> None:
-    if inspect.isawaitable(result):
-        raise InvalidResult("gave an awaitable; observers are plain functions")

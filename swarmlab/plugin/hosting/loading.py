@@ -453,6 +453,27 @@ def load_queue(queue: str, catalog: Catalog) -> tuple[Any, str]:
     return plugin, name if is_file(spec) else queue
 
 
+def load_plugins(plugins: Sequence[str], queue: str, catalog: Catalog) -> tuple[dict[str, Any], dict[str, str], str]:
+    """Return {name: plugin} with the queue last, {name: file} of those from files, and the name of the queue."""
+    loaded: dict[str, Any] = {}
+    files: dict[str, str] = {}
+    for spec in plugins:
+        plugin, name = load_plugin(spec, catalog)
+        if name in loaded:
+            raise PluginError(name, "", "is given twice, wanted once")
+        loaded[name] = plugin
+        if is_file(spec):
+            files[name] = spec
+    if queue:
+        spec, (plugin, queue) = queue, load_queue(queue, catalog)
+        if queue in loaded:
+            raise PluginError(queue, "", "is the name of the queue and of a plugin, wanted: different names")
+        loaded[queue] = plugin
+        if is_file(spec):
+            files[queue] = spec
+    return loaded, files, queue
+
+
 def with_default_plugins(plugins: Sequence[str]) -> tuple[str, ...]:
     """Return `plugins` with the default ones before them, without which labels of users would have no effect."""
     return (*(name for name in DEFAULT_PLUGINS if name not in plugins), *plugins)

@@ -1,13 +1,16 @@
 """Evaluation of plans: how far they are from the best ones."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
+from typing import Any
 
 from swarmlab import api
 from swarmlab.plugin.decisions import PendingEvaluation, Plan, Proof
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.caller import PluginCaller
-from swarmlab.plugin.hosting.validation import validate_proof
+from swarmlab.plugin.hosting.loading import Catalog, load_strategy_class
+from swarmlab.plugin.hosting.registry import create_strategy
+from swarmlab.plugin.hosting.validation import constructor_parameters, validate_proof
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView
 
@@ -90,3 +93,13 @@ class PlanEvaluator:
 
 #: Evaluates nothing.
 NO_EVALUATION = PlanEvaluator()
+
+
+def load_evaluator(
+    name: str, parameters: Mapping[str, Any], sample: float, placing: Strategy, catalog: Catalog
+) -> PlanEvaluator:
+    """Return an evaluator with the named strategy. Its `objective` is by default the aim of `placing`."""
+    cls, given = load_strategy_class(name, catalog)[0], dict(parameters)
+    if "objective" in constructor_parameters(cls, name):
+        given.setdefault("objective", "pack" if placing.aim == "pack" else "spread")
+    return PlanEvaluator(create_strategy(cls, given, name), str(given.get("objective", "")), sample)

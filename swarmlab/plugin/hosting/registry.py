@@ -132,7 +132,7 @@ class PluginSources(NamedTuple):
     #: {plugin: "./file.py" or "./file.py:Class"}
     plugins: Mapping[str, str] = {}
     #: Name of the configured rebalance strategy.
-    mover: str = ""
+    rebalance_strategy: str = ""
 
 
 NO_SOURCES = PluginSources()

@@ -86,11 +86,11 @@ def _kept(path: Path, options: argparse.Namespace) -> int:
     from swarmlab.plugin import with_default_plugins
 
     snapshot, entries = read_history(Path(options.state_dir).absolute())
-    cast = PluginHostConfig(strategy=options.strategy or "spread", plugins=with_default_plugins(()))
+    host_config = PluginHostConfig(strategy=options.strategy or "spread", plugins=with_default_plugins(()))
     salt = None if options.environment else secrets.token_bytes(32)
     count = _RecordingStats()
     with RecordingFile(path) as file:
-        for data in encode_history(snapshot, entries, cast, version("swarmlab"), salt):
+        for data in encode_history(snapshot, entries, host_config, version("swarmlab"), salt):
             file.write(data)
             for frame in decode_frames((data,)):
                 count.count_frame(frame)

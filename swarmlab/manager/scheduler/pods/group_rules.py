@@ -2,7 +2,7 @@
 
 # ruff: noqa: ARG002 - the neutral rules need few of their arguments
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 import numpy as np
 
@@ -19,6 +19,9 @@ from swarmlab.plugin import Flags, Group, Host, Ints, PodPreferences, Refusals, 
 class GroupRules:
     """Rules that a group brings along; here, none. `ClusterView` describes the members that it has, too."""
 
+    #: Whether `last_refusals` applies to the group.
+    has_last_refusals = False
+
     def is_stepwise(self, table: BranchNodeTable) -> bool:
         """Return whether each task changes where the next one may go."""
         return False
@@ -34,9 +37,6 @@ class GroupRules:
     def to_offered(self, group: Group, table: BranchNodeTable) -> Group:
         """Return the group with `last_refusals`, if its strategy would not keep that spreading without them."""
         return group
-
-    def has_last_refusals(self, group: Group) -> bool:
-        return False
 
     def without_last_refusals(self, group: Group) -> Group:
         return group
@@ -60,13 +60,14 @@ class GroupRules:
     def preference_ranks(self, group: Group, table: BranchNodeTable) -> Ints | None:
         return None
 
-    def scores(self, table: BranchNodeTable) -> Iterable[Scores]:
+    def scores(self, table: BranchNodeTable) -> tuple[Scores, ...]:
         return ()
 
 
 class _PodGroupRules(GroupRules):
-    def __init__(self, pod: PodFilter, host: Host) -> None:
+    def __init__(self, group: Group, pod: PodFilter, host: Host) -> None:
         self._pod, self._registry = pod, host.registry
+        self.has_last_refusals = default_spread.is_marked(group)
 
     def is_stepwise(self, table: BranchNodeTable) -> bool:
         return self._pod.is_stepwise(table)
@@ -89,14 +90,11 @@ class _PodGroupRules(GroupRules):
         needs_mark = default_spread.needs_mark(self._pod, group.service, table, self._registry.select(group).strategy)
         return default_spread.with_mark(group) if needs_mark else group
 
-    def has_last_refusals(self, group: Group) -> bool:
-        return default_spread.is_marked(group)
-
     def without_last_refusals(self, group: Group) -> Group:
         return default_spread.without_mark(group)
 
     def last_refusals(self, group: Group, table: BranchNodeTable, others: Sequence[Refusals]) -> Sequence[Refusals]:
-        if default_spread.is_marked(group) and self.spreads_by_default(group):
+        if self.has_last_refusals and self.spreads_by_default(group):
             return default_spread.crowded_nodes(self._pod, group.service, table, others)
         return ()
 
@@ -111,7 +109,7 @@ class _PodGroupRules(GroupRules):
 
     def spread_preferences(self, group: Group, table: BranchNodeTable) -> tuple[str, ...]:
         keys = (*group.preferences, *spread_preferences(self._pod, table))
-        by_default = self.spreads_by_default(group) and not default_spread.is_marked(group)
+        by_default = self.spreads_by_default(group) and not self.has_last_refusals
         if by_default and default_spread.can_level_zones(self._pod, group.service, table):
             return tuple(dict.fromkeys((*keys, f"node.labels.{to_label_name(ZONE)}")))
         return keys
@@ -119,8 +117,8 @@ class _PodGroupRules(GroupRules):
     def preference_ranks(self, group: Group, table: BranchNodeTable) -> Ints | None:
         return preference_ranks(self._pod, group.service, table)
 
-    def scores(self, table: BranchNodeTable) -> Iterable[Scores]:
-        return preference_scores(self._pod, table)
+    def scores(self, table: BranchNodeTable) -> tuple[Scores, ...]:
+        return tuple(preference_scores(self._pod, table))
 
 
 _NO_RULES = GroupRules()
@@ -129,7 +127,7 @@ _NO_RULES = GroupRules()
 def rules_of(group: Group, base: BaseColumns, host: Host) -> GroupRules:
     """Return the rules that the group brings along."""
     pod = filter_of(group, base) if POD_LABEL in group.labels else None
-    return _NO_RULES if pod is None else _PodGroupRules(pod, host)
+    return _NO_RULES if pod is None else _PodGroupRules(group, pod, host)
 
 
 def condition_mask(term: Term, base: BaseColumns) -> Flags | None:

@@ -26,19 +26,17 @@ from swarmlab.manager.job_labels import (
 )
 from swarmlab.manager.scheduler.pending_tasks import PendingTasks, TaskBatch
 from swarmlab.manager.scheduler.queue.job_index import JobIndex
-from swarmlab.manager.scheduler.queue.node_units import free_units, sum_units, total_units
-from swarmlab.manager.scheduler.queue.queue_places import describe_places
-from swarmlab.manager.scheduler.queue.turn_draft import (
-    BUDGET_WINDOW,
-    JOB_BUDGET,
+from swarmlab.manager.scheduler.queue.job_plans import (
     JobPlan,
-    TurnDraft,
     can_start,
     plan_on_nodes,
     reserved_nodes,
     tasks_on_nodes,
     why_no_room,
 )
+from swarmlab.manager.scheduler.queue.node_units import free_units, sum_units, total_units
+from swarmlab.manager.scheduler.queue.queue_places import describe_places
+from swarmlab.manager.scheduler.queue.turn_draft import BUDGET_WINDOW, JOB_BUDGET, TurnDraft
 from swarmlab.manager.scheduler.round import SchedulingRound
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.task_states import node_is_lost
@@ -213,11 +211,11 @@ class JobQueue:
             ends = (at + BUDGET_WINDOW for at, _ in index.preemptions)
             timers.append(min(ends, default=None))
         self.next_turn = min((api.Instant(at) for at in timers if at is not None and now < at < NEVER), default=None)
-        starts = {job: found for job, found in draft.starts.items() if found is not held.get(job)}
+        starts = {job: job_plan for job, job_plan in draft.starts.items() if job_plan is not held.get(job)}
         self._carry_out(scheduling_round, starts, draft)
         if is_live:
             scheduling_round.records += [Record("queue-note", {"text": text}) for text in host.notes[known_notes:]]
-            nodes = {job: tuple(found.nodes(view)) for job, found in starts.items()}
+            nodes = {job: tuple(job_plan.nodes(view)) for job, job_plan in starts.items()}
             self.last_turn = TurnRecord(at=now, starts=nodes, victims=draft.victims)
             self.is_due = bool(starts or draft.victims)
             if not self.is_due:
@@ -284,11 +282,11 @@ class JobQueue:
         for job, size in draft.sizes.items():
             if job not in victims and size != len(index.tasks[job]):
                 self._return_to_client(scheduling_round, job, size, is_preemption=False)
-        for job, found in starts.items():
+        for job, job_plan in starts.items():
             if self._awaits_client:
-                index.held[job] = found.nodes(view)
-            elif job in victims or not self._assign_if_free(job, found, scheduling_round):
-                changes.hold(job, found.nodes(view))
+                index.held[job] = job_plan.nodes(view)
+            elif job in victims or not self._assign_if_free(job, job_plan, scheduling_round):
+                changes.hold(job, job_plan.nodes(view))
         scheduling_round.add_together(changes.steps())
 
     def _return_to_client(

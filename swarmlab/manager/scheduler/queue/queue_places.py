@@ -8,7 +8,11 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.manager.job_labels import NOT_QUEUED, PLACES, QUEUED, STOPPED
 from swarmlab.manager.scheduler.queue.job_index import JobIndex
-from swarmlab.manager.scheduler.queue.turn_draft import JobPlan, TurnDraft, why_no_room
+from swarmlab.manager.scheduler.queue.job_plans import (
+    JobPlan,
+    why_no_room,
+)
+from swarmlab.manager.scheduler.queue.turn_draft import TurnDraft
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import UNKNOWN_RUN_TIME
 from swarmlab.plugin.jobs import TurnReport

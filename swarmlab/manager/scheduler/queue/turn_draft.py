@@ -1,22 +1,41 @@
-"""Draft of a turn: has the strategies place the jobs that a queue starts, on a what-if branch."""
+"""Draft of a turn: has the strategies place the jobs that a queue starts, on a what-if branch.
+
+**The problem.** A queue needs the result of each start at once, but it may stop the same job again, or fail. It is the
+code of a user, so each request may be wrong.
+
+**The idea.** A start or a preemption changes only `view`, a branch, and two dictionaries. `JobQueue` turns these into
+changes of the store after the turn. Plans that must fail are left out; see `scheduler/room.py`.
+
+| in `starts` | in `victims` | the job |
+|---|---|---|
+| no | no | waits or runs, as before the turn |
+| yes | no | starts, or has held its room since an earlier turn |
+| no | yes | stops, and waits again |
+| yes | yes | stops and starts again, as for a resize |
+"""
 
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import NamedTuple
 
 import numpy as np
-from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.job_labels import preemption_times
-from swarmlab.manager.scheduler.columns.demand import occupies_node, reservation_of, to_group
-from swarmlab.manager.scheduler.filters import allowed_nodes, count_shortages, pending_reason
+from swarmlab.manager.scheduler.columns.demand import occupies_node, reservation_of
+from swarmlab.manager.scheduler.filters import allowed_nodes
 from swarmlab.manager.scheduler.gangs import plan_with_gangs
 from swarmlab.manager.scheduler.queue.job_index import JobIndex
+from swarmlab.manager.scheduler.queue.job_plans import (
+    JobPlan,
+    can_start,
+    register_groups,
+    reserved_nodes,
+    tasks_on_nodes,
+)
 from swarmlab.manager.scheduler.queue.node_units import free_units, to_held_units, to_units
 from swarmlab.manager.scheduler.room import ShapeRefusals, must_displace
 from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.plugin import Flags, Group, Host, Ints, NodeTable, Placement, Plan, Refusals, Reservation, StrategyPlan
+from swarmlab.plugin import Flags, Host, Ints, NodeTable, Refusals, Reservation
 from swarmlab.plugin.decisions import InvalidResult
 from swarmlab.plugin.hosting.shortcuts import PlanShortcuts
 from swarmlab.plugin.jobs import (
@@ -34,86 +53,6 @@ BUDGET_WINDOW = api.Duration(10 * api.MINUTE)
 JOB_BUDGET = 5
 #: Size of the cache of branches without some running jobs.
 _MOST_BRANCHES = 64
-
-
-class JobPlan(NamedTuple):
-    """Placements of all tasks of a job."""
-
-    #: One for each of `JobIndex.batches`.
-    groups: Sequence[Group]
-    parts: Sequence[StrategyPlan]
-
-    @property
-    def plan(self) -> Plan:
-        """The placements of all parts."""
-        return Plan(tuple(placement for part in self.parts for placement in part.plan.placements))
-
-    def nodes(self, view: SchedulerView) -> list[api.NodeId]:
-        """Return the node of each task, in the order of the groups."""
-        return [
-            view.nodes.ids[place]
-            for group in self.groups
-            for placement in self.plan.placements
-            if placement.group == group.id
-            for place in placement.nodes.repeat(placement.counts).tolist()
-        ]
-
-
-def plan_on_nodes(
-    job: str, nodes: Sequence[api.NodeId], index: JobIndex, view: SchedulerView, host: Host
-) -> JobPlan | None:
-    """Return the plan that puts the tasks of a job on these nodes; None if it has other tasks, or a node is gone."""
-    groups = register_groups(job, index, view) if job in index.states else []
-    places = [place for node in nodes if (place := view.nodes.index(node)) is not None]
-    if not len(places) == len(nodes) == sum(group.count for group in groups):
-        return None
-    parts = []
-    for group in groups:
-        own, places = places[: group.count], places[group.count :]
-        plan = Plan((Placement.of(group.id, np.bincount(own, minlength=len(view.nodes))),))
-        parts.append(StrategyPlan((group,), plan, host.registry.select(group).strategy))
-    return JobPlan(groups, parts)
-
-
-def register_groups(job: str, index: JobIndex, view: SchedulerView) -> list[Group]:
-    """Return the groups of a job. Their ids differ from those of other jobs of the same service."""
-    if job in index.groups:
-        # Copies, since a view caches the results of plugins for each object.
-        return [view.register_group(replace(group)) for group in index.groups[job]]
-    groups = []
-    for batch in index.batches(job):
-        first = batch.tasks[0]
-        group = to_group(f"{batch.id}:{job}", first, view.snapshot.service(first.service_id), len(batch.tasks))
-        groups.append(replace(group, job=job))
-    return list(map(view.register_group, groups))
-
-
-def why_no_room(job: str, index: JobIndex, view: SchedulerView) -> str:
-    """Return why the nodes have no room for the job; empty if they have."""
-    for group in register_groups(job, index, view):
-        room = view.total_room(group)
-        if not room:
-            return str(pending_reason(count_shortages(view.refusals(group))))
-        if room < group.count:
-            return f"room for {room} of {group.count} tasks"
-    return ""
-
-
-def reserved_nodes(plans: Mapping[str, JobPlan], view: SchedulerView) -> list[Refusals]:
-    """Return the nodes of these plans as refusals, for all others."""
-    found = []
-    for job, plan in plans.items():
-        mask = np.zeros(len(view.nodes), np.bool_)
-        for placement in plan.plan.placements:
-            mask[placement.nodes] = True
-        found.append(Refusals(mask, f"room is reserved for job {job}", plugin="queue"))
-    return found
-
-
-def tasks_on_nodes(tasks: Iterable[api.Task], view: SchedulerView) -> list[api.TaskId]:
-    """Return the ids of the tasks that hold resources in the view."""
-    places = view.table.base.node_rows.index
-    return [task.id for task in tasks if task.node_id in places and occupies_node(task)]
 
 
 class TurnDraft(ClusterPlacer):
@@ -134,8 +73,8 @@ class TurnDraft(ClusterPlacer):
         self._host, self._index, self._held, self._budget = host, index, held, budget
         #: {job: its plan}, also of the held ones.
         self.starts = dict(held)
-        for found in held.values():
-            self.view = self.view.after(found.plan)
+        for job_plan in held.values():
+            self.view = self.view.after(job_plan.plan)
         #: {job that ran before the turn and must stop: the job that takes its room, or ""}
         self.victims: dict[str, str] = {}
         #: Jobs that did not get victims because of the budgets; "" for a preemption without a job.
@@ -196,17 +135,17 @@ class TurnDraft(ClusterPlacer):
         self._has_refused_shape = self._must_displace(job, view, reserved, later)
         if self._has_refused_shape:
             return None
-        found = self._plan(job, view)
-        if found is None:
+        job_plan = self._plan(job, view)
+        if job_plan is None:
             return False
-        if reserved and not self._fits(reserved, later.after(found.plan)) and (room := self._plan(reserved, later)):
+        if reserved and not self._fits(reserved, later.after(job_plan.plan)) and (room := self._plan(reserved, later)):
             # The strategy may have chosen these nodes although others have room.
             with view.refusing(reserved_nodes({reserved: room}, view)) as elsewhere:
-                found = self._plan(job, elsewhere)
-            if found is None or not self._fits(reserved, later.after(found.plan)):
+                job_plan = self._plan(job, elsewhere)
+            if job_plan is None or not self._fits(reserved, later.after(job_plan.plan)):
                 return None
         self._stop(victims, job)
-        self.starts[job], self.view = found, view.after(found.plan)
+        self.starts[job], self.view = job_plan, view.after(job_plan.plan)
         return True
 
     def count_ends(self, job: str, running: list[str], least: int) -> int | None:
@@ -392,8 +331,8 @@ class TurnDraft(ClusterPlacer):
         else:
             # The tasks of a start are not on their nodes in the store, so the branch is built again without that start.
             view = self._before.without_tasks(self._tasks_of(dict.fromkeys((*self.victims, *jobs))))
-            for job, found in self.starts.items():
-                view = view if job in wanted else view.after(found.plan)
+            for job, job_plan in self.starts.items():
+                view = view if job in wanted else view.after(job_plan.plan)
         if len(self._branches) >= _MOST_BRANCHES:
             self._branches.clear()
             self._refusals.clear()
@@ -445,15 +384,7 @@ class TurnDraft(ClusterPlacer):
         groups = register_groups(job, self._index, view)
         if job in self._closed:
             with view.refusing([self._closed[job]]) as narrowed:
-                found = JobPlan(groups, plan_with_gangs(groups, narrowed, self._host).parts)
+                job_plan = JobPlan(groups, plan_with_gangs(groups, narrowed, self._host).parts)
         else:
-            found = JobPlan(groups, plan_with_gangs(groups, view, self._host).parts)
-        return found if found.plan.placements else None
-
-
-def can_start(tasks: Iterable[api.Task]) -> bool:
-    """Return whether no task of a job waits for its restart delay, or for an address that is not free."""
-    return not any(
-        task.desired_state is api.TaskState.READY or (task.status.state is api.TaskState.NEW and task.status.err)
-        for task in tasks
-    )
+            job_plan = JobPlan(groups, plan_with_gangs(groups, view, self._host).parts)
+        return job_plan if job_plan.plan.placements else None

@@ -1,0 +1,203 @@
+"""Calls of hooks: for each hook, one method that calls all its plugins, and validates and joins their results."""
+
+import inspect
+import math
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any, Self, TypeVar
+
+from swarmlab import api
+from swarmlab.plugin.decisions import (
+    Decision,
+    InvalidResult,
+    Limit,
+    Refusals,
+    Scores,
+    Term,
+)
+from swarmlab.plugin.groups import Group
+from swarmlab.plugin.hosting.caller import PluginCaller
+from swarmlab.plugin.hosting.hook_implementations import (
+    HookFunction,
+    HookImplementations,
+)
+from swarmlab.plugin.hosting.registry import (
+    PluginRegistry,
+)
+from swarmlab.plugin.hosting.validation import (
+    check_type,
+    validate_gang,
+    validate_limits,
+    validate_metrics,
+    validate_power_plan,
+    validate_refusals,
+    validate_samples,
+    validate_scores,
+    validate_speed,
+    validate_terms,
+)
+from swarmlab.plugin.jobs import JobPlacer, TurnUpdate
+from swarmlab.plugin.nodes import Samples
+from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
+from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult, PlacedJob
+from swarmlab.plugin.strategy import Strategy
+from swarmlab.plugin.views import ClusterView
+
+_T = TypeVar("_T")
+#: Most notes of a queue, and most characters of one.
+MOST_NOTES, LONGEST_NOTE = 100, 2000
+
+
+class HookCalls:
+    """The half of `Host` that calls hooks. The result of a plugin that fails is left out."""
+
+    def __init__(self, caller: PluginCaller, registry: PluginRegistry) -> None:
+        self.caller = caller
+        self.registry = registry
+        #: Texts of `Turn.note`.
+        self.notes: list[str] = []
+        #: Those of them that name an input which the queue ignores.
+        self.unmodelled: list[str] = []
+        #: Usage samples, and when they were read.
+        self._samples: tuple[api.Instant, Samples | None] | None = None
+
+    @property
+    def hooks(self) -> HookImplementations:
+        """Hook implementations of the plugins in use, and their options."""
+        return self.registry.hooks
+
+    def replace_plugins(self, other: Self, names: Iterable[str]) -> None:
+        """Use the plugins of `other` from the next decision on, and reset the circuit breakers of `names`."""
+        self.registry.replace(other.registry)
+        self.caller.reset_breakers(names)
+        self._samples = None
+
+    def preset_state(self, now: api.Instant, samples: Samples | None, left_out: Iterable[tuple[str, str]]) -> None:
+        """Set the usage samples and blocked hooks for a decision at `now`, to repeat one of another host."""
+        self._samples = (now, samples)
+        self.caller.block(left_out)
+
+    def filter(self, group: Group, view: ClusterView) -> tuple[Refusals, ...]:
+        """Return the refusals of all plugins, in their order."""
+        results = self._call_hooks(self.hooks.filters, "swarmlab_filter", validate_refusals, group, view)
+        return tuple(refusals for _, several in results for refusals in several)
+
+    def limit(self, group: Group, view: ClusterView) -> tuple[Limit, ...]:
+        """Return the limits of all plugins for the group, in their order."""
+        results = self._call_hooks(self.hooks.limits, "swarmlab_limit", validate_limits, group, view)
+        return tuple(limit for _, several in results for limit in several)
+
+    def gang(self, group: Group) -> str:
+        """Return the gang of the group, from the first plugin that names one; "" if it has none."""
+        results = self._call_hooks(self.hooks.gangs, "swarmlab_gang", validate_gang, group)
+        return next((name for _, name in results if name), "")
+
+    def schedule(self, update: TurnUpdate, placer: JobPlacer) -> int | None:
+        """Give the queue a turn. Return the time of its timer, if it has set one."""
+        [queue] = self.hooks.queues
+        arguments = {"update": update, "placer": placer, "options": self.hooks.options, "nodes": None}
+        call = partial(_call_hook, queue, arguments, _check_timer)
+        timeout = self.caller.limits.decision
+        return self.caller.call(call, queue.plugin, "swarmlab_schedule", None, timeout=timeout, arguments=arguments)
+
+    def add_note(self, text: str, is_unmodelled: bool) -> None:
+        """Store a note of the queue, once and as one line. Raises InvalidResult if there are too many."""
+        line = "".join(letter if letter.isprintable() else " " for letter in text[:LONGEST_NOTE])
+        if line not in self.notes:
+            if len(self.notes) == MOST_NOTES:
+                raise InvalidResult(f"gives {MOST_NOTES + 1} different notes, wanted: at most {MOST_NOTES}")
+            self.notes.append(line)
+            if is_unmodelled:
+                self.unmodelled.append(line)
+
+    def score(self, group: Group, view: ClusterView) -> tuple[Scores, ...]:
+        """Return the scores of the group's strategy, then those of each plugin."""
+        strategy, scorers = self.registry.select(group).strategy, self.registry.hooks.scorers
+        parts: list[Scores] = []
+        if type(strategy).score is not Strategy.score:
+            own = (HookFunction(strategy.name, strategy.score, ("group", "nodes", "view")),)
+            parts += [scores for _, scores in self._call_hooks(own, "score", validate_scores, group, view)]
+        if scorers:
+            parts += [scores for _, scores in self._call_hooks(scorers, "swarmlab_score", validate_scores, group, view)]
+        return tuple(parts)
+
+    def affinity(self, group: Group, view: ClusterView) -> tuple[tuple[str, Term], ...]:
+        """Return (plugin, term) for the affinity terms of all plugins."""
+        named: list[tuple[str, Term]] = []
+        functions = self.registry.hooks.affinities
+        for plugin, terms in self._call_hooks(functions, "swarmlab_affinity", validate_terms, group, view):
+            named += [(plugin, term) for term in terms]
+        return tuple(named)
+
+    def usage(self, now: api.Instant) -> Samples | None:
+        """Return the samples of all usage plugins, read at most once a second; None if there are none."""
+        if self._samples is None or not 0 <= now - self._samples[0] < api.SECOND:
+            sources = [*self._call_hooks(self.hooks.usages, "swarmlab_usage", validate_samples, now=now)]
+            combined = tuple(sample for _, source in sources for sample in source.samples)
+            interval = max((source.interval for _, source in sources), default=None)
+            self._samples = now, None if interval is None else Samples(samples=combined, interval=interval)
+        return self._samples[1]
+
+    def speed(self, job: PlacedJob) -> float:
+        """Return the product of the speeds that the plugins give a simulated job; without any, it follows the size."""
+        speeds = [speed for _, speed in self._call_hooks(self.hooks.speeds, "swarmlab_speed", validate_speed, job=job)]
+        return math.prod(speeds) if speeds else job.size / job.count
+
+    def power(self, power: NodePower, view: ClusterView) -> PowerPlan | None:
+        """Return the plan of the plugin that switches machines, with masks of those whose state changes."""
+
+        def check(given: object, _: int, __: str) -> PowerPlan:
+            return validate_power_plan(given, power, view.nodes)
+
+        plans = self._call_hooks(self.hooks.powers, "swarmlab_power", check, view=view, power=power)
+        return next((plan for _, plan in plans), None)
+
+    def measure(
+        self, jobs: Sequence[JobResult], periods: Sequence[JobPeriod], node_periods: Sequence[NodePeriod] = ()
+    ) -> list[tuple[str, dict[str, float]]]:
+        """Return (plugin, its metrics) for the jobs and machines of a simulation."""
+        rows: dict[str, Any] = {"jobs": jobs, "periods": periods, "node_periods": node_periods}
+        return list(self._call_hooks(self.hooks.metrics, "swarmlab_metrics", validate_metrics, **rows))
+
+    def observe(self, decision: Decision) -> None:
+        """Send the decision to all observers."""
+        for _ in self._call_hooks(self.hooks.observers, "swarmlab_observe", _check_observer, decision=decision):
+            pass
+
+    def _call_hooks(
+        self,
+        functions: Sequence[HookFunction],
+        hook: str,
+        check: Callable[[Any, int, str], _T],
+        group: Group | None = None,
+        view: ClusterView | None = None,
+        **others: Any,
+    ) -> Iterator[tuple[str, _T]]:
+        """Yield the plugin and its validated result for each implementation that is not blocked and has a result."""
+        if not functions:
+            return
+        nodes = None if view is None else view.nodes
+        arguments = {"group": group, "nodes": nodes, "view": view, "options": self.registry.hooks.options, **others}
+        for one in functions:
+            call = partial(_call_hook, one, arguments, check)
+            result = self.caller.call(call, one.plugin, hook, None, arguments=arguments)
+            if result is not None:
+                yield one.plugin, result
+
+
+def _call_hook(hook: HookFunction, arguments: Mapping[str, Any], check: Callable[[Any, int, str], _T]) -> _T | None:
+    """Call the implementation with the arguments that it takes. Return its validated result, if it has one."""
+    result = hook.function(*[arguments[name] for name in hook.arguments])
+    if result is None:
+        return None
+    nodes = arguments["nodes"]
+    return check(result, 0 if nodes is None else len(nodes), hook.plugin)
+
+
+def _check_timer(result: object, _: int, __: str) -> int:
+    return check_type(result, int)
+
+
+def _check_observer(result: object, _: int, __: str) -> None:
+    if inspect.isawaitable(result):
+        raise InvalidResult("gave an awaitable; observers are plain functions")
