@@ -100,6 +100,8 @@ class TableSettings(NamedTuple):
     begin: int | None = None
     #: Whether jobs that were cancelled while they waited stay in the trace.
     keeps_cancelled: bool = False
+    #: Headers of the columns that are not read.
+    ignored: Sequence[str] = ()
 
 
 NO_SETTINGS = TableSettings()
@@ -111,25 +113,30 @@ class ColumnNames:
     Args:
         known: {column: its other usual names}
         chosen: {column: the one that the user names}
+        ignored: Headers that get the name of no column.
     """
 
     def __init__(
-        self, known: Mapping[str, Sequence[str]] | None = None, chosen: Mapping[str, ChosenColumn] | None = None
+        self,
+        known: Mapping[str, Sequence[str]] | None = None,
+        chosen: Mapping[str, ChosenColumn] | None = None,
+        ignored: Sequence[str] = (),
     ) -> None:
         self._known = known or {}
         self.chosen = chosen or {}
+        self._ignored = set(map(squeeze, ignored))
         #: Whether the user gave numbers: such a table may lack a header.
         self.by_number = any(column.header.isdecimal() for column in self.chosen.values())
 
     def __call__(self, headers: Sequence[str]) -> list[str]:
         """Return a name for each header. Unknown ones stay as they are."""
         squeezed = [squeeze(header) for header in headers]
-        found: dict[int, str] = {}
+        names = {place: f"{headers[place]} (ignored)" for place, word in enumerate(squeezed) if word in self._ignored}
 
         def take(name: str, place: int | None) -> bool:
-            if place is None or place in found:
+            if place is None or place in names:
                 return False
-            found[place] = name
+            names[place] = name
             return True
 
         for name, column in self.chosen.items():
@@ -150,9 +157,9 @@ class ColumnNames:
                     if header == word or (units and header.startswith(word) and header[len(word) :] in _units(name))
                 ):
                     break
-        taken = set(found.values())
+        taken = set(names.values())
         return [
-            found.get(place, f"{header} (other)" if header in taken else header) for place, header in enumerate(headers)
+            names.get(place, f"{header} (other)" if header in taken else header) for place, header in enumerate(headers)
         ]
 
     def unit(self, name: str, header: str) -> tuple[str, str]:
@@ -185,6 +192,7 @@ def parse_settings(text: str, names: Sequence[str]) -> TableSettings:
     """
     columns: dict[str, ChosenColumn] = {}
     skip: list[tuple[str, Sequence[str]]] = []
+    ignored: list[str] = []
     split, part_read, join, begin, keeps_cancelled = None, 1.0, None, None, False
     for part in filter(None, text.split("&")):
         name, sign, value = (word.strip() for word in part.partition("="))
@@ -205,13 +213,15 @@ def parse_settings(text: str, names: Sequence[str]) -> TableSettings:
             if value not in ("keep", "drop"):
                 raise api.InvalidSpec(f"{part}, wanted: cancelled=keep or cancelled=drop")
             keeps_cancelled = value == "keep"
+        elif name == "ignore" and names:
+            ignored += value.split(",")
         elif name == "skip":
             header, colon, patterns = value.partition(":")
             if not header or not colon:
                 raise api.InvalidSpec(f"{part!r}, wanted: skip=COLUMN:VALUE,VALUE; * stands for any text")
             skip.append((header, [pattern.strip().lower() for pattern in patterns.split(",")]))
         elif name not in names:
-            known = [*names, "skip", "per", "thin", *(["join"] if names else []), "begin", "cancelled"]
+            known = [*names, "skip", "per", "thin", *(["join", "ignore"] if names else []), "begin", "cancelled"]
             raise api.InvalidSpec(f"unknown column {name!r}{suggest_names(name, known)}, wanted: {', '.join(known)}")
         elif not sign or not value:
             raise api.InvalidSpec(
@@ -219,7 +229,7 @@ def parse_settings(text: str, names: Sequence[str]) -> TableSettings:
             )
         else:
             columns[name] = _parse_column(name, value)
-    return TableSettings(text, columns, skip, split, part_read, join, begin, keeps_cancelled)
+    return TableSettings(text, columns, skip, split, part_read, join, begin, keeps_cancelled, ignored)
 
 
 def _parse_beginning(text: str) -> int:

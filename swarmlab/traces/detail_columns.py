@@ -1,4 +1,8 @@
-"""Reads and writes the columns that only some tables of jobs have: accounts, arrays, dependencies, cancellations."""
+"""Reads and writes the columns that only some tables of jobs have: accounts, arrays, dependencies, cancellations.
+
+A log records when a job became eligible, but in a replay the jobs that it needs end at other times. If the recorded
+ends explain that time, the job arrives at its submission, and the simulation holds it back. Otherwise the time stays.
+"""
 
 import re
 from collections import Counter

@@ -18,7 +18,7 @@ from swarmlab.traces.distributions import (
 )
 from swarmlab.traces.jobs import MOST_TASKS
 from swarmlab.traces.tables import TextTable
-from swarmlab.traces.trace import ENDLESS, Trace, job_bounds, with_note
+from swarmlab.traces.trace import ENDLESS, Trace, factorize, job_bounds, with_note
 
 SIZE_COLUMNS = ("min_size", "max_size", "resize_cost")
 ELASTIC_SETTINGS = (
@@ -27,6 +27,26 @@ ELASTIC_SETTINGS = (
     Setting("cost", parse_span, "0", "time without progress after each resize"),
     Setting("share", share, "1", "chance of each job to become elastic"),
 )
+
+
+def find_size_objection(table: TextTable) -> str:
+    """Return why the columns of sizes may mean something else than numbers of tasks; empty if they fit."""
+    if "min_size" not in table or "max_size" not in table:
+        return "elastic jobs need both min_size and max_size"
+    least, most = (table.numbers(name, 0, MOST_TASKS, empty=np.nan, whole=True) for name in SIZE_COLUMNS[:2])
+    if "node_count" in table or table.settings.split:
+        return ""  # The tasks of a row are not known yet; `find_elastic_jobs` checks them.
+    counts = table.numbers("count", 1, 10**6, empty=1, whole=True) * table.good
+    if key := next((column for column in ("job", "batch") if column in table), ""):
+        jobs, _ = factorize(zip(table.peek(key), table.peek("arrival"), strict=True))
+        totals = np.bincount(jobs, counts)[jobs]
+    else:
+        totals = counts
+    is_rigid = ~(least > 0) & ~(most > 0)
+    for row in np.flatnonzero(((least < 1) | (least > totals) | (most < counts)) & ~is_rigid & table.good)[:1]:
+        seen = f"{table.peek('min_size')[row]!r} to {table.peek('max_size')[row]!r}"
+        return f"a job with count {totals[row]:.0f} has the sizes {seen}, wanted: 1 <= min_size <= count <= max_size"
+    return ""
 
 
 def read_size_columns(table: TextTable) -> list[dict[str, int]]:

@@ -2,18 +2,21 @@
 
 import re
 from collections.abc import Hashable, Sequence
+from functools import partial
 
 import numpy as np
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.traces.cells import EMPTY, parse_instant, parse_lifetime
+from swarmlab.traces.cells import EMPTY, parse_instant, parse_lifetime, parse_time
 from swarmlab.traces.column_names import squeeze
+from swarmlab.traces.dependencies import DEPENDENCIES_WANTED, parse_dependencies
 from swarmlab.traces.detail_columns import DETAIL_COLUMNS, DetailColumns
-from swarmlab.traces.elastic_jobs import SIZE_COLUMNS, read_size_columns
+from swarmlab.traces.elastic_jobs import SIZE_COLUMNS, find_size_objection, read_size_columns
+from swarmlab.traces.jobs import MOST_TASKS
 from swarmlab.traces.log_beginning import mark_earlier_jobs
-from swarmlab.traces.log_times import UNKNOWN, LogTimes
+from swarmlab.traces.log_times import UNKNOWN, LogTimes, arrives_at_start
 from swarmlab.traces.tables import TextTable
 from swarmlab.traces.trace import ENDLESS, NO_JOB, TraceJob, factorize
 
@@ -32,14 +35,59 @@ _MOST_OVERRUNS = 0.05
 _STEP_NAMES = ("batch", "extern", "interactive")
 STEP_ID = re.compile(rf".*\.({'|'.join(_STEP_NAMES)}|[0-9]+)")
 STEPS = "steps of jobs"
+#: {column whose header may mean something else in a user's table: its effect on a run}
+_EFFECTS = {
+    "min_size": "makes jobs elastic",
+    "max_size": "makes jobs elastic",
+    "dependencies": "lets jobs wait for others",
+    "throttle": "limits the running jobs of an array, unless it is 0",
+    "held_for": "holds jobs back",
+    "cancel_after": "cancels jobs that wait so long",
+    "is_earlier": "marks the jobs of a warm-up",
+}
+_SWITCHES = ("yes", "no", "true", "false", "1", "0", "1.0", "0.0")
 
 
 def drop_foreign_columns(table: TextTable) -> None:
     """Drop the rarer columns of jobs if their cells show that the header means something else in this table."""
-    for column in ("min_size", "max_size", "nice", "throttle"):
-        table.drop_unreadable(column, lambda cell, _: int(re.sub(r"\.0*$", "", cell)), "whole numbers")
-    for column in ("resize_cost", "cancel_after", "held_for"):
-        table.drop_unreadable(column, parse_lifetime, "durations")
+    for column, least, most in (
+        ("min_size", 0, MOST_TASKS),
+        ("max_size", 0, MOST_TASKS),
+        ("throttle", 0, 2**32),
+        ("nice", -(2**32), 2**32),
+    ):
+        table.drop_unreadable(column, partial(_check_number, least, most), f"whole numbers from {least} to {most}")
+    for column, parse in (("resize_cost", parse_time), ("held_for", parse_time), ("cancel_after", parse_lifetime)):
+        table.drop_unreadable(column, parse, "durations of 0 or more")
+
+
+def _check_number(least: int, most: int, cell: str, _unit: str) -> None:
+    if not least <= int(re.sub(r"\.0*$", "", cell)) <= most:
+        raise ValueError
+
+
+def check_guessed_columns(table: TextTable) -> None:
+    """In a user's table, drop the rarer columns that do not fit their meaning here, and state the effect of others."""
+    chosen = table.settings.columns
+    table.drop_unreadable("dependencies", lambda cell, _: parse_dependencies(cell), DEPENDENCIES_WANTED)
+    for column in ("exclusive", "is_earlier"):
+        table.drop_unreadable(column, lambda cell, _: _SWITCHES.index(cell.lower()), "yes or no")
+    sizes = [column for column in SIZE_COLUMNS if column in table]
+    if sizes and chosen.keys().isdisjoint(sizes) and (why := find_size_objection(table)):
+        for column in sizes:
+            table.drop_column(column, f"{why}; ?{column}={table.headers[column]} reads it anyway")
+    effects = dict(_EFFECTS) if has_jobs(table) else {}
+    if "end" in table and "start" not in table and "lifetime" not in table and not arrives_at_start(table):
+        effects["recorded_wait"] = "is taken off the time from arrival to end"
+    for column in ("cpus", "node_count"):
+        if squeeze(table.headers.get(column, "")) in ("cpusreq", "allocnodes", "numnodesalloc"):
+            effects[column] = f"is read as {column}"
+    headers: dict[str, list[str]] = {}
+    for column, effect in effects.items():
+        if column in table and column not in chosen:
+            headers.setdefault(effect, []).append(table.headers[column])
+    for effect, own in headers.items():
+        table.remark(f"{' with '.join(own)} {effect}; if it means something else, add ?ignore={','.join(own)}")
 
 
 def has_jobs(table: TextTable) -> bool:

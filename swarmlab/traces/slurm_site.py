@@ -1,4 +1,8 @@
-"""Binds the jobs of a trace to a Slurm site: under every queue, a job runs only where and how Slurm would run it."""
+"""Binds the jobs of a trace to a Slurm site: under every queue, a job runs only where and how Slurm would run it.
+
+The scheduler has no partitions, features or exclusive jobs. So each set of nodes that jobs request becomes a label of
+these nodes and a constraint of those jobs, and an exclusive job reserves all CPUs of a node.
+"""
 
 import json
 import re

@@ -180,20 +180,26 @@ class TextTable:
         return [*known.values()] * len(cells) if len(known) == 1 else list(map(known.__getitem__, cells))
 
     def drop_unreadable(self, column: str, reader: Callable[[str, str], Any], wanted: str) -> None:
-        """Drop a column in which `read_amounts` would find no value but 0, unless the user has chosen it."""
-        if column not in self or column in self.settings.columns:
+        """Drop a column with a cell that `reader` refuses. If the user has chosen the column, skip those rows."""
+        if column not in self:
             return
-        unit, invalid = self.units.get(column, ("", ""))[0], ""
-        for cell in dict.fromkeys(self.peek(column)):
+        if column in self.settings.columns:
+            self.read_amounts(column, lambda cell, unit: cell.lower() in EMPTY or reader(cell, unit), wanted)
+            return
+        unit = self.units.get(column, ("", ""))[0]
+        for cell in dict.fromkeys(itertools.compress(self.peek(column), self.good.tolist())):
             try:
-                if cell.lower() not in EMPTY and reader(self.plain(cell), unit):
-                    return
+                if cell.lower() not in EMPTY:
+                    reader(self.plain(cell), unit)
             except (ValueError, ArithmeticError, api.InvalidSpec):
-                invalid = invalid or cell
-        if invalid:
-            self.remark(f"{self.headers.get(column, column)} is not used: it has {invalid!r:.60}, wanted: {wanted}")
-            self._used.add(column)
-            del self._columns[column]
+                self.drop_column(column, f"it has {cell!r:.60}, wanted: {wanted}")
+                return
+
+    def drop_column(self, column: str, why: str) -> None:
+        """Go on without a column, with a remark."""
+        self.remark(f"{self.headers.get(column, column)} is not used: {why}")
+        self._used.add(column)
+        del self._columns[column]
 
     def read_amounts(self, column: str, reader: Callable[[str, str], Any], wanted: str) -> list[Any]:
         """Parse a column with a function of the cell and the unit of plain numbers. The value of bad cells is 0."""

@@ -20,7 +20,14 @@ from swarmlab.traces.cells import (
 )
 from swarmlab.traces.distributions import expected_value
 from swarmlab.traces.generators import MAX_TASKS
-from swarmlab.traces.job_columns import check_request_unit, cut_at_requests, drop_foreign_columns, has_jobs, read_jobs
+from swarmlab.traces.job_columns import (
+    check_guessed_columns,
+    check_request_unit,
+    cut_at_requests,
+    drop_foreign_columns,
+    has_jobs,
+    read_jobs,
+)
 from swarmlab.traces.jobs import MOST_TASKS, NODES, JobSplit, split_job
 from swarmlab.traces.log_times import (
     UNKNOWN,
@@ -73,6 +80,8 @@ def read_tasks(
     """
     table.skip_chosen()
     drop_foreign_columns(table)
+    if form == "csv":
+        check_guessed_columns(table)
     has_sizes = any(size in table for size in (*SIZES, "gpu"))
     at = table.read_times("arrival", parse_instant, TIME_WANTED)
     times = read_log_times(table, at)

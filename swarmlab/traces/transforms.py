@@ -1,5 +1,6 @@
 """Transforms of traces, the steps after `|`: slice, scale, thin, inflate, replace machines, add failures, make jobs."""
 
+import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
@@ -170,6 +171,12 @@ def _replace_requests(trace: Trace, settings: Settings, rng: PortableRandom) -> 
     return replace(
         trace, jobs=tuple(replace(job, requested=own) for job, own in zip(trace.jobs, requests, strict=True))
     )
+
+
+def _check_amount(text: str) -> str:
+    if not re.fullmatch(r"[0-9]*\.?[0-9]+", text):
+        raise ValueError("a number, 0 or more")
+    return text
 
 
 def _label_machines(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
@@ -433,9 +440,9 @@ STEPS: dict[str, TraceTransform] = {
         "Label all machines for a study of power",
         (
             Setting("boot_time", str, "", "time from switching a machine on until it takes tasks"),
-            Setting("idle_watts", str, "", "power of a machine that is on or boots, without its tasks"),
-            Setting("off_watts", str, "", "power of a machine that is off"),
-            Setting("price", str, "", "price of an hour in which a machine is on or boots"),
+            Setting("idle_watts", _check_amount, "", "power of a machine that is on or boots, without its tasks"),
+            Setting("off_watts", _check_amount, "", "power of a machine that is off"),
+            Setting("price", _check_amount, "", "price of an hour in which a machine is on or boots"),
         ),
         _label_machines,
     ),

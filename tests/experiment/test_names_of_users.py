@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from swarmlab import api
 from swarmlab.experiment.python_run import run_workload
 from swarmlab.experiment.runs import CandidateLimits, Run
 from swarmlab.experiment.simulate import simulate
@@ -63,15 +64,45 @@ def test_labels_with_another_meaning(labels):
     assert any("are not measured" in note for note in own.notes) == (labels != "price=spot")
 
 
+def read_with(folder, columns, cells, settings=""):
+    """Return a table of two tasks with further columns. The second row has 1 in each."""
+    ones = ",".join("1" for _ in columns.split(","))
+    (folder / "own.csv").write_text(f"arrival,lifetime,cpus,{columns}\n0,5,1,{cells}\n0,5,1,{ones}\n")
+    return open_trace(f"{folder}/own.csv{settings}")
+
+
 @pytest.mark.parametrize(
-    ("column", "cell"),
-    [("max_size", "10GB"), ("nice", "yes"), ("throttle", "0.5"), ("held_for", "ada"), ("max_workers", "0")],
+    ("columns", "cells"),
+    [
+        *(("max_size", cell) for cell in ("10GB", "8", "-1", "5000000000")),
+        *(("min_size,max_size", cells) for cells in ("512,4096", "0,4", "1,0", "1,2.5")),
+        *((column, "-1") for column in ("resize_cost", "held_for", "throttle")),
+        *((column, "ada") for column in ("nice", "held_for", "exclusive", "is_earlier")),
+        *((column, "4") for column in ("min_size", "max_workers", "resize_cost")),
+        ("cancel_after", "-5"),
+        ("throttle", "0.5"),
+        ("deps", "afternoon:tea"),
+    ],
 )
-def test_columns_with_another_meaning(tmp_path, column, cell):
-    (tmp_path / "own.csv").write_text(f"job,arrival,lifetime,cpus,{column}\n1,0,5,1,{cell}\n2,0,5,1,0\n")
-    trace = open_trace(str(tmp_path / "own.csv"))
-    assert len(trace.jobs) == 2
-    assert (f"{column} is not used: it has" in str(trace.about)) == (cell != "0")
+def test_columns_with_another_meaning(tmp_path, columns, cells):
+    trace = read_with(tmp_path, columns, cells)
+    assert (len(trace), trace.jobs) == (2, ())
+    assert all(f"{column} is not used: " in str(trace.about) for column in columns.split(","))
+
+
+@pytest.mark.parametrize(("columns", "cells"), [("min_size,max_size", "1,8"), ("cancel_after", "3"), ("parents", "")])
+def test_a_column_that_changes_the_run_says_so_and_can_be_ignored(tmp_path, columns, cells):
+    trace = read_with(tmp_path, columns, cells)
+    assert trace.jobs
+    assert f"add ?ignore={columns}" in str(trace.about)
+    assert not read_with(tmp_path, columns, cells, f"?ignore={columns}").jobs
+    with pytest.raises(api.InvalidSpec, match="no column colour"):
+        read_with(tmp_path, columns, cells, "?ignore=colour")
+
+
+def test_a_named_column_is_read_without_its_invalid_rows(tmp_path):
+    assert read_with(tmp_path, "max_size", "8", "?max_size=max_size").jobs[0].max_size == 8
+    assert len(read_with(tmp_path, "max_size,resize_cost", "8,-1", "?resize_cost=resize_cost")) == 1
 
 
 def test_a_trace_with_a_date_of_its_own():

@@ -69,7 +69,7 @@ def read_csv(path: Path, settings: TableSettings) -> Trace:
         files = {"tasks.csv" if "arrival" in chosen else detect_table(read_text(path, 1 << 16)) or "machines.csv": path}
     tables = {}
     for name, file in files.items():
-        names = ColumnNames(_NAMES[name], chosen)
+        names = ColumnNames(_NAMES[name], chosen, settings.ignored)
         own = settings if name == "tasks.csv" else settings._replace(share=1.0)
         table = read_table(file, NEEDED[name], own, left_out, rename=names, numbered=names.by_number, keys=_KEYS)
         table.units = {column: names.unit(column, header) for column, header in table.headers.items()}
@@ -77,6 +77,8 @@ def read_csv(path: Path, settings: TableSettings) -> Trace:
         table.is_public = names.by_number
         tables[name] = table
     missing = [column.header for name, column in chosen.items() if not any(name in table for table in tables.values())]
+    headers = {squeeze(header) for table in tables.values() for header in table.headers.values()}
+    missing += [header or "''" for header in settings.ignored if squeeze(header) not in headers]
     if missing:
         seen = ", ".join(header for table in tables.values() for header in table.headers.values())
         raise api.InvalidSpec(f"{path}: no column {missing[0]}; seen: {seen[:200]}")
@@ -107,6 +109,7 @@ def _use_allocated(table: TextTable) -> None:
             continue
         if size not in table and (request := _find_amounts(table, "req(?:uested)?", words, parse)):
             table.add_column(size, table.texts(request[0]), request[1])
+            table.remark(f"{request[0]} is read as {size}")
         if allocation := _find_amounts(table, "alloc(?:ated)?", words, parse):
             column, unit = allocation
             held = table.texts(column)
@@ -115,16 +118,19 @@ def _use_allocated(table: TextTable) -> None:
             table.add_column(size, rest, *table.units.get(size, ("", "")))
             if size in table.headers:
                 table.remark(f"{table.headers[column]} is used instead of {table.headers[size]}, where it has a value")
+            else:
+                table.remark(f"{column} is read as {size}")
     # In Slurm's database, `req_nodes` has names.
     if "node_count" not in table and (request := _find_amounts(table, "req", "nodes", parse_devices)):
         table.add_column("node_count", table.texts(request[0]))
+        table.remark(f"{request[0]} is read as node_count")
 
 
 def _find_amounts(table: TextTable, verb: str, words: str, parse: Callable[[str, str], int]) -> tuple[str, str] | None:
     """Return the first unused column that has amounts and a header of these patterns, and its unit."""
     pattern = re.compile(f"(?:num|n)?(?:{verb}(?:{words})|(?:{words}){verb})([kmgt]i?b|)")
-    for column, header in table.unused_columns.items():
-        if (name := pattern.fullmatch(squeeze(header))) and _has_amounts(table, column, parse, name[1]):
+    for column in table.unused_columns:
+        if (name := pattern.fullmatch(squeeze(column))) and _has_amounts(table, column, parse, name[1]):
             return column, name[1]
     return None
 
