@@ -27,5 +27,7 @@ def swarmlab_speed(job: PlacedJob, options: Mapping[str, Any]) -> float:
         raise ValueError(f"speed.domain is {domain!r}, wanted: a label of the nodes; {job.nodes[0].name} has: {known}")
     own = f"{label}.{job.labels['model']}" if "model" in job.labels else label
     slowest = min(float(node.labels.get(own) or node.labels.get(label, 1)) for node in job.nodes)
-    of_size: float = (job.size / job.count) ** float(options["speed.exponent"])
+    if not 0 <= (exponent := options["speed.exponent"]) <= 10:
+        raise ValueError(f"speed.exponent is {exponent:g}, wanted: 0 to 10")
+    of_size: float = (job.size / job.count) ** exponent
     return of_size * slowest * (float(options["speed.across"]) if len(racks) > 1 else 1.0)

@@ -10,9 +10,9 @@ def swarmlab_schedule(turn):
     jobs = sorted(turn.running + turn.waiting, key=lambda job: job.max_size)
     sizes, left = {}, 1.0
     for place, job in enumerate(jobs):
-        task = max(need / (total or 1e-9) for need, total in zip(job.need, turn.total, strict=True)) / job.tasks
+        task = max(1e-18, *(need / (has or 1e-9) for need, has in zip(job.need, turn.total, strict=True))) / job.tasks
         share = left / (len(jobs) - place)
-        size = min(max(round(share / task), job.min_size), job.max_size, int(left / task + 1e-6))
+        size = min(max(round(share / task), job.min_size), job.max_size, int((left + 1e-9) / task))
         sizes[job] = size if size >= job.min_size else 0
         left -= sizes[job] * task
     for job in sorted(sizes, key=lambda job: sizes[job] > job.size):  # Shrink first.

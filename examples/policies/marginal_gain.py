@@ -14,7 +14,7 @@ def swarmlab_schedule(turn):
         return (job.remaining_at(sizes[job]) - job.remaining_at(sizes[job] + 1)) / task[job] if can_grow else 0
 
     for job in turn.running + turn.waiting:
-        task[job] = max(need / (total or 1e-9) for need, total in zip(job.need, turn.total, strict=True)) / job.tasks
+        task[job] = max(1e-18, *(n / (has or 1e-9) for n, has in zip(job.need, turn.total, strict=True))) / job.tasks
         sizes[job] = job.min_size if job.min_size * task[job] <= left else 0
         left -= sizes[job] * task[job]
     while gain(best := max(sizes, key=gain)) > 0:

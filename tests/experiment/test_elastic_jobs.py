@@ -221,7 +221,14 @@ def test_a_wrong_size_is_refused(table, size):
 )
 def test_a_job_that_cannot_have_its_sizes_is_refused(table, rows, error):
     with pytest.raises(api.InvalidSpec, match=error):
-        run_workload(table(HEAD, *rows), "1x8cpu/8GiB")
+        run_workload(f"{table(HEAD, *rows)}?max_size=max_size", "1x8cpu/8GiB")
+
+
+@pytest.mark.parametrize("name", ["hesrpt", "equal_shares", "marginal_gain"])
+def test_a_job_that_reserves_nothing_gets_its_largest_size(table, name):
+    jobs = table(HEAD, "1,,0,100,100,1,0,1,4,", "2,,0,800,800,1,1,1,8,")
+    result = run_workload(jobs, "1x8cpu/8GiB", queue=policy(name), **with_exponent(0.5))
+    assert result.jobs[0].end_seconds == 50
 
 
 @pytest.mark.parametrize("name", ["copy.json", "copy.csv"])
@@ -266,3 +273,8 @@ def test_a_job_without_tasks_has_no_speed_and_no_end(table):
     with pytest.raises(api.PluginError, match="the size of job 1 is 0") as raised:
         run_workload(table(HEAD, ONE), "1x8cpu/8GiB", "spread", queue=queue)
     assert f"line {queue.__code__.co_firstlineno + 3}" in str(raised.value)
+
+
+def test_a_negative_exponent_is_refused(table):
+    with pytest.raises(api.PluginError, match="exponent is -1, wanted: 0 to 10"):
+        run_workload(table(HEAD, ONE), "1x8cpu/8GiB", **with_exponent(-1))
