@@ -1,4 +1,10 @@
-"""Confidence intervals of paired differences and of ratios, which hold together and at interim analyses."""
+"""Confidence intervals of paired differences and of ratios, which hold together and at interim analyses.
+
+Differences of waits are far from normal, and a comparison looks at many metrics several times. If two arms are equal,
+the difference at each seed has either sign with the same chance. So random flips of these signs show how large the most
+extreme metric gets by chance, and each analysis uses its share of the allowed error. With too few seeds for that,
+Student's t with Bonferroni's correction takes its place.
+"""
 
 import math
 from collections.abc import Sequence

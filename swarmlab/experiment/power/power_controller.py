@@ -1,4 +1,12 @@
-"""Power controller: calls the hook `swarmlab_power` after the changes of each instant, and switches the machines."""
+"""Power controller: calls the hook `swarmlab_power` after the changes of each instant, and switches the machines.
+
+A machine goes from "on" to "off" at once if it is idle, and back through "booting", which lasts its boot time. A "down"
+one has failed, and no plugin switches it.
+
+The scheduler sees only ready nodes, so it cannot say which sleeping ones would help. `_find_needed` therefore places
+the pending tasks on a branch of the view in which all are ready, within the nodes and sizes that the queue has tried.
+A run goes on while a boot or a timer may still let a task start.
+"""
 
 from collections.abc import Iterable, Sequence
 from itertools import groupby
