@@ -37,11 +37,10 @@ def find_size_objection(table: TextTable) -> str:
     if "node_count" in table or table.settings.split:
         return ""  # The tasks of a row are not known yet; `find_elastic_jobs` checks them.
     counts = table.numbers("count", 1, 10**6, empty=1, whole=True) * table.good
+    totals = counts
     if key := next((column for column in ("job", "batch") if column in table), ""):
         jobs, _ = factorize(zip(table.peek(key), table.peek("arrival"), strict=True))
-        totals = np.bincount(jobs, counts)[jobs]
-    else:
-        totals = counts
+        totals = np.bincount(jobs, counts)[jobs].astype(np.float64)
     is_rigid = ~(least > 0) & ~(most > 0)
     for row in np.flatnonzero(((least < 1) | (least > totals) | (most < counts)) & ~is_rigid & table.good)[:1]:
         seen = f"{table.peek('min_size')[row]!r} to {table.peek('max_size')[row]!r}"

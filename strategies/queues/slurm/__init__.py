@@ -23,7 +23,7 @@ def swarmlab_add_options() -> Sequence[Option]:
     return (
         Option("associations", "", "file with the output of `sacctmgr -P show associations`"),
         Option("qos", "", "file with the output of `sacctmgr -P show qos`"),
-        Option("sshare", "", "file with the output of `sshare -P -a -l` at the beginning of the log"),
+        Option("sshare", "", "file with the output of `sshare -P -a -l -m` at the beginning of the log"),
         *(Option(name, OF_SITE, "as in slurm.conf") for name in SETTINGS),
         *(Option(name, OF_SITE, "as in SchedulerParameters") for name in PARAMETERS),
     )

@@ -1,4 +1,9 @@
-"""Runs the calculation of priorities, the main scheduler and backfill at their times, as slurmctld does."""
+"""Runs the calculation of priorities, the main scheduler and backfill at their times, as slurmctld does.
+
+Slurm decides in periodic passes, and in a short one after a submission or an end. Most passes of a long log would
+change nothing. So a cycle pauses until a change requests it, and then sets a timer for its next pass. There are no
+turns while no job waits: the next turn catches up on the ends and on the decay of usage, in the order of their times.
+"""
 
 from collections.abc import Mapping
 from datetime import timedelta
@@ -18,16 +23,22 @@ from .main_scheduler import run_main_scheduler
 #: The cycles pause if no job has changed for so long, and none runs that has to end. So a run ends even if some jobs
 #: can never start.
 _LONGEST_STANDSTILL = 24 * 60 * MINUTE
+#: Chance that a pass is a second late, about as in the recordings of a real Slurm.
+_DRIFT = 0.25
 
 
 class SlurmCycle:
-    """A periodic pass. No log says when the first one was, so the seed chooses that."""
+    """A periodic pass. No log says when the first one was, so the seed chooses that.
+
+    The passes of a real Slurm keep no fixed beat: they drift, and resume at other seconds after a pause. With a fixed
+    beat, one number would decide a whole run, and seeds that draw similar ones would give equal runs.
+    """
 
     def __init__(self, name: str, seconds: int, now: int, rng: Random) -> None:
         if not seconds:
             raise InvalidSpec(f"{name} is 0, wanted: at least 1")
-        self._is_on, self.period = seconds > 0, abs(seconds) * SECOND
-        self.next = now + int(rng.random() * abs(seconds)) * SECOND
+        self._is_on, self.period, self._rng = seconds > 0, abs(seconds) * SECOND, rng
+        self.next = now + self._draw_delay()
         #: A pass is skipped if nothing has changed since the last one.
         self.is_needed = False
 
@@ -35,14 +46,17 @@ class SlurmCycle:
         """Let the next pass take place."""
         self.is_needed = self._is_on
         if self.next < now:
-            self.next = now + (self.next - now) % self.period
+            self.next = now + (self.next - now) % SECOND + self._draw_delay()
 
     def pop_due(self, now: int) -> bool:
         """Return whether a pass takes place now."""
         if not self.is_needed or self.next > now:
             return False
-        self.next, self.is_needed = self.next + self.period, False
+        self.next, self.is_needed = self.next + self.period + SECOND * (self._rng.random() < _DRIFT), False
         return True
+
+    def _draw_delay(self) -> int:
+        return int(self._rng.random() * (self.period // SECOND)) * SECOND
 
 
 class SlurmController:

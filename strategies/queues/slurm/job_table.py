@@ -1,4 +1,9 @@
-"""The jobs that wait, in the order of their priorities, and those that run."""
+"""The jobs that wait, in the order of their priorities, and those that run.
+
+A job is `pending` from when it is eligible, and then `running` until it ends. If its node fails, it is pending again.
+A pending job has an entry in `queue` for each of its partitions. Of an array, only the first jobs are listed there, and
+each one that leaves brings in the next. So a pass costs no more for an array of thousands than for one of twenty.
+"""
 
 from bisect import bisect_left, insort
 from collections import Counter, OrderedDict, defaultdict

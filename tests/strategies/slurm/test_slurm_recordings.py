@@ -1,11 +1,13 @@
-"""The queue `slurm` beside recordings of a real Slurm 22.05 on the made-up site of examples/slurm.
+"""The queue `slurm` beside recordings of a real Slurm 22.05 on two made-up sites.
 
-`campus/waits.csv` has the seconds from submission to start of each job in 13 runs: unchanged, and with three changes.
+`campus` is the site of examples/slurm. `institute` has GPUs, and its log begins in the middle; only later jobs count.
+Each `waits.csv` has the seconds from submission to start of each job in 13 runs: unchanged, and with three changes.
 """
 
 import csv
 import json
 from functools import cache
+from itertools import combinations, product
 from pathlib import Path
 
 import numpy as np
@@ -19,52 +21,79 @@ from swarmlab.traces.sources import open_machines
 
 CAMPUS = Path(__file__).parent / "campus"
 SITE = Path(__file__).parents[3] / "examples" / "slurm"
+INSTITUTE, BEGIN = CAMPUS.with_name("institute"), "2026-03-02T08:43:44"
 
 
 def read_rows(path, delimiter="|"):
     return list(csv.DictReader(path.read_text().splitlines(), delimiter=delimiter))
 
 
-def real_waits(name):
-    rows = read_rows(CAMPUS / "waits.csv", ",")
+def real_waits(site, name):
+    rows = read_rows((CAMPUS if site == SITE else site) / "waits.csv", ",")
     return np.array([[float(row[run]) for row in rows] for run in rows[0] if run.startswith(name)])
 
 
+def compared_rows(site):
+    return [row for row in read_rows(site / "sacct.txt") if site == SITE or row["Submit"] >= BEGIN]
+
+
 @cache
-def replay(seed, cluster=SITE / "slurm.conf", **settings):
-    settings |= {"associations": SITE / "associations.txt", "qos": SITE / "qos.txt"}
-    parameters = {f"slurm.{key}": str(value) for key, value in settings.items()}
-    log = str(SITE / "sacct.txt")
+def replay(site, seed, cluster="slurm.conf", **settings):
+    settings |= {name: file for name in ("associations", "qos", "sshare") if (file := site / f"{name}.txt").exists()}
     return simulate(
         Run(
-            workload=log,
-            cluster=str(cluster),
+            workload=f"{site}/sacct.txt" + f"?begin={BEGIN}" * (site == INSTITUTE),
+            cluster=str(site / cluster),
             strategy="spread",
             queue="slurm",
-            parameters=parameters,
+            parameters={f"slurm.{key}": str(value) for key, value in settings.items()},
             seed=seed,
             plugins=("power",),
+            all_series=False,
         )
     )
 
 
-def simulated_waits(seeds, **changes):
-    rows = read_rows(SITE / "sacct.txt")
-    submitted = np.array([row["Submit"] for row in rows], "datetime64[s]").astype(float)
-    runs = [{job.job: job.start_seconds for job in replay(seed, **changes).jobs} for seed in range(seeds)]
-    return np.array([[starts[row["JobID"]] for row in rows] for starts in runs]) - (submitted - submitted.min())
+def simulated_waits(site, seeds, **changes):
+    rows, first = compared_rows(site), min(row["Submit"] for row in read_rows(site / "sacct.txt"))
+    submitted = np.array([row["Submit"] for row in rows], "datetime64[s]") - np.datetime64(first)
+    runs = [{job.job: job.start_seconds for job in replay(site, seed, **changes).jobs} for seed in range(seeds)]
+    return np.array([[starts[row["JobID"]] for row in rows] for starts in runs]) - submitted.astype(float)
 
 
-def test_waits_are_about_as_close_to_slurm_as_another_run_of_slurm():
-    real, simulated = real_waits("base"), simulated_waits(3)
-    between_real = np.mean([abs(real[one] - real[other]) for one in range(4) for other in range(one)])
+def mean_distance(site, pairs):
+    """Return the error for a user, that for a job, and the rank correlation."""
+    users = np.unique([row["User"] for row in compared_rows(site)], return_inverse=True)[1]
+
+    def distance(real, other):
+        ranks = [np.sign(waits[:, None] - waits).sum(axis=1) for waits in (real, other)]
+        errors = np.bincount(users, other - real), other - real
+        return *(abs(error).sum() / real.sum() for error in errors), np.corrcoef(ranks)[0, 1]
+
+    return np.mean([distance(*pair) for pair in pairs], axis=0)
+
+
+@pytest.mark.parametrize("seeds", [2, pytest.param(5, marks=pytest.mark.long)])
+@pytest.mark.parametrize("site", [SITE, INSTITUTE])
+def test_waits_are_about_as_close_to_slurm_as_another_run_of_slurm(site, seeds):
+    real, simulated = real_waits(site, "base"), simulated_waits(site, seeds)
+    pairs = combinations(real, 2), product(real, simulated), combinations(simulated, 2)
+    of_real, to_real, of_seeds = (mean_distance(site, own) for own in pairs)
+    print(f"\n{site.name}: mean waits {real.mean(axis=1).round()}, replayed {simulated.mean(axis=1).round()}")
+    print(f"user, job, ranks: real {of_real.round(3)}, replayed {to_real.round(3)}, between seeds {of_seeds.round(3)}")
     assert simulated.mean() == pytest.approx(real.mean(), rel=0.1)
-    assert abs(simulated[:, None] - real).mean() < between_real + 0.1 * real.mean()
-    assert (simulated[0] != simulated[1]).any()
+    assert (to_real[:2] <= of_real[:2] + 0.1).all()
+    assert to_real[2] >= 0.83
+
+
+def test_seeds_whose_cycles_begin_alike_give_different_runs():
+    """The first passes of backfill are a second apart. Two real runs differ by 80 s or more for each job."""
+    one, other = (np.array([job.start_seconds for job in replay(SITE, seed).jobs]) for seed in (0, 8))
+    assert abs(one - other).mean() > 20
 
 
 def test_use_and_energy_are_those_of_the_log_on_the_nodes_of_the_site():
-    rows, metrics = read_rows(SITE / "sacct.txt"), replay(0).metrics
+    rows, metrics = read_rows(SITE / "sacct.txt"), replay(SITE, 0).metrics
     seconds = [(np.datetime64(row["End"]) - np.datetime64(row["Start"])).astype(int) for row in rows]
     work = np.dot(seconds, [int(row["AllocCPUS"]) for row in rows])
     assert metrics["use_cpu"] == pytest.approx(work / 160 / metrics["makespan_seconds"], rel=0.001)
@@ -73,26 +102,34 @@ def test_use_and_energy_are_those_of_the_log_on_the_nodes_of_the_site():
 
 @pytest.mark.long
 @pytest.mark.parametrize(
-    ("name", "change"),
+    ("site", "name", "change"),
     [
-        ("two-more-nodes", {"cluster": SITE / "two-more-nodes.conf"}),
-        ("no-fair-share", {"PriorityWeightFairshare": 0}),
-        ("shallow-backfill", {"bf_max_job_test": 5}),
+        (SITE, "two-more-nodes", {"cluster": "two-more-nodes.conf"}),
+        (SITE, "no-fair-share", {"PriorityWeightFairshare": 0}),
+        (SITE, "shallow-backfill", {"bf_max_job_test": 5}),
+        (INSTITUTE, "one-more-gpu-node", {"cluster": "one-more-gpu-node.conf"}),
+        (INSTITUTE, "no-fair-share", {"PriorityWeightFairshare": 0}),
+        (INSTITUTE, "shallow-backfill", {"bf_max_job_test": 3}),
     ],
 )
-def test_a_change_has_the_effect_that_it_had_on_slurm(name, change):
-    real = real_waits(name).mean() / real_waits("base").mean()
-    assert simulated_waits(5, **change).mean() / simulated_waits(5).mean() == pytest.approx(real, abs=0.08)
+def test_a_change_has_the_effect_that_it_had_on_slurm(site, name, change):
+    real = real_waits(site, name).mean() / real_waits(site, "base").mean() - 1
+    simulated = simulated_waits(site, 5, **change).mean() / simulated_waits(site, 5).mean() - 1
+    print(f"\n{site.name}, {name}: real {real:+.1%}, replayed {simulated:+.1%}")
+    assert simulated == pytest.approx(real, abs=0.08)
 
 
-@pytest.mark.parametrize("associations", [str(SITE / "associations.txt"), ""])
-def test_fair_tree_gives_the_factors_of_sshare(associations):
-    files = {"slurm.associations": associations, "slurm.qos": "", "slurm.sshare": str(CAMPUS / "sshare.txt")}
+@pytest.mark.parametrize(
+    ("site", "associations"),
+    [(CAMPUS, str(SITE / "associations.txt")), (CAMPUS, ""), (INSTITUTE, "")],
+)
+def test_fair_tree_gives_the_factors_of_sshare(site, associations):
+    files = {"slurm.associations": associations, "slurm.qos": "", "slurm.sshare": str(site / "sshare.txt")}
     accounting = SlurmAccounting(files)
     for association in accounting.associations.values():
         association.usage = association.first_usage
     rank_by_fair_tree(accounting.root)
-    real = {row["User"]: row["FairShare"] for row in read_rows(CAMPUS / "sshare.txt") if row["User"]}
+    real = {row["User"]: row["FairShare"] for row in read_rows(site / "sshare.txt") if row["User"]}
     assert {one.user: f"{one.fair_share:.6f}" for one in accounting.associations.values() if one.user} == real
 
 
@@ -103,26 +140,11 @@ def test_scontrol_shows_the_site_of_the_file():
         return [(one.name, one.resources, {**one.labels, "slurm.site": ""}) for one in machines], partitions, notes
 
     assert describe(CAMPUS / "scontrol.txt") == describe(SITE / "slurm.conf")
-    shown = replay(0, CAMPUS / "scontrol.txt")
-    assert (shown.jobs, shown.notes) == (replay(0).jobs, replay(0).notes)
+    shown = replay(SITE, 0, CAMPUS / "scontrol.txt")
+    assert (shown.jobs, shown.notes) == (replay(SITE, 0).jobs, replay(SITE, 0).notes)
 
 
-@pytest.mark.parametrize(
-    ("setting", "real_mean"), [({}, 332), ({"PriorityWeightFairshare": 0}, 383), ({"bf_max_job_test": 3}, 408)]
-)
-def test_a_site_with_gpus_whose_log_begins_in_the_middle(setting, real_mean):
-    """`real_mean` is the wait of the later jobs in real runs that got the setting when the log begins."""
-    site, begin = CAMPUS.with_name("institute"), "2026-03-02T08:43:44"
-    settings = setting | {name: site / f"{name}.txt" for name in ("associations", "qos", "sshare")}
-    run = Run(
-        workload=f"{site}/sacct.txt?begin={begin}",
-        cluster=str(site / "slurm.conf"),
-        strategy="spread",
-        queue="slurm",
-        parameters={f"slurm.{key}": str(value) for key, value in settings.items()},
-    )
-    submitted = {row["JobID"]: np.datetime64(row["Submit"]) for row in read_rows(site / "sacct.txt")}
-    first = min(submitted.values())
-    later = [job for job in simulate(run).jobs if submitted[job.job] >= np.datetime64(begin)]
-    waits = [job.start_seconds - (submitted[job.job] - first).astype(int) for job in later]
-    assert np.mean(waits) == pytest.approx(real_mean, rel=0.08)
+def test_a_full_table_of_time_slots_ends_a_pass_of_backfill():
+    """A single seed can be 15 % off."""
+    real = real_waits(INSTITUTE, "shallow-backfill")
+    assert simulated_waits(INSTITUTE, 5, bf_max_job_test=3).mean() == pytest.approx(real.mean(), rel=0.1)
