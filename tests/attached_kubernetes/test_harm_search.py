@@ -100,3 +100,11 @@ def test_the_search_finds_the_harm_of_a_missing_rule(rule, without, event, harm,
     monkeypatch.setattr(rule, without)
     seeds = (seed for seed in range(100) if event in draw_rounds(seed)[0])
     assert any(harm in " ".join(HarmCase(ModelHarmStage(seed), seed).find_harm()) for seed in seeds)
+
+
+@pytest.mark.long
+def test_the_search_finds_a_successor_that_takes_an_unready_pod_for_a_slow_one(monkeypatch) -> None:
+    monkeypatch.setattr(f"{_PACKAGE}.pod_index._has_changed_since_start", lambda *_: False)
+    case = HarmCase(ModelHarmStage(147), 147)
+    assert "does not get its replicas" in " ".join(case.find_harm())
+    assert case.history[:2] == ["crash_early", "kill_before_unready"]

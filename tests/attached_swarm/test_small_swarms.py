@@ -3,7 +3,7 @@
 import pytest
 from attached_swarm.small_swarms import HarmError, SmallSwarm
 
-from swarmlab.attached_swarm import mover, promises, spec_edits
+from swarmlab.attached_swarm import mover, promises, replica_returns, spec_edits
 from swarmlab.attached_swarm.mirror import SwarmMirror
 from swarmlab.attached_swarm.node_marks import NodeMarks
 from swarmlab.manager import bystanders
@@ -46,8 +46,8 @@ RULES = {
     "single replicas": ("the only replica moves", 6, (MoveRules, "allows", lambda *given: given[2] == "one-replica")),
     "writers stop first": ("two writers", 2, (rules, "find_shared_writes", _nothing)),
     "long stops": ("two writers", 1, (promises, "LONGEST_GRACE", 10**18)),
-    "old tasks end first": ("two writers", 20, (mover.SwarmMover, "_is_old_task_stopping", _nothing)),
-    "replicas return": ("a replica is not brought back", 14, (mover, "find_return", _nothing)),
+    "old tasks end first": ("two writers", 20, (mover, "is_old_task_stopping", _nothing)),
+    "replicas return": ("a replica is not brought back", 14, (replica_returns, "_find_return", _nothing)),
     "delay": ("the delay does not hold", 14, (plan_executor.PlanExecutor, "_find_rests", lambda *_: [])),
     "monitor": ("the monitor does not hold", 29, (plan_executor, "_has_failed", _nothing)),
     "short pauses": ("others are delayed", 14, (mover.SwarmMover, "_follow", _mark_until_the_end)),

@@ -112,7 +112,8 @@ def the_acting_instance_stands_still_and_its_watch_expires(plane: KubernetesPlan
             plane.restart_api_server()
             first.process.send_signal(signal.SIGCONT)
             show(first, "standing-by")
-            show(first, "kubernetes-unreachable", "(410)")
+            # The log has only one error at a time. The timeout of another watch may hide the 410.
+            show(first, "kubernetes-unreachable")
         plane.create(
             node("late"), pod("late", schedulerName="swarmlab", nodeSelector={"kubernetes.io/hostname": "late"})
         )

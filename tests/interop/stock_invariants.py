@@ -5,6 +5,7 @@ needs an `Excuse`, which names the chapter of `stock_limits` in which Docker doe
 """
 
 import json
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
 from typing import NamedTuple
@@ -31,6 +32,8 @@ class Excuse(Enum):
     # a_lost_node_fails_an_update_and_uses_up_restarts
     FAILED_UPDATE = "an update fails with a node"
     NO_RESTARTS = "a lost node uses up the restarts of a replica"
+    # Seen only on the model; no chapter shows it.
+    DOUBLED = "a slot keeps two tasks if it loses a node during an update that starts first"
     # only_a_pause_protects_excluded_tasks
     PAUSE = "a node stays paused while swarmlab reaches no leader"
     # No limit of Docker: the scenario crashes that task. The replica has to run in the end.
@@ -119,11 +122,14 @@ class StockInvariants:
         self.excused: set[tuple[Excuse, str]] = set()
         #: {service: the slot whose old task a rollback has stopped early}
         self.early_stops: dict[str, int] = {}
+        #: {id: task} of all readings. Of a slot with `max_attempts`, Docker keeps only the last tasks.
+        self._seen: dict[str, Json] = {}
         #: {(node, its labels): swarmlab's reading at which it was first seen paused}
         self._paused_at: dict[tuple[str, str], int] = {}
 
     def find_harms(self, swarm: SwarmReading, readings: int) -> Iterator[str]:
         """Yield what must not be at any instant. `readings`: those that swarmlab has made."""
+        self._seen |= {task["ID"]: task for task in swarm.tasks}
         self.has_new_leader |= swarm.leader != self._first.leader
         for key, node in swarm.nodes.items():
             self.has_new_leader |= node["Status"]["State"] == "unknown"
@@ -143,6 +149,9 @@ class StockInvariants:
             if "VERSION" in str(swarm.services[service.name]["Spec"]["Labels"]):
                 yield f"a label has the environment: {service.name}"
 
+    def _seen_on(self, swarm: SwarmReading, name: str, hosts: set[str]) -> list[Json]:
+        return swarm._replace(tasks=[*self._seen.values()]).tasks_on(name, hosts)
+
     def _excuses(self, excuse: Excuse, name: str, applies: object) -> bool:
         if applies:
             self.excused.add((excuse, name))
@@ -160,8 +169,9 @@ class StockInvariants:
     def _check_replicas(self, service: MovingService, swarm: SwarmReading) -> Iterator[str]:
         name, version, tasks = service.name, self.deployed.get(service.name), swarm.tasks_of(service.name)
         missing = set(range(1, service.replicas + 1)) - _to_slots(swarm.running(name))
-        missing -= _to_slots(swarm.tasks_on(name, self.lost)) | {self.early_stops.get(name)}
-        crashed = (task for task in swarm.tasks_on(name, {service.fatal_worker}) if task["Status"]["State"] == "failed")
+        missing -= _to_slots(self._seen_on(swarm, name, self.lost)) | {self.early_stops.get(name)}
+        doomed = self._seen_on(swarm, name, {service.fatal_worker})
+        crashed = (task for task in doomed if task["Status"]["State"] == "failed")
         if self._excuses(Excuse.LATE_CRASH, name, late := missing & _to_slots(crashed)):
             missing -= late
         moving = missing & _to_slots(task for task in tasks if task["Spec"]["Placement"].get("Constraints"))
@@ -188,7 +198,16 @@ class StockInvariants:
     def find_paused(self, swarm: SwarmReading) -> list[str]:
         """Return the services whose owners have yet to roll a broken deployment back."""
         broken = (name for name, version in self.deployed.items() if version == BROKEN)
-        return [name for name in broken if swarm.update_state(name) == "paused"]
+        # A new leader keeps a new task that does not run yet, so even a broken update may complete.
+        return [
+            name
+            for name in broken
+            if swarm.update_state(name) == "paused"
+            or (
+                self.has_new_leader
+                and (swarm.update_state(name), version_of(swarm.template_of(name))) == ("completed", BROKEN)
+            )
+        ]
 
     def find_unfinished(self, swarm: SwarmReading, *, has_halted: bool) -> Iterator[str]:
         """Yield what must not be in the end."""
@@ -219,14 +238,18 @@ class StockInvariants:
                 yield f"something is left: {name} has {_to_settings(each)}"
         if swarm.update_state(name) in ("updating", "rollback_started"):
             yield f"an update does not end: {name}"
-        on_lost = swarm.tasks_on(name, self.lost)
+        on_lost = self._seen_on(swarm, name, self.lost)
         wanted, running = GOOD if version == GOOD else FIRST, swarm.running(name)
         seen = {version_of(spec["TaskTemplate"]), *(version_of(task["Spec"]) for task in running)}
         has_failed = any(version_of(task["Spec"]) == GOOD for task in on_lost)
         if seen != {wanted} and not self._excuses(Excuse.FAILED_UPDATE, name, has_failed):
             yield f"a {version} deployment ends wrongly: {name} has the versions {sorted(seen)}, wanted: {wanted}"
         lasting = [task for task in running if swarm.host_of(task["NodeID"]) != service.fatal_worker]
-        if len(lasting) != service.replicas:
+        if doubled := {slot for slot, tasks in Counter(task["Slot"] for task in lasting).items() if tasks > 1}:
+            is_of_update = version != FIRST and service.order == "start-first" and doubled <= _to_slots(on_lost)
+            if not self._excuses(Excuse.DOUBLED, name, is_of_update):
+                yield f"something is left: {name} has two tasks in the slots {sorted(doubled)}"
+        if len(_to_slots(lasting)) != service.replicas:
             has_no_restarts = service.fatal_worker and len(_to_slots((*lasting, *on_lost))) == service.replicas
             if not self._excuses(Excuse.NO_RESTARTS, name, has_no_restarts):
                 yield f"a replica is lost: {name} has {len(lasting)} of {service.replicas}"

@@ -53,7 +53,7 @@ from swarmlab.manager.rebalancer.state import (
     StateWriter,
     find_move_of,
 )
-from swarmlab.manager.task_states import age_key, created_at, has_stopped, is_live
+from swarmlab.manager.task_states import age_key, created_at, has_stopped, is_live, newest_task
 from swarmlab.plugin import Move, MoveRules, Trigger
 from swarmlab.store import Snapshot
 
@@ -463,8 +463,18 @@ def find_held_moves(task: api.Task, context: VettingContext) -> list[MoveRecord]
         made = [replace(each, slot=task.slot) if each == unreported else each for each in made]
     last = {each.slot: each for each in made}
     recent = (each for each in last.values() if each.at > since and not each.undone and not each.is_superseded)
-    held = [each for each in recent if each.target == task.node_id]
+    held = [each for each in recent if each.target == task.node_id and not has_new_spec(each, context.snapshot)]
     return held if any(each.slot == task.slot for each in held) else []
+
+
+def has_new_spec(move: MoveRecord, view: Snapshot) -> bool:
+    """Return whether the tasks of a Docker Swarm show a deployment since the move. A killed process misses it."""
+    moved = view.task(move.new_task) or view.task(move.task)
+    if moved is None or not load_promise(view, move.service).edits_placement:
+        return False
+    newest = newest_task([moved, *view.tasks_of(move.service)]) or moved
+    then, now = (task.spec.container and replace(task.spec.container, pull_options=None) for task in (moved, newest))
+    return then != now
 
 
 def find_lost_replicas(context: VettingContext) -> Iterator[api.Task]:

@@ -35,6 +35,7 @@ and `RebalancerState.with_result`.
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -58,7 +59,7 @@ from swarmlab.manager.moves import (
 from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, LossTimes, NodeLosses
 from swarmlab.manager.rebalancer.oscillation import OscillationDetector
 from swarmlab.manager.rebalancer.plan_execution import MOVED, UNDER_WAY, to_plan_record, to_trial_records
-from swarmlab.manager.rebalancer.plan_executor import PlanExecutor, find_held_moves, find_lost_replicas
+from swarmlab.manager.rebalancer.plan_executor import PlanExecutor, find_held_moves, find_lost_replicas, has_new_spec
 from swarmlab.manager.rebalancer.plan_timing import PlanTiming, RebalancerTimer
 from swarmlab.manager.rebalancer.planner import VettedPlan, plan_moves
 from swarmlab.manager.rebalancer.room import MAKE_ROOM, plan_room
@@ -263,6 +264,11 @@ class Rebalancer:
         if self._executor is not None:
             yield from self._executor.abandon(self.state)
         if self._continues is None:
+            for move in self.state.made:
+                if not move.is_superseded and has_new_spec(move, view):
+                    self.plan_executor.state_writer.enqueue(
+                        partial(RebalancerState.with_new_spec, service=move.service)
+                    )
             yield from self._check_lost_replicas(now)
         if self.is_automatic:
             if self._continues is None:
