@@ -350,3 +350,9 @@ def test_old_words_do_not_come_back() -> None:
             lines = enumerate(path.read_text().splitlines(), 1)
             found += [f"{path.relative_to(ROOT)}:{at}: {line.strip()}" for at, line in lines if OLD_WORDS.search(line)]
     assert not found, "\n".join(found)
+
+
+def test_example_policies_are_short_and_need_only_the_plugin_api() -> None:
+    for path in [*(ROOT / "examples/policies").glob("*.py"), ROOT / "plugins/sleep.py"]:
+        assert len(path.read_text().splitlines()) <= 25, path
+        assert [name for _, name in _facts(path).imports if not name.startswith(("swarmlab.plugin.", "numpy"))] == []
