@@ -65,7 +65,7 @@ changes the overlay networks of a node, while a temporary spec excludes the id o
 the version that was read, so it never overwrites a change by the owner. After an error, the next reading shows whether
 the write has happened. All that is needed to end a move is in the label of the temporary spec. So an instance ends what
 a killed one has begun, and two instances that follow the same move write the same specs. The owner's spec returns only
-if no running task then stops for one that does not run, or if an update by the owner has waited for `UPDATE_TIMEOUT`.
+if no running task then stops for one that does not run, or if an update by the owner has waited too long.
 
 **The tripwire.** The swarm may change between a reading and a write. So the tasks of a node are read again after its
 last write. If Docker has stopped a task that was not to move, the mover reports `TaskDisturbed` (`side_effects`).
@@ -156,6 +156,7 @@ from swarmlab.manager.bystanders import (
 )
 from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.moves import (
+    MOVE_TIMEOUT,
     REBALANCER,
     STOP_FIRST,
     TASK_GONE,
@@ -595,7 +596,9 @@ class SwarmMover:
         elif good := copied_updates.find_cancelled(service, tasks):
             yield self._write(moving, service, good)
         elif reverted and not has_held(self._view, moving, service, tasks, now):
-            is_safe = is_late or is_safe_to_restore({**service, "Spec": reverted}, tasks)
+            # The new task of the move may still start. It gets as long as it would without the update.
+            is_stuck = now > api.after(attempt.ended_at, MOVE_TIMEOUT)
+            is_safe = is_stuck or is_safe_to_restore({**service, "Spec": reverted}, tasks)
             if is_safe and copied_updates.find_first_updated(service, tasks) is None:
                 moving.repetition.reverted = RevertedUpdate(
                     now, to_owner_spec(reverted), to_owner_spec(service["Spec"])

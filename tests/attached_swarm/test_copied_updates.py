@@ -262,3 +262,12 @@ def test_an_update_that_fails_after_it_went_on_is_not_made_again_and_again() -> 
     swarm.write("shop", swarm.services["shop"]["Version"]["Index"], to_owner_spec(_spec(swarm)))
     AttachedHarness(swarm, {"mode": "plan"}).run(120)
     assert (_spec(swarm), _images(swarm)) == (good, ["good"] * 5)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_an_update_waits_for_a_moving_task_that_needs_minutes(seed: int) -> None:
+    """Otherwise Docker may keep that task, and stop the one that runs."""
+    swarm = _create(seed, "start-first", "rollback", (2, 0, 0))
+    swarm.images["good"] = ImageModel(start=150)
+    _deploy_during_a_move(swarm, "next").run(240)
+    assert (swarm.fewest["shop"], _images(swarm)) == (2, ["next", "next"])

@@ -51,7 +51,9 @@ def _check_moves(stage: Stage, leader: str, manager: str) -> None:
 
         def is_even() -> bool:
             # The new leader keeps either task of the move. If that is the new one, swarmlab halts.
-            if CUT_SHORT in (status := swarmlab("rebalance", "status", "-o", "json")) and json.loads(status)["halted"]:
+            if CUT_SHORT in (status := swarmlab("rebalance", "status", "-o", "json")) and json.loads(status).get(
+                "halted"
+            ):
                 steps.shown("swarmlab rebalance resume", swarmlab("rebalance", "resume"))
             return swarm.spread("web") == (2, 2, 2)
 

@@ -269,11 +269,13 @@ def move_is_killed_at_each_step(stage: Stage) -> None:
 def a_killed_repetition_has_no_secret_in_labels(stage: Stage) -> None:
     swarm = stage.swarm
     stage.steps.step("an update copies a temporary spec, and each instance ends after one write")
-    service = stage.create("web", 2, *stock_limits.STUCK, "--update-order=start-first")
+    service = stage.create("web", 2, *stock_limits.STUCK, "--health-retries=10", "--update-order=start-first")
     good, before = stage.spec("web"), swarm.placement("web")
     mover, _ = start_mover(swarm.docker_host, service)
     mover.move(service, stage.node("worker1"), stage.node("worker3"))
     until(lambda: not mover.act() and mover.begun, what="the move begins")
+    # Otherwise a task of the new version may run there first, and then the update is not taken back.
+    stage.docker("node", "update", "--availability=pause", "worker3")
     stage.docker(
         "service", "update", "--detach", "--no-resolve-image", "--env-add=KEY=s3cret", "--no-healthcheck", "web"
     )
@@ -287,6 +289,7 @@ def a_killed_repetition_has_no_secret_in_labels(stage: Stage) -> None:
     until(lambda: stage.read("web")["UpdateStatus"]["State"] == "completed", what="the update ends")
     stage.steps.checked("s3cret" in str(stage.spec("web")), "the update is made, and nothing is left")
     stage.steps.checked(stage.read("web")["PreviousSpec"] == good, "a rollback would bring the last good spec")
+    stage.docker("node", "update", "--availability=active", "worker3")
     swarm.docker("service", "rm", "web")
 
 
