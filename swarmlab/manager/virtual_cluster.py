@@ -118,6 +118,11 @@ class VirtualManager(ManagerWiring):
         )
 
     @property
+    def heap(self) -> EventQueue:
+        """The earlier name of `events`, which `swarmlab.testing.SchedulerHarness` has to keep."""
+        return self.events
+
+    @property
     def elapsed(self) -> api.Duration:
         """Virtual time since the start."""
         return api.between(self.events.start, self.events.now)

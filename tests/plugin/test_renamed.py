@@ -80,3 +80,8 @@ def test_moved_modules_keep_their_old_paths(package: str) -> None:
         with pytest.warns(DeprecationWarning, match=rf"^{package}\.{old} is deprecated: use {package}\.{new}$"):
             module = importlib.import_module(f"{package}.{old}")
         assert module is importlib.import_module(f"{package}.{new}")
+
+
+def test_the_events_of_a_harness_have_their_old_name() -> None:
+    harness = SchedulerHarness()
+    assert harness.heap is harness.events
