@@ -173,7 +173,8 @@ class TaskEviction(MoveAttempt):
         slots = {slot for slot, old in self._leaving.items() if old not in failed}
         added = [task for task in tasks if task["ID"] not in self._earlier_tasks and task.get("Slot") in slots]
         if added:
-            first = min(added, key=lambda task: (not has_stopped(task), task["ID"]))
+            # While the mark stays, a new leader begins to replace a second task, for which the target has no room.
+            first = min(added, key=lambda task: (not task.get("NodeID"), not has_stopped(task), task["ID"]))
             self.old, self.new = self._leaving[first.get("Slot")], api.TaskId(first["ID"])
 
     def _has_lost_old_task(self, tasks: Sequence[Json]) -> bool:

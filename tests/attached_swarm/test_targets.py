@@ -174,3 +174,28 @@ def test_a_way_out_warns_of_an_update_that_would_sort_the_mounts(volumes: str) -
     advice = find_update_notes("'docker service update shop'", status, list(core.view.services()))
     for notes in (core.rebalance_plan(api.RebalanceOrder()).notes, advice):
         assert ("restart all tasks: shop" in str(notes)) == (volumes == "www db")
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_a_move_has_succeeded_although_a_new_leader_has_begun_a_second_one(seed: int) -> None:
+    """swarmlab reaches no manager after its write, so the mark stays. The second new task finds no node."""
+    swarm = SwarmKitModel("a", "b", seed=seed)
+    swarm.create("site", 4, 0)
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    while attached.next_written != "site":
+        if not (swarm.step() or attached.act()):
+            swarm.pass_time(attached.next_time)
+    attached.act()
+    _run_unattached(swarm, 30)
+    swarm.change_leader()
+    _run_unattached(swarm, 30)
+    assert sorted(task.get("NodeID") or "" for task in swarm.live("site")) == ["", "a", "a", "a", "b"]
+    attached.run(60)
+    assert (swarm.spread("site"), attached.fields_of("move-failed")) == ((2, 2), [])
+
+
+def _run_unattached(swarm: SwarmKitModel, seconds: float) -> None:
+    end = api.after(swarm.now, api.seconds(seconds))
+    while swarm.now < end:
+        if not swarm.step():
+            swarm.pass_time(end)
