@@ -6,6 +6,7 @@ import signal
 import sys
 import time
 from contextlib import contextmanager
+from functools import partial
 
 import pytest
 from interop.hosts import engine_programs
@@ -227,10 +228,12 @@ def test_a_container_of_a_user_joins_an_attachable_network_on_a_worker(stack):
         "run", "-d", "--name", "solo", IMAGE, "sh", "-c", "echo solo > /tmp/index.html; exec httpd -f -h /tmp", on="n3"
     )
     docker("network", "connect", "--alias", "mine", "s_front", "solo", on="n3")
+    fetch = partial(docker, "exec", "solo", "wget", "-qO-", "s_web-n1", on="n3", check=False)
+    assert fetch() == "s_web-n1"
     for _ in range(2):
         wait_until(lambda: stack.fetch("app", "n1", "mine") == {"solo"}, "a task finds the container", 15)
-        assert docker("exec", "solo", "wget", "-qO-", "s_web-n1", on="n3") == "s_web-n1"
         docker("restart", "-t", "0", "solo", on="n3")
+        wait_until(lambda: fetch() == "s_web-n1", "the container has its name server again", 15)
     docker("rm", "-f", "solo", on="n3")
     wait_until(lambda: not stack.resolve("app", "n1", "mine"), "its name has gone")
 
