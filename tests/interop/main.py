@@ -1,6 +1,7 @@
 """Interoperability with Docker and Kubernetes.
 
-`make interop` runs all chapters and prints each step. Arguments select chapters by a part of their name.
+`make interop` runs all chapters and prints each step. Arguments select chapters by a part of their name. Chapters
+mostly wait, so $JOBS files run side by side, each with its own cluster.
 
 Docker's Engines join swarmlab, swarmlab's worker joins Docker, and swarmlab moves its tasks. These chapters need root,
 to create hosts; the tests run them, too.
@@ -9,14 +10,19 @@ Each file kubernetes_*.py has `CHAPTERS`, which need neither root nor Docker. Th
 what the file's own `stage(steps)` yields. Its `missing()` may name what else the machine lacks.
 """
 
+import asyncio
+import os
 import signal
 import sys
 import time
 import traceback
 from collections.abc import Callable, Iterator, Sequence
 from importlib import import_module
+from itertools import groupby
 from pathlib import Path
+from subprocess import PIPE, STDOUT
 from types import ModuleType
+from typing import NamedTuple
 
 from interop import (
     container_ports,
@@ -43,6 +49,17 @@ DOCKER = (engines_join, leader_change, swarmlab_joins, container_ports, *STOCK)
 KUBERNETES = tuple(
     import_module(f"interop.{path.stem}") for path in sorted(Path(__file__).parent.glob("kubernetes_*.py"))
 )
+FAILED = "FAILED: "
+#: In bytes. A failure may print all objects of a cluster in one line.
+LONGEST_LINE = 2**26
+
+
+class ChapterFile(NamedTuple):
+    """The selected chapters of one file, and the module that creates their cluster."""
+
+    name: str
+    module: ModuleType
+    chapters: tuple[Chapter, ...]
 
 
 def find_missing(module: ModuleType) -> str:
@@ -98,42 +115,82 @@ def name_of(chapter: Chapter) -> str:
     return f"{chapter.__module__}.{chapter.__name__}"
 
 
+def select_files(words: Sequence[str]) -> Iterator[ChapterFile]:
+    """Yield the chapters whose names have one of the words; without words, all."""
+    for module in (*DOCKER, *KUBERNETES):
+        chapters = (each for each in module.CHAPTERS if not words or any(word in name_of(each) for word in words))
+        for name, of_file in groupby(chapters, lambda each: each.__module__):
+            yield ChapterFile(name.removeprefix("interop."), module, tuple(of_file))
+
+
+async def run_in_process(file: ChapterFile, turns: asyncio.Semaphore) -> list[str]:
+    """Run the chapters of a file in their own process, print its lines under that name, and return the failures."""
+    command = (sys.executable, "-u", "-m", "interop.main", *map(name_of, file.chapters))
+    failures = []
+    async with turns:
+        # In its own session, it gets only one signal, and no second one interrupts the removal of its hosts.
+        process = await asyncio.create_subprocess_exec(
+            *command, stdout=PIPE, stderr=STDOUT, start_new_session=True, limit=LONGEST_LINE
+        )
+        try:
+            async for raw in process.stdout:
+                line = raw.decode(errors="replace").rstrip()
+                print(f"{file.name:19} | {line}", flush=True)
+                if line.startswith(FAILED):
+                    failures.append(line.removeprefix(FAILED))
+        except BaseException:
+            process.terminate()
+            raise
+        finally:
+            await process.communicate()
+    return failures or ([f"{file.name}: ended with {process.returncode}"] if process.returncode else [])
+
+
+async def run_side_by_side(files: Sequence[ChapterFile], jobs: int) -> list[str]:
+    """Run so many files at a time, and return the failures. Those with the most chapters begin."""
+    turns = asyncio.Semaphore(jobs)
+    async with asyncio.TaskGroup() as group:
+        ordered = sorted(files, key=lambda file: -len(file.chapters))
+        runs = [group.create_task(run_in_process(file, turns)) for file in ordered]
+    return [failure for run in runs for failure in run.result()]
+
+
 def main(words: list[str]) -> int:
     """Run the chapters. Return 0 on success, 1 if one fails, 3 if this machine cannot run all of them."""
+    jobs = os.environ.get("JOBS", "3")
+    if not jobs.isdecimal() or int(jobs) < 1:
+        print(f"interop: JOBS is {jobs!r}, wanted: a whole number of 1 or more", file=sys.stderr)
+        return 2
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda *_: sys.exit(143))
+        signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT))
     start = time.monotonic()
-    finished = 0
-    failures: list[str] = []
-    times = []
+    files = []
     #: {what is missing: files that need it}
     skipped: dict[str, list[str]] = {}
-    steps = Steps(lambda text: print(text, flush=True))
-    for module in (*DOCKER, *KUBERNETES):
-        every = getattr(module, "CHAPTERS", ())
-        chapters = [each for each in every if not words or any(word in name_of(each) for word in words)]
-        if not chapters:
-            continue
-        if lacking := find_missing(module):
-            skipped.setdefault(lacking, []).append(module.__name__.removeprefix("interop."))
-            continue
-        file_start = time.monotonic()
-        try:
-            failures += run_chapters(module, chapters, steps)
-        except KeyboardInterrupt:
-            print("\nstopped; everything was deleted", file=sys.stderr)
-            return 130
-        finished += len(chapters)
-        times.append(f"{time.monotonic() - file_start:5.0f} s  {module.__name__} ({len(chapters)})")
-    print("", *times, sep="\n", flush=True)
+    for file in select_files(words):
+        if lacking := find_missing(file.module):
+            skipped.setdefault(lacking, []).append(file.name)
+        else:
+            files.append(file)
+    try:
+        if len(files) == 1:
+            failures = run_chapters(files[0].module, files[0].chapters, Steps(lambda text: print(text, flush=True)))
+        else:
+            failures = asyncio.run(run_side_by_side(files, int(jobs)))
+    except KeyboardInterrupt:
+        print("\nstopped; everything was deleted", file=sys.stderr)
+        return 130
     for failure in failures:
-        print(f"FAILED: {failure}", file=sys.stderr)
-    if finished and not failures:
-        what = f"the {'other' if skipped else 'selected'} chapters ({finished})" if words or skipped else "all chapters"
-        print(f"\n{what} work ({time.monotonic() - start:.0f} s)")
-    for lacking, files in skipped.items():
-        print(f"interop: NOT RUN: {', '.join(files)}: this machine lacks {lacking}", file=sys.stderr)
-    if not finished and not skipped:
+        print(f"{FAILED}{failure}", file=sys.stderr)
+    if files and not failures:
+        which = "the other" if skipped else "the selected" if words else "all"
+        print(
+            f"\n{which} chapters ({sum(len(file.chapters) for file in files)}) work ({time.monotonic() - start:.0f} s)"
+        )
+    for lacking, names in skipped.items():
+        print(f"interop: NOT RUN: {', '.join(names)}: this machine lacks {lacking}", file=sys.stderr)
+    if not files and not skipped:
         print(f"interop: no chapter has a name with {' or '.join(words)}", file=sys.stderr)
         return 2
     return 1 if failures else 3 if skipped else 0
