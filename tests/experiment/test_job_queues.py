@@ -2,7 +2,6 @@
 
 import csv
 import gzip
-import os
 import random
 from pathlib import Path
 
@@ -12,7 +11,7 @@ from swarmlab_strategies.queues import QUEUES
 
 from swarmlab.api import HOUR, MINUTE, SECOND, PluginError
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.laboratory.data_folder import DATA
+from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.experiment.python_run import run_workload
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate
@@ -21,7 +20,7 @@ from swarmlab.plugin import Scores
 from swarmlab.traces.sources import open_trace
 
 ROOT = Path(__file__).parents[2]
-LOGS = Path(os.environ.get("SWARMLAB_DATA") or DATA) / "queues"
+LOGS = find_data() / "queues"
 HEAD = "job,arrival,lifetime,requested,count,cpus"
 MIXED = "poisson:rate=1/m,tasks=60,batch=choice:1:2:5,lifetime=exponential:4m | jobs:users=3,priorities=3,request=2"
 

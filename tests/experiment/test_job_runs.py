@@ -2,23 +2,21 @@
 
 import csv
 import gzip
-import os
 import random
-from pathlib import Path
 
 import pytest
 from command_line import run_command
 from docs.manual import ROOT, DocFile, read_page
 
 from swarmlab.api import SECOND, InvalidSpec, PluginError, Task
-from swarmlab.cli.laboratory.data_folder import DATA
+from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.experiment.python_run import run_workload
 from swarmlab.experiment.results import load
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate
 from swarmlab.plugin import Placement, Plan, Scores, Strategy, declared_run_time
 
-QUEUES = Path(os.environ.get("SWARMLAB_DATA") or DATA) / "queues"
+QUEUES = find_data() / "queues"
 HEAD = "job,arrival,lifetime,count,cpus"
 
 

@@ -2,9 +2,7 @@
 
 import itertools
 import json
-import os
 import random
-from pathlib import Path
 from xml.etree import ElementTree
 
 import numpy as np
@@ -13,7 +11,7 @@ from test_openb import machine, write_lists
 
 from swarmlab.api import InvalidSpec
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.laboratory.data_folder import DATA
+from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.main import main
 from swarmlab.experiment.ab.intervals import mean_interval
 from swarmlab.reproduce import bin_packing
@@ -21,7 +19,7 @@ from swarmlab.reproduce.openb_ceiling import find_ceiling
 from swarmlab.reproduce.openb_experiment import run, typical_tasks
 from swarmlab.traces.formats.openb import MACHINES, TASKS, OpenbTask, read_machines, read_tasks
 
-PUBLIC = Path(os.environ.get("SWARMLAB_DATA") or DATA)
+PUBLIC = find_data()
 
 
 def public(name):

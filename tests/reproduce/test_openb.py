@@ -1,14 +1,13 @@
 """Importer of the openb trace, and the placement experiment with small lists."""
 
 import json
-import os
 from pathlib import Path
 
 import pytest
 
 from swarmlab.api import InvalidSpec, NotFound, Resources, generic_amount
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.laboratory.data_folder import DATA
+from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.main import main
 from swarmlab.reproduce.openb_experiment import POINTS, POLICIES, published_allocation, run, typical_tasks
 from swarmlab.traces import TraceMachine
@@ -206,7 +205,7 @@ def test_missing_files_and_unknown_policies_are_reported(
 @pytest.mark.parametrize(("name", "policy"), [("default", "best-fit"), ("gpuspec33", "fgd")])
 def test_run_on_a_published_list_matches_the_published_allocation(name: str, policy: str) -> None:
     """One seed. The standard deviation over ten seeds is about 0.2 points here and in the publication."""
-    data = Path(os.environ.get("SWARMLAB_DATA") or DATA) / "openb"
+    data = find_data() / "openb"
     if not data.is_dir():
         pytest.skip(f"{data}: the openb lists are missing; set SWARMLAB_DATA to the folder that contains openb/")
     machines, tasks = (

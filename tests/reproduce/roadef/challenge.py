@@ -1,7 +1,6 @@
 """The example from the definition of the challenge, and the directory of its instances."""
 
-import os
-from pathlib import Path
+from swarmlab.cli.laboratory.data_folder import find_data
 
 #: Four machines and three processes. INITIAL is the initial assignment.
 EXAMPLE = b"""\
@@ -27,4 +26,4 @@ EXAMPLE = b"""\
 """
 INITIAL = b"0 3 0\n"
 
-DATA = Path(os.environ.get("SWARMLAB_DATA", Path(__file__).parents[4] / "shared" / "data")) / "roadef"
+DATA = find_data() / "roadef"

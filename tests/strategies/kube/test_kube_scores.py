@@ -1,7 +1,6 @@
 """Strategy `kube` gives the scores of kube-scheduler: clusters in Kubernetes objects, with the expected scores."""
 
 import json
-import os
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -10,7 +9,7 @@ import numpy as np
 import pytest
 
 from swarmlab.api import NodeId, Service, ServiceId, TaskState, Version
-from swarmlab.cli.laboratory.data_folder import DATA
+from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.experiment.players.trace_objects import node_of, service_spec, task_spec
 from swarmlab.manager.scheduler.columns.demand import to_group
 from swarmlab.plugin import Host, with_default_plugins
@@ -19,7 +18,7 @@ from swarmlab.traces import Trace
 from swarmlab.traces.formats.kubernetes import read_kubernetes
 from swarmlab.traces.trace import is_service
 
-CASES = Path(os.environ.get("SWARMLAB_DATA") or DATA) / "kube" / "scores.json"
+CASES = find_data() / "kube" / "scores.json"
 ZONE = "topology.kubernetes.io/zone"
 UNITS = {"cpu": ("cpu", "m"), "memory": ("memory", ""), "gpu": ("nvidia.com/gpu", "")}
 

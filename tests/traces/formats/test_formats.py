@@ -2,7 +2,6 @@
 
 import gzip
 import json
-import os
 from collections import Counter
 from pathlib import Path
 
@@ -10,13 +9,13 @@ import numpy as np
 import pytest
 
 from swarmlab.api import GenericResource, InvalidSpec, NotFound, Resources, generic_amount
-from swarmlab.cli.laboratory.data_folder import DATA
+from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.traces import ENDLESS, MachineEvent, TaskKind, Trace, TraceMachine
 from swarmlab.traces.formats.docker_swarm import trace_from_api
 from swarmlab.traces.formats.json_format import write_json
 from swarmlab.traces.sources import open_machines, open_trace
 
-REAL = Path(os.environ.get("SWARMLAB_DATA") or DATA)
+REAL = find_data()
 S = 10**9
 
 

@@ -2,7 +2,6 @@
 
 import gzip
 import json
-import os
 import tracemalloc
 from collections import Counter
 from pathlib import Path
@@ -10,13 +9,13 @@ from pathlib import Path
 import pytest
 
 from swarmlab.api import InvalidSpec, Resources, generic_amount
-from swarmlab.cli.laboratory.data_folder import DATA
+from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate
 from swarmlab.traces import Trace
 from swarmlab.traces.sources import open_machines, open_trace
 
-REAL = Path(os.environ.get("SWARMLAB_DATA") or DATA)
+REAL = find_data()
 S = 10**9
 GIB = 1 << 30
 

@@ -2,17 +2,16 @@
 
 import csv
 import json
-import os
 from pathlib import Path
 
 import pytest
 import yaml
 
-from swarmlab.cli.laboratory.data_folder import DATA
+from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate
 
-OPENB = Path(os.environ.get("SWARMLAB_DATA") or DATA) / "openb"
+OPENB = find_data() / "openb"
 ALIBABA = "alibabacloud.com/gpu-"
 
 

@@ -5,15 +5,13 @@ Each line of the file is [name, objects], as `python -m interop.kubernetes_fidel
 
 import gzip
 import json
-import os
-from pathlib import Path
 
 import pytest
 from pod_cluster import compare_decisions
 
-from swarmlab.cli.laboratory.data_folder import DATA
+from swarmlab.cli.laboratory.data_folder import find_data
 
-RECORDED = Path(os.environ.get("SWARMLAB_DATA") or DATA).parent / "reference" / "kubernetes" / "recorded.jsonl.gz"
+RECORDED = find_data().parent / "reference" / "kubernetes" / "recorded.jsonl.gz"
 
 
 @pytest.mark.parametrize("step", [pytest.param(12, id="sample"), pytest.param(1, id="all", marks=pytest.mark.long)])
