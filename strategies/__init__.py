@@ -2,8 +2,7 @@
 
 from collections.abc import Mapping
 
-from swarmlab.plugin import QUEUE_PREFIX, hookimpl
-from swarmlab.plugin.renamed import serve_old_modules
+from swarmlab.plugin import QUEUE_PREFIX, hookimpl, serve_old_modules
 
 from .queues import QUEUES
 

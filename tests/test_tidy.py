@@ -215,10 +215,14 @@ def test_modules_for_authors_do_not_import_the_host() -> None:
 
 
 def test_only_modules_for_authors_lie_beside_the_host() -> None:
-    """Each one has an export, or is a part of a module that has."""
-    modules = list((ROOT / "swarmlab/plugin").glob("*.py"))
-    used = {name.split(".")[2] for path in modules for _, name in _imports_of("swarmlab.plugin.")(path)}
-    assert {path.stem for path in modules} - used == {"__init__"}
+    """Each one has an export that `__all__` lists for authors, and the host has the only folder."""
+    package = ROOT / "swarmlab/plugin"
+    _, exports = (package / "__init__.py").read_text().split("__all__ = [")
+    for_authors, _ = exports.split("# For programs that host")
+    imports = [name.split(".") for _, name in _imports_of("swarmlab.plugin.")(package / "__init__.py")]
+    exporting = {parts[2] for parts in imports if f'"{parts[-1]}"' in for_authors}
+    present = {path.relative_to(package).parts[0].removesuffix(".py") for path in package.rglob("*.py")}
+    assert present - exporting == {"__init__", "hosting"}
 
 
 def test_folders_of_the_scheduler_import_in_one_direction() -> None:

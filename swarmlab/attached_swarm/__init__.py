@@ -8,9 +8,9 @@ Never: runs tasks or replaces a manager.
 
 from typing import TYPE_CHECKING
 
+from swarmlab.api.renamed import serve_old_names
 from swarmlab.attached_swarm.attached_swarm import AttachedSwarm, SwarmConfig
 from swarmlab.attached_swarm.swarm_connection import SwarmConnection, connect_swarm
-from swarmlab.plugin.renamed import serve_old_names
 
 __all__ = ["AttachedSwarm", "SwarmConfig", "SwarmConnection", "connect_swarm"]
 

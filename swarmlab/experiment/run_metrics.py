@@ -22,7 +22,7 @@ from swarmlab.manager.task_states import is_live
 from swarmlab.metrics import quality
 from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import NOT_SEARCHED, Group, Host, NodePeriod, NodeTable, split_device_request
-from swarmlab.plugin.jobs import Units
+from swarmlab.plugin.hosting.job_placer import Units
 from swarmlab.store import Committed, Snapshot
 
 #: Number of samples of a run.

@@ -43,6 +43,7 @@ from swarmlab.manager.task_states import is_live
 from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import Group, Host, Strategy, with_default_plugins
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+from swarmlab.plugin.hosting.job_placer import RunFacts
 from swarmlab.plugin.hosting.loading import (
     Offers,
     file_with_power_hook,
@@ -52,7 +53,6 @@ from swarmlab.plugin.hosting.loading import (
     split_spec,
     to_plugin_name,
 )
-from swarmlab.plugin.jobs import RunFacts
 from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
 from swarmlab.traces.elastic_jobs import find_elastic_jobs
 from swarmlab.traces.log_beginning import earlier_period

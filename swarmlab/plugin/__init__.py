@@ -6,6 +6,8 @@ Gives: validated refusals, scores, terms, plans and moves, each with the name of
 Never: writes to the store, or lets a plugin do so.
 
 Import from this package, for example `from swarmlab.plugin import Strategy, hookimpl`. Its modules are private.
+Each one defines something that authors use or are handed. All that loads and runs their code is in `hosting`, with the
+implementations of `Turn` and `QueuedJob`.
 """
 
 from typing import TYPE_CHECKING
@@ -33,6 +35,8 @@ from swarmlab.api import (
     UnknownPlugin,
     Violation,
 )
+from swarmlab.api.renamed import MOVED_MODULES, serve_old_names
+from swarmlab.api.renamed import serve_old_modules as serve_old_modules  # for the shipped strategies
 from swarmlab.plugin.decisions import (
     NOT_SEARCHED,
     OWN,
@@ -101,7 +105,6 @@ from swarmlab.plugin.nodes import (
 from swarmlab.plugin.objects import ServiceView, TaskView
 from swarmlab.plugin.pods import POD_SCORES, AssumedRequests, PodPreferences, SoftSpread
 from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
-from swarmlab.plugin.renamed import MOVED_MODULES, serve_old_modules, serve_old_names
 from swarmlab.plugin.run_times import AGE_CLASSES, RUN_TIME_LABEL, RunTimeHistory, RunTimes, declared_run_time
 from swarmlab.plugin.simulated_jobs import JobNode, JobPeriod, JobResult, PlacedJob
 from swarmlab.plugin.strategy import API, Strategy, are_opposed
@@ -246,3 +249,4 @@ if not TYPE_CHECKING:
     __getattr__ = serve_old_names(__name__, globals())
 
 serve_old_modules(__name__, MOVED_MODULES[__name__])
+serve_old_modules("swarmlab", MOVED_MODULES["swarmlab"])

@@ -1,16 +1,12 @@
 """Jobs as the hooks of simulations see them: placed ones for `swarmlab_speed`, results for `swarmlab_metrics`."""
 
-import math
-import re
 from collections.abc import Mapping
-from numbers import Real
 from typing import NamedTuple
 
 from swarmlab import api
 
 #: Limits of a speed, so that the end of a job stays a plausible time.
 SLOWEST, FASTEST = 1e-6, 1e6
-_METRIC_NAME = re.compile(r"[a-z][a-z0-9_]*")
 
 
 class JobNode(api.Value, frozen=True, kw_only=True):
@@ -91,14 +87,3 @@ class JobPeriod(NamedTuple):
     gpus: float
     start_seconds: float
     end_seconds: float
-
-
-def is_speed(value: object) -> bool:
-    """Return whether a value is a valid result of `swarmlab_speed`."""
-    return isinstance(value, Real) and not isinstance(value, bool) and SLOWEST <= float(value) <= FASTEST
-
-
-def is_metric(name: object, value: object) -> bool:
-    """Return whether these are a valid entry in the result of `swarmlab_metrics`."""
-    is_name = isinstance(name, str) and _METRIC_NAME.fullmatch(name) is not None
-    return is_name and isinstance(value, Real) and math.isfinite(value)

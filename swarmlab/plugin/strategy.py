@@ -7,6 +7,7 @@ from typing import Any, ClassVar
 
 import numpy as np
 
+from swarmlab.api.renamed import RenamedMembers
 from swarmlab.plugin.decisions import (
     Counts,
     DeferredGroups,
@@ -24,7 +25,6 @@ from swarmlab.plugin.decisions import (
 from swarmlab.plugin.filling import first_node, spread_over
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import NodeTable
-from swarmlab.plugin.renamed import RenamedMembers
 from swarmlab.plugin.views import ClusterView
 
 #: Version (major, minor) of this API. Additions raise the minor number; removed or changed members raise the major one.

@@ -1,10 +1,4 @@
-"""Turn of a queue: it decides which jobs start and stop now. It runs in the process of the queue.
-
-**The problem.** A queue may try thousands of jobs in a turn, and nearly none fits. A call of the scheduler for each one
-would be slow, above all from another process.
-
-**The idea.** The turn counts the free resources and the reservations itself. Only a start that passes both goes to the
-`JobPlacer`, which has the strategy choose the nodes. `QueueState` has all that lasts longer than the turn.
+"""Turn of a queue: it decides which jobs start and stop now.
 
 | state of a job | list | leaves it by |
 |---|---|---|
@@ -12,41 +6,24 @@ would be slow, above all from another process.
 | waiting, perhaps with a reservation | `waiting` | `start`, `resize`, or being cancelled |
 | running | `running` | its end; a preemption lets it wait again |
 | ended | `just_ended`, `ended` | |
-
-A turn reserves either amounts (`availability_profile`) or whole nodes (`node_profile`). This class is enough for one
-machine; `hosting/cluster_turn.py` extends it for several.
 """
 
 import random
+from abc import abstractmethod
 from collections.abc import Iterable, Sequence
-from datetime import UTC, datetime, timedelta
+from datetime import datetime
 from typing import Any
 
-from msgspec.structs import replace
-
 from swarmlab import api
-from swarmlab.plugin.availability_profile import AvailabilityProfile, pack_units
-from swarmlab.plugin.decisions import Ints
-from swarmlab.plugin.job_sizes import to_size
-from swarmlab.plugin.jobs import (
-    UNKNOWN_RUN_TIME,
-    JobPlacer,
-    QueuedJob,
-    ResourceAmounts,
-    TurnUpdate,
-    to_amounts,
-)
+from swarmlab.plugin.decisions import Flags, Ints
+from swarmlab.plugin.jobs import QueuedJob, ResourceAmounts
 from swarmlab.plugin.nodes import NodeTable
-from swarmlab.plugin.queue_nodes import NodeChoice
-from swarmlab.plugin.queue_state import QueueState
 
-_LONGEST_TIMER = UNKNOWN_RUN_TIME // 2
-#: An instant in 1970 is a duration by mistake.
-_YEAR = 365 * 24 * api.HOUR
-_MIXED = "a turn has both reserve_nodes and reserve or renew_reservations, wanted: one kind of reservations"
+#: A mask over `Turn.nodes`, or different indexes into it.
+NodeChoice = Flags | Ints | Sequence[int]
 
 
-class Turn:
+class Turn:  # Like `QueuedJob`, it is no `ABC`, which would slow down `isinstance` in each turn.
     """One decision of a queue. Each call shows in the turn at once, and the scheduler commits them after it.
 
     Times and durations are nanoseconds. Provisional.
@@ -54,110 +31,84 @@ class Turn:
 
     #: Begins the error for a misspelled member; see `summarize_exception`.
     __missing_member__ = "a turn has no"
-    #: Whether a start must keep off reserved nodes.
-    _holds_nodes = False
 
-    def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
-        self._state, self._placer = state, placer
-        self.now = update.now
-        #: Jobs that have ended since the last turn.
-        self.just_ended = ended
-        self._total, self._free = update.total, update.free
-        #: Exists from the first reservation on.
-        self._profile: AvailabilityProfile | None = None
-        #: {name of a job: (start, end, amount)} of the reservations.
-        self._bookings: dict[str, tuple[int, int, int]] = {}
-        #: {name of a job: start of its reservation} of those with a timer, and the first time of `every` and `at`.
-        self._timers: dict[str, int] = {}
-        self._period_end: int | None = None
-        self._has_renewed = False
+    now: api.Instant
+    #: Jobs that have ended since the last turn.
+    just_ended: list[QueuedJob]
 
     @property
+    @abstractmethod
     def waiting(self) -> list[QueuedJob]:
         """Jobs in the order in which they began to wait."""
-        return [*self._state.waiting.values()]
 
     @property
+    @abstractmethod
     def held(self) -> list[QueuedJob]:
         """Jobs that have arrived but cannot start yet, such as those that need others, in the order of arrival."""
-        return [*self._state.times.held.values()]
 
     @property
+    @abstractmethod
     def running(self) -> list[QueuedJob]:
         """Jobs in the order of their starts."""
-        return list(self._state.running.values())
 
     @property
+    @abstractmethod
     def total(self) -> ResourceAmounts:
         """Resources of the nodes that accept tasks."""
-        return to_amounts(self._total)
 
     @property
+    @abstractmethod
     def free(self) -> ResourceAmounts:
         """Part of `total` that no task holds now."""
-        return to_amounts(self._free)
 
     @property
+    @abstractmethod
     def nodes(self) -> NodeTable:
         """The table of the strategies, after the decisions so far. It is valid until the end of the turn."""
-        return self._state.nodes.table()
 
     @property
+    @abstractmethod
     def data(self) -> dict[Any, Any]:
         """Values of the queue, which stay between the turns of a run."""
-        return self._state.data
 
     @property
+    @abstractmethod
     def rng(self) -> random.Random:
         """Random generator of the queue, which follows from the seed of the run."""
-        return self._state.rng
 
     @property
+    @abstractmethod
     def date(self) -> datetime:
         """`now` by the calendar of the log, if that has one; in UTC."""
-        facts = self._state.facts
-        return datetime.fromtimestamp(0, UTC) + timedelta(
-            microseconds=(self.now - facts.start + facts.log_start) // 1000
-        )
 
+    @abstractmethod
     def note(self, text: str, *, is_unmodelled: bool = False) -> None:
         """Add a sentence to the notes of the run, or to the events of a live cluster. It is shown once.
 
         `is_unmodelled`: it names an input that the queue ignores. `ab` warns if two models of a site differ in these.
         """
-        self._placer.add_note(str(text), bool(is_unmodelled))
 
+    @abstractmethod
     def room(self, job: QueuedJob) -> Ints:
         """Return how many tasks of the job each node could take now. Unequal tasks count as the largest one."""
-        return self._state.nodes.unreserved_room(self._check_present(job))
 
+    @abstractmethod
     def ended(self, user: str) -> list[QueuedJob]:
         """Return the last 100 ended jobs of a user, the latest last."""
-        return list(self._state.ended.get(user, ()))
 
+    @abstractmethod
     def shares(self, user: str) -> ResourceAmounts:
         """Return the share of each resource that the running jobs of a user hold."""
-        held = self._state.held_by(user)
-        return ResourceAmounts(*[own / total if total else 0.0 for own, total in zip(held, self._total, strict=True)])
 
+    @abstractmethod
     def every(self, duration: int) -> bool:
         """Set a timer for the next multiple of `duration`. Return whether now is a multiple."""
-        if not duration >= api.MILLISECOND:
-            raise ValueError(f"every({duration!r}), wanted: nanoseconds, at least 1 ms, such as 60 * SECOND")
-        turns, rest = divmod(self.now, int(duration))
-        end = (turns + 1) * int(duration)
-        self._period_end = min(end, self._period_end or end)
-        return not rest
 
+    @abstractmethod
     def at(self, instant: float) -> bool:
         """Return whether this instant has come. If not, set a timer for it."""
-        if 0 < instant < _YEAR < self.now // 2:
-            raise ValueError(f"at({instant!r}), wanted: an instant, such as turn.now + 60 * SECOND")
-        end = int(min(instant, self.now + _LONGEST_TIMER))
-        if end > self.now:
-            self._period_end = min(end, self._period_end or end)
-        return end <= self.now
 
+    @abstractmethod
     def start(
         self,
         job: QueuedJob,
@@ -171,93 +122,20 @@ class Turn:
         needs their room, jobs of `instead_of` are preempted in this order, and those that it does not need are spared.
         An elastic job starts with `size` tasks.
         """
-        # With a long queue, nearly all calls are refused. So the first checks are the cheapest ones.
-        if type(job) is not QueuedJob or job.started is not None:
-            return self._runs(job)
-        if size is not None:
-            self._state.require_simulation("turn.start with a size")
-            return self._start_at_size(job, size, instead_of, on)
-        units, free = job._units, self._free
-        if not instead_of:
-            if units[0] > free[0] or units[1] > free[1] or units[2] > free[2]:
-                return False
-            if job._shape and self._refuses_shape(job):
-                return False
-            bottleneck = self._profile.bottleneck if self._profile is not None else None
-            if (
-                bottleneck is not None
-                and job._estimate - job._ran > bottleneck[0]
-                and (bottleneck[1] - job._amount) & job._mask != job._mask
-                and job.reserved is None
-            ):
-                return False
-        if self._state.waiting.get(job.name) is not job:
-            return False
-        if on is not None or self._holds_nodes:
-            return self._start_on(job, instead_of, on)
-        victims = self._find_victims(job, instead_of) if instead_of else ()
-        if victims is None or (self._profile is not None and not self._keeps_reservations(job, victims)):
-            return False
-        if not self._place(job, [victim.name for victim in victims] if victims else []):
-            return False
-        for victim in victims:
-            self._stop(victim)
-        state, free = self._state, self._free
-        self._free = free[0] - units[0], free[1] - units[1], free[2] - units[2]
-        state.running[job.name] = state.waiting.pop(job.name)
-        state.hold(job)
-        job.started, job.reserved = self.now, None
-        if self._profile is not None:
-            booking, run = self._bookings.pop(job.name, None), (self.now, job._end, job._amount)
-            if booking != run:
-                if booking is not None:
-                    self._profile.remove(*booking)
-                    self._timers.pop(job.name, None)
-                self._profile.add(*run)
-        return True
 
+    @abstractmethod
     def start_each(self, jobs: Iterable[QueuedJob]) -> None:
         """Call `start` for each of the jobs, in this order. With a long queue, it is faster than a loop."""
-        for job in jobs:
-            if type(job) is not QueuedJob or job._units[0] <= self._free[0]:
-                self.start(job)
 
+    @abstractmethod
     def reserve(self, job: QueuedJob, at: int | None = None, *, timer: bool = True) -> bool:
         """Book resources for a waiting job in this turn, and set `job.reserved`. Return whether it has a reservation.
 
         That begins `at` this time, by default at the earliest one by the estimates of the running jobs and the other
         reservations. With `timer`, the queue has a turn then.
         """
-        name = job.name if type(job) is QueuedJob else name_of(job)
-        if self._state.waiting.get(name) is not job:
-            return False
-        profile, bookings, start = self._profile or self._create_profile(), self._bookings, None
-        duration, booking = job.remaining if job._ran else job._estimate, bookings.get(name)
-        if booking is not None:
-            # A single reservation may have to be checked on the nodes.
-            if at is None and booking[1] - booking[0] == duration and len(bookings) > 1:
-                start = profile.move_up(booking[0], booking[1], job._amount, job._mask)
-                if start == booking[0] and timer and name in self._timers:
-                    bookings[name] = bookings.pop(name)
-                    return True
-            if start is None:
-                profile.remove(*booking)
-            del bookings[name]
-        if start is None:
-            start = self._find_start(job, duration, profile) if at is None else max(int(at), self.now)
-            if start is not None:
-                profile.add(start, start + duration, job._amount)
-        if start is not None and timer and start > self.now:
-            self._timers[name] = start
-        elif booking is not None:
-            self._timers.pop(name, None)
-        if start is None:
-            job.reserved = None
-            return False
-        job.reserved = api.Instant(start)
-        bookings[name] = start, start + duration, job._amount
-        return True
 
+    @abstractmethod
     def reserve_nodes(
         self,
         job: QueuedJob,
@@ -282,189 +160,18 @@ class Turn:
         Returns:
             Whether it has a reservation.
         """
-        if self._profile is not None:
-            raise ValueError(_MIXED)
-        if not resolution >= 1:
-            raise ValueError(f"resolution={resolution!r}, wanted: nanoseconds, at least 1")
-        if self._state.waiting.get(name_of(job)) is not job:
-            return False
-        start = self._state.nodes.reserve(job, on, within, int(resolution))
-        self._holds_nodes, self._state.last_profile = True, None
-        job.reserved = None if start is None else api.Instant(start)
-        if start is not None and timer and start > self.now:
-            self._timers[job.name] = start
-        else:
-            self._timers.pop(job.name, None)
-        return start is not None
 
+    @abstractmethod
     def renew_reservations(self) -> None:
         """Call `reserve(job, at=job.reserved)` for each waiting job whose reservation is from an earlier turn."""
-        now, timers, bookings, renewed = self.now, self._timers, self._bookings, {}
-        for name, job in self._state.waiting.items():
-            start = job.reserved
-            if start is not None and name not in bookings:
-                if start > now:
-                    timers[name] = start
-                else:
-                    start = job.reserved = now
-                renewed[name] = start, start + (job.remaining if job._ran else job._estimate), job._amount
-        self._has_renewed = True
-        if renewed:
-            bookings |= renewed
-            if self._profile is not None or not self._continue_profile():
-                (self._profile or self._create_profile()).add_all(renewed.values())
 
+    @abstractmethod
     def preempt(self, job: QueuedJob) -> None:
         """Stop a job. It waits again behind the others, and keeps its progress. One that does not run is ignored."""
-        if self._runs(job):
-            self._placer.preempt(job.name)
-            self._stop(job)
 
+    @abstractmethod
     def resize(self, job: QueuedJob, size: int, on: NodeChoice | None = None) -> bool:
         """Let a job run with `size` tasks. Return whether it does; otherwise nothing has changed.
 
         The strategy places all its tasks again, under the rules of `start`. A job that waits starts, and 0 preempts.
         """
-        self._state.require_simulation("turn.resize")
-        if size == 0:
-            self.preempt(job)
-            return not self._runs(job)
-        return self._start_at_size(job, size, (), on)
-
-    def _start_at_size(self, job: QueuedJob, size: int, instead_of: Iterable[QueuedJob], on: NodeChoice | None) -> bool:
-        state, runs = self._state, self._runs(job)
-        size = to_size(size, job.name, job.min_size, job.max_size)
-        if size == job.tasks or not (runs or state.waiting.get(job.name) is job):
-            return self.start(job, instead_of, on=on)
-        spare = zip(job._units, self._free, strict=True)
-        if not instead_of and any(units // job.tasks * (size - job.size) > free for units, free in spare):
-            return False
-        sizes, running = job._size_estimates(), state.running.copy()
-        before = replace(job._state, started=job.started, ran=job._ran), job._estimate, sizes.paused, self._free
-        shape = self._placer.begin_resize(job.name, size)
-        if runs:
-            self._stop(job)
-        job._wait_at_size(size, shape)
-        has_started = self.start(job, instead_of, on=on)
-        if runs:
-            state.running.clear()
-            state.running.update(running)  # The job keeps its place.
-        if not has_started:
-            self._placer.cancel_resize()
-            old, job._estimate, sizes.paused, self._free = before
-            job._apply(old)
-            if runs:
-                self._undo_stop(job)
-        return has_started
-
-    def _undo_stop(self, job: QueuedJob) -> None:
-        self._state.hold(self._state.waiting.pop(job.name))
-        if self._profile is not None:
-            self._profile.add(self.now, job._end, job._amount)
-
-    def _next_turn(self) -> int | None:
-        """Return the time of the first timer. Reservations behind a job of unknown length have none."""
-        first = self._period_end
-        for start in self._timers.values():
-            if first is None or start < first:
-                first = start
-        return first if first is not None and first - self.now < _LONGEST_TIMER else None
-
-    def _runs(self, job: QueuedJob) -> bool:
-        return self._state.running.get(name_of(job)) is job
-
-    def _check_present(self, job: QueuedJob) -> QueuedJob:
-        if self._state.waiting.get(name_of(job)) is not job and not self._runs(job):
-            raise ValueError(f"job {job.name} is not in the queue, wanted: one of turn.waiting or turn.running")
-        return job
-
-    def _start_on(self, job: QueuedJob, instead_of: Iterable[QueuedJob], on: NodeChoice | None) -> bool:
-        """Start a job while the placer has only the chosen nodes that are not reserved."""
-        mask, holds_nodes = self._state.nodes.find_start_nodes(job, on, may_preempt=bool(instead_of)), self._holds_nodes
-        if mask is None:
-            return False
-        self._placer.limit_nodes(job.name, mask)
-        self._holds_nodes = False
-        try:
-            has_started = Turn.start(self, job, instead_of)
-        finally:
-            self._holds_nodes = holds_nodes
-            self._placer.limit_nodes(job.name, None)
-        if has_started:
-            self._timers.pop(job.name, None)
-        return has_started
-
-    def _refuses_shape(self, job: QueuedJob) -> bool:  # noqa: ARG002 - a pool has no shapes
-        """Return whether the start of an equal job has failed, and nothing has changed since."""
-        return False
-
-    def _place(self, job: QueuedJob, victims: list[str]) -> bool:
-        return self._placer.start(job.name, victims)
-
-    def _find_start(self, job: QueuedJob, duration: int, profile: AvailabilityProfile) -> int | None:
-        return profile.earliest(duration, job._amount, job._mask)
-
-    def _find_victims(self, job: QueuedJob, instead_of: Iterable[QueuedJob]) -> list[QueuedJob] | None:
-        """Return the jobs that must stop for this one; None if all of them are not enough."""
-        candidates = [other for other in dict.fromkeys(instead_of) if self._runs(other)]
-        free = map(sum, zip(self._free, *(other._units for other in candidates), strict=True))
-        if any(amount > most for amount, most in zip(job._units, free, strict=True)):
-            return None
-        names = self._placer.find_victims(job.name, [other.name for other in candidates]) if candidates else []
-        return None if names is None else [self._state.running[name] for name in names]
-
-    def _stop(self, job: QueuedJob) -> None:
-        if self._profile is not None:
-            self._profile.remove(self.now, job._end, job._amount)
-        free, units = self._free, job._units
-        self._free = free[0] + units[0], free[1] + units[1], free[2] + units[2]
-        self._state.release(job)
-        job._ran, job.started = job.ran, None
-        self._state.waiting[job.name] = self._state.running.pop(job.name)
-
-    def _continue_profile(self) -> bool:
-        """Take over the last profile, if only the time and the ends of jobs differ. Return whether that is so."""
-        last, self._state.last_profile = self._state.last_profile, None
-        if last is None or last.bookings != self._bookings:
-            return False
-        ends = [(job._end, job._amount) for job in self.just_ended]
-        if sorted(self._state.list_releases() + ends) != last.releases:
-            return False
-        if pack_units(self._free) != pack_units(last.free) + sum([amount for _, amount in ends]):
-            return False
-        profile = self._profile = last.profile
-        profile.advance(self.now)
-        for end, amount in ends:
-            if end > self.now:
-                profile.remove(self.now, end, amount)
-        return True
-
-    def _create_profile(self) -> AvailabilityProfile:
-        if self._holds_nodes:
-            raise ValueError(_MIXED)
-        self._profile = AvailabilityProfile(self.now, pack_units(self._free), self._state.list_releases())
-        return self._profile
-
-    def _keeps_reservations(self, job: QueuedJob, victims: Sequence[QueuedJob]) -> bool:
-        """Return whether the job fits beside the reservations of others, once the victims have stopped."""
-        profile = self._profile
-        assert profile is not None, "there is a reservation"
-        end, own = self.now + (job.remaining if job._ran else job._estimate), self._bookings.get(job.name)
-        if not victims and (own is None or own == (self.now, end, job._amount)):
-            return profile.fits_until(end, 0 if own else job._amount, job._mask)
-        released = [(int(self.now), victim._end, victim._amount) for victim in victims]
-        if own is not None:
-            released.append(own)
-        for booking in released:
-            profile.remove(*booking)
-        fits = profile.fits_until(end, job._amount, job._mask)
-        for booking in released:
-            profile.add(*booking)
-        return fits
-
-
-def name_of(job: object) -> str:
-    """Return the name of a job. Raises TypeError for anything else."""
-    if not isinstance(job, QueuedJob):
-        raise TypeError(f"{job!r} is no job, wanted: one of turn.waiting or turn.running")
-    return job.name

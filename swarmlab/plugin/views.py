@@ -8,6 +8,7 @@ from typing import Any
 import numpy as np
 
 from swarmlab import api
+from swarmlab.api.renamed import RenamedMembers
 from swarmlab.plugin.decisions import (
     Flags,
     Floats,
@@ -27,7 +28,6 @@ from swarmlab.plugin.move_rules import MoveRules
 from swarmlab.plugin.nodes import PERCENTILE, WINDOW, NodeTable, Usage
 from swarmlab.plugin.objects import ServiceView, TaskView
 from swarmlab.plugin.pods import AssumedRequests, PodPreferences
-from swarmlab.plugin.renamed import RenamedMembers
 from swarmlab.plugin.run_times import RunTimeHistory
 
 

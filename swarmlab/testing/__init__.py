@@ -9,8 +9,8 @@ Never: runs on a live cluster, or decides anything itself.
 
 from typing import TYPE_CHECKING
 
+from swarmlab.api.renamed import serve_old_names
 from swarmlab.component.virtual_time import Timers
-from swarmlab.plugin.renamed import serve_old_names
 from swarmlab.testing.builders import (
     CPU,
     MIB,

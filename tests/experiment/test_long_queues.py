@@ -7,7 +7,8 @@ import pytest
 
 from swarmlab.experiment.python_run import run_workload
 from swarmlab.manager.scheduler import round as scheduling_round
-from swarmlab.plugin import Host, Scores, Strategy, Turn
+from swarmlab.plugin import Host, Scores, Strategy
+from swarmlab.plugin.hosting.counting_turn import CountingTurn
 
 HEAD = "job,arrival,lifetime,requested,count,cpus,gpus,max_replicas,priority,user"
 CLUSTER = "4x8cpu/32GiB/gpu=2"
@@ -131,7 +132,7 @@ def test_renewed_reservations_equal_single_ones(seed, table, monkeypatch):
     rows = [f"{job},{job * 30},{rng.randint(20, 200)},200,1,{rng.randint(1, 6)},{job % 2},0,0,u" for job in range(50)]
     run_workload(table(HEAD, *rows), "1x8cpu/8GiB/gpu=2", queue=queue)
     renewed, reservations = reservations, []
-    monkeypatch.setattr(Turn, "renew_reservations", renew_each)
+    monkeypatch.setattr(CountingTurn, "renew_reservations", renew_each)
     run_workload(table(HEAD, *rows), "1x8cpu/8GiB/gpu=2", queue=queue)
     assert reservations == renewed
 

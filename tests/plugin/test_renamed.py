@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from swarmlab.api.renamed import MOVED_MODULES, RENAMED
 from swarmlab.plugin import ClusterView, Host, Strategy
-from swarmlab.plugin.renamed import MOVED_MODULES, RENAMED
 from swarmlab.testing import SchedulerHarness, a_node, a_service
 
 

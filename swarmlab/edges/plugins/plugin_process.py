@@ -46,7 +46,7 @@ from swarmlab.plugin import (
     hookimpl,
 )
 from swarmlab.plugin.hosting.circuit_breaker import CodeInterrupted, LimitExceeded
-from swarmlab.plugin.jobs import ClusterPlacer, JobPlacer
+from swarmlab.plugin.hosting.job_placer import ClusterPlacer, JobPlacer
 from swarmlab.process.message_socket import MessageSocket, OversizedMessage
 from swarmlab.process.owned_process import OwnedProcess, Program, StartProcess
 

@@ -43,6 +43,7 @@ from swarmlab.plugin.hosting.hook_implementations import (
     is_simulation_only,
     is_site_model,
 )
+from swarmlab.plugin.hosting.job_placer import ClusterPlacer, JobPlacer
 from swarmlab.plugin.hosting.loading import (
     is_file,
     is_strategy,
@@ -56,7 +57,6 @@ from swarmlab.plugin.hosting.pool import PoolLoop
 from swarmlab.plugin.hosting.registry import create_strategy
 from swarmlab.plugin.hosting.shortcuts import is_stateless, is_stateless_plugin, places_in_order, queue_needs_room
 from swarmlab.plugin.hosting.validation import check_type, constructor_parameters
-from swarmlab.plugin.jobs import ClusterPlacer, JobPlacer
 from swarmlab.process.message_socket import MessageSocket, connect_owner
 
 #: Most memory that the process may use: this share of the machine's.

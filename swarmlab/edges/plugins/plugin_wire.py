@@ -16,9 +16,9 @@ import numpy as np
 from swarmlab import api
 from swarmlab.plugin import CallCancelled, ClusterView, Moves, NodeTable, Option, Placement, Plan, hookspecs
 from swarmlab.plugin.decisions import InvalidResult
+from swarmlab.plugin.hosting.job_placer import JobPlacer
 from swarmlab.plugin.hosting.pool import PoolLoop
 from swarmlab.plugin.hosting.queue_runner import QueueRunner
-from swarmlab.plugin.jobs import JobPlacer
 
 #: Extension types of msgpack: an array of numbers, and one of strings.
 _NUMBERS, _TEXTS = 1, 2

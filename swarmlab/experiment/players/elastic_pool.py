@@ -15,8 +15,8 @@ from swarmlab.experiment.players.trace_objects import task_spec
 from swarmlab.manager.scheduler.columns.demand import to_group
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Placement
+from swarmlab.plugin.hosting.job_placer import JobState, TaskDemand, Units, check_resize, with_size
 from swarmlab.plugin.hosting.pool import PoolLoop, TurnFunction
-from swarmlab.plugin.jobs import JobState, TaskDemand, Units, check_resize, with_size
 from swarmlab.traces.transforms import scale_resources
 
 

@@ -11,8 +11,8 @@ from swarmlab.api.job_details import NO_DETAILS
 from swarmlab.experiment.players.job_gate import GateChanges, JobGate
 from swarmlab.experiment.players.trace_objects import job_labels
 from swarmlab.experiment.players.work_progress import WorkProgress
-from swarmlab.plugin.job_sizes import SizeLimits
-from swarmlab.plugin.jobs import JobState
+from swarmlab.plugin.hosting.job_placer import JobState
+from swarmlab.plugin.hosting.job_sizes import SizeLimits
 from swarmlab.traces import Trace
 from swarmlab.traces.trace import amounts, job_bounds
 

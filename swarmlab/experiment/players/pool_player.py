@@ -28,10 +28,10 @@ from swarmlab.manager.virtual_cluster import Recorder
 from swarmlab.plugin import Host
 from swarmlab.plugin.decisions import InvalidResult
 from swarmlab.plugin.hosting.hook_implementations import HookFunction
+from swarmlab.plugin.hosting.job_placer import GPU, JobState, Units
 from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS
 from swarmlab.plugin.hosting.pool import NEVER, TIME_SLICE, PoolDecisions, PoolLoop, PoolRequest
 from swarmlab.plugin.hosting.shortcuts import queue_needs_room
-from swarmlab.plugin.jobs import GPU, JobState, Units
 from swarmlab.store import EMPTY, Snapshot, apply
 from swarmlab.traces import ENDLESS, Trace, TraceMachine
 

@@ -25,7 +25,7 @@ from swarmlab.manager.scheduler.filters import CONSTRAINTS, READY, RESOURCES
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.virtual_cluster import VirtualCluster, power_state
 from swarmlab.plugin import Flags, Group, Ints, NodePower, Placement, PowerPlan, read_only
-from swarmlab.plugin.jobs import JobAttempts, StartAttempt
+from swarmlab.plugin.hosting.job_placer import JobAttempts, StartAttempt
 from swarmlab.store import Committed, Snapshot
 
 #: Limit on the calls in a row between which no task takes or leaves a node. After so many, timers and boots no longer

@@ -11,8 +11,8 @@ Begin with `scheduler`, the component. It runs a `round` on a `view`, which appl
 `scheduler` to `queue/`, `explain/`, the modules without a folder, `pods/` and `columns/`, in this order.
 """
 
+from swarmlab.api.renamed import MOVED_MODULES, serve_old_modules
 from swarmlab.manager.scheduler.scheduler import Scheduler, SchedulerColumns
-from swarmlab.plugin.renamed import MOVED_MODULES, serve_old_modules
 
 __all__ = ["Scheduler", "SchedulerColumns"]
 

@@ -30,9 +30,9 @@ from swarmlab.plugin import (
     by_label,
     choices_of,
 )
+from swarmlab.plugin.hosting.job_placer import JobAttempts, JobState
+from swarmlab.plugin.hosting.job_sizes import SizeModel
 from swarmlab.plugin.hosting.pool import NEVER
-from swarmlab.plugin.job_sizes import SizeModel
-from swarmlab.plugin.jobs import JobAttempts, JobState
 from swarmlab.store import BecameLeader, Committed, Snapshot
 
 #: {state of a circuit breaker: its event}

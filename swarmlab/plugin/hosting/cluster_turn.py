@@ -5,23 +5,18 @@ from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from typing import Any
 
-from swarmlab.plugin.availability_profile import AvailabilityProfile
-from swarmlab.plugin.jobs import (
-    ClusterPlacer,
-    JobPlacer,
-    QueuedJob,
-    StartAttempt,
-    TurnReport,
-    TurnUpdate,
-)
-from swarmlab.plugin.queue_nodes import NodeChoice
-from swarmlab.plugin.queue_state import QueueState
-from swarmlab.plugin.turn import Turn, name_of
+from swarmlab.plugin.hosting.availability_profile import AvailabilityProfile
+from swarmlab.plugin.hosting.counting_turn import CountingTurn
+from swarmlab.plugin.hosting.job_placer import ClusterPlacer, JobPlacer, StartAttempt, TurnReport, TurnUpdate
+from swarmlab.plugin.hosting.queue_state import QueueState
+from swarmlab.plugin.hosting.tracked_job import TrackedJob, check_job
+from swarmlab.plugin.jobs import QueuedJob
+from swarmlab.plugin.turn import NodeChoice
 
 _END = attrgetter("_end")
 
 
-class ClusterTurn(Turn):
+class ClusterTurn(CountingTurn):
     """Turn in a cluster of several nodes, or in a live one.
 
     Free resources may be scattered over the nodes, or on nodes that a job cannot use. So the first reservation of a
@@ -45,7 +40,7 @@ class ClusterTurn(Turn):
         self._delays: dict[str, str] = {}
 
     def reserve(self, job: QueuedJob, at: int | None = None, *, timer: bool = True) -> bool:
-        if name_of(job) == self._first:
+        if check_job(job).name == self._first:
             self._clear_caches()
         return super().reserve(job, at, timer=timer)
 
@@ -53,7 +48,7 @@ class ClusterTurn(Turn):
         if self._runs(job) and self._placer.may_preempt(job.name):
             super().preempt(job)
 
-    def _find_start(self, job: QueuedJob, duration: int, profile: AvailabilityProfile) -> int | None:
+    def _find_start(self, job: TrackedJob, duration: int, profile: AvailabilityProfile) -> int | None:
         start = super()._find_start(job, duration, profile)
         if start is None or self._bookings:
             return start
@@ -66,13 +61,13 @@ class ClusterTurn(Turn):
         self._clear_caches()
         return running[count - 1]._end if count > least else start
 
-    def _refuses_shape(self, job: QueuedJob) -> bool:
+    def _refuses_shape(self, job: TrackedJob) -> bool:
         if job._shape in self._misfits:
             return True
         gap = self._displacing.get(job._shape)
         return gap is not None and job._estimate - job._ran > gap and job.reserved is None
 
-    def _place(self, job: QueuedJob, victims: list[str]) -> bool:
+    def _place(self, job: TrackedJob, victims: list[str]) -> bool:
         booking = self._bookings.get(self._first)
         if booking is None or job.name == self._first or self.now + job.remaining <= booking[0]:
             is_placed: bool | None = self._placer.start(job.name, victims)
@@ -94,12 +89,12 @@ class ClusterTurn(Turn):
                 self._misfits.add(job._shape)
         return False
 
-    def _stop(self, job: QueuedJob) -> None:
+    def _stop(self, job: TrackedJob) -> None:
         self._misfits.clear()
         self._clear_caches()
         super()._stop(job)
 
-    def _undo_stop(self, job: QueuedJob) -> None:
+    def _undo_stop(self, job: TrackedJob) -> None:
         self._clear_caches()
         super()._undo_stop(job)
 
@@ -182,7 +177,7 @@ class ReportingTurn(ClusterTurn):
         size: int | None = None,
         on: NodeChoice | None = None,
     ) -> bool:
-        self._tried[name_of(job)] = None
+        self._tried[check_job(job).name] = None
         return super().start(job, instead_of, size, on)
 
     def start_each(self, jobs: Iterable[QueuedJob]) -> None:
@@ -190,21 +185,21 @@ class ReportingTurn(ClusterTurn):
             self.start(job)
 
     def reserve(self, job: QueuedJob, at: int | None = None, *, timer: bool = True) -> bool:
-        self._tried[name_of(job)] = None
+        self._tried[check_job(job).name] = None
         return super().reserve(job, at, timer=timer)
 
     def renew_reservations(self) -> None:
         super().renew_reservations()
         self._tried |= dict.fromkeys(self._bookings)
 
-    def _keeps_reservations(self, job: QueuedJob, victims: Sequence[QueuedJob]) -> bool:
+    def _keeps_reservations(self, job: TrackedJob, victims: Sequence[TrackedJob]) -> bool:
         keeps = super()._keeps_reservations(job, victims)
         if not keeps and self._profile is not None:
             self._profile.bottleneck = None  # The report needs each such refusal, so `start` must not skip this check.
             self._delays[job.name] = next((name for name in self._bookings if name != job.name), "")
         return keeps
 
-    def _start_on(self, job: QueuedJob, instead_of: Iterable[QueuedJob], on: NodeChoice | None) -> bool:
+    def _start_on(self, job: TrackedJob, instead_of: Iterable[QueuedJob], on: NodeChoice | None) -> bool:
         has_started = super()._start_on(job, instead_of, on)
         if not has_started and (holder := self._state.nodes.find_holder(job, on)):
             self._delays[job.name] = holder

@@ -21,6 +21,7 @@ from swarmlab.plugin.hosting.hook_implementations import (
     HookFunction,
     HookImplementations,
 )
+from swarmlab.plugin.hosting.job_placer import JobPlacer, TurnUpdate
 from swarmlab.plugin.hosting.registry import (
     PluginRegistry,
 )
@@ -36,7 +37,6 @@ from swarmlab.plugin.hosting.validation import (
     validate_speed,
     validate_terms,
 )
-from swarmlab.plugin.jobs import JobPlacer, TurnUpdate
 from swarmlab.plugin.nodes import Samples
 from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult, PlacedJob

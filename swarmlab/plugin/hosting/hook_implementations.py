@@ -14,8 +14,8 @@ from swarmlab.api import PluginError, summarize_exception
 from swarmlab.plugin import hookspecs
 from swarmlab.plugin.hookspecs import Option
 from swarmlab.plugin.hosting.queue_runner import QueueRunner
+from swarmlab.plugin.hosting.queue_state import NEEDS_DECLARATION
 from swarmlab.plugin.hosting.validation import check_api, source_location, validate_options
-from swarmlab.plugin.queue_state import NEEDS_DECLARATION
 
 #: Attribute that pluggy sets on functions marked with `hookimpl`.
 _MARK = "swarmlab_impl"

@@ -36,6 +36,7 @@ from swarmlab.plugin.hosting.hook_implementations import (
     check_simulation_plugins,
     collect_hook_implementations,
 )
+from swarmlab.plugin.hosting.job_placer import RunFacts
 from swarmlab.plugin.hosting.listing import list_plugins, list_strategies
 from swarmlab.plugin.hosting.loading import (
     Catalog,
@@ -65,7 +66,6 @@ from swarmlab.plugin.hosting.validation import (
     validate_standing,
     validate_thinking,
 )
-from swarmlab.plugin.jobs import RunFacts
 from swarmlab.plugin.run_times import RunTimeHistory
 from swarmlab.plugin.strategy import Strategy
 from swarmlab.plugin.views import ClusterView

@@ -16,8 +16,16 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.plugin.decisions import Flags, Ints, InvalidResult, read_only
+from swarmlab.plugin.hosting.job_placer import (
+    JobPlacer,
+    JobState,
+    RunFacts,
+    TaskDemand,
+    TurnUpdate,
+    Units,
+    spare_victims,
+)
 from swarmlab.plugin.hosting.pool_nodes import PoolNodeTable
-from swarmlab.plugin.jobs import JobPlacer, JobState, RunFacts, TaskDemand, TurnUpdate, Units, spare_victims
 from swarmlab.plugin.nodes import NodeTable
 
 #: The function `QueueRunner.run_turn` of a queue.

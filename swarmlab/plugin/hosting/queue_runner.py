@@ -6,14 +6,11 @@ from typing import Any
 
 from swarmlab import api
 from swarmlab.plugin.hosting.cluster_turn import ClusterTurn, ReportingTurn, WakingTurn
-from swarmlab.plugin.jobs import (
-    JobPlacer,
-    JobState,
-    QueuedJob,
-    TurnUpdate,
-)
-from swarmlab.plugin.queue_state import KeptProfile, QueueState
-from swarmlab.plugin.turn import Turn
+from swarmlab.plugin.hosting.counting_turn import CountingTurn
+from swarmlab.plugin.hosting.job_placer import JobPlacer, JobState, TurnUpdate
+from swarmlab.plugin.hosting.queue_state import KeptProfile, QueueState
+from swarmlab.plugin.hosting.tracked_job import TrackedJob
+from swarmlab.plugin.jobs import QueuedJob
 
 #: Number of ended jobs that are kept of each user.
 HISTORY = 100
@@ -56,12 +53,12 @@ class QueueRunner(QueueState):
             if state.has_ended:
                 ended.append(self._end(state))
             elif state.started is None and state.name not in self.running and state.name not in self.waiting:
-                self.waiting[state.name] = QueuedJob(state, self.times)
+                self.waiting[state.name] = TrackedJob(state, self.times)
             else:
                 self._apply(state)
         if update.is_whole:
             self._keep_only([state.name for state in update.jobs if not state.has_ended])
-        kind = _choose_cluster_turn(update) if update.has_nodes else Turn
+        kind = _choose_cluster_turn(update) if update.has_nodes else CountingTurn
         turn = kind(self, update, placer, ended)
         if self._takes_only_turn:
             result = self._function(turn)
@@ -81,7 +78,7 @@ class QueueRunner(QueueState):
         for state in states:
             name, needed = state.name, dict.fromkeys(need.job for need in state.details.needs)
             if state.eligible is None and not state.has_ended:
-                held[name] = QueuedJob(state, self.times)
+                held[name] = TrackedJob(state, self.times)
                 for other in needed:
                     dependents.setdefault(other, {})[name] = held[name]
             elif job := held.pop(name, None):
@@ -96,7 +93,7 @@ class QueueRunner(QueueState):
         if job is not None:
             self.release(job)
         else:
-            job = self.waiting.pop(state.name, None) or QueuedJob(state, self.times)
+            job = self.waiting.pop(state.name, None) or TrackedJob(state, self.times)
         job._apply(state)
         if not state.ran:  # It was cancelled, and says nothing about the run times of its user.
             return job
@@ -110,7 +107,7 @@ class QueueRunner(QueueState):
         name = state.name
         job = self.running.get(name) or self.waiting.get(name)
         if job is None:
-            job = QueuedJob(state, self.times)
+            job = TrackedJob(state, self.times)
         else:
             if job.started is not None:
                 self.release(job)

@@ -32,10 +32,11 @@ from swarmlab.plugin.decisions import (
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import NodeTable, Sample, Samples
 from swarmlab.plugin.power import NodePower, PowerPlan
-from swarmlab.plugin.simulated_jobs import FASTEST, SLOWEST, is_metric, is_speed
+from swarmlab.plugin.simulated_jobs import FASTEST, SLOWEST
 from swarmlab.plugin.strategy import AIMS, API, Strategy
 from swarmlab.plugin.views import ClusterView
 
+_METRIC_NAME = re.compile(r"[a-z][a-z0-9_]*")
 _T = TypeVar("_T")
 _NAME = re.compile(r"[a-z0-9][a-z0-9._-]*")
 _NUMBER = (int, float)
@@ -190,7 +191,7 @@ def validate_gang(given: object, _: int, __: str) -> str:
 
 def validate_speed(given: Any, _: int, __: str) -> float:
     """Return the speed of a job."""
-    if not is_speed(given):
+    if not _is_speed(given):
         raise InvalidResult(f"gave {given!r:.60}, wanted a number from {SLOWEST:f} to {FASTEST:,.0f}")
     return float(given)
 
@@ -198,7 +199,7 @@ def validate_speed(given: Any, _: int, __: str) -> float:
 def validate_metrics(given: object, _: int, __: str) -> dict[str, float]:
     """Return the metrics of a plugin."""
     for name, value in (metrics := check_type(given, dict)).items():
-        if not is_metric(name, value):
+        if not _is_metric(name, value):
             raise InvalidResult(f"gave {name!r:.60}: {value!r:.60}, wanted a name such as my_cost and a finite number")
     return {name: float(value) for name, value in metrics.items()}
 
@@ -492,3 +493,14 @@ def source_location(thing: Any) -> str:
 def format_version(version: tuple[int, int]) -> str:
     """Return the version as text: 1.0."""
     return ".".join(map(str, version))
+
+
+def _is_speed(value: object) -> bool:
+    """Return whether a value is a valid result of `swarmlab_speed`."""
+    return isinstance(value, Real) and not isinstance(value, bool) and SLOWEST <= float(value) <= FASTEST
+
+
+def _is_metric(name: object, value: object) -> bool:
+    """Return whether these are a valid entry in the result of `swarmlab_metrics`."""
+    is_name = isinstance(name, str) and _METRIC_NAME.fullmatch(name) is not None
+    return is_name and isinstance(value, Real) and math.isfinite(value)

@@ -37,8 +37,8 @@ from swarmlab.plugin import (
     hookspecs,
     merge_scores,
 )
+from swarmlab.plugin.hosting.job_placer import TurnUpdate
 from swarmlab.plugin.hosting.loading import Catalog, load_installed
-from swarmlab.plugin.jobs import TurnUpdate
 from swarmlab.testing import ManualProposer, SchedulerHarness, a_node, a_task, tasks_of
 
 ROOT = Path(__file__).parents[3]

@@ -30,8 +30,8 @@ from swarmlab.manager.scheduler.queue.node_units import to_units
 from swarmlab.manager.scheduler.room import TaskShape, shape_of
 from swarmlab.manager.task_states import created_at, has_stopped, is_live
 from swarmlab.plugin import Group, declared_run_time, parse_switch
-from swarmlab.plugin.job_sizes import SizeModel
-from swarmlab.plugin.jobs import JobState
+from swarmlab.plugin.hosting.job_placer import JobState
+from swarmlab.plugin.hosting.job_sizes import SizeModel
 from swarmlab.store import Snapshot
 
 #: Most ends of jobs of services that are kept until the next turn.

@@ -41,8 +41,8 @@ from swarmlab.manager.scheduler.round import SchedulingRound
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.task_states import node_is_lost
 from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.job_placer import JobAttempts, TurnUpdate
 from swarmlab.plugin.hosting.pool import NEVER
-from swarmlab.plugin.jobs import JobAttempts, TurnUpdate
 
 #: A turn has the time of its timer, so that `every` holds, unless the timer is later than this.
 _MOST_DELAY = api.Duration(5 * api.SECOND)

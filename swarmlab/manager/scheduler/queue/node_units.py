@@ -5,7 +5,7 @@ from collections.abc import Iterable
 import numpy as np
 
 from swarmlab.plugin import WHOLE, Ints, NodeTable, Reservation
-from swarmlab.plugin.jobs import GPU, Units
+from swarmlab.plugin.hosting.job_placer import GPU, Units
 
 
 def to_units(reservation: Reservation) -> Units:

@@ -15,7 +15,7 @@ from swarmlab.manager.scheduler.queue.job_plans import (
 from swarmlab.manager.scheduler.queue.turn_draft import TurnDraft
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import UNKNOWN_RUN_TIME
-from swarmlab.plugin.jobs import TurnReport
+from swarmlab.plugin.hosting.job_placer import TurnReport
 
 
 def describe_places(

@@ -37,8 +37,7 @@ from swarmlab.manager.scheduler.room import ShapeRefusals, must_displace
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Flags, Host, Ints, NodeTable, Refusals, Reservation
 from swarmlab.plugin.decisions import InvalidResult
-from swarmlab.plugin.hosting.shortcuts import PlanShortcuts
-from swarmlab.plugin.jobs import (
+from swarmlab.plugin.hosting.job_placer import (
     ClusterPlacer,
     JobAttempts,
     RunFacts,
@@ -47,6 +46,7 @@ from swarmlab.plugin.jobs import (
     check_resize,
     spare_victims,
 )
+from swarmlab.plugin.hosting.shortcuts import PlanShortcuts
 
 #: Sliding window of the budgets of preemptions, and how often one job may be preempted in it.
 BUDGET_WINDOW = api.Duration(10 * api.MINUTE)

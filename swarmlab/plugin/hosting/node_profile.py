@@ -15,7 +15,7 @@ from typing import NamedTuple
 import numpy as np
 
 from swarmlab.plugin.decisions import Flags, Ints
-from swarmlab.plugin.jobs import TaskDemand, Units
+from swarmlab.plugin.hosting.job_placer import TaskDemand, Units
 
 #: End of the last gap of a node.
 FOREVER = 2**63 - 1

@@ -49,9 +49,10 @@ def _into(folder: str, modules: str) -> dict[str, str]:
 
 #: {package: {old name of a module: new name}}, both within the package.
 MOVED_MODULES: Mapping[str, Mapping[str, str]] = {
+    "swarmlab": {"plugin.renamed": "api.renamed"},
     "swarmlab.plugin": {
         **_into("hosting", "caller circuit_breaker hook_implementations host listing loading plan_evaluator pool"),
-        **_into("hosting", "registry reload validation"),
+        **_into("hosting", "availability_profile registry reload validation"),
     },
     "swarmlab.manager.scheduler": {
         "pods.pod_violations": "pod_violations",

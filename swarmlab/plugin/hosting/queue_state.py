@@ -5,15 +5,10 @@ from bisect import bisect_left, insort
 from collections import deque
 from typing import Any, NamedTuple
 
-from swarmlab.plugin.availability_profile import AvailabilityProfile
-from swarmlab.plugin.jobs import (
-    JobAttempts,
-    QueuedJob,
-    QueueTimes,
-    RunFacts,
-    Units,
-)
-from swarmlab.plugin.queue_nodes import QueueNodes
+from swarmlab.plugin.hosting.availability_profile import AvailabilityProfile
+from swarmlab.plugin.hosting.job_placer import JobAttempts, RunFacts, Units
+from swarmlab.plugin.hosting.queue_nodes import QueueNodes
+from swarmlab.plugin.hosting.tracked_job import QueueTimes, TrackedJob
 
 #: End of the error for a call that a live cluster cannot do.
 NEEDS_DECLARATION = "works only in simulations, wanted: `is_simulation_only = True` in the queue"
@@ -47,10 +42,10 @@ class QueueState:
         #: Cache for a queue that renews its reservations.
         self.last_profile: KeptProfile | None = None
         #: {name: job}, in the order in which they began to wait or run.
-        self.waiting: dict[str, QueuedJob] = {}
-        self.running: dict[str, QueuedJob] = {}
+        self.waiting: dict[str, TrackedJob] = {}
+        self.running: dict[str, TrackedJob] = {}
         #: {user: latest ended jobs}, and {user: units of the running ones} once the queue has read them.
-        self.ended: dict[str, deque[QueuedJob]] = {}
+        self.ended: dict[str, deque[TrackedJob]] = {}
         self._held: dict[str, Units] | None = None
 
     @property
@@ -76,7 +71,7 @@ class QueueState:
         if not self._is_simulation_only:
             raise ValueError(f"{call} {NEEDS_DECLARATION}")
 
-    def hold(self, job: QueuedJob) -> None:
+    def hold(self, job: TrackedJob) -> None:
         """Add a job that runs to what its user holds, and to the expected ends."""
         times = self.times
         if self._held is not None:
@@ -90,7 +85,7 @@ class QueueState:
         if times.releases is not None:
             insort(times.releases, (job._end, job._amount))
 
-    def release(self, job: QueuedJob) -> None:
+    def release(self, job: TrackedJob) -> None:
         """Undo `hold`."""
         releases = self.times.releases
         if self._held is not None:
@@ -121,6 +116,6 @@ class QueueState:
         return releases
 
 
-def _add_units(held: dict[str, Units], job: QueuedJob, sign: int) -> None:
+def _add_units(held: dict[str, Units], job: TrackedJob, sign: int) -> None:
     before, units = held.get(job.user, (0, 0, 0)), job._units
     held[job.user] = before[0] + sign * units[0], before[1] + sign * units[1], before[2] + sign * units[2]

@@ -17,12 +17,12 @@ from typing import NamedTuple
 import numpy as np
 
 from swarmlab.plugin.decisions import Flags, Ints, read_only
-from swarmlab.plugin.jobs import JobPlacer, QueuedJob, TaskDemand, Units
-from swarmlab.plugin.node_profile import FOREVER, NodeOrder, NodeProfile, NodeReservations, count_room
+from swarmlab.plugin.hosting.job_placer import JobPlacer, TaskDemand, Units
+from swarmlab.plugin.hosting.node_profile import FOREVER, NodeOrder, NodeProfile, NodeReservations, count_room
+from swarmlab.plugin.hosting.tracked_job import TrackedJob
 from swarmlab.plugin.nodes import NodeTable
+from swarmlab.plugin.turn import NodeChoice
 
-#: A mask over `Turn.nodes`, or different indexes into it.
-NodeChoice = Flags | Ints | Sequence[int]
 #: Number of cached demands beyond twice the waiting jobs.
 _SPARE_DEMANDS = 1000
 #: Number of cached choices of nodes for reservations.
@@ -47,7 +47,7 @@ class QueueNodes:
     """
 
     def __init__(
-        self, waiting: Mapping[str, QueuedJob], running: Mapping[str, QueuedJob], list_releases: Callable[[], object]
+        self, waiting: Mapping[str, TrackedJob], running: Mapping[str, TrackedJob], list_releases: Callable[[], object]
     ) -> None:
         self._waiting, self._running, self._list_releases = waiting, running, list_releases
         #: Caches until the nodes have another version: {running job: `JobPlacer.held_units`}, {shape or job: demand}.
@@ -85,7 +85,7 @@ class QueueNodes:
             self._table = self._placer.node_table()
         return self._table
 
-    def nodes_of(self, job: QueuedJob) -> Ints:
+    def nodes_of(self, job: TrackedJob) -> Ints:
         """Return `QueuedJob.nodes`."""
         if self._running.get(job.name) is job:
             self._count_nodes()
@@ -95,7 +95,7 @@ class QueueNodes:
         booking = self.reservations.bookings.get(job.name) if self.reservations is not None else None
         return _NO_NODES if booking is None else np.sort(booking.nodes)
 
-    def demand_of(self, job: QueuedJob) -> DemandBounds:
+    def demand_of(self, job: TrackedJob) -> DemandBounds:
         """Return what a job that waits or runs needs."""
         self._count_nodes()
         key = job._shape if job._shape and job._state.size_limits is None else (job.name, job._units)
@@ -113,20 +113,20 @@ class QueueNodes:
             self._rooms[demand] = read_only(room), int(np.count_nonzero(room) if demand.most == 1 else room.sum())
         return self._rooms[demand]
 
-    def unreserved_room(self, job: QueuedJob) -> Ints:
+    def unreserved_room(self, job: TrackedJob) -> Ints:
         """Return `Turn.room`."""
         room, total = self.room(self.demand_of(job).largest)
         mask = self.open_nodes(job, None) if total else None
         return room if mask is None else room * mask
 
-    def find_start_nodes(self, job: QueuedJob, on: NodeChoice | None, *, may_preempt: bool) -> Flags | None:
+    def find_start_nodes(self, job: TrackedJob, on: NodeChoice | None, *, may_preempt: bool) -> Flags | None:
         """Return `open_nodes` if nodes are chosen or reserved; None if the job cannot have room there."""
         demand = self.demand_of(job).smallest
         room, total = self.room(demand)
         mask = self.open_nodes(job, on) if may_preempt or total >= demand.count else None
         return mask if mask is not None and (mask.any() if may_preempt else room.dot(mask) >= demand.count) else None
 
-    def open_nodes(self, job: QueuedJob, on: NodeChoice | None) -> Flags | None:
+    def open_nodes(self, job: TrackedJob, on: NodeChoice | None) -> Flags | None:
         """Return the nodes of `on` that no other job has reserved before the end of this one; None: all nodes."""
         mask = None if on is None else self.to_mask(on)
         if self.reservations is None:
@@ -134,14 +134,14 @@ class QueueNodes:
         unreserved = self.reservations.without(job.name).open_until(self._now + job.remaining)
         return unreserved if mask is None else unreserved & mask
 
-    def find_holder(self, job: QueuedJob, on: NodeChoice | None) -> str:
+    def find_holder(self, job: TrackedJob, on: NodeChoice | None) -> str:
         """Return the first other job whose reservation keeps this one from a node with room; empty if there is none."""
         room, end = self.room(self.demand_of(job).smallest)[0], self._now + job.remaining
         room = room if on is None else room * self.to_mask(on)
         bookings = self.reservations.without(job.name).bookings if self.reservations is not None else {}
         return next((name for name, (begin, _, nodes) in bookings.items() if begin < end and room[nodes].any()), "")
 
-    def reserve(self, job: QueuedJob, on: NodeChoice | None, within: float | None, resolution: int) -> int | None:
+    def reserve(self, job: TrackedJob, on: NodeChoice | None, within: float | None, resolution: int) -> int | None:
         """Hold nodes as `Turn.reserve_nodes` describes. Return the start, or None."""
         demand, duration = self.demand_of(job).largest, job.remaining
         order = self._to_order(on, demand.allowed)
