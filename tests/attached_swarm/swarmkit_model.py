@@ -440,6 +440,10 @@ class SwarmKitModel:
 
     def _complete(self, name: str) -> None:
         self._set_state(name, "completed" if self._state(name) == "updating" else "rollback_completed")
+        if len({task["Slot"] for task in self.live(name)}) < len(self.live(name)):
+            # That status is a write, too. The next update keeps one task of each slot.
+            del self.updaters[name]
+            self.changed.add(name)
 
     def _has_come_up(self, task: str) -> bool:
         return task not in self.tasks or self.tasks[task]["Status"]["State"] in ("running", *ENDED)

@@ -157,7 +157,7 @@ async def run_side_by_side(files: Sequence[ChapterFile], jobs: int) -> list[str]
 
 def main(words: list[str]) -> int:
     """Run the chapters. Return 0 on success, 1 if one fails, 3 if this machine cannot run all of them."""
-    jobs = os.environ.get("JOBS", "3")
+    jobs = os.environ.get("JOBS", "4")
     if not jobs.isdecimal() or int(jobs) < 1:
         print(f"interop: JOBS is {jobs!r}, wanted: a whole number of 1 or more", file=sys.stderr)
         return 2

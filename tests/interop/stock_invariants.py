@@ -32,8 +32,8 @@ class Excuse(Enum):
     # a_lost_node_fails_an_update_and_uses_up_restarts
     FAILED_UPDATE = "an update fails with a node"
     NO_RESTARTS = "a lost node uses up the restarts of a replica"
-    # Seen only on the model; no chapter shows it.
-    DOUBLED = "a slot keeps two tasks if it loses a node during an update that starts first"
+    # a_paused_update_leaves_two_tasks_in_a_slot
+    DOUBLED = "a slot keeps two tasks if a lost node pauses an update that starts first"
     # only_a_pause_protects_excluded_tasks
     PAUSE = "a node stays paused while swarmlab reaches no leader"
     # No limit of Docker: the scenario crashes that task. The replica has to run in the end.
@@ -246,8 +246,8 @@ class StockInvariants:
             yield f"a {version} deployment ends wrongly: {name} has the versions {sorted(seen)}, wanted: {wanted}"
         lasting = [task for task in running if swarm.host_of(task["NodeID"]) != service.fatal_worker]
         if doubled := {slot for slot, tasks in Counter(task["Slot"] for task in lasting).items() if tasks > 1}:
-            is_of_update = version != FIRST and service.order == "start-first" and doubled <= _to_slots(on_lost)
-            if not self._excuses(Excuse.DOUBLED, name, is_of_update):
+            is_paused = service.order == "start-first" and swarm.update_state(name).endswith("paused")
+            if not self._excuses(Excuse.DOUBLED, name, is_paused and doubled <= _to_slots(on_lost)):
                 yield f"something is left: {name} has two tasks in the slots {sorted(doubled)}"
         if len(_to_slots(lasting)) != service.replicas:
             has_no_restarts = service.fatal_worker and len(_to_slots((*lasting, *on_lost))) == service.replicas

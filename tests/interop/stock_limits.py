@@ -120,6 +120,38 @@ def a_lost_node_fails_an_update_and_uses_up_restarts(stage: Stage) -> None:
     swarm.docker("service", "rm", "web", "once")
 
 
+def the_end_of_an_update_leaves_one_task_in_a_slot(stage: Stage) -> None:
+    swarm, target = stage.swarm, stage.swarm.hosts["worker3"]
+    stage.steps.step("the node of the old task is lost while the new one starts")
+    gate = "--health-cmd=test $NODE != worker3 -o -e /healthy"
+    stage.create_on("worker1", "web", *STUCK, gate, "--update-order=start-first", IMAGE, "sleep", "999")
+    stage.docker("node", "update", "--availability=pause", "worker2")
+    _begin_replacement(stage)
+    stage.docker("node", "update", "--availability=active", "worker2")
+    swarm.cut_power("worker1")
+    until(lambda: swarm.spread("web") == (0, 1, 0), what="Docker restarts the old task")
+    target.docker("exec", target.docker("ps", "-qlf", "name=web"), "touch", "/healthy")
+    until(lambda: stage.read("web")["UpdateStatus"]["State"] == "completed", what="the update ends")
+    until(lambda: len(swarm.live_tasks("web")) == 1, what="Docker keeps one of the two new tasks")
+    swarm.return_power("worker1")
+    swarm.docker("service", "rm", "web")
+
+
+def a_paused_update_leaves_two_tasks_in_a_slot(stage: Stage) -> None:
+    swarm = stage.swarm
+    stage.steps.step("the node of the new task is lost while it starts beside the old one")
+    stage.create_on("worker1", "web", *STUCK, "--update-order=start-first", IMAGE, "sleep", "999")
+    stage.docker("node", "update", "--availability=pause", "worker2")
+    _begin_replacement(stage)
+    stage.docker("node", "update", "--availability=active", "worker2")
+    swarm.cut_power("worker3")
+    swarm.wait_spread("web", 1, 1, 0)
+    swarm.return_power("worker3")
+    until(lambda: stage.read("web")["UpdateStatus"]["State"] == "paused", what="the update counts as failed")
+    stage.steps.checked(swarm.spread("web") == (1, 1, 0), "the only slot has two running tasks")
+    swarm.docker("service", "rm", "web")
+
+
 CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     a_rollback_to_the_same_spec_fills_a_lost_slot,
     a_rollback_keeps_a_task_that_does_not_run,
@@ -128,4 +160,6 @@ CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     only_a_pause_protects_excluded_tasks,
     a_new_leader_begins_each_update_again,
     a_lost_node_fails_an_update_and_uses_up_restarts,
+    the_end_of_an_update_leaves_one_task_in_a_slot,
+    a_paused_update_leaves_two_tasks_in_a_slot,
 )
