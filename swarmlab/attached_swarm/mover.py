@@ -406,6 +406,7 @@ class SwarmMover:
     def _wait(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
         if due := copied_updates.find_due_write(service):
             yield from report_refusal(moving, _UPDATING)
+            moving.returns.moves.clear()  # A return would take the place of that update, and of its rollback.
             if moving.repetition.follow_due(service, tasks, now):
                 yield self._write(moving, service, due)
             else:
@@ -418,6 +419,7 @@ class SwarmMover:
             yield from report_refusal(moving, TASKS_CHANGED)
             yield from report_unwatched_stops(self._view, moving, service["Spec"], tasks)
             moving.state, moving.attempt = MoveState.FOLLOWING, to_attempt(service["Spec"], tasks, now)
+            moving.needs_plan = True
             nodes = sorted(side_effects.find_move_nodes(service["Spec"], tasks))
             moving.overlay_nodes = tuple(
                 node for node in nodes if find_changed_overlay(self._view, moving.id, node, (moving.id,))

@@ -52,7 +52,7 @@ class ServiceMove(Struct):
     request: Move | None = None
     planned_tasks: set[str] = field(default_factory=set)
     tries: int = 0
-    #: A move has failed for a passing cause, such as an election. Nothing else may lead to a new plan.
+    #: An election, another instance's move or a like cause was in the way. Nothing else may lead to a new plan.
     needs_plan: bool = False
     returns: ReplicaReturns = field(default_factory=ReplicaReturns)
     #: In `MARKING`: the target of a failed move, which is marked while its slot is filled; empty: a request marks.
@@ -223,6 +223,10 @@ def _find_cause(change: api.Change, task: api.Task, view: Snapshot, moving: Serv
     if moving is None or attempt is None:
         return cause
     is_leaving = task.node_id == (attempt.source if isinstance(attempt, TaskEviction) else moving.excluded)
+    if is_leaving and cause == side_effects.TEMPORARY_SPEC and isinstance(attempt, TaskEviction):
+        attempt.first_stopped = attempt.first_stopped or task.id
+        # A node that is lost reports no end, and the view may not know of the loss yet.
+        is_leaving = task.id == attempt.first_stopped or task.status.state != api.TaskState.SHUTDOWN
     return "" if task.id == attempt.new or (is_leaving and cause != side_effects.NODE_CHANGED) else cause
 
 

@@ -177,10 +177,30 @@ def test_a_way_out_warns_of_an_update_that_would_sort_the_mounts(volumes: str) -
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_a_move_has_succeeded_although_a_new_leader_has_begun_a_second_one(seed: int) -> None:
-    """swarmlab reaches no manager after its write, so the mark stays. The second new task finds no node."""
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_moves_go_on_after_a_new_leader_has_begun_a_second_one(is_killed: bool, seed: int) -> None:
+    swarm, attached = _elect_during_a_mark("start-first", seed)
+    assert sorted(task["NodeID"] for task in swarm.live("site")) == ["", "a", "a", "a", "b"]
+    if is_killed:
+        attached = AttachedHarness(swarm, {"mode": "auto"}, attached.state)
+    attached.run(60)
+    assert (swarm.spread("site"), attached.fields_of("move-failed")) == ((2, 2), [])
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_second_task_that_a_new_leader_stops_on_the_source_halts_the_moves(seed: int) -> None:
+    swarm, attached = _elect_during_a_mark("stop-first", seed)
+    assert swarm.spread("site") == (2, 1)
+    attached.run(60)
+    assert "stopped a task of site on a" in attached.core.rebalance_status().halted
+    assert (sum(swarm.spread("site")), swarm.marked, len(attached.fields_of("task-replaced"))) == (4, {}, 1)
+
+
+def _elect_during_a_mark(order: str, seed: int) -> tuple[SwarmKitModel, AttachedHarness]:
+    """swarmlab reaches no manager after its write, so the mark stays. A second new task finds no node."""
     swarm = SwarmKitModel("a", "b", seed=seed)
     swarm.create("site", 4, 0)
+    swarm.services["site"]["Spec"]["Labels"]["swarmlab.rebalance.order"] = order
     attached = AttachedHarness(swarm, {"mode": "auto"})
     while attached.next_written != "site":
         if not (swarm.step() or attached.act()):
@@ -189,9 +209,7 @@ def test_a_move_has_succeeded_although_a_new_leader_has_begun_a_second_one(seed:
     _run_unattached(swarm, 30)
     swarm.change_leader()
     _run_unattached(swarm, 30)
-    assert sorted(task.get("NodeID") or "" for task in swarm.live("site")) == ["", "a", "a", "a", "b"]
-    attached.run(60)
-    assert (swarm.spread("site"), attached.fields_of("move-failed")) == ((2, 2), [])
+    return swarm, attached
 
 
 def _run_unattached(swarm: SwarmKitModel, seconds: float) -> None:
