@@ -52,6 +52,9 @@ KUBERNETES = tuple(
 FAILED = "FAILED: "
 #: In bytes. A failure may print all objects of a cluster in one line.
 LONGEST_LINE = 2**26
+STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+#: The signal that has stopped the run, if any.
+_signals: list[int] = []
 
 
 class ChapterFile(NamedTuple):
@@ -104,6 +107,8 @@ def run_chapters(module: ModuleType, chapters: Sequence[Chapter], steps: Steps) 
             run_until_failure(module, remaining(), steps)
         except Exception as error:
             traceback.print_exc()
+            if _signals:  # The removal of the cluster has failed.
+                raise KeyboardInterrupt from error
             cause = str(error).partition("\n")[0] or type(error).__name__
             if len(begun) == before:
                 return [*failures, f"{module.__name__}: no cluster for {len(chapters) - before} chapters: {cause}"]
@@ -128,7 +133,7 @@ async def run_in_process(file: ChapterFile, turns: asyncio.Semaphore) -> list[st
     command = (sys.executable, "-u", "-m", "interop.main", *map(name_of, file.chapters))
     failures = []
     async with turns:
-        # In its own session, it gets only one signal, and no second one interrupts the removal of its hosts.
+        # In its own session, Ctrl-C does not reach the commands that remove its hosts.
         process = await asyncio.create_subprocess_exec(
             *command, stdout=PIPE, stderr=STDOUT, start_new_session=True, limit=LONGEST_LINE
         )
@@ -142,28 +147,42 @@ async def run_in_process(file: ChapterFile, turns: asyncio.Semaphore) -> list[st
             process.terminate()
             raise
         finally:
-            await process.communicate()
+            rest, _ = await process.communicate()
+            print(rest.decode(errors="replace"), end="")
     return failures or ([f"{file.name}: ended with {process.returncode}"] if process.returncode else [])
 
 
 async def run_side_by_side(files: Sequence[ChapterFile], jobs: int) -> list[str]:
     """Run so many files at a time, and return the failures. Those with the most chapters begin."""
-    turns = asyncio.Semaphore(jobs)
+    turns, task = asyncio.Semaphore(jobs), asyncio.current_task()
+
+    def cancel(number: int) -> None:  # After a KeyboardInterrupt, asyncio would not wait for the processes.
+        _signals.append(number)
+        task.cancel()
+
+    for number in STOP_SIGNALS:
+        asyncio.get_running_loop().add_signal_handler(number, cancel, number)
     async with asyncio.TaskGroup() as group:
         ordered = sorted(files, key=lambda file: -len(file.chapters))
         runs = [group.create_task(run_in_process(file, turns)) for file in ordered]
     return [failure for run in runs for failure in run.result()]
 
 
+def stop(number: int, _: object) -> None:
+    """Interrupt the run once. A further signal would interrupt the removal of the clusters."""
+    if not _signals:
+        _signals.append(number)
+        raise KeyboardInterrupt
+
+
 def main(words: list[str]) -> int:
-    """Run the chapters. Return 0 on success, 1 if one fails, 3 if this machine cannot run all of them."""
+    """Run the chapters. Return 0 on success, 1 if one fails, 2 for wrong arguments, 3 if some cannot run here."""
     jobs = os.environ.get("JOBS", "4")
     if not jobs.isdecimal() or int(jobs) < 1:
         print(f"interop: JOBS is {jobs!r}, wanted: a whole number of 1 or more", file=sys.stderr)
         return 2
-    signal.signal(signal.SIGINT, signal.default_int_handler)
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, lambda *_: signal.raise_signal(signal.SIGINT))
+    for number in STOP_SIGNALS:
+        signal.signal(number, stop)
     start = time.monotonic()
     files = []
     #: {what is missing: files that need it}
@@ -178,9 +197,9 @@ def main(words: list[str]) -> int:
             failures = run_chapters(files[0].module, files[0].chapters, Steps(lambda text: print(text, flush=True)))
         else:
             failures = asyncio.run(run_side_by_side(files, int(jobs)))
-    except KeyboardInterrupt:
-        print("\nstopped; everything was deleted", file=sys.stderr)
-        return 130
+    except (KeyboardInterrupt, asyncio.CancelledError):
+        print("\nstopped", file=sys.stderr)
+        return 128 + _signals[0]
     for failure in failures:
         print(f"{FAILED}{failure}", file=sys.stderr)
     if files and not failures:
