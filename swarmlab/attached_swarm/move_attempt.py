@@ -132,7 +132,7 @@ class TaskEviction(MoveAttempt):
         parts = read_label(spec)
         super().__init__(find_label(spec), parts.order if parts else START_FIRST, tasks, now)
         self.source, self._waits_for_room = parts.source if parts else api.NodeId(""), waits_for_room
-        self._digest = parts.digest if parts else ""
+        self.written, self._digest = spec, parts.digest if parts else ""
         live = find_live(tasks)
         leaving = [task for task in live if task.get("NodeID") == self.source]
         if self.order == STOP_FIRST:  # Another instance may have stopped the old task already.
@@ -144,8 +144,6 @@ class TaskEviction(MoveAttempt):
         self._earlier_tasks -= {
             task["ID"] for task in live if task.get("Slot") in self._leaving and task.get("NodeID") != self.source
         }
-        #: The first task that was seen to stop on the source. Any further one is a side effect.
-        self.first_stopped = api.TaskId("")
         #: The temporary spec, as it was first read, and when the new task first ran beside the old one.
         self._spec: Json | None = None
         self._both_run_since: api.Instant | None = None

@@ -25,11 +25,11 @@ again later.
 | any | the service is gone | ends the request, forgets the service | `WAITING` |
 | `WAITING` | the service cannot be read | refuses the request | `WAITING` |
 | | a temporary spec, as of another instance | refuses the request, follows that spec | `FOLLOWING` |
-| | an update that was taken back | refuses the request, repeats the update | `WAITING` |
+| | an update that was taken back | refuses the request, drops any return, repeats the update | `WAITING` |
 | | a failed move has cost a replica | writes `RETURN`, or `PROBE` before it: `replica_returns` | `FOLLOWING` |
 | | the same, and only a rollback brings it back | reads the target, to mark it | `MARKING` |
 | | a temporary spec as the one for rollbacks | writes the spec again, after any update | `WAITING` |
-| | no request, and no task to monitor | forgets the service; after a passing failure, `PlanOutdated` | `WAITING` |
+| | no request, and no task to monitor | forgets the service; with `needs_plan`, `PlanOutdated` | `WAITING` |
 | | an objection to the request | refuses it | `WAITING` |
 | | a request whose task can be removed | removes the task | `FOLLOWING` |
 | | a request, and tasks whose login may be old | writes `PROBE` | `FOLLOWING` |
@@ -117,6 +117,7 @@ from swarmlab.attached_swarm.service_move import (
     is_old_task_stopping,
     report_begin,
     report_end,
+    report_further_stops,
     report_refusal,
     report_side_effects,
     report_unwatched_stops,
@@ -627,13 +628,17 @@ class SwarmMover:
         attempt, is_own = moving.attempt, moving.is_own
         assert attempt is not None, "an attempt has ended"
         is_temporary = find_label(service["Spec"]) is not None
-        is_unchecked = attempt.why is None and self._awaits_check(moving, attempt, tasks, now)
+        stopped = side_effects.find_further_stops(attempt, tasks)
+        if stopped and isinstance(attempt, TaskEviction) and not moving.is_checking:
+            self._marks.check_later((attempt.source,), now)
+        is_unchecked = (attempt.why is None or bool(stopped)) and self._awaits_check(moving, attempt, tasks, now)
         timeout = UPDATE_TIMEOUT if is_unchecked and moving.overlay_nodes else BEGIN_TIMEOUT
         is_open = is_unchecked or bool(doubled_slots(tasks))
         if is_open and not is_temporary and now < api.after(attempt.ended_at or now, timeout):
             self._read_later(moving, now, now)
             return
         self._return_to_waiting(moving, now)
+        yield from report_further_stops(self._view, stopped)
         if isinstance(attempt, LoginProbe) and attempt.why is None:
             moving.is_probed = True
         elif isinstance(attempt, SlotRefill):

@@ -121,6 +121,13 @@ def report_unwatched_stops(
             yield from report_stop(view, task, side_effects.NODE_WRITTEN)
 
 
+def report_further_stops(view: Snapshot, stopped: Iterable[api.TaskId]) -> Iterator[Effect]:
+    """Report the tasks of `find_further_stops`, unless a drain or the loss of their node has stopped them."""
+    for task in filter(None, map(view.task, stopped)):
+        if api.hosts_tasks(view.node(task.node_id)):
+            yield from report_stop(view, task, side_effects.TEMPORARY_SPEC)
+
+
 def report_refusal(moving: ServiceMove, why: api.Reason, scope: FailureScope = "") -> Iterator[Effect]:
     """End the request, if there is one, before it has begun."""
     move, moving.request, moving.needs_turn = moving.request, None, False
@@ -223,10 +230,6 @@ def _find_cause(change: api.Change, task: api.Task, view: Snapshot, moving: Serv
     if moving is None or attempt is None:
         return cause
     is_leaving = task.node_id == (attempt.source if isinstance(attempt, TaskEviction) else moving.excluded)
-    if is_leaving and cause == side_effects.TEMPORARY_SPEC and isinstance(attempt, TaskEviction):
-        attempt.first_stopped = attempt.first_stopped or task.id
-        # A node that is lost reports no end, and the view may not know of the loss yet.
-        is_leaving = task.id == attempt.first_stopped or task.status.state != api.TaskState.SHUTDOWN
     return "" if task.id == attempt.new or (is_leaving and cause != side_effects.NODE_CHANGED) else cause
 
 

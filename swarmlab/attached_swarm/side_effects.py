@@ -6,7 +6,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm.move_attempt import MoveAttempt
+from swarmlab.attached_swarm.move_attempt import FAILURES, MoveAttempt, TaskEviction
 from swarmlab.attached_swarm.node_marks import SOURCE
 from swarmlab.attached_swarm.spec_edits import (
     EVICT,
@@ -95,6 +95,22 @@ def find_unwatched_stops(view: Snapshot, spec: Json | None, tasks: Sequence[Json
                 yield task
 
 
+def find_further_stops(attempt: MoveAttempt, tasks: Sequence[Json]) -> list[api.TaskId]:
+    """Return the tasks of a marked source that a move which stops first has replaced after its first one.
+
+    A new leader replaces one more if it still finds the mark.
+    """
+    if not isinstance(attempt, TaskEviction) or attempt.order == START_FIRST:
+        return []
+    parts = read_label(attempt.written)
+    if parts is None or parts.constraint.startswith(EXCLUDED):
+        return []
+    created = sorted(_created_for(attempt.written, tasks), key=lambda task: datetime.fromisoformat(task["CreatedAt"]))
+    replaced = (_find_predecessor(task, tasks) for task in created if not _replaces_other_version(task, tasks))
+    on_source = (old for old in replaced if old and old not in created and old.get("NodeID") == attempt.source)
+    return [old["ID"] for old in on_source if old["Status"]["State"] not in FAILURES][1:]
+
+
 def _created_for(spec: Json, tasks: Sequence[Json]) -> list[Json]:
     return [task for task in tasks if task["Spec"].get("Placement") == spec["TaskTemplate"].get("Placement")]
 
@@ -124,10 +140,15 @@ def is_cut_short(service: Json, tasks: Sequence[Json], attempt: MoveAttempt | No
 
 def _replaces_other_version(task: Json, tasks: Sequence[Json]) -> bool:
     """Return whether the task before it in its slot has another spec. Then the deployment has cost that replica."""
+    before = _find_predecessor(task, tasks)
+    return before is not None and differs(task["Spec"], before["Spec"])
+
+
+def _find_predecessor(task: Json, tasks: Sequence[Json]) -> Json | None:
     slot = (each for each in tasks if each.get("Slot") == task.get("Slot"))
     by_age = sorted(slot, key=lambda each: (datetime.fromisoformat(each["CreatedAt"]), each is not task))
     place = by_age.index(task)
-    return place > 0 and differs(task["Spec"], by_age[place - 1]["Spec"])
+    return by_age[place - 1] if place else None
 
 
 def _has_temporary_placement(task: api.Task, service: api.Service) -> bool:

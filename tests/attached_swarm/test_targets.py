@@ -179,7 +179,10 @@ def test_a_way_out_warns_of_an_update_that_would_sort_the_mounts(volumes: str) -
 @pytest.mark.parametrize("seed", range(6))
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_moves_go_on_after_a_new_leader_has_begun_a_second_one(is_killed: bool, seed: int) -> None:
-    swarm, attached = _elect_during_a_mark("start-first", seed)
+    swarm, attached = _begin_move("start-first", seed)
+    _run_unattached(swarm, 30)
+    swarm.change_leader()
+    _run_unattached(swarm, 30)
     assert sorted(task["NodeID"] for task in swarm.live("site")) == ["", "a", "a", "a", "b"]
     if is_killed:
         attached = AttachedHarness(swarm, {"mode": "auto"}, attached.state)
@@ -188,27 +191,53 @@ def test_moves_go_on_after_a_new_leader_has_begun_a_second_one(is_killed: bool, 
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_second_task_that_a_new_leader_stops_on_the_source_halts_the_moves(seed: int) -> None:
-    swarm, attached = _elect_during_a_mark("stop-first", seed)
-    assert swarm.spread("site") == (2, 1)
+@pytest.mark.parametrize(("before", "after"), [(2, 3), (30, 3), (30, 30)])
+@pytest.mark.parametrize("is_killed", [False, True])
+def test_a_second_task_that_a_new_leader_stops_halts_the_moves(is_killed, before, after, seed) -> None:
+    swarm, attached = _begin_move("stop-first", seed)
+    _run_unattached(swarm, before)
+    staying = {task["ID"] for task in swarm.live("site")}
+    swarm.change_leader()
+    _run_unattached(swarm, after)
+    [second] = staying - {task["ID"] for task in swarm.live("site")}
+    if is_killed:
+        attached = AttachedHarness(swarm, {"mode": "auto"}, attached.state)
     attached.run(60)
     assert "stopped a task of site on a" in attached.core.rebalance_status().halted
-    assert (sum(swarm.spread("site")), swarm.marked, len(attached.fields_of("task-replaced"))) == (4, {}, 1)
+    assert [each["task"] for each in attached.fields_of("task-replaced")] == [second]
+    assert (sum(swarm.spread("site")), swarm.marked) == (4, {})
 
 
-def _elect_during_a_mark(order: str, seed: int) -> tuple[SwarmKitModel, AttachedHarness]:
-    """swarmlab reaches no manager after its write, so the mark stays. A second new task finds no node."""
+@pytest.mark.parametrize("seconds", [0, 0.5, 3])
+def test_the_loss_of_the_source_halts_nothing(seconds: float) -> None:
+    swarm, attached = _begin_move("stop-first")
+    attached.run(seconds)
+    swarm.cut_power("a")
+    attached.run(90)
+    assert (swarm.spread("site"), attached.core.rebalance_status().halted) == ((0, 4), "")
+
+
+def test_a_broken_update_before_the_first_reading_is_no_failure_of_the_target() -> None:
+    swarm, attached = _begin_move("stop-first", replicas=1)
+    swarm.images["broken"] = ImageModel(missing_on=("a", "b"))
+    swarm.edit("site", lambda spec: spec["TaskTemplate"]["ContainerSpec"].update(Image="broken"))
+    attached.run(90)
+    [failed] = attached.fields_of("move-failed")
+    assert ("updated meanwhile" in failed["why"], attached.core.rebalance_status().failures) == (True, ())
+
+
+def _begin_move(order: str, seed: int = 0, replicas: int = 4) -> tuple[SwarmKitModel, AttachedHarness]:
+    """Run until the temporary spec is written. Any mark is still there."""
     swarm = SwarmKitModel("a", "b", seed=seed)
-    swarm.create("site", 4, 0)
+    swarm.images["v2"] = ImageModel(stop=10)
+    swarm.create("site", replicas, 0)
+    swarm.create("pinned", 1, 0, Placement={"Constraints": ["node.id==a"]})
     swarm.services["site"]["Spec"]["Labels"]["swarmlab.rebalance.order"] = order
-    attached = AttachedHarness(swarm, {"mode": "auto"})
+    attached = AttachedHarness(swarm, {"mode": "auto", "allow": "one-replica"})
     while attached.next_written != "site":
         if not (swarm.step() or attached.act()):
             swarm.pass_time(attached.next_time)
     attached.act()
-    _run_unattached(swarm, 30)
-    swarm.change_leader()
-    _run_unattached(swarm, 30)
     return swarm, attached
 
 
