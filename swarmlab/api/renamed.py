@@ -69,6 +69,18 @@ MOVED_MODULES: Mapping[str, Mapping[str, str]] = {
     },
 }
 
+#: {interface: its implementation} of classes that were both in release 0.3.
+_IMPLEMENTATIONS = {
+    "QueuedJob": "swarmlab.plugin.hosting.tracked_job.TrackedJob",
+    "Turn": "swarmlab.plugin.hosting.counting_turn.CountingTurn",
+}
+
+
+def implementation_of(interface: type) -> Any:
+    """Return the class that a call of this interface creates."""
+    module, _, name = _IMPLEMENTATIONS[interface.__name__].rpartition(".")
+    return getattr(import_module(module), name)
+
 
 def serve_old_names(module: str, members: Mapping[str, Any]) -> Callable[[str], Any]:
     """Return a `__getattr__` for the module that finds its old names."""

@@ -78,6 +78,7 @@ from swarmlab.plugin.hosting.registry import (
     STRATEGY_LABEL,
     Choice,
     Choices,
+    are_opposed,
     by_label,
     choices_of,
     parse_choice,
@@ -107,7 +108,7 @@ from swarmlab.plugin.pods import POD_SCORES, AssumedRequests, PodPreferences, So
 from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
 from swarmlab.plugin.run_times import AGE_CLASSES, RUN_TIME_LABEL, RunTimeHistory, RunTimes, declared_run_time
 from swarmlab.plugin.simulated_jobs import JobNode, JobPeriod, JobResult, PlacedJob
-from swarmlab.plugin.strategy import API, Strategy, are_opposed
+from swarmlab.plugin.strategy import API, Strategy
 from swarmlab.plugin.terms import AFFINITY_LABEL, NODE_KEYS, affinity_labels, affinity_terms, format_term, parse_term
 from swarmlab.plugin.turn import Turn
 from swarmlab.plugin.views import ClusterView

@@ -327,7 +327,3 @@ def merge_scores(parts: Sequence[Scores], n: int) -> Floats:
     for part in parts[1:]:
         total += part.values if part.weight == 1.0 else part.weight * part.values
     return read_only(total)
-
-
-class InvalidResult(ValueError):
-    """A result that breaks the rules of the API. `PluginCaller` adds the names of the plugin and its hook."""

@@ -228,8 +228,3 @@ def _best_of(inside: Ints, count: int, group: Group, view: ClusterView, capacity
 def _scores_at(group: Group, view: ClusterView, capacity: Ints, level: int) -> Floats:
     """Return the scores with `level` more tasks on every node that has room for them."""
     return view.after(Placement.of(group.id, np.minimum(capacity, level))).scores(group)
-
-
-def are_opposed(one: Strategy | type[Strategy], other: Strategy | type[Strategy]) -> bool:
-    """Return whether one strategy spreads and the other packs, so that each would undo the other's decisions."""
-    return {one.aim, other.aim} == {"spread", "pack"}

@@ -27,7 +27,7 @@ solver_process solver_query spread typical_tasks usage_aware
 """
 
 
-@pytest.fixture(params=["v1", "v2", "v3"])
+@pytest.fixture(params=["v1", "v2", "v3", "v4"])
 def surface(request: pytest.FixtureRequest) -> dict[str, Any]:
     return json.loads(gzip.decompress((Path(__file__).parent / request.param / "surface.json.gz").read_bytes()))
 

@@ -7,7 +7,9 @@ from typing import Any
 import pytest
 
 from swarmlab.api.renamed import MOVED_MODULES, RENAMED
-from swarmlab.plugin import ClusterView, Host, Strategy
+from swarmlab.laboratory import run_workload
+from swarmlab.plugin import ClusterView, Host, QueuedJob, Strategy, Turn
+from swarmlab.plugin.hosting import queue_runner
 from swarmlab.testing import SchedulerHarness, a_node, a_service
 
 
@@ -85,3 +87,11 @@ def test_moved_modules_keep_their_old_paths(package: str) -> None:
 def test_the_events_of_a_harness_have_their_old_name() -> None:
     harness = SchedulerHarness()
     assert harness.heap is harness.events
+
+
+def test_turns_and_jobs_can_be_created_by_their_exported_classes(monkeypatch: pytest.MonkeyPatch) -> None:
+    arguments = {"workload": "poisson:rate=90/h,tasks=30,cpu=2 | jobs", "cluster": "1x4cpu/64GiB", "queue": "easy"}
+    expected = run_workload(**arguments).jobs
+    monkeypatch.setattr(queue_runner, "CountingTurn", Turn)
+    monkeypatch.setattr(queue_runner, "TrackedJob", QueuedJob)
+    assert (len(expected), run_workload(**arguments).jobs) == (30, expected)

@@ -15,7 +15,7 @@ import numpy as np
 
 from swarmlab import api
 from swarmlab.plugin import CallCancelled, ClusterView, Moves, NodeTable, Option, Placement, Plan, hookspecs
-from swarmlab.plugin.decisions import InvalidResult
+from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.job_placer import JobPlacer
 from swarmlab.plugin.hosting.pool import PoolLoop
 from swarmlab.plugin.hosting.queue_runner import QueueRunner

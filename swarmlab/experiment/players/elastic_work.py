@@ -14,7 +14,7 @@ from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.size_history import SizeHistory
 from swarmlab.manager.scheduler.columns.demand import to_group
 from swarmlab.plugin import Host, JobNode
-from swarmlab.plugin.decisions import InvalidResult
+from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.job_sizes import SizeLimits, SizeModel
 from swarmlab.traces import Trace
 from swarmlab.traces.jobs import MOST_TASKS

@@ -26,7 +26,7 @@ from swarmlab.manager.scheduler import SchedulerColumns
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.virtual_cluster import Recorder
 from swarmlab.plugin import Host
-from swarmlab.plugin.decisions import InvalidResult
+from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.hook_implementations import HookFunction
 from swarmlab.plugin.hosting.job_placer import GPU, JobState, Units
 from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS

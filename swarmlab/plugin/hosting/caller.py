@@ -5,7 +5,6 @@ from typing import Any, TypeVar
 
 from swarmlab import api
 from swarmlab.api import summarize_exception
-from swarmlab.plugin.decisions import InvalidResult
 from swarmlab.plugin.hosting.circuit_breaker import (
     BreakerChange,
     CallCancelled,
@@ -15,6 +14,7 @@ from swarmlab.plugin.hosting.circuit_breaker import (
     DeadlineExceeded,
     DeadlineRunner,
     FaultPolicy,
+    InvalidResult,
     PluginTimeout,
 )
 from swarmlab.plugin.strategy import Strategy

@@ -35,6 +35,10 @@ class LimitExceeded(api.PluginError):
         self.status = status
 
 
+class InvalidResult(ValueError):
+    """A result that breaks the rules of the API. `PluginCaller` adds the names of the plugin and its hook."""
+
+
 class CallCancelled(BaseException):
     """Ends the manager's part of a call whose process has ended. Not an Exception, so that no `except` catches it."""
 

@@ -7,16 +7,10 @@ from functools import partial
 from typing import Any, Self, TypeVar
 
 from swarmlab import api
-from swarmlab.plugin.decisions import (
-    Decision,
-    InvalidResult,
-    Limit,
-    Refusals,
-    Scores,
-    Term,
-)
+from swarmlab.plugin.decisions import Decision, Limit, Refusals, Scores, Term
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.caller import PluginCaller
+from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.hook_implementations import (
     HookFunction,
     HookImplementations,

@@ -16,19 +16,10 @@ from typing import Any, NamedTuple, Self, TypeVar
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin.decisions import (
-    DeferredGroups,
-    Floats,
-    Ints,
-    InvalidResult,
-    Moves,
-    Placement,
-    Plan,
-    Trigger,
-)
+from swarmlab.plugin.decisions import DeferredGroups, Floats, Ints, Moves, Placement, Plan, Trigger
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.caller import PluginCaller
-from swarmlab.plugin.hosting.circuit_breaker import DeadlineRunner, FaultPolicy
+from swarmlab.plugin.hosting.circuit_breaker import DeadlineRunner, FaultPolicy, InvalidResult
 from swarmlab.plugin.hosting.hook_calls import HookCalls
 from swarmlab.plugin.hosting.hook_implementations import (
     check_missing_prefix,

@@ -15,7 +15,8 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin.decisions import Flags, Ints, InvalidResult, read_only
+from swarmlab.plugin.decisions import Flags, Ints, read_only
+from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.job_placer import (
     JobPlacer,
     JobState,

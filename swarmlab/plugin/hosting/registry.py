@@ -12,7 +12,7 @@ from swarmlab.plugin.hosting.hook_implementations import HookImplementations
 from swarmlab.plugin.hosting.loading import Catalog, is_file, load_offers, load_strategy_class, look_up
 from swarmlab.plugin.hosting.validation import coerce_parameter, constructor_parameters, validate_strategy_class
 from swarmlab.plugin.move_rules import MoveRules
-from swarmlab.plugin.strategy import Strategy, are_opposed
+from swarmlab.plugin.strategy import Strategy
 
 #: Label of the cluster object and of services.
 STRATEGY_LABEL = "swarmlab.strategy"
@@ -406,3 +406,8 @@ def reset_strategy(strategy: Strategy) -> None:
     """Replace the state of a strategy that was interrupted by that of a new one: it may be incomplete."""
     if strategy._created_with is not None:
         vars(strategy).update(vars(create_strategy(type(strategy), strategy._created_with, strategy.name)))
+
+
+def are_opposed(one: Strategy | type[Strategy], other: Strategy | type[Strategy]) -> bool:
+    """Return whether one strategy spreads and the other packs, so that each would undo the other's decisions."""
+    return {one.aim, other.aim} == {"spread", "pack"}

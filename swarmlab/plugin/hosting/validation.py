@@ -17,7 +17,6 @@ from swarmlab.plugin.decisions import (
     Flags,
     Floats,
     Ints,
-    InvalidResult,
     Limit,
     Moves,
     Placement,
@@ -30,6 +29,7 @@ from swarmlab.plugin.decisions import (
     read_only,
 )
 from swarmlab.plugin.groups import Group
+from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.nodes import NodeTable, Sample, Samples
 from swarmlab.plugin.power import NodePower, PowerPlan
 from swarmlab.plugin.simulated_jobs import FASTEST, SLOWEST

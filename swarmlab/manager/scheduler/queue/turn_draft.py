@@ -36,7 +36,7 @@ from swarmlab.manager.scheduler.queue.node_units import free_units, to_held_unit
 from swarmlab.manager.scheduler.room import ShapeRefusals, must_displace
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Flags, Host, Ints, NodeTable, Refusals, Reservation
-from swarmlab.plugin.decisions import InvalidResult
+from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.job_placer import (
     ClusterPlacer,
     JobAttempts,
