@@ -25,7 +25,7 @@ again later.
 | any | the service is gone | ends the request, forgets the service | `WAITING` |
 | `WAITING` | the service cannot be read | refuses the request | `WAITING` |
 | | a temporary spec, as of another instance | refuses the request, follows that spec | `FOLLOWING` |
-| | an update that was taken back | refuses the request, drops any return, repeats the update | `WAITING` |
+| | an update that was taken back | refuses the request, repeats the update | `WAITING` |
 | | a failed move has cost a replica | writes `RETURN`, or `PROBE` before it: `replica_returns` | `FOLLOWING` |
 | | the same, and only a rollback brings it back | reads the target, to mark it | `MARKING` |
 | | a temporary spec as the one for rollbacks | writes the spec again, after any update | `WAITING` |
@@ -407,7 +407,6 @@ class SwarmMover:
     def _wait(self, moving: ServiceMove, service: Json, tasks: Sequence[Json], now: api.Instant) -> Iterator[Effect]:
         if due := copied_updates.find_due_write(service):
             yield from report_refusal(moving, _UPDATING)
-            moving.returns.moves.clear()  # A return would take the place of that update, and of its rollback.
             if moving.repetition.follow_due(service, tasks, now):
                 yield self._write(moving, service, due)
             else:

@@ -18,6 +18,7 @@ from msgspec import Struct, field
 
 from swarmlab import api
 from swarmlab.attached_swarm.move_attempt import BEGIN_TIMEOUT, MoveAttempt, has_stopped, to_attempt
+from swarmlab.attached_swarm.side_effects import replaces_other_version
 from swarmlab.attached_swarm.spec_edits import (
     BUSY,
     Json,
@@ -129,6 +130,8 @@ def _find_return(view: Snapshot, move: Move, service: Json, tasks: Sequence[Json
     slot = [task for task in tasks if task.get("Slot") == move.slot]
     # Without a live task, the restart policy has given up. SwarmKit then updates the slot's last task.
     strays = find_live(slot) or [task for task in slot if task.get("NodeID") == move.to][:1]
+    if any(replaces_other_version(task, tasks) for task in strays):
+        return None  # A return would take the place of the owner's update, and of its rollback.
     # On another node than the target, a task that is starting may go on; one that waits for its restart may not.
     is_late = any(task["DesiredState"] == "ready" or task.get("NodeID") in (move.to, "", None) for task in strays)
     home = _find_home(view, move, tasks)

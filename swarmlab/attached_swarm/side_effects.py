@@ -106,7 +106,7 @@ def find_further_stops(attempt: MoveAttempt, tasks: Sequence[Json]) -> list[api.
     if parts is None or parts.constraint.startswith(EXCLUDED):
         return []
     created = sorted(_created_for(attempt.written, tasks), key=lambda task: datetime.fromisoformat(task["CreatedAt"]))
-    replaced = (_find_predecessor(task, tasks) for task in created if not _replaces_other_version(task, tasks))
+    replaced = (_find_predecessor(task, tasks) for task in created if not replaces_other_version(task, tasks))
     on_source = (old for old in replaced if old and old not in created and old.get("NodeID") == attempt.source)
     return [old["ID"] for old in on_source if old["Status"]["State"] not in FAILURES][1:]
 
@@ -133,12 +133,12 @@ def is_cut_short(service: Json, tasks: Sequence[Json], attempt: MoveAttempt | No
         return False
     live = find_live(tasks)
     moved = (task for task in live if task["Spec"].get("Placement") == placement)
-    starting = {task.get("Slot") for task in moved if not _replaces_other_version(task, tasks)}
+    starting = {task.get("Slot") for task in moved if not replaces_other_version(task, tasks)}
     starting -= {task.get("Slot") for task in live if is_running(task)}
     return any(task.get("Slot") in starting and task.get("NodeID") == parts.source for task in tasks)
 
 
-def _replaces_other_version(task: Json, tasks: Sequence[Json]) -> bool:
+def replaces_other_version(task: Json, tasks: Sequence[Json]) -> bool:
     """Return whether the task before it in its slot has another spec. Then the deployment has cost that replica."""
     before = _find_predecessor(task, tasks)
     return before is not None and differs(task["Spec"], before["Spec"])

@@ -137,6 +137,8 @@ class StockInvariants:
                 self.lost.add(swarm.host_of(key))
             if node["Spec"]["Availability"] == "pause":
                 yield from self._check_pause(swarm, key, readings)
+            else:  # The next mark may have the same label.
+                self._paused_at = {mark: at for mark, at in self._paused_at.items() if mark[0] != key}
         for name in self._bystanders:
             kept = {task["ID"] for task in swarm.running(name)} | self.crashed
             for task in self._first.running(name):
