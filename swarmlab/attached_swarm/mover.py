@@ -213,6 +213,9 @@ class SwarmMover:
         self._can_remove = can_remove
         self._view = EMPTY
         self._services: dict[api.ServiceId, ServiceMove] = {}
+        #: {service: its version after the probe for a return}. A probe may start the replica on the target once more.
+        #: Its next return needs no probe, or that would repeat without end.
+        self._probed_versions: dict[api.ServiceId, int] = {}
         self._marks = NodeMarks()
         self._readings: DelayQueue[str] = DelayQueue()
         self._is_stopped = False
@@ -439,6 +442,8 @@ class SwarmMover:
         elif moving.request is None and now < moving.monitored_until:
             self._read_later(moving, now, now)
         elif moving.request is None:
+            if moving.is_probed and moving.returns.has_probed:
+                self._probed_versions[moving.id] = service["Version"]["Index"]
             del self._services[moving.id]
             self._readings.schedule(moving.id, None)
             yield from [PostEvent(REBALANCER, PlanOutdated())] if moving.needs_plan else ()
@@ -661,7 +666,10 @@ class SwarmMover:
         self, moving: ServiceMove, step: ReturnStep, service: Json, tasks: Sequence[Json], now: api.Instant
     ) -> Iterator[Effect]:
         lost = step.refill
+        if step.attempt and self._probed_versions.pop(moving.id, None) == service["Version"]["Index"]:
+            moving.is_probed = True
         if step.attempt and not moving.is_probed and needs_probe(service, tasks):
+            moving.returns.has_probed = True
             yield self._probe(moving, service, tasks, now)
         elif step.spec and step.attempt:
             moving.returns.writes_left -= bool(step.nodes)

@@ -68,6 +68,8 @@ class ReplicaReturns(Struct):
     #: Of several such replicas on one node, SwarmKit chooses one for each write. So the writes are counted.
     writes_left: int = 0
     failed_at: api.Instant = api.Instant(0)
+    #: The registry login was tested for one of these returns.
+    has_probed: bool = False
 
     def add(self, move: Move, now: api.Instant) -> None:
         self.moves[move.slot] = move

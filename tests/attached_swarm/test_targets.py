@@ -226,6 +226,24 @@ def test_a_broken_update_before_the_first_reading_is_no_failure_of_the_target() 
     assert ("updated meanwhile" in failed["why"], attached.core.rebalance_status().failures) == (True, ())
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_a_replica_returns_although_the_probe_starts_it_on_the_target_again(seed: int) -> None:
+    swarm = SwarmKitModel("a", "b", seed=seed)
+    swarm.images["v2"] = ImageModel(start=5, dies_on={"b": 20})
+    policy = {"Condition": "any", "MaxAttempts": 1, "Delay": api.SECOND}
+    swarm.create(
+        "site", 3, 0, ContainerSpec={"Image": "v2", "Healthcheck": {"Test": ["CMD", "true"]}}, RestartPolicy=policy
+    )
+    swarm.services["site"]["Spec"]["UpdateConfig"] = {"Parallelism": 1, "Order": "start-first"}
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    attached.run(22)
+    for _ in range(2):  # Without the control socket, swarmlab may see a failure only after the last restart.
+        _run_unattached(swarm, 60)
+        assert len(swarm.live("site")) == 2
+        attached.run(15)
+    assert swarm.spread("site") == (3, 0)
+
+
 def _begin_move(order: str, seed: int = 0, replicas: int = 4) -> tuple[SwarmKitModel, AttachedHarness]:
     """Run until the temporary spec is written. Any mark is still there."""
     swarm = SwarmKitModel("a", "b", seed=seed)
