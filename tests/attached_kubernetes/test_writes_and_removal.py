@@ -83,5 +83,6 @@ def test_after_the_removal_new_pods_start_and_nothing_is_left(kubernetes, tmp_pa
     kubernetes.kubectl("delete", "pods", "--all", "--wait=false")
     for each in kubernetes.wait_for_pods(12, lambda found: "nodeName" in found["spec"], namespace="default"):
         assert "swarmlab" not in json.dumps(each)
-    kinds = "clusterroles,clusterrolebindings,roles,rolebindings,leases,serviceaccounts,deployments"
+    kubernetes.kubectl("wait", "--for=delete", "namespace/swarmlab", "--timeout=200s")
+    kinds = "namespaces,clusterroles,clusterrolebindings,roles,rolebindings,leases,serviceaccounts,deployments"
     assert "swarmlab" not in kubernetes.kubectl("get", kinds, "--all-namespaces", "-o", "name")
