@@ -24,12 +24,21 @@ EXPORTED_BY = {
     "node": "each node",
     "manager": "each manager",
     "leader": "the leader",
-    "run": "runs and shadows",
+    "run": "simulated runs",
     "attach": "`swarmlab attach`",
-    "arm": "the leader, shadows and runs",
+    "arm": "simulated runs, and by the leader of a live cluster",
+}
+#: {heading of a group of series: the text before its table}, where the exporter alone says too little.
+INTRODUCTIONS = {
+    "Kubernetes": "`swarmlab attach` exports these series while it "
+    "[places pods by hints or bindings](../your-cluster/kubernetes.md#place-pods-with-your-strategy).",
+    "Shadow": "A cluster exports these series while it has "
+    "[shadow strategies](../laboratory/record-and-replay.md#shadow-strategies).",
 }
 #: {first word: summary} of the commands that share one row, since their second words explain themselves.
 FAMILIES = {
+    "service": "Manage services",
+    "stack": "Manage the services of a compose file",
     "network": "Manage networks",
     "secret": "Manage secrets",
     "config": "Manage configs",
@@ -61,9 +70,9 @@ def commands_page() -> str:
         parts += [f"## {section.title}", section.about, _table(("command", "what it does"), rows)]
     parts += [
         "## Settings of a service",
-        "Each key of a service in a stack file corresponds to a flag, which `swarmlab help service create` explains. "
-        "If a setting has several values, `service update` has `--NAME-add` and `--NAME-rm` instead of `--NAME`. "
-        "`service create` has arguments instead of `--image` and `--args`.",
+        "The table shows which flag belongs to each key of a stack file. `swarmlab help service create` explains the "
+        "flags. If a setting is a list, `service update` has `--NAME-add` and `--NAME-rm` instead of `--NAME`. "
+        "`service create` takes the image and the command as arguments, so it has no `--image` and no `--args`.",
         _table(("key", "flag"), [(_code(one.keys), f"`{one.name}`") for one in SERVICE_SETTINGS if one.name]),
         "These keys have no flag:",
         _table(("key", "meaning"), [(_code(one.keys), one.help) for one in SERVICE_SETTINGS if not one.name]),
@@ -95,29 +104,30 @@ def metrics_page() -> str:
         "## Alerts",
         "Each alert says in its description what to do. [The rules](../../grafana/prometheus/rules.yml) have the "
         "thresholds.",
-        _table(("alert", "meaning"), _alerts()),
+        _table(("alert", "message, with placeholders in italics"), _alerts()),
         "## Metrics",
-        "A name in brackets is the name of the same series in SwarmKit. Both are exported. "
-        "These labels have the same values in several series:",
+        "Some series are also exported under the name that Docker's SwarmKit gives them, which is shown in brackets. "
+        "The following labels occur in several series. They have these values, unless a series lists others:",
         _table(("label", "values"), [(f"`{label.name}`", _values(label)) for label in common_labels]),
     ]
     for heading, group in GROUPS.items():
         [(exporter, count)] = Counter(series.shown_by for series in group).most_common(1)
         exception = "" if count == len(group) else ", unless their row says otherwise"
-        rows = [_series(series, exporter, common_labels) for series in group]
-        parts += [
-            f"### {heading}",
-            f"These are exported by {EXPORTED_BY[exporter]}{exception}.",
-            _table(("metric", "type", "labels", "meaning"), rows),
-        ]
+        introduction = INTRODUCTIONS.get(heading, f"These series are exported by {EXPORTED_BY[exporter]}{exception}.")
+        group_labels = [label for label in common_labels if all(label in series.labels for series in group)]
+        if group_labels:
+            names = " and ".join(_code(label.name for label in group_labels).rsplit(", ", 1))
+            introduction += f" Besides the labels in its row, each series has {names}."
+        rows = [_series(series, exporter, common_labels, group_labels) for series in group]
+        parts += [f"### {heading}", introduction, _table(("metric", "type", "labels", "meaning"), rows)]
     return "\n\n".join(parts)
 
 
 def _common_labels() -> list[Label]:
-    """Return the labels that several series have, and whose name has other values in none."""
+    """Return the labels that several series have. Of those with the same name, only the most frequent one counts."""
     uses = Counter(label for group in GROUPS.values() for series in group for label in series.labels)
-    meanings = Counter(label.name for label in uses)
-    return [label for label, count in uses.items() if count > 1 and meanings[label.name] == 1]
+    most_frequent = {label.name: label for label in sorted(uses, key=uses.__getitem__)}
+    return [label for label, count in uses.items() if count > 1 and most_frequent[label.name] == label]
 
 
 def _dashboards() -> Iterator[tuple[str, str]]:
@@ -134,14 +144,15 @@ def _alerts() -> Iterator[tuple[str, str]]:
         yield f"`{rule['alert']}`", re.sub(r"\{\{ \$(?:labels\.)?(\w+).*?\}\}", r"*\1*", summary)
 
 
-def _series(series: Series, usual_exporter: str, common_labels: list[Label]) -> tuple[str, ...]:
+def _series(
+    series: Series, usual_exporter: str, common_labels: list[Label], group_labels: list[Label]
+) -> tuple[str, ...]:
     names = f"`{series.name}`" + (f" (`{series.swarmkit}`)" if series.swarmkit else "")
-    kind = series.kind if series.unit in series.name else f"{series.kind}, {series.unit}"
-    if series.buckets:
-        kind += " up to " + ", ".join(f"{bound:g}" for bound in series.buckets)
-    labels = (f"`{one.name}`" + ("" if one in common_labels else f": {_values(one)}") for one in series.labels)
+    own_labels = [label for label in series.labels if label not in group_labels]
+    labels = (f"`{one.name}`" + ("" if one in common_labels else f": {_values(one)}") for one in own_labels)
     exporter = "" if series.shown_by == usual_exporter else f" (exported by {EXPORTED_BY[series.shown_by]})"
-    return names, kind, "; ".join(labels), series.help + exporter
+    unit = "" if series.unit in series.name + series.help.lower() else f", in {series.unit}"
+    return names, series.kind + unit, "; ".join(labels), series.help + exporter
 
 
 def _values(label: Label) -> str:

@@ -51,7 +51,7 @@ def create_board() -> Dashboard:
         cluster_board(
             "cluster",
             "Cluster and control plane",
-            "Is the cluster well, and if not, which part of it?",
+            "Is the cluster healthy, and if not, which part is failing?",
             "Docker does not export its consensus, ports, sessions and certificates, so their panels are empty.",
             "The panels about consensus, ports, sessions and certificates do not apply to it.",
         )

@@ -80,7 +80,7 @@ def create_board() -> Dashboard:
         board(
             "compare",
             "Compare placements",
-            "Which strategy places better, and where do the tasks sit? For `ab`, `sim run`, shadows and live clusters.",
+            "Which strategy places better, and on which nodes are the tasks? It shows simulations and live clusters.",
             variables,
             "",
         )

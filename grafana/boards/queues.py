@@ -13,7 +13,7 @@ from swarmlab.metrics.catalogue import NEVER_STARTED, WAIT_QUANTILES, WAIT_RANGE
 def create_board() -> Dashboard:
     """Return the dashboard."""
     variables = [label_variable("run", "Run", JOB_SHARES, "run"), arm_variable(RUN), _resource_variable()]
-    about = "How long do jobs wait under each queue or strategy? For `ab` and `sim run` on a workload with jobs."
+    about = "How long do jobs wait under each queue or strategy? It shows simulations of workloads with jobs."
     alone = sentence(
         stored(JOB_SHARES, ARMS), "blue", "$1 is the only arm. 'swarmlab ab' compares it with another queue.", "title"
     )

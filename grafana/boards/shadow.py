@@ -26,7 +26,7 @@ def create_board() -> Dashboard:
         cluster_board(
             "shadow",
             "Shadow",
-            "What would another strategy make of the same nodes and services? Start the cluster with --shadow NAME.",
+            "Where would another strategy place the same tasks? Start the cluster with --shadow NAME.",
             "The live arm is what Docker and the moves of swarmlab have made.",
             "The live arm is what kube-scheduler and swarmlab have made.",
             [arm_variable(_LIVE)],

@@ -87,12 +87,12 @@ HOOK = Label("hook", HOOKS)
 STRATEGY = Label("strategy", of="installed strategies")
 #: Added to each series in files of simulated runs.
 RUN = Label("run", of="names of the runs; `live` for a live cluster")
-ARM = Label("arm", of="arms of the experiment, or the live and the shadow strategies")
+ARM = Label("arm", of="the strategies or queues that are compared, which are called arms")
 TITLE = Label("title", of="names of the arms on the dashboards")
-MEASURE = Label("measure", of="measures of docs/reference/placement-metrics.md")
+MEASURE = Label("measure", of="names of the [placement metrics](placement-metrics.md)")
 BOUND = Label("bound", ("low", "mean", "high"))
 VERDICT = Label("verdict", ("better", "worse", "same", "inconclusive", "kept", "failed", "none"))
-GATE = Label("gate", of="gates of `ab`")
+GATE = Label("gate", of="the limits that were set with `ab --gate`")
 #: {range of the waits of jobs: its longest wait in seconds}
 WAIT_RANGES = {
     "no wait": 0,
@@ -132,7 +132,7 @@ def _series(text: str, *labels: Label, unit: str | None = None, **others: Any) -
 #: {heading: {name: its series}}
 _DEFINITIONS = {
     "Cluster": {
-        "swarmlab_nodes": _series("Nodes of the cluster by state", NODE_STATE, swarmkit="swarm_manager_nodes"),
+        "swarmlab_nodes": _series("Nodes of the cluster", NODE_STATE, swarmkit="swarm_manager_nodes"),
         "swarmlab_tasks": _series(
             "Tasks by observed state, including finished tasks in the history",
             TASK_STATE,
@@ -141,12 +141,12 @@ _DEFINITIONS = {
         "swarmlab_services": _series("Services of the cluster", swarmkit="swarm_manager_services_total"),
         "swarmlab_networks": _series("Networks of the cluster", swarmkit="swarm_manager_networks_total"),
         "swarmlab_network_troubles": _series(
-            "Present troubles of a network between two nodes, on one node, or in its subnet; "
-            f"beyond the first {MOST_NETWORK_TROUBLES}, they are counted by cause alone",
+            "Current faults of overlay networks. "
+            f"The first {MOST_NETWORK_TROUBLES} have all labels, and further faults are counted only by cause",
             Label("cause", get_args(api.NetworkCause)),
             Label("network", of="names of the networks"),
             HOSTNAME,
-            Label("peer", of="names of the nodes"),
+            Label("peer", of="the other node, if the fault is between two nodes"),
         ),
         "swarmlab_secrets": _series("Secrets of the cluster", swarmkit="swarm_manager_secrets_total"),
         "swarmlab_configs": _series("Configs of the cluster", swarmkit="swarm_manager_configs_total"),
@@ -164,7 +164,7 @@ _DEFINITIONS = {
             "Tasks of the service that are running and should run", SERVICE, unit="tasks"
         ),
         "swarmlab_service_skew_tasks": _series(
-            "Difference between the most and the fewest tasks of the service on a ready node", SERVICE
+            "Largest difference between two ready nodes in their number of the service's tasks", SERVICE
         ),
         "swarmlab_service_failures_total": _series(
             "Tasks of the service that failed or were rejected", SERVICE, unit="tasks"
@@ -177,7 +177,7 @@ _DEFINITIONS = {
     },
     "Scheduler and plugins": {
         "swarmlab_scheduler_attempts_total": _series(
-            "Scheduling attempts by result: placed, left pending, or refused by the store and retried",
+            "Attempts to place a task. If the store refuses a placement, the scheduler tries again",
             Label("result", ("placed", "pending", "refused")),
             unit="tasks",
         ),
@@ -215,19 +215,15 @@ _DEFINITIONS = {
         ),
         "swarmlab_placement_allocated_ratio": _series("Reserved share of the ready nodes' resource", RESOURCE),
         "swarmlab_placement_fragmentation_ratio": _series(
-            "Share of the free resource on nodes where the typical task does not fit", RESOURCE
+            "Share of the free resource that is on nodes where a typical task does not fit", RESOURCE
         ),
         "swarmlab_placement_nodes_used": _series("Ready nodes with a task that is not global", unit="nodes"),
-        "swarmlab_placement_regret_ratio": _series(
-            "Relative distance of the last evaluated plan from the optimum, as computed by an evaluator or solver"
-        ),
+        "swarmlab_placement_regret_ratio": _series("Relative distance of the last evaluated plan from the optimum"),
     },
     "Rebalancing": {
-        "swarmlab_rebalance_plans_total": _series(
-            "Rebalance plans that were started, by trigger", Label("trigger", TRIGGERS)
-        ),
+        "swarmlab_rebalance_plans_total": _series("Rebalance plans that were started", Label("trigger", TRIGGERS)),
         "swarmlab_rebalance_moves_total": _series(
-            "Moves of rebalance plans by outcome: moved, failed after the start, or left undone",
+            "Moves of rebalance plans. `failed` counts moves that failed after their start, and `left` those not made",
             Label("trigger", TRIGGERS),
             Label("outcome", ("moved", "failed", "left")),
             unit="tasks",
@@ -238,7 +234,7 @@ _DEFINITIONS = {
         "swarmlab_rebalance_score": _series(
             "Imbalance before and after the last plan, as computed by the rebalance strategy",
             Label("when", ("before", "after")),
-            unit="of the strategy",
+            unit="the strategy's unit",
         ),
         "swarmlab_rebalance_blocked_moves": _series(
             "Moves that the strategy requested in the last plan but that were not made, by reason",
@@ -252,7 +248,7 @@ _DEFINITIONS = {
             "Moves that returned a slot to a node that it had been moved away from", unit="tasks"
         ),
         "swarmlab_rebalance_stopped": _series(
-            "1 while the rebalancer is stopped, by an operator or by itself",
+            "1 while the rebalancer is stopped",
             Label("by", ("operator", "itself")),
             unit="",
         ),
@@ -275,7 +271,7 @@ _DEFINITIONS = {
             "Managers with a vote, by reachability from the leader", Label("reachability", ("reachable", "unreachable"))
         ),
         "swarmlab_raft_proposals_total": _series(
-            "Proposals of the leader by outcome: committed, dropped, or unknown",
+            "Changes that were proposed to Raft",
             Label("outcome", ("committed", "dropped", "unknown")),
         ),
         "swarmlab_raft_commit_duration_seconds": _series(
@@ -292,7 +288,7 @@ _DEFINITIONS = {
     },
     "Published ports": {
         "swarmlab_route_update_duration_seconds": _series(
-            "Time from the commit that changes who serves a published port until the relay of a node uses it",
+            "Time from a committed change of a published port's tasks until a node's relay uses the new tasks",
             buckets=(0.01, 0.1, 1.0),
         ),
         "swarmlab_relay_connections_total": _series(
@@ -318,9 +314,7 @@ _DEFINITIONS = {
         "swarmlab_ca_root_expiry_timestamp_seconds": _series(
             "Expiry time of the cluster's root certificate, in seconds since 1970"
         ),
-        "swarmlab_ca_certificates_total": _series(
-            "Requested certificates by outcome: issued or failed", Label("outcome", ("issued", "failed"))
-        ),
+        "swarmlab_ca_certificates_total": _series("Requests for certificates", Label("outcome", ("issued", "failed"))),
     },
     "Agent and executor": {
         "swarmlab_agent_connected": _series(
@@ -330,7 +324,7 @@ _DEFINITIONS = {
             "Sessions that the agent of this node has lost", unit="sessions", shown_by="node"
         ),
         "swarmlab_executor_step_duration_seconds": _series(
-            "Duration of the executor's steps for tasks on this node, without the time that tasks run", shown_by="node"
+            "Duration of steps such as preparing, starting and stopping a task on this node", shown_by="node"
         ),
         "swarmlab_executor_errors_total": _series(
             "Failed steps of tasks on this node, including tasks that exit with a code other than 0",
@@ -341,15 +335,15 @@ _DEFINITIONS = {
     },
     "Process": {
         "swarm_node_info": _series(
-            "Always 1; the labels are the ids of this node and its cluster",
-            Label("swarm_id", of="this cluster"),
-            Label("node_id", of="this node"),
+            "Always 1",
+            Label("swarm_id", of="id of this cluster"),
+            Label("node_id", of="id of this node"),
             unit="",
             shown_by="node",
         ),
         "swarm_node_manager": _series("1 if this node is a manager, 0 if it is a worker", unit="", shown_by="node"),
         "swarmlab_attach_connected": _series(
-            "1 while the attached cluster answers; at 0, the series of its state are left out",
+            "1 while the attached cluster answers. Otherwise 0, and the series about that cluster are left out",
             unit="",
             shown_by="attach",
         ),
@@ -368,12 +362,12 @@ _DEFINITIONS = {
         ),
         "swarmlab_kubernetes_bindings_total": _series("Pods that swarmlab has bound to a node", shown_by="attach"),
         "swarmlab_kubernetes_unhinted_pods_total": _series(
-            "Pods whose gate was opened without a hint: no node had room, the deadline had come, or the hint failed",
+            "Pods whose scheduling gate was removed without a hint",
             Label("reason", ("no-room", "deadline", "error")),
             shown_by="attach",
         ),
         "swarmlab_kubernetes_waiting_pods": _series(
-            "Pods that wait at the gate or for a binding", Label("for", ("hint", "binding")), shown_by="attach"
+            "Pods that wait for swarmlab to choose their node", Label("for", ("hint", "binding")), shown_by="attach"
         ),
     },
     "Shadow": {
@@ -396,7 +390,10 @@ _DEFINITIONS = {
             "Mean relative distance of the shadow strategy's plans from the optimum", RUN, ARM, shown_by="run"
         ),
         "swarmlab_shadow_decision_duration_seconds": _series(
-            "CPU time of the shadow strategy's plans, and the number of tasks in them", RUN, ARM, shown_by="run"
+            "CPU time of the shadow strategy's plans; `_count` is the number of tasks in these plans",
+            RUN,
+            ARM,
+            shown_by="run",
         ),
     },
     "Arms of a comparison": {
@@ -409,18 +406,18 @@ _DEFINITIONS = {
             shown_by="arm",
         ),
         "swarmlab_arm_measure": _series(
-            "Present value of `imbalance_tasks`, `packing`, `nodes_used`, `nodes_empty`, `waiting` and `moves`, and of "
-            "the judged measures of `ab`; with jobs also `jobs_waiting`, `jobs_running`, `wait_seconds_mean`, "
-            "`wait_seconds_oldest` and the allocations",
+            "Present value of the measures that `ab` judges, and of `imbalance_tasks`, `packing`, `nodes_used`, "
+            "`nodes_empty`, `waiting` and `moves`. A run with jobs adds `jobs_waiting`, `jobs_running`, "
+            "`wait_seconds_mean`, `wait_seconds_oldest` and `allocation_*`",
             RUN,
             ARM,
             TITLE,
             MEASURE,
-            unit="of the measure",
+            unit="the measure's unit",
             shown_by="arm",
         ),
         "swarmlab_arm_node_tasks": _series(
-            "Tasks on each of at most 200 nodes, without nodes that have no task and can get none",
+            "Tasks on the node, for at most 200 nodes. Empty nodes that accept no tasks are left out",
             RUN,
             ARM,
             TITLE,
@@ -428,7 +425,7 @@ _DEFINITIONS = {
             shown_by="arm",
         ),
         "swarmlab_arm_service_tasks": _series(
-            "Tasks of at most 12 services, the largest first, on those nodes; in files only at the end of the run",
+            "Tasks of the service on the node, for the 12 largest services. A simulated run has only the final value",
             RUN,
             ARM,
             TITLE,
@@ -439,32 +436,32 @@ _DEFINITIONS = {
     },
     "Experiments": {
         "swarmlab_experiment_info": _series(
-            "Always 1; the labels are the verdict on a candidate, as a word and as a sentence, and its conditions",
+            "Always 1; the labels hold the verdict on a candidate",
             RUN,
             ARM,
             TITLE,
             VERDICT,
-            Label("summary", of="sentences of the verdicts"),
+            Label("summary", of="the verdict as a sentence"),
             Label("conditions", of="seeds, confidence and workload of the runs"),
             unit="",
             shown_by="run",
         ),
         "swarmlab_experiment_measure_position": _series(
-            "Position of a measure or a gate in the scorecard, deciding ones first; the labels are the verdict on it",
+            "Row of a measure or gate in the dashboard's table of results. The reasons for the verdict come first",
             RUN,
             ARM,
             TITLE,
             MEASURE,
             Label("judged", ("yes", "no")),
             VERDICT,
-            Label("description", of="measures in words"),
+            Label("description", of="the measure in words"),
             Label("percent", ("yes", "no")),
             GATE,
             unit="",
             shown_by="run",
         ),
         "swarmlab_experiment_wait_seconds": _series(
-            "Waits of the jobs until their first start, in the run and as recorded in its log",
+            "Time that jobs waited for their first start, in the simulation or according to the workload's log",
             RUN,
             ARM,
             TITLE,
@@ -487,7 +484,7 @@ _DEFINITIONS = {
             "Time of the last sample of the run, in seconds since 1970", RUN, shown_by="run"
         ),
         "swarmlab_experiment_outcome": _series(
-            "Result of a whole run, by measure", RUN, ARM, MEASURE, unit="of the measure", shown_by="run"
+            "Result of a whole run, by measure", RUN, ARM, MEASURE, unit="the measure's unit", shown_by="run"
         ),
         "swarmlab_experiment_difference_ratio": _series(
             "Relative difference of the candidate from the baseline, with its confidence interval",
@@ -498,23 +495,23 @@ _DEFINITIONS = {
             shown_by="run",
         ),
         "swarmlab_experiment_difference": _series(
-            "The same difference in the unit of the measure; it also exists if the baseline is 0",
+            "Difference of the candidate from the baseline in the measure's unit; it exists even if the baseline is 0",
             RUN,
             ARM,
             MEASURE,
             BOUND,
-            unit="of the measure",
+            unit="the measure's unit",
             shown_by="run",
         ),
         "swarmlab_experiment_gate_figure": _series(
-            "Figure that a gate limits, with the interval that decides the gate",
+            "Value that is compared with the gate's limit, with its confidence interval",
             RUN,
             ARM,
             MEASURE,
             GATE,
             Label("of", ("share", "difference", "value")),
             BOUND,
-            unit="of the limit",
+            unit="the limit's unit",
             shown_by="run",
         ),
     },

@@ -410,7 +410,7 @@ _RESOURCES = (
     ServiceSetting(
         field="task.resources.memory_swappiness",
         type=SettingType.COUNT,
-        help="preference of the kernel to swap out memory of the container, 0 to 100",
+        help="how readily the kernel swaps out the container's memory, 0 to 100",
         key="mem_swappiness",
         least=-1,
         most=100,

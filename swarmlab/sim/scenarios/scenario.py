@@ -63,17 +63,17 @@ class NodeEntry(ScenarioObject, frozen=True, kw_only=True):
 class UpdateEntry(ScenarioObject, frozen=True, kw_only=True):
     """Update or rollback settings of a service."""
 
-    #: Tasks that are replaced at once; 0: all.
+    #: Number of tasks that are replaced at once; 0 means all.
     parallelism: int = 1
     #: Pause between two replacements.
     delay: str = "0s"
-    #: A new task that fails within this time counts against the update.
+    #: A new task that fails within this time counts as a failure of the update.
     monitor: str = "5s"
     #: `stop-first` or `start-first`.
     order: str = "stop-first"
     #: `pause`, `continue` or `rollback`.
     failure_action: str = "pause"
-    #: Share of the tasks that may fail without that action.
+    #: Share of the tasks that may fail before `failure-action` is taken.
     max_failure_ratio: float = 0.0
 
     def config(self) -> api.UpdateConfig:
@@ -94,9 +94,9 @@ class RestartEntry(ScenarioObject, frozen=True, kw_only=True):
     condition: str = "any"
     #: Pause before a restart.
     delay: str = "5s"
-    #: Most restarts of a replica; 0: no limit.
+    #: Maximum number of restarts of a replica; 0 means no limit.
     max_attempts: int = 0
-    #: Time in which the attempts count; 0s: for ever.
+    #: Only restarts within this time count for `max-attempts`. With 0s, all restarts count.
     window: str = "0s"
 
     def policy(self) -> api.RestartPolicy:
@@ -111,13 +111,13 @@ class RestartEntry(ScenarioObject, frozen=True, kw_only=True):
 class TaskEntry(ScenarioObject, frozen=True, kw_only=True):
     """Durations and failures of tasks. Durations may have a sigma: "200ms~0.5"."""
 
-    #: Random time to prepare a task, as for pulling its image.
+    #: Random time to prepare a task, for example to pull its image.
     prepare: str = "200ms~0.3"
-    #: Random time to start it.
+    #: Random time to start a task.
     start: str = "100ms~0.3"
-    #: Random time to stop it.
+    #: Random time to stop a task.
     stop: str = "100ms~0.3"
-    #: Random time after which it exits. Without this key, it runs until it is stopped.
+    #: Random time after which a task exits. Without this key, it runs until it is stopped.
     run: str | None = None
     #: Exit code at the end of `run`.
     exit_code: int = 0
@@ -155,7 +155,7 @@ class ServiceEntry(ScenarioObject, frozen=True, kw_only=True):
 
     #: `replicated`, `global`, `replicated-job` or `global-job`.
     mode: str = "replicated"
-    #: Number of tasks, or of completions for a replicated job.
+    #: Number of tasks. For a replicated job, it is the number of tasks that must complete.
     replicas: int = 1
     #: Tasks of a replicated job that run at once.
     max_concurrent: int = 1
@@ -173,7 +173,7 @@ class ServiceEntry(ScenarioObject, frozen=True, kw_only=True):
     constraints: tuple[str, ...] = ()
     #: List of placement preferences, such as `node.labels.zone`.
     spread_over: tuple[str, ...] = ()
-    #: Most tasks on one node; 0: no limit.
+    #: Maximum number of tasks on one node; 0 means no limit.
     max_replicas_per_node: int = 0
     #: List of the host ports of each task.
     host_ports: tuple[int, ...] = ()
@@ -183,7 +183,7 @@ class ServiceEntry(ScenarioObject, frozen=True, kw_only=True):
     update: UpdateEntry | None = None
     #: Settings of rollbacks.
     rollback: UpdateEntry | None = None
-    #: Behaviour of the service's tasks with this image, in place of the scenario's `tasks`.
+    #: Behaviour of the service's tasks that run this `image`. It replaces the `tasks` at the top level of the file.
     tasks: TaskEntry | None = None
 
     @property
@@ -260,9 +260,9 @@ if TYPE_CHECKING:
 class Expectation(ScenarioObject, frozen=True, kw_only=True):
     """Expected state of the cluster. Only the given fields are checked."""
 
-    #: Check only under these strategies; empty: under all.
+    #: Strategies under which the expectation is checked. By default, it is checked under all.
     strategies: tuple[str, ...] = ()
-    #: {service: {node: running tasks}}; nodes that are not named run none.
+    #: {service: {node: running tasks}}; other nodes must run no task of the service.
     tasks: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     #: {service: {node: running tasks}}; other nodes are not checked.
     on: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
@@ -272,7 +272,7 @@ class Expectation(ScenarioObject, frozen=True, kw_only=True):
     spread: Mapping[str, int] = field(default_factory=dict)
     #: {service: pending tasks}
     pending: Mapping[str, int] = field(default_factory=dict)
-    #: {service: text in the reason of a pending task}
+    #: {service: text}; the reason why a task is pending must contain this text.
     reason: Mapping[str, str] = field(default_factory=dict)
     #: {service: completed tasks}
     completed: Mapping[str, int] = field(default_factory=dict)
@@ -289,7 +289,7 @@ class Expectation(ScenarioObject, frozen=True, kw_only=True):
     applied: bool | None = None
     #: Whether the rebalancer has halted itself.
     halted: bool | None = None
-    #: Tasks that stopped running since the last `mark`, without moved tasks and tasks of lost nodes.
+    #: Tasks that stopped running since the last `mark`. Moved tasks and tasks of lost nodes do not count.
     restarts: int | None = None
     #: Whether the cluster has converged: all wanted tasks run, and a minute passed without commits.
     at_rest: bool | None = None
@@ -304,20 +304,21 @@ class EventEntry(ScenarioObject, frozen=True, kw_only=True):
     stop: str | None = None
     #: Restores the power of this node.
     start: str | None = None
-    #: Ends only the agent of this node.
+    #: Kills the agent process of this node, while the machine stays on.
     kill: str | None = None
     #: Starts the agent of this node again.
     revive: str | None = None
     #: Adds nodes.
     join: NodeEntry | None = None
-    #: Disconnects this machine. With several managers, it also takes sides, as in `m1 w1 | m2 m3 w2`, or one direction,
-    #: as in `m1 > m2 m3`. Workers on no side stay connected to all.
+    #: Disconnects this machine. With several managers, you can also split the cluster into sides, as in
+    #: `m1 w1 | m2 m3 w2`, or block one direction, as in `m1 > m2 m3`. Workers that you do not name stay connected to
+    #: all sides.
     partition: str | None = None
-    #: Ends a partition, and takes the same values.
+    #: Ends a partition. Write the value as for `partition`.
     heal: str | None = None
     #: Breaks the node's connection; both ends notice at once.
     hang_up: str | None = None
-    #: Stops the manager's process, or that of the leader, and restarts it after this duration.
+    #: Stops the process of the leading manager, and restarts it after this duration.
     restart_manager: str | None = None
     #: Cuts the power of this manager.
     manager_down: str | None = None
@@ -325,11 +326,12 @@ class EventEntry(ScenarioObject, frozen=True, kw_only=True):
     manager_up: str | None = None
     #: Cuts the power of the leader for this duration.
     kill_leader: str | None = None
-    #: The leader transfers its leadership; the text is the reason.
+    #: Makes the leader transfer its leadership. The value is a text that gives the reason.
     hand_over: str | None = None
-    #: {manager: state of its disk: `stalls`, `fails`, `well`, or the duration of a write, "20ms~1"}
+    #: Changes disks: {manager: state}. The state is `stalls`, `fails`, `well`, or the random time that a write takes,
+    #: such as `20ms~1`.
     disk: Mapping[str, str] | None = None
-    #: {manager: duration}. Its process is stopped for this time, and then continues with the same state.
+    #: Suspends managers: {manager: duration}. Each process then continues with the same state.
     freeze: Mapping[str, str] | None = None
     #: Adds a manager with this name, or promotes a demoted one again.
     promote: str | None = None
@@ -343,42 +345,42 @@ class EventEntry(ScenarioObject, frozen=True, kw_only=True):
     activate: str | None = None
     #: Removes this node from the cluster.
     remove_node: str | None = None
-    #: {node: {label: value, or null to remove it}}
+    #: Sets labels: {node: {label: value}}. The value `null` removes a label.
     label: Mapping[str, Mapping[str, str | None]] | None = None
-    #: {node: new memory}
+    #: Changes the memory of nodes: {node: size}.
     memory: Mapping[str, str] | None = None
     #: Creates services: {name: service}.
     deploy: Mapping[str, ServiceEntry] | None = None
     #: Replaces services: {name: service}. Omitted keys return to their defaults.
     update: Mapping[str, ServiceEntry] | None = None
-    #: {service: replicas}
+    #: Scales services: {service: replicas}.
     scale: Mapping[str, int] | None = None
     #: Rolls this service back.
     rollback: str | None = None
     #: Removes this service.
     remove: str | None = None
-    #: {setting of the rebalancer: value as a text}
+    #: Changes settings of the rebalancer: {setting: value}. Write each value as a string.
     rebalance_set: Mapping[str, str] | None = None
-    #: Pauses the rebalancer; the text is the reason.
+    #: Pauses the rebalancer. The value is a text that gives the reason.
     rebalance_pause: str | None = None
     #: Ends a pause or halt of the rebalancer. Takes any text.
     rebalance_resume: str | None = None
-    #: Plans moves with this strategy, or with the current one if the text is empty.
+    #: Plans moves with this strategy, or with the current strategy if the value is empty.
     rebalance_plan: str | None = None
     #: Carries out the last plan (`planned`) or a new one (`now`).
     rebalance_apply: str | None = None
-    #: Resets the counter of `restarts`. Takes any text.
+    #: Resets the counter that the expectation `restarts` checks. Takes any text.
     mark: str | None = None
-    #: Ends random failures, and random delays of the network and of commits. Only tasks of jobs still end by
-    #: themselves. Takes any text.
+    #: Ends random failures, and random delays of the network and of commits. From then on, a task exits by itself only
+    #: if it belongs to a job. Takes any text.
     calm: str | None = None
     #: Checks the state of the cluster.
     expect: Expectation | None = None
     #: Stops and starts this node repeatedly.
     flap: str | None = None
-    #: How often `flap` (by default 10) or `kill-leader` (1) occurs.
+    #: How often the action occurs. The default is 10 for `flap`, and 1 for `kill-leader`.
     times: int | None = None
-    #: Interval between these occurrences.
+    #: Interval at which `flap` or `kill-leader` is repeated.
     every: str = "30s"
 
     @property
@@ -404,7 +406,7 @@ class GroupEntry(ScenarioObject, frozen=True, kw_only=True):
     duplicates: float = 0.0
     #: Random time until a write is durable.
     disk: str = "2ms~0.5"
-    #: Log entries between two snapshots; 0: the cluster's setting.
+    #: Log entries between two snapshots. With 0, the cluster's setting applies.
     snapshot_every: int = 0
     #: Entries that are kept after a snapshot for slow followers.
     slow_entries: int = 500
@@ -446,7 +448,7 @@ class LoadEntry(ScenarioObject, frozen=True, kw_only=True):
     clients: int = 3
     #: Random pause of a client between two requests.
     pace: str = "500ms~0.5"
-    #: When they stop. Each manager is then read once more.
+    #: Time at which the clients stop. One last read then goes to each manager.
     until: str
 
 
@@ -455,7 +457,7 @@ class Scenario(ScenarioObject, frozen=True, kw_only=True):
 
     #: What the scenario shows.
     description: str
-    #: Origin: a thread, a paper, a requirement.
+    #: Where the scenario comes from, such as a bug report or a paper.
     source: str = ""
     #: Strategies that the scenario is written for; the first one is the default.
     strategies: tuple[str, ...] = ("spread",)
@@ -469,23 +471,23 @@ class Scenario(ScenarioObject, frozen=True, kw_only=True):
     until: str
     #: Interval of the workers' heartbeats.
     heartbeat: str = "5s"
-    #: The rebalancer plans once no trigger, such as a returned node, has come for this long.
+    #: Time that the rebalancer waits before it plans. Each new trigger, such as a returned node, restarts the wait.
     settle: str = "1s"
     #: Old tasks that are kept for each replica.
     history: int = 5
     #: Random time that a message between a worker and a manager takes.
     delay: str = "1ms~0.3"
-    #: Probability that such a message breaks its connection.
+    #: Probability that a message between a worker and a manager breaks their connection.
     breaks: float = 0.0
-    #: Random time that a commit takes, with one manager.
+    #: Random time that a commit takes, if there is only one manager.
     commit_delay: str = "0s"
-    #: Probability that a commit is dropped, with one manager.
+    #: Probability that a commit is dropped, if there is only one manager.
     commit_drops: float = 0.0
-    #: Number of managers, 1 to 7. Several are called m1, m2 and so on, and commit through Raft.
+    #: Number of managers, 1 to 7. If there are several, they are called m1, m2 and so on, and use Raft.
     managers: int = 1
     #: Network, disks and Raft settings of several managers.
     group: GroupEntry = GroupEntry()
-    #: Clients that read and write through several managers. Their history must be linearizable.
+    #: Clients that read and write through several managers. The run checks that their requests are linearizable.
     load: LoadEntry | None = None
     #: Behaviour of all tasks.
     tasks: TaskEntry = TaskEntry()
