@@ -106,21 +106,22 @@ def metrics_page() -> str:
         "thresholds.",
         _table(("alert", "message, with placeholders in italics"), _alerts()),
         "## Metrics",
-        "Some series are also exported under the name that Docker's SwarmKit gives them, which is shown in brackets. "
+        "The leading manager exports each series, unless its section or its row says otherwise. Some series are also "
+        "exported under the name that Docker's SwarmKit gives them, which is shown in brackets.",
         "The following labels occur in several series. They have these values, unless a series lists others:",
         _table(("label", "values"), [(f"`{label.name}`", _values(label)) for label in common_labels]),
     ]
     for heading, group in GROUPS.items():
-        [(exporter, count)] = Counter(series.shown_by for series in group).most_common(1)
-        exception = "" if count == len(group) else ", unless their row says otherwise"
-        introduction = INTRODUCTIONS.get(heading, f"These series are exported by {EXPORTED_BY[exporter]}{exception}.")
+        [(exporter, _)] = Counter(series.shown_by for series in group).most_common(1)
+        exported_by = "" if exporter == "leader" else f"These series are exported by {EXPORTED_BY[exporter]}."
+        introduction = INTRODUCTIONS.get(heading, exported_by)
         group_labels = [label for label in common_labels if all(label in series.labels for series in group)]
         if group_labels:
             names = " and ".join(_code(label.name for label in group_labels).rsplit(", ", 1))
             introduction += f" Besides the labels in its row, each series has {names}."
         rows = [_series(series, exporter, common_labels, group_labels) for series in group]
         parts += [f"### {heading}", introduction, _table(("metric", "type", "labels", "meaning"), rows)]
-    return "\n\n".join(parts)
+    return "\n\n".join(part.strip() for part in parts if part)
 
 
 def _common_labels() -> list[Label]:

@@ -150,7 +150,9 @@ _DEFINITIONS = {
         ),
         "swarmlab_secrets": _series("Secrets of the cluster", swarmkit="swarm_manager_secrets_total"),
         "swarmlab_configs": _series("Configs of the cluster", swarmkit="swarm_manager_configs_total"),
-        "swarmlab_node_tasks": _series("Tasks on the node that have not ended and should not stop", NODE, HOSTNAME),
+        "swarmlab_node_tasks": _series(
+            "Tasks on the node, except those that have ended or are to stop", NODE, HOSTNAME
+        ),
         "swarmlab_node_down": _series("1 for each node that is down; others are left out", NODE, HOSTNAME, unit=""),
         "swarmlab_node_allocated_ratio": _series(
             "Share of the node's resource that is reserved by tasks", NODE, HOSTNAME, RESOURCE
@@ -197,7 +199,7 @@ _DEFINITIONS = {
             unit="",
         ),
         "swarmlab_plugin_call_duration_seconds": _series(
-            "Duration of calls to a strategy or plugin, including their own calls to others", PLUGIN, HOOK
+            "Duration of calls to a strategy or plugin, including the time of plugins that it calls", PLUGIN, HOOK
         ),
         "swarmlab_plugin_errors_total": _series(
             "Calls to a strategy or plugin that raised an error, timed out or returned an invalid result",
@@ -242,7 +244,7 @@ _DEFINITIONS = {
             unit="tasks",
         ),
         "swarmlab_rebalance_budget_left_moves": _series(
-            "Moves that the cluster's budget still allows in the current window", unit="tasks"
+            "Moves that the rebalancer may still make before it reaches the cluster's budget", unit="tasks"
         ),
         "swarmlab_rebalance_pingpong_total": _series(
             "Moves that returned a slot to a node that it had been moved away from", unit="tasks"

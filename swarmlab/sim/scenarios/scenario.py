@@ -331,7 +331,7 @@ class EventEntry(ScenarioObject, frozen=True, kw_only=True):
     #: Changes disks: {manager: state}. The state is `stalls`, `fails`, `well`, or the random time that a write takes,
     #: such as `20ms~1`.
     disk: Mapping[str, str] | None = None
-    #: Suspends managers: {manager: duration}. Each process then continues with the same state.
+    #: Suspends managers: {manager: duration}. After that time, the process continues with the same state.
     freeze: Mapping[str, str] | None = None
     #: Adds a manager with this name, or promotes a demoted one again.
     promote: str | None = None
@@ -479,7 +479,7 @@ class Scenario(ScenarioObject, frozen=True, kw_only=True):
     delay: str = "1ms~0.3"
     #: Probability that a message between a worker and a manager breaks their connection.
     breaks: float = 0.0
-    #: Random time that a commit takes, if there is only one manager.
+    #: Random time to commit a change of the cluster's state, if there is only one manager.
     commit_delay: str = "0s"
     #: Probability that a commit is dropped, if there is only one manager.
     commit_drops: float = 0.0
