@@ -2,16 +2,23 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Awaitable, Collection, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Collection, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, suppress
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.attached_swarm.mirror import PATHS, SwarmMirror
-from swarmlab.attached_swarm.mover_messages import NodeRead, ReadNode, ReadService, RemoveTask, WriteService
+from swarmlab.attached_swarm.mover_messages import (
+    NodeRead,
+    ReadNode,
+    ReadService,
+    RemoveTask,
+    ServiceRead,
+    WriteService,
+)
 from swarmlab.attached_swarm.node_marks import MarkNode, UnmarkNode
-from swarmlab.attached_swarm.swarm_connection import SwarmConnection, connect_swarm
+from swarmlab.attached_swarm.swarm_connection import Lists, SwarmConnection, connect_swarm
 from swarmlab.attached_swarm.swarm_core import SwarmCore
 from swarmlab.attached_swarm.swarm_logs import read_logs
 from swarmlab.attached_swarm.swarmkit_socket import SwarmKitSocket, find_swarmkit_socket, open_swarmkit_socket
@@ -152,10 +159,14 @@ class AttachedSwarm(AttachedCluster):
 
     async def _read(self, kinds: Collection[type[api.StoreObject]]) -> None:
         async with self._reading:
-            self._mirror.apply(await self._connection.read(kinds), self.clock())
+            self._mirror.apply(await self._add_nodes(await self._connection.read(kinds)), self.clock())
             self.core.report(self._mirror.remains)
         if api.Service in kinds:
             await self._read_images()
+
+    async def _add_nodes(self, lists: Lists) -> Lists:
+        """Return the lists, with a newer one of the nodes if a task has stopped."""
+        return lists | await self._connection.read((api.Node,) if self._mirror.shows_new_stop(lists) else ())
 
     async def _read_images(self) -> None:
         """Read the images that are new, or were read some time ago."""
@@ -217,14 +228,27 @@ class AttachedSwarm(AttachedCluster):
                             self._is_watching = True
                             self._read_tasks_soon()
                         async with self._reading:
-                            for service in sorted(self._mirror.apply_events(events, self.clock())):
-                                _, lists = await self._connection.read_service(service)
-                                self._mirror.apply(lists, self.clock(), service)
+                            await self._apply_events(events)
             except api.SwarmlabError as error:
                 if self._is_watching:
                     self.event_log.record("attach", "swarmkit-unreachable", {"error": str(error)})
             self._is_watching = False
             await asyncio.sleep(_RETRY_SECONDS)
+
+    async def _apply_events(self, events: Sequence[api.WatchEvent]) -> None:
+        tasks = (event.object for event in events if isinstance(event.object, api.Task))
+        if self._mirror.has_live_task(task.id for task in tasks if task.desired_state == api.TaskState.SHUTDOWN):
+            self._mirror.apply(await self._connection.read((api.Node,)), self.clock())
+        for service in sorted(self._mirror.apply_events(events, self.clock())):
+            await self._mirror_service(service)
+
+    async def _mirror_service(self, service: api.ServiceId) -> ServiceRead:
+        read, lists = await self._connection.read_service(service)
+        try:
+            self._mirror.apply(await self._add_nodes(lists), self.clock(), service)
+        except api.ExecutorError as error:
+            return ServiceRead(service, None, (), str(error))
+        return read
 
     def _read_tasks_soon(self) -> None:
         self._dirty.add(api.Task)
@@ -232,8 +256,7 @@ class AttachedSwarm(AttachedCluster):
 
     async def _read_service(self, effect: ReadService) -> None:
         async with self._reading:
-            read, lists = await self._connection.read_service(effect.service)
-            self._mirror.apply(lists, self.clock(), effect.service)
+            read = await self._mirror_service(effect.service)
         self.core.report(read)
 
     async def _read_node(self, effect: ReadNode) -> None:

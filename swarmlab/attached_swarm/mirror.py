@@ -166,8 +166,21 @@ class SwarmMirror:
         if changes := [change for change in map(self._change, found) if change.object != change.old]:
             self._store.follow(changes)
 
+    def shows_new_stop(self, lists: Mapping[type[api.StoreObject], bytes]) -> bool:
+        """Return whether Docker shuts a task down in these lists that is still live in the store.
+
+        The nodes then have to be read again. Without them, the loss or drain of one would look like harm by a move.
+        """
+        heads = _HEAD_LIST.decode(lists.get(api.Task, b"[]"))
+        return self.has_live_task(api.TaskId(head.ID) for head in heads if head.DesiredState == "shutdown")
+
+    def has_live_task(self, ids: Iterable[api.TaskId]) -> bool:
+        """Return whether one of these tasks is to run, as far as the store knows."""
+        tasks = filter(None, map(self._store.view.task, ids))
+        return any(task.desired_state <= api.TaskState.RUNNING for task in tasks)
+
     def apply(self, lists: Mapping[type[api.StoreObject], bytes], now: api.Instant, service: str = "") -> None:
-        """Commit the differences to these lists, all together. `service`: they have only this service and its tasks."""
+        """Commit the differences to these lists, all together. `service`: they lack other services and their tasks."""
         tasks = tuple(self._tasks.get(service, ()))
         self._apply(lists, now, {api.Service: (service,), api.Task: tasks} if service else {})
 

@@ -77,6 +77,8 @@ def mirror_service(swarm: ServiceApi, mirror: SwarmMirror, service: str, now: ap
     """Read a service into the mirror."""
     data, tasks = swarm.read(service)
     lists = {api.Service: msgspec.json.encode([data] if data else []), api.Task: msgspec.json.encode(tasks)}
+    if mirror.shows_new_stop(lists):
+        lists[api.Node] = msgspec.json.encode(swarm.read_nodes())
     mirror.apply(lists, now, service)
     return ServiceRead(api.ServiceId(service), data, tasks)
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from waiting import PATIENCE_SECONDS
 
 from swarmlab import api
-from swarmlab.attached_swarm import AttachedSwarm, SwarmConfig, SwarmConnection
+from swarmlab.attached_swarm import AttachedSwarm, SwarmConfig, SwarmConnection, attached_swarm
 from swarmlab.edges.docker import Engine
 from swarmlab.edges.grpc.client import Client
 from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
@@ -158,6 +158,27 @@ async def test_a_returned_node_gets_tasks_by_itself(tmp_path: Path, caplog: pyte
         status = await client.rebalance_status()
         assert (status.mode, status.settings["allow"], status.settings["cooldown"]) == ("plan", "", "1h")
         assert [(plan.trigger, plan.moved) for plan in status.plans] == [("return", 1)]
+
+
+async def test_a_node_that_is_lost_during_a_move_halts_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its tasks are read before the next regular reading of the nodes."""
+    monkeypatch.setitem(attached_swarm._PERIODS, api.Node, 3600)
+    swarm = uneven_swarm()
+    swarm.hanging.add("w3")
+
+    async def is_starting() -> bool:
+        return any(task.node_id == "w3" for task in await client.list_tasks())
+
+    async def is_over() -> bool:
+        return (await client.rebalance_status()).plans[0].state != "under way"
+
+    async with attach_to(swarm, tmp_path) as client:
+        await client.rebalance_apply(api.RebalanceOrder())
+        await until(is_starting)
+        swarm.cut_power("w2")
+        swarm.hanging.clear()
+        await until(is_over)
+        assert (await client.rebalance_status()).halted == ""
 
 
 async def _has_ended(client: Client) -> bool:

@@ -215,7 +215,8 @@ class StockInvariants:
         """Yield what must not be in the end."""
         is_watched = not (self.has_new_leader or self.was_killed or self._scenario.manager in self.lost)
         broken = (each for each in self._scenario.services if self.deployed.get(each.name) == BROKEN)
-        has_failures = self.lost or self.has_new_leader or any(each.failure_action == "rollback" for each in broken)
+        has_failures = self.has_new_leader or any(each.failure_action == "rollback" for each in broken)
+        has_failures |= bool(self.lost) and not is_watched
         if has_halted and not has_failures:
             yield "swarmlab halts without a cause"
         if self.early_stops and is_watched and not has_halted:

@@ -31,9 +31,6 @@ def remedies_for_managers_work(stage: Stage) -> None:
     stage.steps.step("a new root certificate, and two managers")
     # `doctor` advises this only when a root of twenty years is about to expire.
     swarm.docker("swarm", "ca", "--rotate", seconds=2 * PATIENCE_SECONDS)
-    stage.docker("node", "promote", "worker1")
-    follow("docker node demote", "worker1")
-    _wait_finding(stage.swarmlab, "1 of 1 managers")
     stage.docker("node", "promote", "worker2")
     follow("docker node promote", "worker3")
     _wait_finding(stage.swarmlab, "3 of 3 managers")
@@ -47,6 +44,11 @@ def remedies_for_managers_work(stage: Stage) -> None:
     until(lambda: {"worker2", "worker3"} <= set(swarm.nodes("down").values()), what="both count as down")
     follow("docker node rm", "worker2", "worker3")
     _wait_finding(stage.swarmlab, "all 2 nodes are ready")
+    # This comes last: after `--force-new-cluster`, Docker can wait for the vote of a manager that was demoted before.
+    stage.steps.step("one of two managers is demoted")
+    stage.docker("node", "promote", "worker1")
+    follow("docker node demote", "worker1")
+    _wait_finding(stage.swarmlab, "1 of 1 managers")
 
 
 CHAPTERS: tuple[Callable[[Stage], None], ...] = (remedies_for_managers_work,)
