@@ -17,6 +17,7 @@ and the tasks, so any instance can follow a write of another one.
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from datetime import datetime
 
 from swarmlab import api
 from swarmlab.attached_swarm.spec_edits import (
@@ -72,6 +73,8 @@ class MoveAttempt(ABC):
         self.why: api.Reason | None = None
         self.scope: FailureScope = ""
         self._earlier_tasks = {task["ID"] for task in tasks}
+        #: {id: task} of all readings. Of a slot with `max_attempts`, Docker keeps only the last tasks.
+        self.known_tasks = {task["ID"]: task for task in tasks}
 
     @abstractmethod
     def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
@@ -176,7 +179,7 @@ class TaskEviction(MoveAttempt):
         added = [task for task in tasks if task["ID"] not in self._earlier_tasks and task.get("Slot") in slots]
         if added:
             # While the mark stays, a new leader begins to replace a second task, for which the target has no room.
-            first = min(added, key=lambda task: (not task.get("NodeID"), not has_stopped(task), task["ID"]))
+            first = min(added, key=lambda task: (not task.get("NodeID"), creation_time(task), not has_stopped(task)))
             self.old, self.new = self._leaving[first.get("Slot")], api.TaskId(first["ID"])
 
     def _has_lost_old_task(self, tasks: Sequence[Json]) -> bool:
@@ -272,6 +275,11 @@ def to_attempt(spec: Json, tasks: Sequence[Json], now: api.Instant) -> MoveAttem
     if kind == PROBE:
         return LoginProbe(spec, tasks, now)
     return ReplicaReturn(spec, tasks, now) if kind == RETURN else TaskEviction(spec, tasks, now)
+
+
+def creation_time(task: Json) -> datetime:
+    """Return when Docker's leader has created the task."""
+    return datetime.fromisoformat(task["CreatedAt"])
 
 
 def has_stopped(task: Json) -> bool:

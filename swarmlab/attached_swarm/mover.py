@@ -134,6 +134,7 @@ from swarmlab.attached_swarm.spec_edits import (
     find_undo,
     has_older_tasks,
     has_remains,
+    is_running,
     is_safe_to_restore,
     needs_probe,
     read_label,
@@ -376,7 +377,9 @@ class SwarmMover:
             moving.returns.moves.clear()
             yield from report_refusal(moving, why, "service")
         moving.error = ""
-        if side_effects.is_cut_short(service, tasks, moving.attempt):
+        if moving.attempt is not None:
+            moving.attempt.known_tasks |= {task["ID"]: task for task in tasks}
+        if side_effects.is_cut_short(self._view, service, tasks, moving.attempt):
             name = service["Spec"]["Name"]
             yield PostEvent(REBALANCER, TaskDisturbed(f"Docker has stopped a task of {name}: {side_effects.CUT_SHORT}"))
         steps = {
@@ -458,14 +461,18 @@ class SwarmMover:
     ) -> Iterator[Effect]:
         """Replace the spec for rollbacks, after any update, and once the nodes of its move have been read."""
         spec, before = find_repair(service), service.get("PreviousSpec")
-        if spec is None:
+        parts = read_label(before or {})
+        is_deployed = parts is not None and parts.digest not in ("", to_digest(service["Spec"]["TaskTemplate"]))
+        # A new leader calls an update complete before its task runs. The owner may still need the rollback.
+        is_unproven = is_deployed and bool(live := find_live(tasks)) and not any(map(is_running, live))
+        if spec is None or is_unproven:
             yield from report_refusal(moving, _UPDATING)
             self._readings.schedule(moving.id, api.after(now, POLL_INTERVAL if moving.has_written else RETRY_INTERVAL))
         elif self._marks.written & side_effects.find_move_nodes(before, tasks):
             self._read_later(moving, now, now)
         else:
             yield from report_unwatched_stops(self._view, moving, before, tasks)
-            if (parts := read_label(before or {})) and parts.digest not in ("", to_digest(spec["TaskTemplate"])):
+            if is_deployed:
                 yield Record("rollback-lost", {"service": moving.id, "why": _LOST_ROLLBACK})
             yield self._write(moving, service, spec)
 
@@ -632,17 +639,14 @@ class SwarmMover:
         attempt, is_own = moving.attempt, moving.is_own
         assert attempt is not None, "an attempt has ended"
         is_temporary = find_label(service["Spec"]) is not None
-        stopped = side_effects.find_further_stops(attempt, tasks)
-        if stopped and isinstance(attempt, TaskEviction) and not moving.is_checking:
-            self._marks.check_later((attempt.source,), now)
-        is_unchecked = (attempt.why is None or bool(stopped)) and self._awaits_check(moving, attempt, tasks, now)
+        is_unchecked = attempt.why is None and self._awaits_check(moving, attempt, tasks, now)
         timeout = UPDATE_TIMEOUT if is_unchecked and moving.overlay_nodes else BEGIN_TIMEOUT
         is_open = is_unchecked or bool(doubled_slots(tasks))
         if is_open and not is_temporary and now < api.after(attempt.ended_at or now, timeout):
             self._read_later(moving, now, now)
             return
         self._return_to_waiting(moving, now)
-        yield from report_further_stops(self._view, stopped)
+        yield from report_further_stops(self._view, moving, attempt, tasks, now)
         if isinstance(attempt, LoginProbe) and attempt.why is None:
             moving.is_probed = True
         elif isinstance(attempt, SlotRefill):

@@ -16,6 +16,7 @@ from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, 
 from swarmlab.attached_swarm.replica_returns import ReplicaReturns
 from swarmlab.attached_swarm.spec_edits import Json, find_live, is_running
 from swarmlab.component import Effect, PostEvent, Record
+from swarmlab.docker_json import TaskReader
 from swarmlab.manager.moves import (
     MOVE_BEGUN,
     MOVE_FAILED,
@@ -26,11 +27,15 @@ from swarmlab.manager.moves import (
     MoveBegun,
     MoveEnded,
     TaskDisturbed,
+    UnplannedMove,
     move_record,
 )
 from swarmlab.manager.rebalancer.state import load_state
+from swarmlab.manager.task_states import newest_task
 from swarmlab.plugin import Move
 from swarmlab.store import Snapshot
+
+_SECOND_MOVE = "a new leader of the swarm has moved it together with another task"
 
 
 class MoveState(Enum):
@@ -121,11 +126,25 @@ def report_unwatched_stops(
             yield from report_stop(view, task, side_effects.NODE_WRITTEN)
 
 
-def report_further_stops(view: Snapshot, stopped: Iterable[api.TaskId]) -> Iterator[Effect]:
-    """Report the tasks of `find_further_stops`, unless a drain or the loss of their node has stopped them."""
-    for task in filter(None, map(view.task, stopped)):
-        if api.hosts_tasks(view.node(task.node_id)):
-            yield from report_stop(view, task, side_effects.TEMPORARY_SPEC)
+def report_further_stops(
+    view: Snapshot, moving: ServiceMove, attempt: MoveAttempt, tasks: Sequence[Json], now: api.Instant
+) -> Iterator[Effect]:
+    """Report the tasks of `find_further_stops`, unless a drain or the loss of their node has stopped them.
+
+    Their replicas count as moved, so they return if they fail on their new node.
+    """
+    service = view.service(moving.id)
+    for old in TaskReader()(side_effects.find_further_stops(attempt, tasks), {moving.id: service} if service else {}):
+        if not api.hosts_tasks(view.node(old.node_id)):
+            continue
+        yield from report_stop(view, old, side_effects.TEMPORARY_SPEC)
+        placed = [task for task in view.tasks_of(moving.id) if task.slot == old.slot and task.node_id]
+        new = newest_task(placed)
+        if new is not None and new.node_id != old.node_id:
+            move = Move(old.id, new.node_id, _SECOND_MOVE, service=moving.id, slot=old.slot, source=old.node_id)
+            yield PostEvent(REBALANCER, UnplannedMove(move, new.id))
+            if any(task.node_id == new.node_id and task.status.state == api.TaskState.FAILED for task in placed):
+                moving.returns.add(move, now)
 
 
 def report_refusal(moving: ServiceMove, why: api.Reason, scope: FailureScope = "") -> Iterator[Effect]:

@@ -1,12 +1,11 @@
 """What a move in a Docker Swarm may do to other tasks than the one that moves."""
 
 from collections.abc import Iterator, Sequence
-from datetime import datetime
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm.move_attempt import FAILURES, MoveAttempt, TaskEviction
+from swarmlab.attached_swarm.move_attempt import FAILURES, MoveAttempt, TaskEviction, creation_time
 from swarmlab.attached_swarm.node_marks import SOURCE
 from swarmlab.attached_swarm.spec_edits import (
     EVICT,
@@ -95,20 +94,23 @@ def find_unwatched_stops(view: Snapshot, spec: Json | None, tasks: Sequence[Json
                 yield task
 
 
-def find_further_stops(attempt: MoveAttempt, tasks: Sequence[Json]) -> list[api.TaskId]:
-    """Return the tasks of a marked source that a move which stops first has replaced after its first one.
+def find_further_stops(attempt: MoveAttempt, tasks: Sequence[Json]) -> Iterator[Json]:
+    """Yield the tasks of a marked source that a move has replaced after its first one, as they were last read.
 
     A new leader replaces one more if it still finds the mark.
     """
-    if not isinstance(attempt, TaskEviction) or attempt.order == START_FIRST:
-        return []
+    if not isinstance(attempt, TaskEviction):
+        return
     parts = read_label(attempt.written)
     if parts is None or parts.constraint.startswith(EXCLUDED):
-        return []
-    created = sorted(_created_for(attempt.written, tasks), key=lambda task: datetime.fromisoformat(task["CreatedAt"]))
-    replaced = (_find_predecessor(task, tasks) for task in created if not replaces_other_version(task, tasks))
-    on_source = (old for old in replaced if old and old not in created and old.get("NodeID") == attempt.source)
-    return [old["ID"] for old in on_source if old["Status"]["State"] not in FAILURES][1:]
+        return
+    known, live = [*attempt.known_tasks.values()], {task["ID"] for task in find_live(tasks)}
+    created = sorted(_created_for(attempt.written, known), key=creation_time)
+    pairs = ((_find_predecessor(new, known), new) for new in created if not replaces_other_version(new, known))
+    on_source = ((old, new) for old, new in pairs if old and old not in created and old.get("NodeID") == attempt.source)
+    for old, new in [(old, new) for old, new in on_source if old["Status"]["State"] not in FAILURES][1:]:
+        if old["ID"] not in live and (attempt.order != START_FIRST or new.get("NodeID")):
+            yield old
 
 
 def _created_for(spec: Json, tasks: Sequence[Json]) -> list[Json]:
@@ -124,10 +126,10 @@ def _is_stopped_by_check(task: api.Task, view: Snapshot) -> bool:
     return is_global and is_stopped and api.hosts_tasks(view.node(task.node_id))
 
 
-def is_cut_short(service: Json, tasks: Sequence[Json], attempt: MoveAttempt | None) -> bool:
+def is_cut_short(view: Snapshot, service: Json, tasks: Sequence[Json], attempt: MoveAttempt | None) -> bool:
     """Return whether a start-first move has only its starting task left. A rollback to its spec may follow its end."""
     if attempt is not None and attempt.is_cut_short(tasks):
-        return True
+        return api.hosts_tasks(view.node(attempt.known_tasks[attempt.old]["NodeID"]))
     parts, placement = read_label(service["Spec"]), service["Spec"]["TaskTemplate"].get("Placement")
     if parts is None or (parts.kind, parts.order) != (EVICT, START_FIRST) or "rollback" not in update_state(service):
         return False
@@ -135,7 +137,8 @@ def is_cut_short(service: Json, tasks: Sequence[Json], attempt: MoveAttempt | No
     moved = (task for task in live if task["Spec"].get("Placement") == placement)
     starting = {task.get("Slot") for task in moved if not replaces_other_version(task, tasks)}
     starting -= {task.get("Slot") for task in live if is_running(task)}
-    return any(task.get("Slot") in starting and task.get("NodeID") == parts.source for task in tasks)
+    has_left = any(task.get("Slot") in starting and task.get("NodeID") == parts.source for task in tasks)
+    return has_left and api.hosts_tasks(view.node(parts.source))
 
 
 def replaces_other_version(task: Json, tasks: Sequence[Json]) -> bool:
@@ -146,7 +149,7 @@ def replaces_other_version(task: Json, tasks: Sequence[Json]) -> bool:
 
 def _find_predecessor(task: Json, tasks: Sequence[Json]) -> Json | None:
     slot = (each for each in tasks if each.get("Slot") == task.get("Slot"))
-    by_age = sorted(slot, key=lambda each: (datetime.fromisoformat(each["CreatedAt"]), each is not task))
+    by_age = sorted(slot, key=lambda each: (creation_time(each), each is not task))
     place = by_age.index(task)
     return by_age[place - 1] if place else None
 

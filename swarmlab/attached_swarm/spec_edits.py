@@ -186,7 +186,8 @@ def find_release(service: Json, tasks: Sequence[Json]) -> Json | None:
     stuck = [task for task in find_live(tasks) if not task.get("NodeID") and task["Spec"].get("Placement") != placement]
     if placement is None or len(stuck) < 2 or has_older_tasks(service, tasks):
         return None
-    return to_closing_spec({**service, "Spec": spec}, (), STOP_FIRST)
+    # An update may copy this order. With start-first, one write adds the new task, and the next removes the stuck one.
+    return to_closing_spec({**service, "Spec": spec}, (), (spec.get("UpdateConfig") or {}).get("Order") or STOP_FIRST)
 
 
 def _to_temporary(

@@ -12,6 +12,7 @@ Swarm, `PodMover` on Kubernetes. The rebalancer knows only its name, and the fol
 | it fails in its cool-down, and its state does not show that | reports it | `NewTaskFailed` |
 | others have made the plan obsolete | requests another | `PlanOutdated` |
 | a write has disturbed another task, or may have | halts all moves | `TaskDisturbed` |
+| that task has got another node | has it followed like a moved one | `UnplannedMove` |
 | on `ReturnRequested` | starts a replica that a failed move has cost on its former node | |
 
 Promises are in the store because plans are also made in other processes: for the page, in shadow, and in a replay.
@@ -171,6 +172,13 @@ class TaskDisturbed(Event, frozen=True):
     """
 
     why: str
+
+
+class UnplannedMove(Event, frozen=True):
+    """A write of the mover has also moved this task. It counts for the budgets, and has a cool-down."""
+
+    move: Move
+    new: api.TaskId
 
 
 def move_record(name: str, move: Move, new: api.Task | None, old: api.Task | None, **more: str | float) -> Record:

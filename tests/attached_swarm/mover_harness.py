@@ -41,6 +41,7 @@ from swarmlab.manager.moves import (
     PlanOutdated,
     ReturnRequested,
     TaskDisturbed,
+    UnplannedMove,
     update_order,
 )
 from swarmlab.manager.rebalancer.state import configure_start, encode_state, restore_state
@@ -241,7 +242,7 @@ class MoverHarness:
                 self.begun.append(move)
             case PostEvent("rebalancer", MoveEnded() as ended):
                 self._on_ended(ended)
-            case PostEvent("rebalancer", PlanOutdated()):
+            case PostEvent("rebalancer", PlanOutdated() | UnplannedMove()):
                 pass
             case PostEvent("rebalancer", TaskDisturbed(why)):
                 self.disturbed.append(why)

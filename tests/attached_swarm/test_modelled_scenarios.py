@@ -15,6 +15,11 @@ def test_no_scenario_does_harm(seed: int) -> None:
     assert run.run() == [], "\n".join(run.history.lines)
 
 
+@pytest.mark.parametrize("number", [3218, 5719], ids=["an election ends a broken update", "an update copies a release"])
+def test_a_rare_scenario_does_no_harm(number: int) -> None:
+    test_no_scenario_does_harm(number)
+
+
 #: {rule: (the harm without it, the first seed that shows this, its function)}. Later seeds are tried, too.
 RULES = {
     "copied updates": ("a broken deployment", 5, (copied_updates, "to_reverted_spec")),

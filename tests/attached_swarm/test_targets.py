@@ -208,9 +208,33 @@ def test_a_second_task_that_a_new_leader_stops_halts_the_moves(is_killed, before
     assert (sum(swarm.spread("site")), swarm.marked) == (4, {})
 
 
+@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("away", [5, 20, 40, 90])
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_the_second_replica_of_a_new_leader_returns_if_it_crashes(order: str, away: int, seed: int) -> None:
+    policy = {"Condition": "any", "MaxAttempts": 1, "Delay": api.SECOND}
+    swarm, attached = _begin_move(order, seed, replicas=3, RestartPolicy=policy)
+    swarm.images["v2"] = ImageModel(start=5, dies_on={"b": 7})
+    first = {task["ID"] for task in swarm.live("site")}
+    _run_unattached(swarm, 1)
+    swarm.change_leader()
+    _run_unattached(swarm, away)
+    for slot in (1, 2, 3):  # With this policy, Docker keeps two tasks of a slot.
+        history = sorted((task["CreatedAt"], task["ID"]) for task in swarm.tasks_of("site") if task["Slot"] == slot)
+        for _, key in history[:-2]:
+            if swarm.tasks[key]["Status"]["State"] in ("failed", "shutdown"):
+                del swarm.tasks[key]
+    attached.run(120)
+    assert swarm.spread("site") == (3, 0)
+    reported = {each["task"] for name in ("move-begun", "task-replaced") for each in attached.fields_of(name)}
+    assert first - {task["ID"] for task in swarm.live("site")} <= reported
+
+
 @pytest.mark.parametrize("seconds", [0, 0.5, 3])
-def test_the_loss_of_the_source_halts_nothing(seconds: float) -> None:
-    swarm, attached = _begin_move("stop-first")
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_the_loss_of_the_source_halts_nothing(order: str, seconds: float) -> None:
+    swarm, attached = _begin_move(order)
+    swarm.images["v2"] = ImageModel(start=5, stop=10)
     attached.run(seconds)
     swarm.cut_power("a")
     attached.run(90)
@@ -244,11 +268,11 @@ def test_a_replica_returns_although_the_probe_starts_it_on_the_target_again(seed
     assert swarm.spread("site") == (3, 0)
 
 
-def _begin_move(order: str, seed: int = 0, replicas: int = 4) -> tuple[SwarmKitModel, AttachedHarness]:
+def _begin_move(order: str, seed: int = 0, replicas: int = 4, **template) -> tuple[SwarmKitModel, AttachedHarness]:
     """Run until the temporary spec is written. Any mark is still there."""
     swarm = SwarmKitModel("a", "b", seed=seed)
     swarm.images["v2"] = ImageModel(stop=10)
-    swarm.create("site", replicas, 0)
+    swarm.create("site", replicas, 0, **template)
     swarm.create("pinned", 1, 0, Placement={"Constraints": ["node.id==a"]})
     swarm.services["site"]["Spec"]["Labels"]["swarmlab.rebalance.order"] = order
     attached = AttachedHarness(swarm, {"mode": "auto", "allow": "one-replica"})

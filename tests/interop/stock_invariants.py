@@ -34,6 +34,8 @@ class Excuse(Enum):
     NO_RESTARTS = "a lost node uses up the restarts of a replica"
     # a_paused_update_leaves_two_tasks_in_a_slot
     DOUBLED = "a slot keeps two tasks if a lost node pauses an update that starts first"
+    # the_version_for_rollbacks_cannot_be_written, and any_write_resumes_a_paused_update
+    PAUSED_REMAINS = "the spec for rollbacks stays temporary while a lost node has paused a deployment"
     # only_a_pause_protects_excluded_tasks
     PAUSE = "a node stays paused while swarmlab reaches no leader"
     # No limit of Docker: the scenario crashes that task. The replica has to run in the end.
@@ -236,12 +238,13 @@ class StockInvariants:
         name, version = service.name, self.deployed.get(service.name, FIRST)
         spec, previous = swarm.services[name]["Spec"], swarm.services[name].get("PreviousSpec")
         first = self._first.services[name]["Spec"]
+        on_lost = self._seen_on(swarm, name, self.lost)
         for each in filter(None, (spec, previous)):
-            if _to_settings(each) != _to_settings(first):
+            must_stay = each is previous and on_lost and (version, swarm.update_state(name)) == (GOOD, "paused")
+            if _to_settings(each) != _to_settings(first) and not self._excuses(Excuse.PAUSED_REMAINS, name, must_stay):
                 yield f"something is left: {name} has {_to_settings(each)}"
         if swarm.update_state(name) in ("updating", "rollback_started"):
             yield f"an update does not end: {name}"
-        on_lost = self._seen_on(swarm, name, self.lost)
         wanted, running = GOOD if version == GOOD else FIRST, swarm.running(name)
         seen = {version_of(spec["TaskTemplate"]), *(version_of(task["Spec"]) for task in running)}
         has_failed = any(version_of(task["Spec"]) == GOOD for task in on_lost)

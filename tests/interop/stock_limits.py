@@ -56,6 +56,17 @@ def the_version_for_rollbacks_cannot_be_written(stage: Stage) -> None:
     stage.swarm.docker("service", "rm", "web")
 
 
+def any_write_resumes_a_paused_update(stage: Stage) -> None:
+    stage.steps.step("the same spec is written while a broken update is paused")
+    stage.create("web", 2, "--update-order=stop-first", "--restart-delay=1h")
+    _update(stage, "--entrypoint=missing", "--update-delay=5s")
+    until(lambda: stage.read("web").get("UpdateStatus", {}).get("State") == "paused", what="the update pauses")
+    stage.steps.checked(sum(stage.swarm.spread("web")) == 1, "one replica still runs")
+    _update(stage)
+    until(lambda: not any(stage.swarm.spread("web")), what="Docker stops the second replica")
+    stage.swarm.docker("service", "rm", "web")
+
+
 def only_a_pause_protects_excluded_tasks(stage: Stage) -> None:
     swarm = stage.swarm
     stage.steps.step("a node changes while a constraint excludes it")
@@ -157,6 +168,7 @@ CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     a_rollback_keeps_a_task_that_does_not_run,
     an_update_does_not_count_missing_replicas,
     the_version_for_rollbacks_cannot_be_written,
+    any_write_resumes_a_paused_update,
     only_a_pause_protects_excluded_tasks,
     a_new_leader_begins_each_update_again,
     a_lost_node_fails_an_update_and_uses_up_restarts,

@@ -25,6 +25,7 @@ from swarmlab.manager.moves import (
     MovesRequested,
     NewTaskFailed,
     ReturnRequested,
+    UnplannedMove,
     disruptions_allowed,
     is_being_updated,
     is_healthy,
@@ -332,6 +333,11 @@ class PlanExecutor:
             if self.execution.planned_tasks:
                 changes = {"task": actual.task, "slot": actual.slot, "target": actual.to, "new_task": event.new}
                 self.state_writer.enqueue(lambda state: state.with_last_move(planned.task, **changes))
+
+    def on_unplanned(self, event: UnplannedMove, context: VettingContext) -> None:
+        """Store a move that no plan has requested."""
+        record = replace(_to_record(event.move, context), new_task=event.new)
+        self.state_writer.enqueue(lambda state: state.with_moves((record,), context.now))
 
     def on_ended(self, event: MoveEnded, context: VettingContext) -> Iterator[Effect]:
         """Fail the move, or begin its monitor."""

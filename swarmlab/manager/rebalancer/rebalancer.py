@@ -53,6 +53,7 @@ from swarmlab.manager.moves import (
     NewTaskFailed,
     PlanOutdated,
     TaskDisturbed,
+    UnplannedMove,
     load_promise,
     promise_id,
 )
@@ -247,6 +248,8 @@ class Rebalancer:
                 self.plan_executor.on_queued(tasks)
             case MoveBegun():
                 self.plan_executor.on_begun(event)
+            case UnplannedMove():
+                self.plan_executor.on_unplanned(event, self._context(now))
             case MoveEnded():
                 return self._run_executor(self.plan_executor.on_ended(event, self._context(now)), now)
             case NewTaskFailed():
