@@ -62,8 +62,15 @@ def any_write_resumes_a_paused_update(stage: Stage) -> None:
     _update(stage, "--entrypoint=missing", "--update-delay=5s")
     until(lambda: stage.read("web").get("UpdateStatus", {}).get("State") == "paused", what="the update pauses")
     stage.steps.checked(sum(stage.swarm.spread("web")) == 1, "one replica still runs")
-    _update(stage)
-    until(lambda: not any(stage.swarm.spread("web")), what="Docker stops the second replica")
+
+    def is_down_after_write() -> bool:
+        if not any(stage.swarm.spread("web")):
+            return True
+        # Docker ignores the same spec until the delay of the paused update is over.
+        _update(stage)
+        return False
+
+    until(is_down_after_write, what="Docker stops the second replica")
     stage.swarm.docker("service", "rm", "web")
 
 
