@@ -17,7 +17,7 @@ from typing import NamedTuple
 from msgspec import Struct, field
 
 from swarmlab import api
-from swarmlab.attached_swarm.move_attempt import BEGIN_TIMEOUT, MoveAttempt, has_stopped, to_attempt
+from swarmlab.attached_swarm.move_attempt import BEGIN_TIMEOUT, FAILURES, MoveAttempt, has_stopped, to_attempt
 from swarmlab.attached_swarm.side_effects import replaces_other_version
 from swarmlab.attached_swarm.spec_edits import (
     BUSY,
@@ -67,6 +67,8 @@ class ReplicaReturns(Struct):
     moves: dict[int, Move] = field(default_factory=dict)
     #: Of several such replicas on one node, SwarmKit chooses one for each write. So the writes are counted.
     writes_left: int = 0
+    #: Other slots that have failed on a target. SwarmKit may choose them, too, so each allows one more write.
+    rival_slots: set[int] = field(default_factory=set)
     failed_at: api.Instant = api.Instant(0)
     #: The registry login was tested for one of these returns.
     has_probed: bool = False
@@ -77,7 +79,10 @@ class ReplicaReturns(Struct):
 
     def next_step(self, view: Snapshot, service: Json, tasks: Sequence[Json], now: api.Instant) -> ReturnStep | None:
         """Return the next step of the table above. If there is none, forget the moves."""
-        moves = self.moves.values() if self.writes_left > 0 else ()
+        targets = {move.to for move in self.moves.values()}
+        failed = (task for task in tasks if task.get("NodeID") in targets and task["Status"]["State"] in FAILURES)
+        self.rival_slots |= {task["Slot"] for task in failed} - self.moves.keys()
+        moves = self.moves.values() if self.writes_left + len(self.rival_slots) > 0 else ()
         if _is_undecided(moves, tasks) and now < api.after(self.failed_at, BEGIN_TIMEOUT):
             return ReturnStep()
         if spec := next(filter(None, (_find_return(view, move, service, tasks) for move in moves)), None):

@@ -431,7 +431,7 @@ class SwarmKitModel:
             self.services[name]["PreviousSpec"] = None
         elif updater.config.get("FailureAction", "pause") != "continue" and self._state(name):
             updater.slots.clear()
-            self._set_state(name, "paused")
+            self._set_state(name, "rollback_paused" if self._state(name).startswith("rollback") else "paused")
         self._pause_worker(updater)
 
     def _pause_worker(self, updater: Updater) -> None:

@@ -15,7 +15,16 @@ def test_no_scenario_does_harm(seed: int) -> None:
     assert run.run() == [], "\n".join(run.history.lines)
 
 
-@pytest.mark.parametrize("number", [3218, 5719], ids=["an election ends a broken update", "an update copies a release"])
+#: {what happens: its seed}
+RARE = {
+    "an election ends a broken update": 3218,
+    "an update copies the spec that frees stuck restarts": 5719,
+    "a return replaces another replica of the target": 4978,
+    "a return has to wait for another replica of the target": 3107,
+}
+
+
+@pytest.mark.parametrize("number", RARE.values(), ids=RARE)
 def test_a_rare_scenario_does_no_harm(number: int) -> None:
     test_no_scenario_does_harm(number)
 

@@ -175,7 +175,10 @@ class StockInvariants:
         missing = set(range(1, service.replicas + 1)) - _to_slots(swarm.running(name))
         missing -= _to_slots(self._seen_on(swarm, name, self.lost)) | {self.early_stops.get(name)}
         doomed = self._seen_on(swarm, name, {service.fatal_worker})
-        crashed = (task for task in doomed if task["Status"]["State"] == "failed")
+        # Docker may delete a crashed task between two readings.
+        present = {task["ID"] for task in tasks}
+        deleted = (task for task in doomed if task["DesiredState"] == "running" and task["ID"] not in present)
+        crashed = (*deleted, *(task for task in doomed if task["Status"]["State"] == "failed"))
         if self._excuses(Excuse.LATE_CRASH, name, late := missing & _to_slots(crashed)):
             missing -= late
         moving = missing & _to_slots(task for task in tasks if task["Spec"]["Placement"].get("Constraints"))
@@ -218,7 +221,8 @@ class StockInvariants:
         is_watched = not (self.has_new_leader or self.was_killed or self._scenario.manager in self.lost)
         broken = (each for each in self._scenario.services if self.deployed.get(each.name) == BROKEN)
         has_failures = self.has_new_leader or any(each.failure_action == "rollback" for each in broken)
-        has_failures |= bool(self.lost) and not is_watched
+        # What a deployment stops after the loss of a node can look like the work of a move.
+        has_failures |= bool(self.lost) and (not is_watched or bool(self.deployed))
         if has_halted and not has_failures:
             yield "swarmlab halts without a cause"
         if self.early_stops and is_watched and not has_halted:

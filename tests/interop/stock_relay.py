@@ -5,6 +5,7 @@ import re
 import socket
 import socketserver
 import threading
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -25,7 +26,8 @@ class DockerRelay(socketserver.ThreadingUnixStreamServer):
         super().__init__(str(path), socketserver.BaseRequestHandler)
         self._engine, self._on_write = engine, on_write
         #: How often the client has listed the nodes. swarmlab does that every 2 s, so this is a clock of its speed.
-        self.readings = 0
+        #: It also lists them after each event, so at most one reading a second counts.
+        self.readings, self._counted_at = 0, 0.0
 
     @contextlib.contextmanager
     def serving(self) -> Iterator[None]:
@@ -40,7 +42,8 @@ class DockerRelay(socketserver.ThreadingUnixStreamServer):
         unanswered: list[str] = []
 
         def on_request(data: bytes) -> None:
-            self.readings += bool(_NODE_LIST.match(data))
+            if _NODE_LIST.match(data) and time.monotonic() >= self._counted_at + 1:
+                self.readings, self._counted_at = self.readings + 1, time.monotonic()
             if write := _WRITE.match(data):
                 self._on_write(write[1].decode(), False)
                 unanswered.append(write[1].decode())

@@ -329,7 +329,7 @@ class Rebalancer:
 
     def _on_commit(self, changes: Sequence[api.Change], now: api.Instant) -> Iterator[Effect]:
         busy = self._is_busy
-        nodes = moves = state_changed = False
+        nodes = moves = state_changed = may_return = False
         flapping, due = self.flapping, self._triggers.has_pending
         watching = self.is_automatic or busy
         for change in changes:
@@ -339,6 +339,7 @@ class Rebalancer:
                         yield from self._set_room_timer(api.after(now, self._settle))
                     if self.state.made and _ended(change):
                         yield from self._check_held_moves(task, now)
+                        may_return |= self._has_blocked_returns(task)
                     if not watching:
                         continue
                     if self._executor is not None and self._executor.is_part(task):
@@ -368,7 +369,7 @@ class Rebalancer:
                     pass
         if state_changed:
             yield from self._reload_state(now)
-        if nodes and self.state.failures and any(map(_opens_node, changes)):
+        if may_return or (nodes and self.state.failures and any(map(_opens_node, changes))):
             yield from self._check_lost_replicas(now)
         if nodes:
             yield from self._report_flapping(flapping)
@@ -387,6 +388,15 @@ class Rebalancer:
                 )
                 yield Record("node-flapping", {"node": node, "reason": why})
         self._save_flapping(before)
+
+    def _has_blocked_returns(self, task: api.Task) -> bool:
+        """Return whether this task, which has not moved, kept a Docker Swarm from excluding a failed target."""
+        service, state = task.service_id, self.state
+        return (
+            any((each.service, each.target) == (service, task.node_id) for each in state.failures)
+            and all((each.service, each.slot, each.target) != (service, task.slot, task.node_id) for each in state.made)
+            and load_promise(self._view, service).edits_placement
+        )
 
     def _check_lost_replicas(self, now: api.Instant) -> Iterator[Effect]:
         """Bring back the replicas that failed while no rebalancer ran, or while no node could take them."""
