@@ -8,7 +8,7 @@ write, and takes a task that appears later in a fitting slot for the new one. It
 | `TaskEviction` | the spec `EVICT` | the new task runs on another node, and the old one is no longer to run |
 | `TaskRemoval` | the removal of a task | the same holds |
 | `LoginProbe` | the spec `PROBE` | no new task has appeared for `PROBE_TIME` |
-| `ReplicaReturn` | the spec `RETURN` | each replica has a task on an allowed node; it never reports a failure |
+| `ReplicaReturn` | the spec `RETURN` | a new task has a node, or none is needed; it never reports a failure |
 | `SlotRefill` | a rollback; see `replica_returns` | that is over, and each replica has a node; it never fails |
 
 Each attempt has a timeout, so it ends as long as the service can be read. `to_attempt` needs only the temporary spec
@@ -239,7 +239,7 @@ class LoginProbe(MoveAttempt):
 
 
 class ReplicaReturn(MoveAttempt):
-    """The replacement of a failed move's task. It is over once each replica has a task on an allowed node."""
+    """The replacement of a failed move's task. It is over once the new task has a node, or none is needed."""
 
     def __init__(self, spec: Json, tasks: Sequence[Json], now: api.Instant) -> None:
         super().__init__(find_label(spec), STOP_FIRST, tasks, now)
@@ -250,6 +250,9 @@ class ReplicaReturn(MoveAttempt):
         live = find_live(tasks)
         is_done = all((task.get("NodeID") or "") not in self._wrong_nodes for task in live)
         is_done = is_done and len(live) >= service["Spec"]["Mode"]["Replicated"]["Replicas"]
+        # SwarmKit replaces no second task. One that goes on to run on the excluded node would stop if the node changed.
+        has_replaced = any(task["ID"] not in self._earlier_tasks and task.get("NodeID") for task in live)
+        is_done = is_done or (has_replaced and not doubled_slots(tasks))
         if is_done or find_label(service["Spec"]) != self.label or api.between(self.begun_at, now) > BEGIN_TIMEOUT:
             self.end(now)
 

@@ -268,6 +268,24 @@ def test_a_replica_returns_although_the_probe_starts_it_on_the_target_again(seed
     assert swarm.spread("site") == (3, 0)
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_a_return_excludes_the_target_only_for_a_moment(seed: int) -> None:
+    """Two replicas have failed there, and one write brings only one of them back."""
+    swarm = SwarmKitModel("a", "b", seed=seed)
+    swarm.images["v2"] = ImageModel(dies_on={"b": 40})
+    swarm.create("site", 4, 0, RestartPolicy={"Condition": "any", "Delay": api.MINUTE})
+    swarm.services["site"]["Spec"]["Labels"]["swarmlab.rebalance.order"] = "start-first"
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    attached.run(30)
+    assert swarm.spread("site") == (2, 2)
+    excluded_seconds = 0.0
+    for _ in range(400):
+        attached.run(0.25)
+        excluded_seconds += 0.25 * ("node.id!=b" in str(swarm.services["site"]["Spec"]["TaskTemplate"]))
+    assert (swarm.spread("site"), len(attached.fields_of("moved"))) == ((4, 0), 2)
+    assert 0 < excluded_seconds < 2
+
+
 def _begin_move(order: str, seed: int = 0, replicas: int = 4, **template) -> tuple[SwarmKitModel, AttachedHarness]:
     """Run until the temporary spec is written. Any mark is still there."""
     swarm = SwarmKitModel("a", "b", seed=seed)
