@@ -24,9 +24,9 @@ EXPORTED_BY = {
     "node": "each node",
     "manager": "each manager",
     "leader": "the leader",
-    "run": "simulated runs",
+    "run": "simulated runs and shadows",
     "attach": "`swarmlab attach`",
-    "arm": "simulated runs, and by the leader of a live cluster",
+    "arm": "simulated runs, shadows and the leader of a live cluster",
 }
 #: {heading of a group of series: the text before its table}, where the exporter alone says too little.
 INTRODUCTIONS = {

@@ -73,7 +73,7 @@ class MoveAttempt(ABC):
         self.why: api.Reason | None = None
         self.scope: FailureScope = ""
         self._earlier_tasks = {task["ID"] for task in tasks}
-        #: {id: task} of all readings. Of a slot with `max_attempts`, Docker keeps only the last tasks.
+        #: {id: task} of those before the write, or during the mark. Docker may delete a task soon after its end.
         self.known_tasks = {task["ID"]: task for task in tasks}
 
     @abstractmethod
@@ -150,6 +150,12 @@ class TaskEviction(MoveAttempt):
         #: The temporary spec, as it was first read, and when the new task first ran beside the old one.
         self._spec: Json | None = None
         self._both_run_since: api.Instant | None = None
+        self._was_marked = True
+
+    def remember(self, tasks: Sequence[Json], *, is_marked: bool) -> None:
+        """Update `known_tasks`. A task that appears later than the first reading after the mark is not the move's."""
+        self.known_tasks |= {task["ID"]: task for task in tasks if self._was_marked or task["ID"] in self.known_tasks}
+        self._was_marked &= is_marked
 
     def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
         if not self.new:

@@ -377,8 +377,8 @@ class SwarmMover:
             moving.returns.moves.clear()
             yield from report_refusal(moving, why, "service")
         moving.error = ""
-        if moving.attempt is not None:
-            moving.attempt.known_tasks |= {task["ID"]: task for task in tasks}
+        if isinstance(attempt := moving.attempt, TaskEviction):
+            attempt.remember(tasks, is_marked=self._marks.holder == moving.id or self._marks.is_marked(attempt.source))
         if side_effects.is_cut_short(self._view, service, tasks, moving.attempt):
             name = service["Spec"]["Name"]
             yield PostEvent(REBALANCER, TaskDisturbed(f"Docker has stopped a task of {name}: {side_effects.CUT_SHORT}"))
@@ -465,6 +465,8 @@ class SwarmMover:
         is_deployed = parts is not None and parts.digest not in ("", to_digest(service["Spec"]["TaskTemplate"]))
         # A new leader calls an update complete before its task runs. The owner may still need the rollback.
         is_unproven = is_deployed and bool(live := find_live(tasks)) and not any(map(is_running, live))
+        if spec is not None and is_unproven:  # That may last for ever, so the process does not wait for it.
+            moving.has_written = False
         if spec is None or is_unproven:
             yield from report_refusal(moving, _UPDATING)
             self._readings.schedule(moving.id, api.after(now, POLL_INTERVAL if moving.has_written else RETRY_INTERVAL))

@@ -91,6 +91,7 @@ class ReplicaReturns(Struct):
         if lost := _find_refill(view, moves, service, tasks):
             return _prepare_rollback(view, lost, service, tasks, now) or ReturnStep(refill=lost)
         self.moves.clear()
+        self.rival_slots.clear()
         return None
 
 

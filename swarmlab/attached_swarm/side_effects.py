@@ -109,7 +109,8 @@ def find_further_stops(attempt: MoveAttempt, tasks: Sequence[Json]) -> Iterator[
     pairs = ((_find_predecessor(new, known), new) for new in created if not replaces_other_version(new, known))
     on_source = ((old, new) for old, new in pairs if old and old not in created and old.get("NodeID") == attempt.source)
     for old, new in [(old, new) for old, new in on_source if old["Status"]["State"] not in FAILURES][1:]:
-        if old["ID"] not in live and (attempt.order != START_FIRST or new.get("NodeID")):
+        is_stopped = old["ID"] not in live and old["DesiredState"] != "remove"
+        if is_stopped and (attempt.order != START_FIRST or new.get("NodeID")):
             yield old
 
 

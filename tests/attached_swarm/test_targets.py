@@ -286,6 +286,37 @@ def test_a_return_excludes_the_target_only_for_a_moment(seed: int) -> None:
     assert 0 < excluded_seconds < 2
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_tasks_that_crash_on_all_nodes_cause_few_returns(seed: int) -> None:
+    swarm = SwarmKitModel("a", "b", seed=seed)
+    service = swarm.services[swarm.create("site", 4, 1, RestartPolicy={"Condition": "any", "Delay": 5 * api.SECOND})]
+    service["Spec"]["Labels"]["swarmlab.rebalance.order"] = "start-first"
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    attached.run(30)
+    swarm.images["v2"], before = ImageModel(dies_on={"a": 3, "b": 3}), service["Version"]["Index"]
+    for task in swarm.live("site"):
+        if task["NodeID"] == "b":
+            swarm.crash(task)
+    attached.run(100)
+    assert 0 < service["Version"]["Index"] - before < 20
+
+
+@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_a_task_that_the_owner_removes_is_no_second_move(order: str, seed: int) -> None:
+    swarm, attached = _begin_move(order, seed)
+    swarm.images["v2"] = ImageModel(start=20)
+    attached.run(3)
+    swarm.edit("site", lambda spec: spec["Mode"]["Replicated"].update(Replicas=2))
+    _run_unattached(swarm, 1)
+    for task in swarm.tasks_of("site"):
+        if task["Slot"] not in {each["Slot"] for each in swarm.live("site")}:
+            del swarm.tasks[task["ID"]]
+    swarm.edit("site", lambda spec: spec["Mode"]["Replicated"].update(Replicas=4))
+    attached.run(90)
+    assert attached.core.rebalance_status().halted == ""
+
+
 def _begin_move(order: str, seed: int = 0, replicas: int = 4, **template) -> tuple[SwarmKitModel, AttachedHarness]:
     """Run until the temporary spec is written. Any mark is still there."""
     swarm = SwarmKitModel("a", "b", seed=seed)

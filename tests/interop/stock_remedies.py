@@ -207,6 +207,8 @@ def a_paused_rival_lets_a_task_move(stage: Stage) -> None:
     swarm.wait_spread("web", 3, 1, 1)
     swarm.docker("node", "update", "--availability=active", "--label-add=swarmlab.rebalance=never", "worker2")
     swarm.docker("node", "update", "--availability=active", "worker3")
+    # While the tasks are too young to move, the plan may name only the label.
+    until(lambda: "Docker might choose" in stage.swarmlab("rebalance", "plan"), what="the plan names the rival")
     type_remedy(stage, stage.settled_plan(), "docker node update --availability pause worker2")
     with stage.moving("web", 1, 2, 1, 2):
         stage.apply(1)

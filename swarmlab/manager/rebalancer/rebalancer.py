@@ -70,7 +70,7 @@ from swarmlab.manager.rebalancer.state import RESOURCE_ID, RebalancerState, load
 from swarmlab.manager.rebalancer.triggers import PendingTriggers, RoomQueue, waits_for_room
 from swarmlab.manager.scheduler.object_views import to_service_view
 from swarmlab.manager.scheduler.scheduler import fault_records
-from swarmlab.manager.task_states import has_stopped
+from swarmlab.manager.task_states import has_stopped, newest_task
 from swarmlab.plugin import Host, PluginError, Trigger
 from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
 
@@ -329,7 +329,7 @@ class Rebalancer:
 
     def _on_commit(self, changes: Sequence[api.Change], now: api.Instant) -> Iterator[Effect]:
         busy = self._is_busy
-        nodes = moves = state_changed = may_return = False
+        nodes = moves = state_changed = False
         flapping, due = self.flapping, self._triggers.has_pending
         watching = self.is_automatic or busy
         for change in changes:
@@ -339,7 +339,7 @@ class Rebalancer:
                         yield from self._set_room_timer(api.after(now, self._settle))
                     if self.state.made and _ended(change):
                         yield from self._check_held_moves(task, now)
-                        may_return |= self._has_blocked_returns(task)
+                        yield from self._check_blocked_returns(task, now)
                     if not watching:
                         continue
                     if self._executor is not None and self._executor.is_part(task):
@@ -369,7 +369,7 @@ class Rebalancer:
                     pass
         if state_changed:
             yield from self._reload_state(now)
-        if may_return or (nodes and self.state.failures and any(map(_opens_node, changes))):
+        if nodes and self.state.failures and any(map(_opens_node, changes)):
             yield from self._check_lost_replicas(now)
         if nodes:
             yield from self._report_flapping(flapping)
@@ -389,14 +389,15 @@ class Rebalancer:
                 yield Record("node-flapping", {"node": node, "reason": why})
         self._save_flapping(before)
 
-    def _has_blocked_returns(self, task: api.Task) -> bool:
-        """Return whether this task, which has not moved, kept a Docker Swarm from excluding a failed target."""
-        service, state = task.service_id, self.state
-        return (
-            any((each.service, each.target) == (service, task.node_id) for each in state.failures)
-            and all((each.service, each.slot, each.target) != (service, task.slot, task.node_id) for each in state.made)
-            and load_promise(self._view, service).edits_placement
-        )
+    def _check_blocked_returns(self, task: api.Task, now: api.Instant) -> Iterator[Effect]:
+        """Bring back the replicas that were given up beside this task. In a Docker Swarm, it was in their way."""
+        service, node, view = task.service_id, task.node_id, self._view
+        is_avoided = any((each.service, each.target) == (service, node) for each in self.state.failures)
+        if is_avoided and load_promise(view, service).edits_placement:
+            for lost in find_lost_replicas(self._context(now)):
+                last = newest_task([each for each in view.tasks_of(service) if each.slot == lost.slot])
+                if lost == last and lost.node_id == node and lost.slot != task.slot:
+                    yield from self._check_held_moves(lost, now)
 
     def _check_lost_replicas(self, now: api.Instant) -> Iterator[Effect]:
         """Bring back the replicas that failed while no rebalancer ran, or while no node could take them."""
