@@ -16,6 +16,18 @@ def _update(stage: Stage, *flags: str) -> None:
     stage.docker("service", "update", "--detach", "--no-resolve-image", *flags, "web")
 
 
+def _write_until(stage: Stage, holds: Callable[[], bool], what: str) -> None:
+    """Write the same spec until Docker acts on it. It ignores that spec while the last update has yet to end."""
+
+    def has_effect() -> bool:
+        if holds():
+            return True
+        _update(stage)
+        return False
+
+    until(has_effect, what=what)
+
+
 def _begin_replacement(stage: Stage) -> None:
     _update(stage, "--constraint-add=node.hostname!=worker1", "--replicas-max-per-node=1")
     until(lambda: "starting" in [task["Status"]["State"] for task in stage.swarm.live_tasks("web")], what="a start")
@@ -62,15 +74,7 @@ def any_write_resumes_a_paused_update(stage: Stage) -> None:
     _update(stage, "--entrypoint=missing", "--update-delay=5s")
     until(lambda: stage.read("web").get("UpdateStatus", {}).get("State") == "paused", what="the update pauses")
     stage.steps.checked(sum(stage.swarm.spread("web")) == 1, "one replica still runs")
-
-    def is_down_after_write() -> bool:
-        if not any(stage.swarm.spread("web")):
-            return True
-        # Docker ignores the same spec until the delay of the paused update is over.
-        _update(stage)
-        return False
-
-    until(is_down_after_write, what="Docker stops the second replica")
+    _write_until(stage, lambda: not any(stage.swarm.spread("web")), "Docker stops the second replica")
     stage.swarm.docker("service", "rm", "web")
 
 
@@ -138,7 +142,7 @@ def a_lost_node_fails_an_update_and_uses_up_restarts(stage: Stage) -> None:
     swarm.docker("service", "rm", "web", "once")
 
 
-def the_end_of_an_update_leaves_one_task_in_a_slot(stage: Stage) -> None:
+def a_write_after_an_update_leaves_one_task_in_a_slot(stage: Stage) -> None:
     swarm, target = stage.swarm, stage.swarm.hosts["worker3"]
     stage.steps.step("the node of the old task is lost while the new one starts")
     gate = "--health-cmd=test $NODE != worker3 -o -e /healthy"
@@ -150,7 +154,8 @@ def the_end_of_an_update_leaves_one_task_in_a_slot(stage: Stage) -> None:
     until(lambda: swarm.spread("web") == (0, 1, 0), what="Docker restarts the old task")
     target.docker("exec", target.docker("ps", "-qlf", "name=web"), "touch", "/healthy")
     until(lambda: stage.read("web")["UpdateStatus"]["State"] == "completed", what="the update ends")
-    until(lambda: len(swarm.live_tasks("web")) == 1, what="Docker keeps one of the two new tasks")
+    # The status "completed" is such a write, but Docker sometimes reads it before the update has ended.
+    _write_until(stage, lambda: len(swarm.live_tasks("web")) == 1, "Docker keeps one of the two new tasks")
     swarm.return_power("worker1")
     swarm.docker("service", "rm", "web")
 
@@ -179,6 +184,6 @@ CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     only_a_pause_protects_excluded_tasks,
     a_new_leader_begins_each_update_again,
     a_lost_node_fails_an_update_and_uses_up_restarts,
-    the_end_of_an_update_leaves_one_task_in_a_slot,
+    a_write_after_an_update_leaves_one_task_in_a_slot,
     a_paused_update_leaves_two_tasks_in_a_slot,
 )
