@@ -21,6 +21,8 @@ from interop.stock_harm import import_image
 from interop.stock_stage import Attached, Stage, attached
 from interop.stock_swarm import IMAGE, StockSwarm
 
+from swarmlab.attached_swarm.side_effects import CUT_SHORT
+
 #: GiB of the workers.
 MEMORY = (4, 16, 8)
 #: Writes a file of its own, and each second the time. It needs 2 s to end.
@@ -177,7 +179,14 @@ def nodes_die_and_return_under_auto(stage: Stage) -> None:
             time.sleep(rng.uniform(0, 15))
             versions[rng.choice([name for name in names if name not in STAYING])] += 1
             until(lambda: _deploy(stage, versions, *further) is None, what="the stack is deployed")
-        until(lambda: sorted(swarm.spread("lab_web")) == [2, 2, 2], 300, "web is even")
+
+        def is_even() -> bool:
+            # A deployment during a move can stop the old task early. swarmlab then has to halt.
+            if CUT_SHORT in json.loads(swarmlab("rebalance", "status", "-o", "json")).get("halted", ""):
+                steps.shown("swarmlab rebalance resume", swarmlab("rebalance", "resume"))
+            return sorted(swarm.spread("lab_web")) == [2, 2, 2]
+
+        until(is_even, 300, "web is even")
         swarmlab("rebalance", "pause")
         until(lambda: "under way" not in swarmlab("rebalance", "status"), what="the last plan ends")
         _check_reports(stage, swarmlab, rounds)
@@ -214,7 +223,8 @@ def _check_reports(stage: Stage, swarmlab: Attached, rounds: int) -> None:
     stage.steps.checked(
         rejected <= reported, f"{len(rejected)} other tasks were stopped for a mark, {len(reported)} reported"
     )
-    stage.steps.checked(swarmlab.events("rebalance-halted") == [], "the rebalancer has never halted")
+    halts = [each["reason"] for each in swarmlab.events("rebalance-halted")]
+    stage.steps.checked(all(CUT_SHORT in each for each in halts), f"only deployments have halted moves: {halts}")
 
 
 CHAPTERS: tuple[Callable[[Stage], None], ...] = (twelve_services_get_even, nodes_die_and_return_under_auto)
