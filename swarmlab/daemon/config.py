@@ -70,7 +70,7 @@ def resolve_addresses(config: DaemonConfig, listen: str = "", advertise: str = "
     """
     bound = _parse_own_address("listen address", listen or config.listen_addr or LISTEN)
     if bound.port == 0:
-        bound = bound._replace(port=_free_port(bound.host))
+        bound = bound._replace(port=_reserve_port(bound.host))
     wanted = advertise or config.advertise_addr
     if not wanted:
         host = default_host() if bound.is_wildcard else bound.host
@@ -117,33 +117,44 @@ def _parse_advertised(text: str, port: int) -> Address:
 def is_free(address: Address) -> bool:
     """Return whether a manager can listen on the address."""
     try:
-        return _free_port(address.host, address.port) > 0
-    except api.InvalidSpec:
+        check_listen_address(address)
+    except api.StateError:
         return False
+    return True
 
 
 def check_listen_address(address: Address, own_port: int | None = None) -> None:
     """Raise `StateError` if a manager cannot listen on the address. `own_port` is this node's, and counts as free."""
     try:
-        _probe_port(address.host, 0 if address.port == own_port else address.port)
+        with _open_probe(address.host) as probe:
+            probe.bind((address.host, 0 if address.port == own_port else address.port))
     except OSError as error:
         raise api.StateError(
             f"cannot listen on {address.text}: {error.strerror}; another address is set with --listen-addr"
         ) from error
 
 
-def _free_port(host: str, port: int = 0) -> int:
+def _reserve_port(host: str) -> int:
+    """Return a free port that the kernel chooses for no other socket during the next minute.
+
+    The manager listens only later. A closed connection holds the port until then (TIME_WAIT), and needs no open file.
+    """
     try:
-        return _probe_port(host, port)
+        with _open_probe(host) as server, _open_probe(host) as client:
+            server.bind((host, 0))
+            server.listen()
+            if client.connect_ex(server.getsockname()) == 0:  # A firewall may forbid that. The port is still free.
+                server.accept()[0].close()
+            return int(server.getsockname()[1])
     except OSError as error:
         raise api.InvalidSpec(f"listen address: {host!r}: {error.strerror}") from error
 
 
-def _probe_port(host: str, port: int) -> int:
-    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        probe.bind((host, port))
-        return int(probe.getsockname()[1])
+def _open_probe(host: str) -> socket.socket:
+    probe = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
+    probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    probe.settimeout(1)
+    return probe
 
 
 def default_host() -> str:

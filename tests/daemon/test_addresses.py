@@ -1,5 +1,6 @@
 """Listen address and advertised address of a node."""
 
+import socket
 from pathlib import Path
 
 import pytest
@@ -87,6 +88,16 @@ def test_port_0_is_a_free_one() -> None:
     bound, reached = resolve_addresses(config(listen_addr="127.0.0.1:0"))
     assert bound == reached
     assert bound.port > 0
+
+
+def test_no_other_socket_gets_the_chosen_port_before_the_manager_listens() -> None:
+    chosen = {resolve_addresses(config(listen_addr="127.0.0.1:0"))[0].port for _ in range(200)}
+    assert len(chosen) == 200
+    for _ in range(500):
+        with socket.create_server(("127.0.0.1", 0)) as other:
+            assert other.getsockname()[1] not in chosen
+    for port in chosen:
+        socket.create_server(("127.0.0.1", port)).close()
 
 
 @pytest.mark.parametrize("text", ["0.0.0.0", "[::]:2377", "manager.example"])
