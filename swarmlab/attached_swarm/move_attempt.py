@@ -7,7 +7,7 @@ write, and takes a task that appears later in a fitting slot for the new one. It
 |---|---|---|
 | `TaskEviction` | the spec `EVICT` | the new task runs on another node, and the old one is no longer to run |
 | `TaskRemoval` | the removal of a task | the same holds |
-| `LoginProbe` | the spec `PROBE` | no new task has appeared for `PROBE_TIME` |
+| `LoginProbe` | the spec `PROBE` | the tasks have stayed the same for `PROBE_TIME` |
 | `ReplicaReturn` | the spec `RETURN` | a new task has a node, or none is needed; it never reports a failure |
 | `SlotRefill` | a rollback; see `replica_returns` | that is over, and each replica has a node; it never fails |
 
@@ -151,6 +151,8 @@ class TaskEviction(MoveAttempt):
         self._spec: Json | None = None
         self._both_run_since: api.Instant | None = None
         self._was_marked = True
+        #: The source was down or drained at some time, which has stopped its tasks.
+        self.has_lost_source = False
 
     def remember(self, tasks: Sequence[Json], *, is_marked: bool) -> None:
         """Update `known_tasks`. A task that appears later than the first reading after the mark is not the move's."""
@@ -234,12 +236,18 @@ class LoginProbe(MoveAttempt):
 
     def __init__(self, spec: Json, tasks: Sequence[Json], now: api.Instant) -> None:
         super().__init__(find_label(spec), START_FIRST, tasks, now)
+        self._live = {task["ID"] for task in find_live(tasks)}
+        #: SwarmKit may have spent the write on a replica that does not run. Then it has tested no other task.
+        self.is_spent = False
 
     def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
         if find_label(service["Spec"]) != self.label or has_owner_update(service, tasks):
             self.end(now, UPDATED)
         elif any(any(map(is_running, slot)) for slot in doubled_slots(tasks)):
             self.end(now, RENEWED_LOGIN, "service")
+        elif {task["ID"] for task in find_live(tasks)} != self._live:
+            self.is_spent = True
+            self.end(now)
         elif api.between(self.begun_at, now) >= PROBE_TIME:
             self.end(now)
 

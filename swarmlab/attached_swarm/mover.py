@@ -28,7 +28,8 @@ again later.
 | | an update that was taken back | refuses the request, repeats the update | `WAITING` |
 | | a failed move has cost a replica | writes `RETURN`, or `PROBE` before it: `replica_returns` | `FOLLOWING` |
 | | the same, and only a rollback brings it back | reads the target, to mark it | `MARKING` |
-| | a temporary spec as the one for rollbacks | writes the spec again, after any update | `WAITING` |
+| | a temporary spec for rollbacks, and a deployment that is unfinished | refuses the request | `WAITING` |
+| | a temporary spec for rollbacks | writes the spec again | `WAITING` |
 | | no request, and no task to monitor | forgets the service; with `needs_plan`, `PlanOutdated` | `WAITING` |
 | | an objection to the request | refuses it | `WAITING` |
 | | a request whose task can be removed | removes the task | `FOLLOWING` |
@@ -39,10 +40,11 @@ again later.
 | | a mark is needed | marks the source | `MARKING` |
 | | the node cannot be marked | refuses the request | `WAITING` |
 | | the target of a failed move is marked | rolls back to the same spec | `FOLLOWING` |
-| | another mark, a temporary spec, or an objection | gives up its mark | `WAITING` |
+| | another mark, a new spec, or an objection | gives up its mark | `WAITING` |
 | | anything else | writes `EVICT` | `FOLLOWING` |
 | `FOLLOWING` | the write was overtaken by another | removes the mark | `WAITING` |
 | | the write has failed, and has not happened | removes the mark, refuses the request | `WAITING` |
+| | the probe for a return has reached a replica that does not run | writes `PROBE` again | `FOLLOWING` |
 | | the attempt has succeeded, or never will | removes the mark, reports any `MoveBegun` | `RESTORING` |
 | | the new task has a node | removes the mark, reports `MoveBegun` | `FOLLOWING` |
 | `RESTORING` | the old task is still stopping | waits, at most `UPDATE_TIMEOUT` | `RESTORING` |
@@ -134,12 +136,14 @@ from swarmlab.attached_swarm.spec_edits import (
     find_undo,
     has_older_tasks,
     has_remains,
+    is_restore_paused,
     is_running,
     is_safe_to_restore,
     needs_probe,
     read_label,
     to_digest,
     to_evict_spec,
+    to_next_probe_spec,
     to_owner_spec,
     to_parked_spec,
     to_probe_spec,
@@ -241,6 +245,8 @@ class SwarmMover:
                 self._view = view
             case Committed(view, changes):
                 self._view = view
+                for each in self._services.values():
+                    each.check_source(view)
                 written = self._marks.written.union(*(each.overlay_nodes for each in self._services.values()))
                 yield from report_side_effects(self._view, self._services, written, changes, now)
             case MovesRequested(moves):
@@ -341,6 +347,8 @@ class SwarmMover:
 
     def _on_written(self, moving: ServiceMove, event: ServiceWritten, now: api.Instant) -> Iterator[Effect]:
         moving.is_busy = False
+        if not (event.error or event.overtaken):
+            moving.version = None
         if moving.state == MoveState.FOLLOWING and event.overtaken:
             self._return_to_waiting(moving, now)
         elif moving.state == MoveState.FOLLOWING and event.error:
@@ -371,6 +379,7 @@ class SwarmMover:
             yield from self._on_unreadable(moving, read, now)
             return
         moving.excluded = find_excluded(service["Spec"], tasks)
+        moving.check_version(service)
         if moving.error and moving.attempt is not None and not moving.attempt.was_written(service, tasks):
             why = api.Reason("other", "the service cannot be written: {}", (moving.error,))
             self._return_to_waiting(moving, now)
@@ -426,6 +435,7 @@ class SwarmMover:
             yield from report_unwatched_stops(self._view, moving, service["Spec"], tasks)
             moving.state, moving.attempt = MoveState.FOLLOWING, to_attempt(service["Spec"], tasks, now)
             moving.needs_plan = True
+            moving.check_source(self._view)
             nodes = sorted(side_effects.find_move_nodes(service["Spec"], tasks))
             moving.overlay_nodes = tuple(
                 node for node in nodes if find_changed_overlay(self._view, moving.id, node, (moving.id,))
@@ -463,6 +473,8 @@ class SwarmMover:
         spec, before = find_repair(service), service.get("PreviousSpec")
         parts = read_label(before or {})
         is_deployed = parts is not None and parts.digest not in ("", to_digest(service["Spec"]["TaskTemplate"]))
+        if is_restore_paused(service, tasks):
+            spec = service["Spec"]
         # A new leader calls an update complete before its task runs. The owner may still need the rollback.
         is_unproven = is_deployed and bool(live := find_live(tasks)) and not any(map(is_running, live))
         if spec is not None and is_unproven:  # That may last for ever, so the process does not wait for it.
@@ -559,7 +571,8 @@ class SwarmMover:
         assert move is not None, "only a request marks a node"
         # The removal of another instance's mark would stop all tasks on an excluded node.
         lacks_mark = not moving.mark and (count_live(tasks)[move.source] > 1 or self._marks.is_marked(move.source))
-        if lacks_mark or find_label(service["Spec"]) is not None or self._find_objection(moving, move, service, tasks):
+        is_changed = not moving.is_probed or find_label(service["Spec"]) is not None
+        if lacks_mark or is_changed or self._find_objection(moving, move, service, tasks):
             self._return_to_waiting(moving, now)
             return
         spec = to_evict_spec(
@@ -592,8 +605,13 @@ class SwarmMover:
             self._marks.release(moving.id, now)
         if moving.is_own and attempt.target and not had_target:
             yield from report_begin(self._view, moving, attempt)
+        if isinstance(attempt, LoginProbe):
+            moving.is_probed = attempt.ended_at is not None and attempt.why is None and not attempt.is_spent
         if attempt.ended_at is None:
             self._read_later(moving, attempt.begun_at, now)
+        elif isinstance(attempt, LoginProbe) and attempt.is_spent and moving.returns.moves:
+            spec = to_next_probe_spec(service)
+            yield self._write_temporary(moving, service, tasks, spec, LoginProbe(spec, tasks, now))
         else:
             moving.state = MoveState.RESTORING
 
@@ -650,8 +668,8 @@ class SwarmMover:
         self._return_to_waiting(moving, now)
         yield from report_further_stops(self._view, moving, attempt, tasks, now)
         if isinstance(attempt, LoginProbe) and attempt.why is None:
-            moving.is_probed = True
-        elif isinstance(attempt, SlotRefill):
+            return
+        if isinstance(attempt, SlotRefill):
             moving.returns.writes_left -= 1
         elif isinstance(attempt, LoginProbe) and not is_own:
             moving.returns.moves.clear()

@@ -14,7 +14,7 @@ from swarmlab.attached_swarm import side_effects
 from swarmlab.attached_swarm.copied_updates import UpdateRepetition, find_first_updated
 from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, TaskEviction, has_stopped
 from swarmlab.attached_swarm.replica_returns import ReplicaReturns
-from swarmlab.attached_swarm.spec_edits import Json, find_live, is_running
+from swarmlab.attached_swarm.spec_edits import Json, find_live, has_remains, is_running
 from swarmlab.component import Effect, PostEvent, Record
 from swarmlab.docker_json import TaskReader
 from swarmlab.manager.moves import (
@@ -74,6 +74,10 @@ class ServiceMove(Struct):
     needs_turn: bool = False
     #: No task has an earlier registry login.
     is_probed: bool = False
+    #: The version of the service at the last reading; None if this instance has written it since.
+    version: int | None = None
+    #: How often a probe may yet be repeated. A second instance cleans up after each one, which looks like a new login.
+    probes_left: int = 2
     #: This instance has written a temporary spec.
     has_written: bool = False
     #: Until then, the rebalancer monitors the new task. Docker has no events for it, so it is read often.
@@ -89,6 +93,21 @@ class ServiceMove(Struct):
     #: their last reading was requested.
     overlay_nodes: tuple[api.NodeId, ...] = ()
     is_checking: bool = False
+
+    def check_version(self, service: Json) -> None:
+        """Forget the result of the probe if the owner has written the service, since the login may be new.
+
+        While a move has remains, a new version is Docker's report on that move.
+        """
+        is_written = self.version not in (None, service["Version"]["Index"]) and not has_remains(service)
+        if is_written and self.is_probed and self.probes_left:
+            self.is_probed, self.probes_left = False, self.probes_left - 1
+        self.version = service["Version"]["Index"]
+
+    def check_source(self, view: Snapshot) -> None:
+        """Store a loss of the source. The node may be back before the next reading."""
+        if isinstance(self.attempt, TaskEviction):
+            self.attempt.has_lost_source |= not api.hosts_tasks(view.node(self.attempt.source))
 
     @property
     def is_idle(self) -> bool:
@@ -129,14 +148,12 @@ def report_unwatched_stops(
 def report_further_stops(
     view: Snapshot, moving: ServiceMove, attempt: MoveAttempt, tasks: Sequence[Json], now: api.Instant
 ) -> Iterator[Effect]:
-    """Report the tasks of `find_further_stops`, unless a drain or the loss of their node has stopped them.
+    """Report the tasks of `find_further_stops`.
 
     Their replicas count as moved, so they return if they fail on their new node.
     """
     service = view.service(moving.id)
     for old in TaskReader()(side_effects.find_further_stops(attempt, tasks), {moving.id: service} if service else {}):
-        if not api.hosts_tasks(view.node(old.node_id)):
-            continue
         yield from report_stop(view, old, side_effects.TEMPORARY_SPEC)
         placed = [task for task in view.tasks_of(moving.id) if task.slot == old.slot and task.node_id]
         new = newest_task(placed)

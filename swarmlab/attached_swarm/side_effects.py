@@ -1,6 +1,7 @@
 """What a move in a Docker Swarm may do to other tasks than the one that moves."""
 
 from collections.abc import Iterator, Sequence
+from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
@@ -31,6 +32,8 @@ RENEWED_AFTER_MOVE = "a move has started it, and Docker replaces such a task onc
 
 #: The error of a task that SwarmKit rejects when its node changes.
 _REJECTED = "no longer meets constraints"
+#: SwarmKit tells a task to stop at most so long before it creates the next one.
+_REPLACEMENT_TIME = timedelta(seconds=1)
 _RUNNING, _SHUTDOWN = api.TaskState.RUNNING, api.TaskState.SHUTDOWN
 
 
@@ -99,7 +102,7 @@ def find_further_stops(attempt: MoveAttempt, tasks: Sequence[Json]) -> Iterator[
 
     A new leader replaces one more if it still finds the mark.
     """
-    if not isinstance(attempt, TaskEviction):
+    if not isinstance(attempt, TaskEviction) or attempt.has_lost_source:
         return
     parts = read_label(attempt.written)
     if parts is None or parts.constraint.startswith(EXCLUDED):
@@ -129,8 +132,8 @@ def _is_stopped_by_check(task: api.Task, view: Snapshot) -> bool:
 
 def is_cut_short(view: Snapshot, service: Json, tasks: Sequence[Json], attempt: MoveAttempt | None) -> bool:
     """Return whether a start-first move has only its starting task left. A rollback to its spec may follow its end."""
-    if attempt is not None and attempt.is_cut_short(tasks):
-        return api.hosts_tasks(view.node(attempt.known_tasks[attempt.old]["NodeID"]))
+    if isinstance(attempt, TaskEviction) and (attempt.has_lost_source or attempt.is_cut_short(tasks)):
+        return not attempt.has_lost_source
     parts, placement = read_label(service["Spec"]), service["Spec"]["TaskTemplate"].get("Placement")
     if parts is None or (parts.kind, parts.order) != (EVICT, START_FIRST) or "rollback" not in update_state(service):
         return False
@@ -149,10 +152,12 @@ def replaces_other_version(task: Json, tasks: Sequence[Json]) -> bool:
 
 
 def _find_predecessor(task: Json, tasks: Sequence[Json]) -> Json | None:
+    """Return the task that this one replaces. A failed start-first update leaves younger ones, which ended earlier."""
     slot = (each for each in tasks if each.get("Slot") == task.get("Slot"))
     by_age = sorted(slot, key=lambda each: (creation_time(each), each is not task))
-    place = by_age.index(task)
-    return by_age[place - 1] if place else None
+    older, since = by_age[: by_age.index(task)], creation_time(task) - _REPLACEMENT_TIME
+    recent = [each for each in older if find_live([each]) or datetime.fromisoformat(each["UpdatedAt"]) >= since]
+    return next(reversed(recent or older), None)
 
 
 def _has_temporary_placement(task: api.Task, service: api.Service) -> bool:

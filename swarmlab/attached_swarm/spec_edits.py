@@ -138,6 +138,13 @@ def to_probe_spec(service: Json, tasks: Sequence[Json], nodes: Iterable[str]) ->
     return _to_temporary(service, tasks, nodes, "", TemporaryParts("", 0, (0, 0), None, START_FIRST, PROBE))
 
 
+def to_next_probe_spec(service: Json) -> Json:
+    """Return the present probe with a new label, so that SwarmKit tests a task that it has not yet replaced."""
+    parts = read_label(service["Spec"])
+    assert parts is not None, "the service has a probe"
+    return _with_parts(to_owner_service(service), parts)
+
+
 def to_parked_spec(service: Json, tasks: Sequence[Json], nodes: Iterable[str], update: Json) -> Json:
     """Return the spec of an update with the parts of a probe, so that Docker stores it and cannot carry it out."""
     good = to_owner_spec(service["Spec"])
@@ -309,6 +316,15 @@ def find_repair(service: Json) -> Json | None:
     if not has_remains(service) or update_state(service) in BUSY:
         return None
     return to_owner_spec(service["Spec"])
+
+
+def is_restore_paused(service: Json, tasks: Sequence[Json]) -> bool:
+    """Return whether a paused update only restores the spec before a move, so that a write may resume it."""
+    spec, parts = service["Spec"], read_label(service.get("PreviousSpec") or {})
+    if parts is None or update_state(service) != "paused" or spec != to_owner_spec(service["PreviousSpec"]):
+        return False
+    is_same = (parts.digest, parts.placement_digest) == (to_digest(spec["TaskTemplate"]), to_placement_digest(spec))
+    return is_same and not has_older_tasks(service, tasks) and is_safe_to_restore(service, tasks)
 
 
 def is_safe_to_restore(service: Json, tasks: Sequence[Json]) -> bool:

@@ -21,6 +21,7 @@ RARE = {
     "an update copies the spec that frees stuck restarts": 5719,
     "a return replaces another replica of the target": 4978,
     "a return has to wait for another replica of the target": 3107,
+    "a lost node pauses the update that restores the spec": 30070,
 }
 
 

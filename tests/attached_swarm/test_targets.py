@@ -5,6 +5,7 @@ from attached_swarm.mover_harness import AttachedHarness
 from attached_swarm.swarmkit_model import ImageModel, SwarmKitModel
 
 from swarmlab import api
+from swarmlab.attached_swarm.spec_edits import EVICT, find_label
 from swarmlab.cli.diagnosis.docker_remedies import find_update_notes
 from swarmlab.manager.mounts import find_local_volumes
 
@@ -250,8 +251,7 @@ def test_a_broken_update_before_the_first_reading_is_no_failure_of_the_target() 
     assert ("updated meanwhile" in failed["why"], attached.core.rebalance_status().failures) == (True, ())
 
 
-@pytest.mark.parametrize("seed", range(4))
-def test_a_replica_returns_although_the_probe_starts_it_on_the_target_again(seed: int) -> None:
+def _move_to_fatal_node(seed: int) -> tuple[SwarmKitModel, AttachedHarness]:
     swarm = SwarmKitModel("a", "b", seed=seed)
     swarm.images["v2"] = ImageModel(start=5, dies_on={"b": 20})
     policy = {"Condition": "any", "MaxAttempts": 1, "Delay": api.SECOND}
@@ -261,6 +261,26 @@ def test_a_replica_returns_although_the_probe_starts_it_on_the_target_again(seed
     swarm.services["site"]["Spec"]["UpdateConfig"] = {"Parallelism": 1, "Order": "start-first"}
     attached = AttachedHarness(swarm, {"mode": "auto"})
     attached.run(22)
+    return swarm, attached
+
+
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seconds", [0, 2, 5, 8])
+def test_a_login_that_is_renewed_around_a_return_stops_no_healthy_task(seconds: int, seed: int) -> None:
+    swarm, attached = _move_to_fatal_node(seed)
+    _run_unattached(swarm, 60)
+    healthy = swarm.live("site")
+    attached.run(seconds)
+    swarm.log_in("site", "new")
+    attached.run(15)
+    _run_unattached(swarm, 60)
+    attached.run(40)
+    assert [task["DesiredState"] for task in healthy] == ["running", "running"]
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_replica_returns_although_the_probe_starts_it_on_the_target_again(seed: int) -> None:
+    swarm, attached = _move_to_fatal_node(seed)
     for _ in range(2):  # Without the control socket, swarmlab may see a failure only after the last restart.
         _run_unattached(swarm, 60)
         assert len(swarm.live("site")) == 2
@@ -317,18 +337,67 @@ def test_a_task_that_the_owner_removes_is_no_second_move(order: str, seed: int) 
     assert attached.core.rebalance_status().halted == ""
 
 
-def _begin_move(order: str, seed: int = 0, replicas: int = 4, **template) -> tuple[SwarmKitModel, AttachedHarness]:
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seconds", [0.5, 8])
+def test_a_source_that_fails_and_returns_halts_nothing(seconds: float, seed: int) -> None:
+    swarm, attached = _begin_move("start-first", seed)
+    swarm.images["v2"] = ImageModel(start=30)
+    attached.run(1)
+    swarm.cut_power("a")
+    attached.run(seconds)
+    swarm.down.clear()
+    attached.run(90)
+    assert (sum(swarm.spread("site")), attached.core.rebalance_status().halted) == (4, "")
+
+
+def test_a_replica_returns_despite_the_tasks_of_an_old_failed_update() -> None:
+    swarm, attached = _begin_move("stop-first", replicas=2, has_failed_update=True)
+    swarm.hanging.add("b")
+    attached.run(660)
+    assert swarm.spread("site") == (2, 0)
+
+
+def test_the_tasks_of_an_old_failed_update_hide_no_second_stop() -> None:
+    swarm, attached = _begin_move("stop-first", has_failed_update=True)
+    _run_unattached(swarm, 1)
+    swarm.change_leader()
+    _run_unattached(swarm, 40)
+    attached.run(60)
+    assert "stopped a task of site on a" in attached.core.rebalance_status().halted
+
+
+def test_a_deployment_whose_tasks_never_run_keeps_its_rollback_and_no_process_waits() -> None:
+    swarm, attached = _begin_move("stop-first", replicas=2)
+    swarm.images["broken"] = ImageModel(start=3, is_broken=True)
+    spec = swarm.read("site")[0]["PreviousSpec"] | {"UpdateConfig": {"Parallelism": 0, "FailureAction": "continue"}}
+    spec["TaskTemplate"]["ContainerSpec"]["Image"] = "broken"
+    swarm.edit("site", lambda deployed: deployed.update(spec))
+    attached.run(61)
+    assert swarm.services["site"]["PreviousSpec"]["TaskTemplate"]["ContainerSpec"]["Image"] == "v2"
+    assert not attached.core.is_moving
+
+
+def _begin_move(
+    order: str, seed: int = 0, replicas: int = 4, *, has_failed_update: bool = False, **template
+) -> tuple[SwarmKitModel, AttachedHarness]:
     """Run until the temporary spec is written. Any mark is still there."""
     swarm = SwarmKitModel("a", "b", seed=seed)
     swarm.images["v2"] = ImageModel(stop=10)
     swarm.create("site", replicas, 0, **template)
     swarm.create("pinned", 1, 0, Placement={"Constraints": ["node.id==a"]})
     swarm.services["site"]["Spec"]["Labels"]["swarmlab.rebalance.order"] = order
+    if has_failed_update:
+        swarm.images["broken"] = ImageModel(start=3, is_broken=True)
+        swarm.services["site"]["Spec"]["UpdateConfig"] = {"Parallelism": 0, "Order": "start-first"}
+        swarm.edit("site", lambda spec: spec["TaskTemplate"]["ContainerSpec"].update(Image="broken"))
+        _run_unattached(swarm, 4)
+        swarm.roll_back("site")
+        _run_unattached(swarm, 7200)
+        del swarm.services["site"]["Spec"]["UpdateConfig"]
     attached = AttachedHarness(swarm, {"mode": "auto", "allow": "one-replica"})
-    while attached.next_written != "site":
+    while EVICT not in (find_label(swarm.services["site"]["Spec"]) or ""):
         if not (swarm.step() or attached.act()):
             swarm.pass_time(attached.next_time)
-    attached.act()
     return swarm, attached
 
 
