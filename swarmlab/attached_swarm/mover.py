@@ -118,6 +118,7 @@ from swarmlab.attached_swarm.service_move import (
     has_held,
     is_old_task_stopping,
     report_begin,
+    report_detours,
     report_end,
     report_further_stops,
     report_refusal,
@@ -427,6 +428,7 @@ class SwarmMover:
             else:
                 self._read_later(moving, now, now)
             return
+        yield from report_detours(self._view, moving, tasks)
         repeat, is_lost = moving.repetition.follow(service, now)
         if is_lost:
             yield PostEvent(REBALANCER, TaskDisturbed(_LOST_UPDATE.format(service["Spec"]["Name"])))

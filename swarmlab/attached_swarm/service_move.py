@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.attached_swarm import side_effects
 from swarmlab.attached_swarm.copied_updates import UpdateRepetition, find_first_updated
-from swarmlab.attached_swarm.move_attempt import NOTHING_REPLACED, MoveAttempt, TaskEviction, has_stopped
+from swarmlab.attached_swarm.move_attempt import FAILURES, NOTHING_REPLACED, MoveAttempt, TaskEviction, has_stopped
 from swarmlab.attached_swarm.replica_returns import ReplicaReturns
 from swarmlab.attached_swarm.spec_edits import Json, find_live, has_remains, is_running
 from swarmlab.component import Effect, PostEvent, Record
@@ -35,6 +35,7 @@ from swarmlab.manager.task_states import newest_task
 from swarmlab.plugin import Move
 from swarmlab.store import Snapshot
 
+_DETOUR = "the target of its move could not take it"
 _SECOND_MOVE = "a new leader of the swarm has moved it together with another task"
 
 
@@ -162,6 +163,21 @@ def report_further_stops(
             yield PostEvent(REBALANCER, UnplannedMove(move, new.id))
             if any(task.node_id == new.node_id and task.status.state == api.TaskState.FAILED for task in placed):
                 moving.returns.add(move, now)
+
+
+def report_detours(view: Snapshot, moving: ServiceMove, tasks: Sequence[Json]) -> Iterator[Effect]:
+    """Report the replicas that start on a third node because they never reached their target.
+
+    They count as moved, so they return if they fail there.
+    """
+    for move in moving.returns.moves.values():
+        slot = [task for task in tasks if task.get("Slot") == move.slot and task.get("NodeID")]
+        if any(task["NodeID"] == move.to and task["Status"]["State"] in FAILURES for task in slot):
+            continue
+        for task in find_live(slot):
+            is_stored = any(each.new_task == task["ID"] for each in load_state(view).made)
+            if task["DesiredState"] == "running" and task["NodeID"] not in (move.source, move.to) and not is_stored:
+                yield PostEvent(REBALANCER, UnplannedMove(replace(move, to=task["NodeID"], reason=_DETOUR), task["ID"]))
 
 
 def report_refusal(moving: ServiceMove, why: api.Reason, scope: FailureScope = "") -> Iterator[Effect]:

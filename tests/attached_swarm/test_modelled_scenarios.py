@@ -22,6 +22,7 @@ RARE = {
     "a return replaces another replica of the target": 4978,
     "a return has to wait for another replica of the target": 3107,
     "a lost node pauses the update that restores the spec": 30070,
+    "the target is lost, and the replica crashes on a third node": 40824,
 }
 
 
