@@ -151,12 +151,20 @@ class TaskEviction(MoveAttempt):
         self._spec: Json | None = None
         self._both_run_since: api.Instant | None = None
         self._was_marked = True
-        #: The source was down or drained at some time, which has stopped its tasks.
-        self.has_lost_source = False
+        #: The tasks that a failure or a drain of the source may have stopped; and those that were seen to stop before.
+        self.lost_tasks: set[str] = set()
+        self._stopped_tasks: set[str] = set()
+
+    def on_source_lost(self) -> None:
+        self.lost_tasks |= self.known_tasks.keys() - self._stopped_tasks
 
     def remember(self, tasks: Sequence[Json], *, is_marked: bool) -> None:
         """Update `known_tasks`. A task that appears later than the first reading after the mark is not the move's."""
+        # After an election, nodes report their ended tasks again, which overwrites the time of the end.
+        ended = {key: task for key, task in self.known_tasks.items() if has_stopped(task) and not find_live([task])}
         self.known_tasks |= {task["ID"]: task for task in tasks if self._was_marked or task["ID"] in self.known_tasks}
+        self.known_tasks |= ended
+        self._stopped_tasks = self.known_tasks.keys() - {task["ID"] for task in find_live(tasks)}
         self._was_marked &= is_marked
 
     def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
@@ -236,16 +244,23 @@ class LoginProbe(MoveAttempt):
 
     def __init__(self, spec: Json, tasks: Sequence[Json], now: api.Instant) -> None:
         super().__init__(find_label(spec), START_FIRST, tasks, now)
-        self._live = {task["ID"] for task in find_live(tasks)}
+        live, placement = find_live(tasks), spec["TaskTemplate"].get("Placement")
+        #: SwarmKit skips the slots whose tasks have this spec. Each change adds one, so repeated probes come to an end.
+        self._skipped_slots = {task.get("Slot") for task in live}
+        self._skipped_slots -= {task.get("Slot") for task in live if task["Spec"].get("Placement") != placement}
+        self._tested = self._find_tested(tasks)
         #: SwarmKit may have spent the write on a replica that does not run. Then it has tested no other task.
         self.is_spent = False
+
+    def _find_tested(self, tasks: Sequence[Json]) -> set[str]:
+        return {task["ID"] for task in find_live(tasks) if task.get("Slot") not in self._skipped_slots}
 
     def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
         if find_label(service["Spec"]) != self.label or has_owner_update(service, tasks):
             self.end(now, UPDATED)
         elif any(any(map(is_running, slot)) for slot in doubled_slots(tasks)):
             self.end(now, RENEWED_LOGIN, "service")
-        elif {task["ID"] for task in find_live(tasks)} != self._live:
+        elif self._find_tested(tasks) != self._tested:
             self.is_spent = True
             self.end(now)
         elif api.between(self.begun_at, now) >= PROBE_TIME:

@@ -44,7 +44,7 @@ again later.
 | | anything else | writes `EVICT` | `FOLLOWING` |
 | `FOLLOWING` | the write was overtaken by another | removes the mark | `WAITING` |
 | | the write has failed, and has not happened | removes the mark, refuses the request | `WAITING` |
-| | the probe for a return has reached a replica that does not run | writes `PROBE` again | `FOLLOWING` |
+| | a task has come or gone during the probe for a return | writes `PROBE` again | `FOLLOWING` |
 | | the attempt has succeeded, or never will | removes the mark, reports any `MoveBegun` | `RESTORING` |
 | | the new task has a node | removes the mark, reports `MoveBegun` | `FOLLOWING` |
 | `RESTORING` | the old task is still stopping | waits, at most `UPDATE_TIMEOUT` | `RESTORING` |
@@ -348,7 +348,7 @@ class SwarmMover:
 
     def _on_written(self, moving: ServiceMove, event: ServiceWritten, now: api.Instant) -> Iterator[Effect]:
         moving.is_busy = False
-        if not (event.error or event.overtaken):
+        if moving.state == MoveState.WAITING and not event.error:
             moving.version = None
         if moving.state == MoveState.FOLLOWING and event.overtaken:
             self._return_to_waiting(moving, now)

@@ -17,12 +17,19 @@ from typing import NamedTuple
 from msgspec import Struct, field
 
 from swarmlab import api
-from swarmlab.attached_swarm.move_attempt import BEGIN_TIMEOUT, FAILURES, MoveAttempt, has_stopped, to_attempt
-from swarmlab.attached_swarm.side_effects import replaces_other_version
+from swarmlab.attached_swarm.move_attempt import (
+    BEGIN_TIMEOUT,
+    FAILURES,
+    MoveAttempt,
+    creation_time,
+    has_stopped,
+    to_attempt,
+)
 from swarmlab.attached_swarm.spec_edits import (
     BUSY,
     Json,
     count_live,
+    differs,
     find_live,
     find_repair,
     has_older_tasks,
@@ -138,7 +145,7 @@ def _find_return(view: Snapshot, move: Move, service: Json, tasks: Sequence[Json
     slot = [task for task in tasks if task.get("Slot") == move.slot]
     # Without a live task, the restart policy has given up. SwarmKit then updates the slot's last task.
     strays = find_live(slot) or [task for task in slot if task.get("NodeID") == move.to][:1]
-    if any(replaces_other_version(task, tasks) for task in strays):
+    if _is_deployed(move, service, slot):
         return None  # A return would take the place of the owner's update, and of its rollback.
     # On another node than the target, a task that is starting may go on; one that waits for its restart may not.
     is_late = any(task["DesiredState"] == "ready" or task.get("NodeID") in (move.to, "", None) for task in strays)
@@ -147,6 +154,16 @@ def _find_return(view: Snapshot, move: Move, service: Json, tasks: Sequence[Json
     if len(strays) == 1 and is_late and not is_running(strays[0]) and home and can_write:
         return to_return_spec(service, tasks, find_open_nodes(view), strays[0], home)
     return None
+
+
+def _is_deployed(move: Move, service: Json, slot: Sequence[Json]) -> bool:
+    """Return whether the service has another version than the moved task, or is being rolled back.
+
+    If Docker has deleted that task, the last two tasks of its slot stand for it.
+    """
+    moved = [task for task in slot if task["ID"] == move.task] or sorted(slot, key=creation_time)[-2:]
+    is_rolled_back = update_state(service) in ("rollback_started", "rollback_paused")
+    return is_rolled_back or any(differs(service["Spec"]["TaskTemplate"], task["Spec"]) for task in moved)
 
 
 def _find_home(view: Snapshot, move: Move, tasks: Sequence[Json]) -> api.NodeId | None:

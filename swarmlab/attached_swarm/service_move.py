@@ -75,9 +75,9 @@ class ServiceMove(Struct):
     needs_turn: bool = False
     #: No task has an earlier registry login.
     is_probed: bool = False
-    #: The version of the service at the last reading; None if this instance has written it since.
+    #: The version of the service at the last reading; None if this instance has since removed the remains.
     version: int | None = None
-    #: How often a probe may yet be repeated. A second instance cleans up after each one, which looks like a new login.
+    #: How many more writes by others lead to a new probe. A second instance cleans up after each one, without end.
     probes_left: int = 2
     #: This instance has written a temporary spec.
     has_written: bool = False
@@ -107,8 +107,8 @@ class ServiceMove(Struct):
 
     def check_source(self, view: Snapshot) -> None:
         """Store a loss of the source. The node may be back before the next reading."""
-        if isinstance(self.attempt, TaskEviction):
-            self.attempt.has_lost_source |= not api.hosts_tasks(view.node(self.attempt.source))
+        if isinstance(self.attempt, TaskEviction) and not api.hosts_tasks(view.node(self.attempt.source)):
+            self.attempt.on_source_lost()
 
     @property
     def is_idle(self) -> bool:

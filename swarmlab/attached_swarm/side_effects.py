@@ -32,7 +32,7 @@ RENEWED_AFTER_MOVE = "a move has started it, and Docker replaces such a task onc
 
 #: The error of a task that SwarmKit rejects when its node changes.
 _REJECTED = "no longer meets constraints"
-#: SwarmKit tells a task to stop at most so long before it creates the next one.
+#: SwarmKit tells a task to stop at most this long before it creates the next one.
 _REPLACEMENT_TIME = timedelta(seconds=1)
 _RUNNING, _SHUTDOWN = api.TaskState.RUNNING, api.TaskState.SHUTDOWN
 
@@ -102,17 +102,17 @@ def find_further_stops(attempt: MoveAttempt, tasks: Sequence[Json]) -> Iterator[
 
     A new leader replaces one more if it still finds the mark.
     """
-    if not isinstance(attempt, TaskEviction) or attempt.has_lost_source:
+    if not isinstance(attempt, TaskEviction):
         return
     parts = read_label(attempt.written)
     if parts is None or parts.constraint.startswith(EXCLUDED):
         return
     known, live = [*attempt.known_tasks.values()], {task["ID"] for task in find_live(tasks)}
     created = sorted(_created_for(attempt.written, known), key=creation_time)
-    pairs = ((_find_predecessor(new, known), new) for new in created if not replaces_other_version(new, known))
+    pairs = ((_find_predecessor(new, known), new) for new in created if not _replaces_other_version(new, known))
     on_source = ((old, new) for old, new in pairs if old and old not in created and old.get("NodeID") == attempt.source)
     for old, new in [(old, new) for old, new in on_source if old["Status"]["State"] not in FAILURES][1:]:
-        is_stopped = old["ID"] not in live and old["DesiredState"] != "remove"
+        is_stopped = old["ID"] not in live | attempt.lost_tasks and old["DesiredState"] != "remove"
         if is_stopped and (attempt.order != START_FIRST or new.get("NodeID")):
             yield old
 
@@ -132,20 +132,20 @@ def _is_stopped_by_check(task: api.Task, view: Snapshot) -> bool:
 
 def is_cut_short(view: Snapshot, service: Json, tasks: Sequence[Json], attempt: MoveAttempt | None) -> bool:
     """Return whether a start-first move has only its starting task left. A rollback to its spec may follow its end."""
-    if isinstance(attempt, TaskEviction) and (attempt.has_lost_source or attempt.is_cut_short(tasks)):
-        return not attempt.has_lost_source
+    if isinstance(attempt, TaskEviction) and attempt.is_cut_short(tasks):
+        return attempt.old not in attempt.lost_tasks
     parts, placement = read_label(service["Spec"]), service["Spec"]["TaskTemplate"].get("Placement")
     if parts is None or (parts.kind, parts.order) != (EVICT, START_FIRST) or "rollback" not in update_state(service):
         return False
     live = find_live(tasks)
     moved = (task for task in live if task["Spec"].get("Placement") == placement)
-    starting = {task.get("Slot") for task in moved if not replaces_other_version(task, tasks)}
+    starting = {task.get("Slot") for task in moved if not _replaces_other_version(task, tasks)}
     starting -= {task.get("Slot") for task in live if is_running(task)}
     has_left = any(task.get("Slot") in starting and task.get("NodeID") == parts.source for task in tasks)
     return has_left and api.hosts_tasks(view.node(parts.source))
 
 
-def replaces_other_version(task: Json, tasks: Sequence[Json]) -> bool:
+def _replaces_other_version(task: Json, tasks: Sequence[Json]) -> bool:
     """Return whether the task before it in its slot has another spec. Then the deployment has cost that replica."""
     before = _find_predecessor(task, tasks)
     return before is not None and differs(task["Spec"], before["Spec"])

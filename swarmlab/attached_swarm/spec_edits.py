@@ -324,6 +324,9 @@ def is_restore_paused(service: Json, tasks: Sequence[Json]) -> bool:
     if parts is None or update_state(service) != "paused" or spec != to_owner_spec(service["PreviousSpec"]):
         return False
     is_same = (parts.digest, parts.placement_digest) == (to_digest(spec["TaskTemplate"]), to_placement_digest(spec))
+    # The owner may have deployed the same spec with a new login. That replaces the tasks with another placement.
+    running = filter(is_running, find_live(tasks))
+    is_same &= all(task["Spec"].get("Placement") == spec["TaskTemplate"].get("Placement") for task in running)
     return is_same and not has_older_tasks(service, tasks) and is_safe_to_restore(service, tasks)
 
 

@@ -198,6 +198,8 @@ class SwarmKitModel:
             task["Spec"].get("Placement") is not None for task in self.tasks_of(service)
         ):
             raise ManagerCrashError(f"{service}: written without Placement")
+        if self._state(service) == "paused":
+            self.updaters.pop(service, None)  # So the same spec resumes the update, too.
         found |= {"PreviousSpec": found["Spec"], "Spec": copy.deepcopy(spec), "UpdateStatus": None}
         self._touch(service)
         self.changed.add(service)
@@ -246,6 +248,8 @@ class SwarmKitModel:
             self.changed.add(name)
         for node in self.nodes:
             self.change_node(node)
+            for task in self.read_on(node)[1]:  # The node reports them again.
+                task["UpdatedAt"] = format_time(self.now)
 
     def remove(self, service: str) -> None:
         """Remove the service and its tasks."""

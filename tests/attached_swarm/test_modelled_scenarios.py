@@ -23,6 +23,8 @@ RARE = {
     "a return has to wait for another replica of the target": 3107,
     "a lost node pauses the update that restores the spec": 30070,
     "the target is lost, and the replica crashes on a third node": 40824,
+    "a return is due while an update is repeated": 43064,
+    "a return is due while a broken deployment is paused": 43510,
 }
 
 

@@ -5,7 +5,7 @@ from attached_swarm.mover_harness import AttachedHarness
 from attached_swarm.swarmkit_model import ImageModel, SwarmKitModel
 
 from swarmlab import api
-from swarmlab.attached_swarm.spec_edits import EVICT, find_label
+from swarmlab.attached_swarm.spec_edits import EVICT, find_label, to_owner_spec
 from swarmlab.cli.diagnosis.docker_remedies import find_update_notes
 from swarmlab.manager.mounts import find_local_volumes
 
@@ -265,7 +265,7 @@ def _move_to_fatal_node(seed: int) -> tuple[SwarmKitModel, AttachedHarness]:
 
 
 @pytest.mark.parametrize("seed", range(4))
-@pytest.mark.parametrize("seconds", [0, 2, 5, 8])
+@pytest.mark.parametrize("seconds", [0, 1.65, 2, 5, 8])
 def test_a_login_that_is_renewed_around_a_return_stops_no_healthy_task(seconds: int, seed: int) -> None:
     swarm, attached = _move_to_fatal_node(seed)
     _run_unattached(swarm, 60)
@@ -276,6 +276,7 @@ def test_a_login_that_is_renewed_around_a_return_stops_no_healthy_task(seconds: 
     _run_unattached(swarm, 60)
     attached.run(40)
     assert [task["DesiredState"] for task in healthy] == ["running", "running"]
+    assert any(task["Spec"]["Placement"] and not task["NodeID"] for task in swarm.tasks_of("site")), "no probe was made"
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -348,6 +349,40 @@ def test_a_source_that_fails_and_returns_halts_nothing(seconds: float, seed: int
     swarm.down.clear()
     attached.run(90)
     assert (sum(swarm.spread("site")), attached.core.rebalance_status().halted) == (4, "")
+
+
+def test_a_later_loss_of_the_source_hides_no_second_stop() -> None:
+    swarm, attached = _begin_move("stop-first")
+    swarm.images["v2"] = ImageModel(start=30, stop=10)
+    _run_unattached(swarm, 1)
+    swarm.change_leader()
+    _run_unattached(swarm, 2)
+    attached.run(1)
+    swarm.cut_power("a")
+    attached.run(90)
+    assert "stopped a task of site on a" in attached.core.rebalance_status().halted
+
+
+def test_a_replica_returns_although_it_crashes_during_each_probe() -> None:
+    swarm, attached = _begin_move("start-first", replicas=2, RestartPolicy={"Condition": "any", "Delay": 0})
+    attached.run(30)
+    swarm.images["v2"] = ImageModel(start=0.3)
+    swarm.failing.add("b")
+    swarm.crash(next(task for task in swarm.live("site") if task["NodeID"] == "b"))
+    attached.run(60)
+    assert (swarm.spread("site"), attached.core.is_moving) == ((2, 0), False)
+
+
+def test_an_unchanged_stack_with_a_wrong_login_stays_paused() -> None:
+    swarm, attached = _begin_move("start-first", replicas=8)
+    while swarm.spread("site") != (4, 4) or attached.next_written != "site":
+        if not (swarm.step() or attached.act()):
+            swarm.pass_time(attached.next_time)
+    swarm.images["v2"], swarm.logins["site"] = ImageModel(start=2, is_broken=True), "wrong"
+    service = swarm.services["site"]
+    swarm.write("site", service["Version"]["Index"], to_owner_spec(service["Spec"]))
+    attached.run(60)
+    assert sum(swarm.spread("site")) == 7
 
 
 def test_a_replica_returns_despite_the_tasks_of_an_old_failed_update() -> None:
