@@ -45,10 +45,12 @@ again later.
 | `FOLLOWING` | the write was overtaken by another | removes the mark | `WAITING` |
 | | the write has failed, and has not happened | removes the mark, refuses the request | `WAITING` |
 | | a task has come or gone during the probe for a return | writes `PROBE` again | `FOLLOWING` |
+| | the probe has passed, and a replica that is to return has no node | writes `RETURN` | `FOLLOWING` |
 | | the attempt has succeeded, or never will | removes the mark, reports any `MoveBegun` | `RESTORING` |
 | | the new task has a node | removes the mark, reports `MoveBegun` | `FOLLOWING` |
 | `RESTORING` | the old task is still stopping | waits, at most `UPDATE_TIMEOUT` | `RESTORING` |
 | | its own rollback has ended | writes the spec again, which clears that status | `RESTORING` |
+| | Docker could roll back to a probe | writes the spec again at once | `RESTORING` |
 | | the temporary spec is gone, or is another one | | `SETTLING` |
 | | a rollback has brought a copied update back | writes the last good spec | `RESTORING` |
 | | an update has copied the temporary spec | waits for its first task, or takes it back | `RESTORING` |
@@ -94,6 +96,7 @@ from swarmlab.attached_swarm.move_attempt import (
     NOTHING_REPLACED,
     LoginProbe,
     MoveAttempt,
+    ReplicaReturn,
     SlotRefill,
     TaskEviction,
     TaskRemoval,
@@ -140,6 +143,7 @@ from swarmlab.attached_swarm.spec_edits import (
     is_restore_paused,
     is_running,
     is_safe_to_restore,
+    may_roll_back_to_probe,
     needs_probe,
     read_label,
     to_digest,
@@ -219,7 +223,7 @@ class SwarmMover:
         self._can_remove = can_remove
         self._view = EMPTY
         self._services: dict[api.ServiceId, ServiceMove] = {}
-        #: {service: its version after the probe for a return}. A probe may start the replica on the target once more.
+        #: {service: its version after the probe for a return}. The replica may run again by the end of a probe.
         #: Its next return needs no probe, or that would repeat without end.
         self._probed_versions: dict[api.ServiceId, int] = {}
         self._marks = NodeMarks()
@@ -335,7 +339,7 @@ class SwarmMover:
         return self._marks.free_at(move.source, move.to, now)
 
     def _write(self, moving: ServiceMove, service: Json, spec: Json) -> Effect:
-        moving.is_busy = True
+        moving.is_busy, moving.is_repeating = True, spec == service["Spec"]
         return WriteService(moving.id, service["Version"]["Index"], spec)
 
     def _write_temporary(
@@ -348,8 +352,9 @@ class SwarmMover:
 
     def _on_written(self, moving: ServiceMove, event: ServiceWritten, now: api.Instant) -> Iterator[Effect]:
         moving.is_busy = False
-        if moving.state == MoveState.WAITING and not event.error:
+        if moving.is_repeating and not event.error:
             moving.version = None
+        moving.is_repeating = False
         if moving.state == MoveState.FOLLOWING and event.overtaken:
             self._return_to_waiting(moving, now)
         elif moving.state == MoveState.FOLLOWING and event.error:
@@ -609,11 +614,15 @@ class SwarmMover:
             yield from report_begin(self._view, moving, attempt)
         if isinstance(attempt, LoginProbe):
             moving.is_probed = attempt.ended_at is not None and attempt.why is None and not attempt.is_spent
+        is_returning = isinstance(attempt, LoginProbe | ReplicaReturn) and moving.is_probed and not moving.is_own
+        is_returning &= find_label(service["Spec"]) == attempt.label
         if attempt.ended_at is None:
             self._read_later(moving, attempt.begun_at, now)
         elif isinstance(attempt, LoginProbe) and attempt.is_spent and moving.returns.moves:
             spec = to_next_probe_spec(service)
             yield self._write_temporary(moving, service, tasks, spec, LoginProbe(spec, tasks, now))
+        elif is_returning and (step := moving.returns.next_direct_step(self._view, service, tasks, now)):
+            yield from self._bring_back(moving, step, service, tasks, now)
         else:
             moving.state = MoveState.RESTORING
 
@@ -627,6 +636,8 @@ class SwarmMover:
             self._read_later(moving, now, now)  # The task that follows the new one would not wait for it.
         elif isinstance(attempt, SlotRefill) and label is None and update_state(service) == "rollback_completed":
             yield self._write(moving, service, service["Spec"])  # Scripts take that status for a failed deployment.
+        elif isinstance(attempt, LoginProbe) and may_roll_back_to_probe(service, tasks):
+            yield self._write(moving, service, service["Spec"])
         elif label is None or label != attempt.label:
             moving.state = MoveState.SETTLING
         elif good := copied_updates.find_cancelled(service, tasks):

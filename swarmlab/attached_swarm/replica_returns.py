@@ -36,6 +36,7 @@ from swarmlab.attached_swarm.spec_edits import (
     has_remains,
     is_running,
     to_closing_spec,
+    to_owner_service,
     to_owner_spec,
     to_return_spec,
     update_state,
@@ -83,6 +84,18 @@ class ReplicaReturns(Struct):
     def add(self, move: Move, now: api.Instant) -> None:
         self.moves[move.slot] = move
         self.writes_left, self.failed_at = len(self.moves), now
+
+    def next_direct_step(
+        self, view: Snapshot, service: Json, tasks: Sequence[Json], now: api.Instant
+    ) -> ReturnStep | None:
+        """Return the `RETURN` for a replica to which the present temporary spec leaves no node.
+
+        With the owner's spec in between, Docker would start that replica on the target again.
+        """
+        if not any(task.get("Slot") in self.moves and not task.get("NodeID") for task in find_live(tasks)):
+            return None
+        step = self.next_step(view, to_owner_service(service), tasks, now)
+        return step if step and step.nodes else None
 
     def next_step(self, view: Snapshot, service: Json, tasks: Sequence[Json], now: api.Instant) -> ReturnStep | None:
         """Return the next step of the table above. If there is none, forget the moves."""

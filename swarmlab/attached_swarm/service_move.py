@@ -71,6 +71,8 @@ class ServiceMove(Struct):
     #: A reading or a write is under way; the error of a write that may have happened.
     is_busy: bool = False
     error: str = ""
+    #: That write repeats the present spec, which removes the remains.
+    is_repeating: bool = False
     #: The request waits for the marks of others.
     needs_turn: bool = False
     #: No task has an earlier registry login.

@@ -162,7 +162,8 @@ def to_closing_spec(service: Json, closed: tuple[str, ...], order: str) -> Json:
 def needs_probe(service: Json, tasks: Sequence[Json]) -> bool:
     """Return whether one of several tasks may have an earlier login. One with another placement cannot."""
     placement, live = service["Spec"]["TaskTemplate"].get("Placement"), find_live(tasks)
-    was_written = service.get("PreviousSpec") is not None
+    # A rollback that Docker makes by itself deletes the previous spec.
+    was_written = service.get("PreviousSpec") is not None or update_state(service).startswith("rollback")
     return was_written and len(live) > 1 and any(task["Spec"].get("Placement") == placement for task in live)
 
 
@@ -318,12 +319,28 @@ def find_repair(service: Json) -> Json | None:
     return to_owner_spec(service["Spec"])
 
 
+def may_roll_back_to_probe(service: Json, tasks: Sequence[Json]) -> bool:
+    """Return whether the spec after a probe starts a replica. If that fails, Docker may bring the probe back."""
+    before, live = service.get("PreviousSpec") or {}, find_live(tasks)
+    parts = read_label(before)
+    if parts is None or parts.kind == EVICT or service["Spec"] != to_owner_spec(before):
+        return False
+    if (parts.before or {}).get("FailureAction") != "rollback":
+        return False
+    starting = {task.get("Slot") for task in live} - {task.get("Slot") for task in live if is_running(task)}
+    return bool(starting) and _is_as_before(service["Spec"], parts) and update_state(service) in ("", "updating")
+
+
+def _is_as_before(spec: Json, parts: TemporaryParts) -> bool:
+    return (parts.digest, parts.placement_digest) == (to_digest(spec["TaskTemplate"]), to_placement_digest(spec))
+
+
 def is_restore_paused(service: Json, tasks: Sequence[Json]) -> bool:
     """Return whether a paused update only restores the spec before a move, so that a write may resume it."""
     spec, parts = service["Spec"], read_label(service.get("PreviousSpec") or {})
     if parts is None or update_state(service) != "paused" or spec != to_owner_spec(service["PreviousSpec"]):
         return False
-    is_same = (parts.digest, parts.placement_digest) == (to_digest(spec["TaskTemplate"]), to_placement_digest(spec))
+    is_same = _is_as_before(spec, parts)
     # The owner may have deployed the same spec with a new login. That replaces the tasks with another placement.
     running = filter(is_running, find_live(tasks))
     is_same &= all(task["Spec"].get("Placement") == spec["TaskTemplate"].get("Placement") for task in running)

@@ -265,7 +265,7 @@ def _move_to_fatal_node(seed: int) -> tuple[SwarmKitModel, AttachedHarness]:
 
 
 @pytest.mark.parametrize("seed", range(4))
-@pytest.mark.parametrize("seconds", [0, 1.65, 2, 5, 8])
+@pytest.mark.parametrize("seconds", [0, 0.3, 0.8, 5])
 def test_a_login_that_is_renewed_around_a_return_stops_no_healthy_task(seconds: int, seed: int) -> None:
     swarm, attached = _move_to_fatal_node(seed)
     _run_unattached(swarm, 60)
@@ -280,13 +280,38 @@ def test_a_login_that_is_renewed_around_a_return_stops_no_healthy_task(seconds: 
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_a_replica_returns_although_the_probe_starts_it_on_the_target_again(seed: int) -> None:
+@pytest.mark.parametrize("has_new_login", [False, True])
+def test_docker_does_not_roll_back_to_the_probe_for_a_return(has_new_login: bool, seed: int) -> None:
     swarm, attached = _move_to_fatal_node(seed)
-    for _ in range(2):  # Without the control socket, swarmlab may see a failure only after the last restart.
-        _run_unattached(swarm, 60)
-        assert len(swarm.live("site")) == 2
-        attached.run(15)
-    assert swarm.spread("site") == (3, 0)
+    service = swarm.services["site"]
+    if has_new_login:
+        swarm.log_in("site", "new")
+    _run_unattached(swarm, 90)
+    service["Spec"]["UpdateConfig"]["FailureAction"] = "rollback"
+    service["Spec"]["RollbackConfig"] = {"Parallelism": 1, "Order": "stop-first"}
+    swarm.failing.add("b")
+    healthy, earlier = swarm.live("site"), set(swarm.tasks)
+    swarm.images["v2"] = ImageModel(start=2)
+    swarm.roll_back = lambda _: pytest.fail("Docker rolls back")
+    attached.run(60)
+    assert [task["DesiredState"] for task in healthy] == ["running", "running"]
+    if not has_new_login:
+        assert swarm.spread("site") == (3, 0)
+        assert "b" not in {swarm.tasks[key]["NodeID"] for key in swarm.tasks.keys() - earlier}
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_login_between_the_probe_and_the_return_is_tested_again(seed: int) -> None:
+    swarm, attached = _begin_move("start-first", seed, 2, RestartPolicy={"Condition": "any", "Delay": api.MINUTE})
+    attached.run(30)
+    healthy, moved = sorted(swarm.live("site"), key=lambda task: task["NodeID"])
+    swarm.crash(moved)
+    while not find_label(swarm.services["site"]["PreviousSpec"]):
+        if not (swarm.step() or attached.act()):
+            swarm.pass_time(attached.next_time)
+    swarm.log_in("site", "new")
+    attached.run(30)
+    assert healthy["DesiredState"] == "running"
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -349,6 +374,17 @@ def test_a_source_that_fails_and_returns_halts_nothing(seconds: float, seed: int
     swarm.down.clear()
     attached.run(90)
     assert (sum(swarm.spread("site")), attached.core.rebalance_status().halted) == (4, "")
+
+
+def test_the_login_is_tested_although_a_rollback_has_deleted_the_previous_spec() -> None:
+    swarm = SwarmKitModel("a", "b")
+    service = swarm.services[swarm.create("site", 4, 0)]
+    service["Spec"]["Labels"]["swarmlab.rebalance.order"] = "start-first"
+    swarm.logins["site"], service["UpdateStatus"] = "new", {"State": "rollback_completed"}
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    attached.run(30)
+    assert swarm.stops == []
+    assert "login was renewed" in attached.core.rebalance_status().failures[0].why
 
 
 def test_a_later_loss_of_the_source_hides_no_second_stop() -> None:
