@@ -449,7 +449,7 @@ _DEFINITIONS = {
             shown_by="run",
         ),
         "swarmlab_experiment_measure_position": _series(
-            "Row of a measure or gate in the dashboard's table of results. The reasons for the verdict come first",
+            "Number by which the dashboard sorts its results, so that those which decided the verdict come first",
             RUN,
             ARM,
             TITLE,
