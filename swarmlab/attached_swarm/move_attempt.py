@@ -24,6 +24,7 @@ from swarmlab.attached_swarm.spec_edits import (
     PROBE,
     RETURN,
     Json,
+    differs,
     doubled_slots,
     find_label,
     find_live,
@@ -61,6 +62,8 @@ class MoveAttempt(ABC):
         self.label = label
         self.order = order
         self.begun_at = now
+        #: The last reading, and since when there has been no long gap between two.
+        self._read_at = self._read_since = now
         #: The task that SwarmKit replaces, the new one, and their slot; empty before that.
         self.old = self.new = api.TaskId("")
         self.slot = 0
@@ -100,6 +103,8 @@ class MoveAttempt(ABC):
         if self.order != START_FIRST or old is None or old["Status"]["State"] in FAILURES:
             return False
         live = [task for task in find_live(tasks) if task.get("Slot") == self.slot]
+        if any(differs(task["Spec"], old["Spec"]) for task in live):
+            return False  # A deployment has stopped it, in the owner's order.
         return [task["ID"] for task in live] == [self.new] and not is_running(live[0]) and not has_stopped(live[0])
 
     def take_new(self, tasks: Sequence[Json]) -> Json | None:
@@ -113,8 +118,13 @@ class MoveAttempt(ABC):
     def _end_if_failed(self, new: Json | None, now: api.Instant, *, waits_for_room: bool) -> None:
         """End the attempt if the new task will never run, or has taken too long."""
         waited, status = api.between(self.begun_at, now), new["Status"] if new is not None else {"State": "gone"}
+        # The time of an election does not count: the nodes take tasks only once they have found the new leader.
+        if api.between(self._read_at, now) > BEGIN_TIMEOUT // 2:
+            self._read_since = now
+        self._read_at = now
+        is_late = api.between(self._read_since, now) > BEGIN_TIMEOUT or waited > api.MINUTE
         # If the old task has stopped, each second counts.
-        has_no_node = waited > BEGIN_TIMEOUT or (self.order == STOP_FIRST and self.is_scheduled)
+        has_no_node = is_late or (self.order == STOP_FIRST and self.is_scheduled)
         if not self.new:
             if waited > BEGIN_TIMEOUT:
                 self.end(now, NOTHING_REPLACED, "service")
@@ -159,17 +169,20 @@ class TaskEviction(MoveAttempt):
         self.lost_tasks |= self.known_tasks.keys() - self._stopped_tasks
 
     def remember(self, tasks: Sequence[Json], *, is_marked: bool) -> None:
-        """Update `known_tasks`. A task that appears later than the first reading after the mark is not the move's."""
+        """Update `known_tasks`, and find the new task.
+
+        A task that appears later than the first reading after the mark is not the move's.
+        """
         # After an election, nodes report their ended tasks again, which overwrites the time of the end.
         ended = {key: task for key, task in self.known_tasks.items() if has_stopped(task) and not find_live([task])}
         self.known_tasks |= {task["ID"]: task for task in tasks if self._was_marked or task["ID"] in self.known_tasks}
         self.known_tasks |= ended
         self._stopped_tasks = self.known_tasks.keys() - {task["ID"] for task in find_live(tasks)}
         self._was_marked &= is_marked
+        self._find_new(tasks)
 
     def follow(self, service: Json, tasks: Sequence[Json], now: api.Instant) -> None:
-        if not self.new:
-            self._find_new(tasks)
+        self._find_new(tasks)
         new, live = self.take_new(tasks), find_live(tasks)
         if self.target and self.target == self.source:
             self.end(now, _SAME_NODE, "target")
@@ -193,10 +206,11 @@ class TaskEviction(MoveAttempt):
         failed = {task["ID"] for task in tasks if task["Status"]["State"] in FAILURES}
         slots = {slot for slot, old in self._leaving.items() if old not in failed}
         added = [task for task in tasks if task["ID"] not in self._earlier_tasks and task.get("Slot") in slots]
-        if added:
+        if added and not self.new and self.ended_at is None:
             # While the mark stays, a new leader begins to replace a second task, for which the target has no room.
             first = min(added, key=lambda task: (not task.get("NodeID"), creation_time(task), not has_stopped(task)))
             self.old, self.new = self._leaving[first.get("Slot")], api.TaskId(first["ID"])
+            self.slot = first.get("Slot") or 0
 
     def _has_lost_old_task(self, tasks: Sequence[Json]) -> bool:
         """Return whether the task that was to keep running has ended; before there is a new one, all on the source."""

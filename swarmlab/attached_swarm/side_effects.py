@@ -111,7 +111,10 @@ def find_further_stops(attempt: MoveAttempt, tasks: Sequence[Json]) -> Iterator[
     created = sorted(_created_for(attempt.written, known), key=creation_time)
     pairs = ((_find_predecessor(new, known), new) for new in created if not _replaces_other_version(new, known))
     on_source = ((old, new) for old, new in pairs if old and old not in created and old.get("NodeID") == attempt.source)
-    for old, new in [(old, new) for old, new in on_source if old["Status"]["State"] not in FAILURES][1:]:
+    replaced = [(old, new) for old, new in on_source if old["Status"]["State"] not in FAILURES]
+    if {old["ID"] for old, _ in replaced} - live == {attempt.old}:
+        return  # The second new task has got the room on the target, and the first has stopped nothing.
+    for old, new in replaced[1:]:
         is_stopped = old["ID"] not in live | attempt.lost_tasks and old["DesiredState"] != "remove"
         if is_stopped and (attempt.order != START_FIRST or new.get("NodeID")):
             yield old

@@ -25,6 +25,7 @@ RARE = {
     "the target is lost, and the replica crashes on a third node": 40824,
     "a return is due while an update is repeated": 43064,
     "a return is due while a broken deployment is paused": 43510,
+    "a deployment replaces the task before the move does": 60194,
 }
 
 

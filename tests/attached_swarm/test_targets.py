@@ -387,6 +387,32 @@ def test_the_login_is_tested_although_a_rollback_has_deleted_the_previous_spec()
     assert "login was renewed" in attached.core.rebalance_status().failures[0].why
 
 
+@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("has_room_again", [False, True])
+def test_an_election_before_the_new_task_has_a_node_halts_if_it_costs_a_replica(has_room_again, seed) -> None:
+    swarm, attached = _begin_move("start-first", seed, replicas=3)
+    swarm.full.add("b")  # Nodes take no tasks until they have found the new leader.
+    _run_unattached(swarm, 11)
+    swarm.change_leader()
+    _run_unattached(swarm, 1)
+    if has_room_again:
+        swarm.full.clear()
+        _run_unattached(swarm, 1)
+    is_missing = sum(swarm.spread("site")) < 3
+    attached.run(30)
+    assert bool(attached.core.rebalance_status().halted) == is_missing
+
+
+def test_the_target_has_time_to_find_a_new_leader() -> None:
+    swarm, attached = _begin_move("start-first", replicas=2)
+    swarm.full.add("b")
+    _run_unattached(swarm, 11)
+    attached.run(8)
+    swarm.full.clear()
+    attached.run(30)
+    assert (swarm.spread("site"), attached.fields_of("move-failed")) == ((1, 1), [])
+
+
 def test_a_later_loss_of_the_source_hides_no_second_stop() -> None:
     swarm, attached = _begin_move("stop-first")
     swarm.images["v2"] = ImageModel(start=30, stop=10)

@@ -119,6 +119,8 @@ def two_attached_processes_agree(stage: Stage) -> None:
         before = stage.lose_worker()
         stage.swarm.return_power("worker3")
         stage.check_surplus_moved(before)
+        # One process may clean up after the last move before the other has reported it.
+        until(lambda: first.moved() + second.moved() >= 5, what="the moves are reported")
         stage.steps.checked(first.moved() + second.moved() == 5, "5 moves in all")
     stage.swarm.docker("service", "rm", *before)
 
