@@ -22,6 +22,8 @@ CIPHERS = "ECDHE+AESGCM:ECDHE+CHACHA20"
 MAX_MESSAGE_BYTES = (1 << 31) - 1
 
 _CHANNEL_OPTIONS: tuple[tuple[str, int], ...] = (
+    # gRPC repeats a call that a closing connection did not send. That can loop without end, and fill the memory.
+    ("grpc.enable_retries", 0),
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
     ("grpc.max_send_message_length", -1),
     # A channel must not share the connection of one with other credentials, nor use a proxy.
