@@ -40,7 +40,7 @@ EVICT, RETURN, PROBE, EARLIER = "evict", "return", "probe", ""
 DELAY_NS = 24 * api.HOUR
 #: Update settings during a move, apart from the order.
 MOVE_UPDATE: Json = {"Parallelism": 1, "Delay": DELAY_NS, "FailureAction": "continue"}
-#: The settings of `docker service update` for services without any.
+#: Docker's settings of updates, and of rollbacks, for services without any.
 DEFAULT_UPDATE: Json = {"Parallelism": 1, "FailureAction": "pause", "Monitor": 5 * api.SECOND, "Order": "stop-first"}
 #: A write would resume a paused update, and restart the others without their failure action.
 BUSY = frozenset({"updating", "paused", "rollback_started", "rollback_paused"})
@@ -49,7 +49,7 @@ BUSY = frozenset({"updating", "paused", "rollback_started", "rollback_paused"})
 _IGNORED: Json = {"Placement": None, "Runtime": None}
 #: Beginning of a constraint that excludes one node.
 EXCLUDED = "node.id!="
-#: Earlier releases would remove only one of the added constraints. With these update settings, they write nothing.
+#: Earlier releases would remove only some of the temporary parts. With these update settings, they write nothing.
 _FOR_LATER_RELEASES: Json = {"Order": "only a later release of swarmlab can restore this service"}
 
 
@@ -69,11 +69,13 @@ class TemporaryParts(api.Value, frozen=True):
     #: The node that a task leaves, and those that further constraints exclude.
     leaves: str = ""
     closed: tuple[str, ...] = ()
-    #: Of the other kinds: `UpdateConfig` before the move.
+    #: The same for the other kinds of release 0.3.0.
     before: Json | None = None
     #: `to_digest` and `to_placement_digest` before the move. Earlier releases have neither.
     digest: str = ""
     placement_digest: str = ""
+    #: {"UpdateConfig" or "RollbackConfig", if the move changes it: its value before the move}
+    settings: dict[str, Json | None] | None = None
 
     @property
     def source(self) -> api.NodeId:
@@ -86,9 +88,20 @@ class TemporaryParts(api.Value, frozen=True):
         return [*filter(None, [self.constraint]), *(f"{EXCLUDED}{node}" for node in self.closed)]
 
     @property
-    def temporary_update(self) -> Json:
-        """The update settings that the move sets."""
-        return {**MOVE_UPDATE, "Order": self.order}
+    def owner_settings(self) -> dict[str, Json | None]:
+        """`settings`, also from the label of an earlier release."""
+        return self.settings or {"UpdateConfig": self.update if self.kind == EARLIER else self.before}
+
+    @property
+    def temporary_settings(self) -> dict[str, Json]:
+        """The fields of these settings that the move sets.
+
+        After a deployment during the move, a rollback brings the temporary spec back, and replaces the tasks of the
+        source. It takes its order from that spec. If it stopped them first, their successors might find no node.
+        """
+        update = {"UpdateConfig": {**MOVE_UPDATE, "Order": self.order}}
+        starts_first = (self.kind, self.order) == (EVICT, START_FIRST)
+        return {**update, "RollbackConfig": {"Order": START_FIRST}} if starts_first else update
 
 
 # --- temporary specs
@@ -221,7 +234,8 @@ def _with_parts(service: Json, parts: TemporaryParts) -> Json:
         parts,
         version=service["Version"]["Index"],
         update=_FOR_LATER_RELEASES,
-        before=spec.get("UpdateConfig"),
+        before=_FOR_LATER_RELEASES,
+        settings={key: spec.get(key) for key in parts.temporary_settings},
         digest=parts.digest or to_digest(spec["TaskTemplate"]),
         placement_digest=parts.placement_digest or to_placement_digest(spec),
     )
@@ -229,9 +243,15 @@ def _with_parts(service: Json, parts: TemporaryParts) -> Json:
         placement["Constraints"] = [*(placement.get("Constraints") or ()), *parts.constraints]
     if parts.max_replicas[0]:
         placement["MaxReplicas"] = parts.max_replicas[0]
-    spec["UpdateConfig"] = {**(spec.get("UpdateConfig") or {}), **parts.temporary_update}
+    spec |= {key: _to_temporary_setting(key, parts) for key in parts.owner_settings}
     spec["Labels"] = {**(spec.get("Labels") or {}), RESTORE: msgspec.json.encode(parts).decode()}
     return spec
+
+
+def _to_temporary_setting(key: str, parts: TemporaryParts) -> Json:
+    # In settings that exist, a missing parallelism means all tasks at once.
+    default = DEFAULT_UPDATE if key == "RollbackConfig" else {}
+    return {**(parts.owner_settings[key] or default), **parts.temporary_settings[key]}
 
 
 # --- the owner's spec
@@ -290,9 +310,9 @@ def to_owner_spec(spec: Json) -> Json:
         del placement["MaxReplicas"]
         if most:
             placement["MaxReplicas"] = most
-    update = _restore_update(spec.pop("UpdateConfig", None), parts)
-    if update is not None:
-        spec["UpdateConfig"] = update
+    for key in sorted(parts.owner_settings.keys() & parts.temporary_settings):
+        if (setting := _restore_setting(spec.pop(key, None), key, parts)) is not None:
+            spec[key] = setting
     return spec
 
 
@@ -325,7 +345,7 @@ def may_roll_back_to_probe(service: Json, tasks: Sequence[Json]) -> bool:
     parts = read_label(before)
     if parts is None or parts.kind == EVICT or service["Spec"] != to_owner_spec(before):
         return False
-    if (parts.before or {}).get("FailureAction") != "rollback":
+    if (service["Spec"].get("UpdateConfig") or {}).get("FailureAction") != "rollback":
         return False
     starting = {task.get("Slot") for task in live} - {task.get("Slot") for task in live if is_running(task)}
     return bool(starting) and _is_as_before(service["Spec"], parts) and update_state(service) in ("", "updating")
@@ -361,12 +381,11 @@ def is_safe_to_restore(service: Json, tasks: Sequence[Json]) -> bool:
     return True
 
 
-def _restore_update(now: Json | None, parts: TemporaryParts) -> Json | None:
-    """Return the owner's update settings: those before the move, with the fields that were changed since."""
+def _restore_setting(now: Json | None, name: str, parts: TemporaryParts) -> Json | None:
+    """Return the owner's value of a setting: that before the move, with the fields that were changed since."""
     if now is None:
         return None
-    before = parts.update if parts.kind == EARLIER else parts.before
-    temporary = {**(before or {}), **parts.temporary_update}
+    before, temporary = parts.owner_settings[name], _to_temporary_setting(name, parts)
     # Docker omits most fields that are 0.
     changed = {key: now.get(key) for key in {**temporary, **now} if (now.get(key) or 0) != (temporary.get(key) or 0)}
     if not changed:
@@ -380,8 +399,8 @@ def _restore_update(now: Json | None, parts: TemporaryParts) -> Json | None:
 def has_owner_update(service: Json, tasks: Sequence[Json]) -> bool:
     """Return whether the owner has updated the service during a move, or has changed how SwarmKit updates it."""
     update, parts = service["Spec"].get("UpdateConfig") or {}, read_label(service["Spec"])
-    is_changed = parts is not None and any(update.get(key) != value for key, value in parts.temporary_update.items())
-    return is_changed or has_older_tasks(service, tasks)
+    temporary = parts.temporary_settings["UpdateConfig"] if parts is not None else {}
+    return any(update.get(key) != value for key, value in temporary.items()) or has_older_tasks(service, tasks)
 
 
 def find_excluded(spec: Json, tasks: Sequence[Json]) -> api.NodeId:

@@ -57,7 +57,7 @@ class ModelledScenario:
             "Labels": service.to_stack_file(FIRST)["services"]["app"]["deploy"]["labels"]
             | {"com.docker.stack.namespace": service.stack},
             "UpdateConfig": {**pace, "FailureAction": service.failure_action},
-            "RollbackConfig": pace,
+            **({"RollbackConfig": pace} if service.has_rollback_config else {}),
         }
 
     def _create_bystanders(self) -> None:

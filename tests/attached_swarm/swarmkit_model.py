@@ -394,7 +394,8 @@ class SwarmKitModel:
             updater = self.updaters[name] = Updater(copy.deepcopy(service["Spec"]), login, [])
             updater.slots = [each for each in slots.values() if len(each) > 1 or self._is_dirty(updater, each[0])]
             if self._state(name) == "rollback_started":
-                updater.config = service["Spec"].get("RollbackConfig", updater.config)
+                updater.config = service["Spec"].get("RollbackConfig") or {"Parallelism": 1}
+                updater.workers = updater.config.get("Parallelism", 0)
             updater.workers = updater.workers or len(updater.slots)
             self.rng.shuffle(updater.slots)
             if updater.slots and not service.get("UpdateStatus"):

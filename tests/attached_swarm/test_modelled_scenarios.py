@@ -26,6 +26,8 @@ RARE = {
     "a return is due while an update is repeated": 43064,
     "a return is due while a broken deployment is paused": 43510,
     "a deployment replaces the task before the move does": 60194,
+    "Docker rolls back to the temporary spec, and a kill has left the mark": 7606,
+    "the owner rolls back to the temporary spec": 51295,
 }
 
 
@@ -41,7 +43,7 @@ RULES = {
     "rollbacks need a label": ("a broken deployment costs replicas", 111, (promises, "_is_rolled_back")),
     "overlay networks": ("a bystander restarts", 24, (bystanders, "_to_overlays")),
     "marks are removed": ("bystanders wait", 4, (NodeMarks, "release")),
-    "specs are restored": ("something is left", 14, (spec_edits, "_restore_update")),
+    "specs are restored": ("something is left", 14, (spec_edits, "_restore_setting")),
     "late failures": ("a replica is lost", 14, (rebalancer, "find_held_moves")),
     "failures after a kill": ("a replica is lost", 43, (rebalancer, "find_lost_replicas")),
     "rollbacks are reported": ("a stop is not reported", 153, (side_effects, "is_cut_short")),

@@ -55,7 +55,7 @@ RULES = {
     "failures are kept": ("a failed move is repeated", 7, (RebalancerState, "with_failure", lambda state, **_: state)),
     "true results": ("the result is not true", 1, (PlanExecution, "set_begun", _as_planned)),
     "logins": ("a needless restart", 7, (mover, "needs_probe", _nothing)),
-    "specs are restored": ("a spec is changed", 1, (spec_edits, "_restore_update", lambda now, _: now)),
+    "specs are restored": ("a spec is changed", 1, (spec_edits, "_restore_setting", lambda now, *_: now)),
     "reservations": ("a bystander is stopped (enforcer)", 5, (bystanders, "_find_overbooked", lambda *_: ())),
     "constraints": ("a bystander is stopped (enforcer)", 0, (bystanders, "_find_misplaced", lambda *_: ())),
     "global updates": ("a bystander is stopped (global)", 8, (bystanders, "_find_outdated", lambda *_: ())),

@@ -74,14 +74,15 @@ def test_a_move_excludes_the_source_and_closes_fuller_nodes() -> None:
 @pytest.mark.parametrize(
     "update", [None, {"Parallelism": 2, "MaxFailureRatio": 0, "Order": "stop-first", "Monitor": 9}]
 )
-def test_the_spec_is_restored_exactly(placement: Json, update: Json | None) -> None:
+@pytest.mark.parametrize("key", ["UpdateConfig", "RollbackConfig"])
+def test_the_spec_is_restored_exactly(key: str, placement: Json, update: Json | None) -> None:
     """Fields that swarmlab does not know stay, too."""
     service, tasks = _web(Placement=placement, Novelty={"A": [1]})
     if update is not None:
-        service["Spec"]["UpdateConfig"] = update
+        service["Spec"][key] = update
     before = copy.deepcopy(service["Spec"])
     spec = to_move_spec(service, tasks, W1, W3)
-    spec["UpdateConfig"]["MaxFailureRatio"] = 0  # Docker shows it always
+    spec[key]["MaxFailureRatio"] = 0  # Docker shows it always
     assert to_owner_spec(spec) == before == service["Spec"]
 
 
@@ -109,6 +110,10 @@ def _set(*path: str, to: Any) -> Callable[[Json], None]:
             _set("UpdateConfig", "Parallelism", to=3),
             _set("UpdateConfig", to=DEFAULT_UPDATE | {"Parallelism": 3}),
         ),
+        (
+            _set("RollbackConfig", "Parallelism", to=3),
+            _set("RollbackConfig", to=DEFAULT_UPDATE | {"Parallelism": 3}),
+        ),
     ],
 )  # fmt: skip
 def test_what_the_owner_changed_meanwhile_stays(change: Callable[[Json], None], wanted: Any) -> None:
@@ -135,6 +140,19 @@ def test_a_write_never_omits_the_placement() -> None:
     service, _ = _moving()
     del service["Spec"]["TaskTemplate"]["Placement"]
     assert to_owner_spec(service["Spec"])["TaskTemplate"]["Placement"] == {}
+
+
+def test_a_move_of_release_0_3_is_restored() -> None:
+    """It has not changed the order of rollbacks."""
+    service, _ = _web()
+    owners = service["Spec"] | {"UpdateConfig": {"Parallelism": 2}, "RollbackConfig": {"Order": "start-first"}}
+    label = (
+        '{"constraint":"node.id!=w1","version":1,"max_replicas":[1,0],"update":{"Order":"only a later release"},'
+        '"kind":"evict","leaves":"w1","before":{"Parallelism":2}}'
+    )
+    left = copy.deepcopy(owners) | {"Labels": {RESTORE: label}, "UpdateConfig": MOVE_UPDATE | {"Order": "start-first"}}
+    left["TaskTemplate"]["Placement"] = {"Constraints": ["node.id!=w1"], "MaxReplicas": 1}
+    assert to_owner_spec(left) == owners
 
 
 def test_a_label_of_somebody_else_is_removed_only() -> None:

@@ -30,8 +30,8 @@ NAMED = ("--hostname", "{{.Node.Hostname}}")
 SLEEP = (IMAGE, "sleep", "1000")
 #: Notes in /data/log when it starts and ends, and needs 3 s to end.
 WRITER = "echo start >> /data/log; trap 'sleep 3; echo end >> /data/log; exit' TERM; sleep 100000 & wait"
-#: The last release whose moves paused their source from beginning to end.
-EARLIER_RELEASE = "9a52a936"
+#: The last release whose moves paused their source from beginning to end; and the last that left rollbacks as they were.
+PAUSING_RELEASE, RELEASE_0_3 = "9a52a936", "e66017d7"
 
 
 def import_image(stage: Stage, name: str, *changes: str, without: str = "") -> str:
@@ -362,11 +362,49 @@ def two_commands_undo_a_move(stage: Stage) -> None:
     swarm.docker("service", "rm", "web")
 
 
+def a_rollback_to_the_temporary_spec_stops_no_replica(stage: Stage) -> None:
+    """The mark stays, so Docker wants to replace all three tasks, and the target has room for one."""
+    swarm = stage.swarm
+    stage.steps.step("kill -9 at the write of the temporary spec, then a deployment and a rollback that stops first")
+    with stage.third_worker_drained():
+        there = ("--constraint", "node.hostname!=worker2", "--replicas", "3")
+        stage.docker("service", "create", "--name", "web", *there, *QUICK, *SLEEP)
+        swarm.wait_spread("web", 3, 0, 0)
+    stage.settled_plan()
+    spec, key, socket = stage.spec("web"), stage.read("web")["ID"], swarm.manager.home / "rollback.sock"
+
+    def kill(written: str, is_done: bool) -> None:
+        if written == key and is_done:
+            process.kill()
+
+    with DockerRelay(socket, Path(swarm.docker_host.removeprefix("unix://")), kill).serving():
+        environment = {"DOCKER_HOST": f"unix://{socket}", "XDG_RUNTIME_DIR": str(swarm.manager.home)}
+        process = swarm.manager.start(SWARMLAB, "rebalance", "apply", log="rollback.log", env=environment)
+        swarm.wait_spread("web", 2, 0, 1)
+    running = swarm.placement("web")
+    with contextlib.closing(swarm.api()) as client:
+        query = {"version": stage.read("web")["Version"]["Index"]}
+        client.post(f"{client.base_url}/services/web/update", params=query, json=spec).raise_for_status()
+    stage.docker("service", "rollback", "--detach", "web")
+    until(lambda: any(task["Status"].get("Err") for task in swarm.live_tasks("web")), what="a new task finds no node")
+    live = {task["ID"] for task in swarm.live_tasks("web") if task["DesiredState"] == "running"}
+    stage.steps.checked(running.keys() <= live, "all three replicas keep running")
+    stage.swarmlab("rebalance", "status")
+    stage.check_nodes_unmarked()
+    stage.steps.checked((stage.spec("web"), swarm.placement("web")) == (spec, running), "the next command cleans up")
+    swarm.docker("service", "rm", "web")
+
+
 def moves_of_an_earlier_release_are_repaired(stage: Stage) -> None:
     """And the earlier release writes nothing to a service that this one has left in the middle of a move."""
+    for release in (PAUSING_RELEASE, RELEASE_0_3):
+        _repair_moves_of(release, stage)
+
+
+def _repair_moves_of(release: str, stage: Stage) -> None:
     swarm, manager = stage.swarm, stage.swarm.manager
-    stage.steps.step(f"kill -9 of {EARLIER_RELEASE} in the middle of a move, and the reverse")
-    folder = unpack_release(EARLIER_RELEASE, manager.home)
+    stage.steps.step(f"kill -9 of {release} in the middle of a move, and the reverse")
+    folder = unpack_release(release, manager.home)
     earlier = (sys.executable, "-P", "-m", "swarmlab", "rebalance")
     environment = {"PYTHONPATH": str(folder), "XDG_RUNTIME_DIR": str(manager.home)}
     stage.create("web", 6, *SLOW)
@@ -375,14 +413,14 @@ def moves_of_an_earlier_release_are_repaired(stage: Stage) -> None:
     process = manager.start(*earlier, "apply", log="earlier.log", env=environment)
     stage.wait_move("web")
     end(process, signal.SIGKILL)
-    stage.steps.checked(
-        "swarmlab.move.paused" in swarm.docker("node", "inspect", *swarm.workers), "it leaves a paused node"
-    )
+    if release == PAUSING_RELEASE:
+        nodes = swarm.docker("node", "inspect", *swarm.workers)
+        stage.steps.checked("swarmlab.move.paused" in nodes, "it leaves a paused node")
     stage.swarmlab("rebalance", "status")
     stage.check_nodes_unmarked()
     stage.steps.checked(stage.spec("web") == spec, "its spec is as before")
     stage.steps.checked(len(before.keys() - swarm.placement("web").keys()) == 1, "one task has moved")
-    with attached(manager, "later", "--auto") as swarmlab:
+    with attached(manager, f"after-{release}", "--auto") as swarmlab:
         until(lambda: '"kind":"evict"' in (find_label(stage.read("web")["Spec"]) or ""), what="a move begins")
         swarmlab.stop(signal.SIGKILL)
     left = stage.read("web")["Spec"]
@@ -407,5 +445,6 @@ CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     a_task_goes_to_the_planned_node,
     jobs_and_deployments_stay,
     two_commands_undo_a_move,
+    a_rollback_to_the_temporary_spec_stops_no_replica,
     moves_of_an_earlier_release_are_repaired,
 )

@@ -38,6 +38,7 @@ class Excuse(Enum):
     PAUSED_REMAINS = "the spec for rollbacks stays temporary while a lost node has paused a deployment"
     # only_a_pause_protects_excluded_tasks
     PAUSE = "a node stays paused while swarmlab reaches no leader"
+    MARK_WAIT = "the restart of a bystander waits for a marked node"
     # No limit of Docker: the scenario crashes that task. The replica has to run in the end.
     LATE_CRASH = "a replica is missing after its task has crashed on the target"
 
@@ -167,6 +168,11 @@ class StockInvariants:
         is_cut_off = "unknown" in states.values() or states.get(self._scenario.manager) == "down"
         if self._excuses(Excuse.PAUSE, node, is_cut_off):
             self._paused_at[mark] = readings
+        for name in self._bystanders:
+            is_waiting = any(
+                task["DesiredState"] == "running" and not task.get("NodeID") for task in swarm.tasks_of(name)
+            )
+            self._excuses(Excuse.MARK_WAIT, name, is_waiting and self._first.tasks_on(name, {swarm.host_of(node)}))
         if readings - self._paused_at.setdefault(mark, readings) > MARK_READINGS:
             yield f"bystanders wait: {swarm.host_of(node)} stays paused"
 
@@ -256,8 +262,11 @@ class StockInvariants:
             yield f"a {version} deployment ends wrongly: {name} has the versions {sorted(seen)}, wanted: {wanted}"
         lasting = [task for task in running if swarm.host_of(task["NodeID"]) != service.fatal_worker]
         if doubled := {slot for slot, tasks in Counter(task["Slot"] for task in lasting).items() if tasks > 1}:
+            moved = (task for task in lasting if task["Spec"]["Placement"].get("Constraints"))
             is_paused = service.order == "start-first" and swarm.update_state(name).endswith("paused")
-            if not self._excuses(Excuse.DOUBLED, name, is_paused and doubled <= _to_slots(on_lost)):
+            if not self._excuses(
+                Excuse.DOUBLED, name, is_paused and on_lost and doubled <= _to_slots((*on_lost, *moved))
+            ):
                 yield f"something is left: {name} has two tasks in the slots {sorted(doubled)}"
         if len(_to_slots(lasting)) != service.replicas:
             has_no_restarts = service.fatal_worker and len(_to_slots((*lasting, *on_lost))) == service.replicas
@@ -271,4 +280,5 @@ def _to_slots(tasks: Iterable[Json]) -> set[int]:
 
 def _to_settings(spec: Json) -> str:
     """Return the parts of a spec that a move edits."""
-    return json.dumps([spec["Labels"], spec["TaskTemplate"]["Placement"], spec["UpdateConfig"]], sort_keys=True)
+    parts = spec["Labels"], spec["TaskTemplate"]["Placement"], spec["UpdateConfig"], spec.get("RollbackConfig")
+    return json.dumps(parts, sort_keys=True)

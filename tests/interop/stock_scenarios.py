@@ -29,6 +29,8 @@ class MovingService(NamedTuple):
     accepts_rollbacks: bool = False
     #: No label sets the order of its moves. They stop first if it writes to a share, and its updates do.
     has_default_order: bool = False
+    #: Without one, its rollbacks stop first, whatever its updates do.
+    has_rollback_config: bool = True
 
     @property
     def has_share(self) -> bool:
@@ -56,7 +58,7 @@ class MovingService(NamedTuple):
                 "endpoint_mode": "dnsrr",  # Virtual addresses need IPVS, which not every kernel has.
                 "labels": labels | ({"swarmlab.rebalance": "auto"} if self.accepts_rollbacks else {}),
                 "update_config": {**pace, "failure_action": self.failure_action},
-                "rollback_config": pace,
+                **({"rollback_config": pace} if self.has_rollback_config else {}),
                 "restart_policy": limit if self.fatal_worker else {"delay": "8s"},
             },
         }
@@ -131,4 +133,5 @@ def draw_scenario(seed: int) -> StockScenario:
         each._replace(has_default_order=rng.random() < 0.5 and each.move_order in ("start-first", each.order))
         for each in services
     ]
+    services = [each._replace(has_rollback_config=rng.random() < 0.7) for each in services]
     return StockScenario(tuple(services), fragile, worker, has_loose_database, tuple(events), manager)
