@@ -141,6 +141,7 @@ from swarmlab.attached_swarm.spec_edits import (
     has_older_tasks,
     has_remains,
     is_restore_paused,
+    is_restored,
     is_running,
     is_safe_to_restore,
     may_roll_back_to_probe,
@@ -487,8 +488,10 @@ class SwarmMover:
         if spec is not None and is_unproven:  # That may last for ever, so the process does not wait for it.
             moving.has_written = False
         if spec is None or is_unproven:
+            moving.has_restored &= is_restored(service) and update_state(service) == "updating"
             yield from report_refusal(moving, _UPDATING)
-            self._readings.schedule(moving.id, api.after(now, POLL_INTERVAL if moving.has_written else RETRY_INTERVAL))
+            is_awaited = moving.has_written or moving.has_restored
+            self._readings.schedule(moving.id, api.after(now, POLL_INTERVAL if is_awaited else RETRY_INTERVAL))
         elif self._marks.written & side_effects.find_move_nodes(before, tasks):
             self._read_later(moving, now, now)
         else:
@@ -661,6 +664,7 @@ class SwarmMover:
                 self._read_later(moving, now, now)
         # SwarmKit may keep the new task of an update although it never runs. That is up to the owner.
         elif is_safe_to_restore(service, tasks) or (is_late and has_older_tasks(service, tasks)):
+            moving.has_restored = True
             yield self._write(moving, service, find_repair(service) or {})
         elif (undo := find_undo(service, tasks)) is not None:
             attempt.label = find_label(undo)

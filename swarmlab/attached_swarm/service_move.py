@@ -83,6 +83,8 @@ class ServiceMove(Struct):
     probes_left: int = 2
     #: This instance has written a temporary spec.
     has_written: bool = False
+    #: It has restored the owner's spec, also after a killed instance, and can soon replace the one for rollbacks.
+    has_restored: bool = False
     #: Until then, the rebalancer monitors the new task. Docker has no events for it, so it is read often.
     monitored_until: api.Instant = api.Instant(0)
     #: Since when the first task of an update that has copied the temporary spec runs.
@@ -115,7 +117,7 @@ class ServiceMove(Struct):
     @property
     def is_idle(self) -> bool:
         """Whether nothing is left to do, unless it has to wait for an update by the owner."""
-        is_moving = self.is_busy or self.attempt or self.request or self.has_written
+        is_moving = self.is_busy or self.attempt or self.request or self.has_written or self.has_restored
         return not (is_moving or self.returns.moves or self.repetition.reverted or self.repetition.due)
 
 

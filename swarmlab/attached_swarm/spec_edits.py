@@ -339,31 +339,35 @@ def find_repair(service: Json) -> Json | None:
     return to_owner_spec(service["Spec"])
 
 
+def is_restored(service: Json) -> bool:
+    """Return whether the last write has replaced a temporary spec by the one before the move.
+
+    If a task has to be replaced or dropped, Docker makes an update of that write, with the owner's settings.
+    """
+    spec, parts = service["Spec"], read_label(service.get("PreviousSpec") or {})
+    if parts is None or spec != to_owner_spec(service["PreviousSpec"]):
+        return False
+    return (parts.digest, parts.placement_digest) == (to_digest(spec["TaskTemplate"]), to_placement_digest(spec))
+
+
 def may_roll_back_to_probe(service: Json, tasks: Sequence[Json]) -> bool:
     """Return whether the spec after a probe starts a replica. If that fails, Docker may bring the probe back."""
-    before, live = service.get("PreviousSpec") or {}, find_live(tasks)
-    parts = read_label(before)
-    if parts is None or parts.kind == EVICT or service["Spec"] != to_owner_spec(before):
+    parts, live = read_label(service.get("PreviousSpec") or {}), find_live(tasks)
+    if parts is None or parts.kind == EVICT or not is_restored(service):
         return False
     if (service["Spec"].get("UpdateConfig") or {}).get("FailureAction") != "rollback":
         return False
     starting = {task.get("Slot") for task in live} - {task.get("Slot") for task in live if is_running(task)}
-    return bool(starting) and _is_as_before(service["Spec"], parts) and update_state(service) in ("", "updating")
-
-
-def _is_as_before(spec: Json, parts: TemporaryParts) -> bool:
-    return (parts.digest, parts.placement_digest) == (to_digest(spec["TaskTemplate"]), to_placement_digest(spec))
+    return bool(starting) and update_state(service) in ("", "updating")
 
 
 def is_restore_paused(service: Json, tasks: Sequence[Json]) -> bool:
     """Return whether a paused update only restores the spec before a move, so that a write may resume it."""
-    spec, parts = service["Spec"], read_label(service.get("PreviousSpec") or {})
-    if parts is None or update_state(service) != "paused" or spec != to_owner_spec(service["PreviousSpec"]):
+    if update_state(service) != "paused" or not is_restored(service):
         return False
-    is_same = _is_as_before(spec, parts)
     # The owner may have deployed the same spec with a new login. That replaces the tasks with another placement.
-    running = filter(is_running, find_live(tasks))
-    is_same &= all(task["Spec"].get("Placement") == spec["TaskTemplate"].get("Placement") for task in running)
+    running, placement = filter(is_running, find_live(tasks)), service["Spec"]["TaskTemplate"].get("Placement")
+    is_same = all(task["Spec"].get("Placement") == placement for task in running)
     return is_same and not has_older_tasks(service, tasks) and is_safe_to_restore(service, tasks)
 
 

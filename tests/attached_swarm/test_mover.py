@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import pytest
 from attached_swarm.mover_harness import MoverHarness
-from attached_swarm.swarmkit_model import Json, SwarmKitModel
+from attached_swarm.swarmkit_model import ImageModel, Json, SwarmKitModel
 
 from swarmlab import api
 from swarmlab.attached_swarm import mover as mover_module
@@ -206,6 +206,20 @@ def test_a_killed_move_is_finished_or_undone(steps: int) -> None:
     assert swarm.spread(web) == (2, 3, 1)
     assert (_spec(swarm, web), swarm.services[web]["PreviousSpec"]) == (before, before)
     assert swarm.fewest[web] == 6
+
+
+def test_a_command_that_cleans_up_waits_for_the_update_that_it_has_caused() -> None:
+    """The stopped replica starts only with the restored spec. Until it runs, the spec for rollbacks has to stay."""
+    swarm = SwarmKitModel(*NODES)
+    swarm.images["v2"], swarm.full = ImageModel(start=30), {"w3"}
+    web = _stopping_first(swarm, "web", 3, 3, 0)
+    before, killed = _spec(swarm, web), _mover(swarm)
+    killed.move(web, "w1", "w3")
+    _run_until(swarm, killed, lambda: killed.writes)
+    other = _mover(swarm)
+    while not other.mover.is_idle:
+        assert swarm.step() or other.act() or swarm.pass_time(*other.timers.values())
+    assert (_spec(swarm, web), swarm.services[web]["PreviousSpec"]) == (before, before)
 
 
 def test_a_node_does_not_stay_paused_after_a_kill() -> None:

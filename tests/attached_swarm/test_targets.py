@@ -435,6 +435,17 @@ def test_a_replica_returns_although_it_crashes_during_each_probe() -> None:
     assert (swarm.spread("site"), attached.core.is_moving) == ((2, 0), False)
 
 
+def test_a_replica_that_runs_again_after_the_probe_returns_at_its_next_crash() -> None:
+    policy = {"Condition": "any", "Delay": api.SECOND}
+    swarm, attached = _begin_move("start-first", replicas=2, RestartPolicy=policy)
+    attached.run(30)
+    swarm.images["v2"] = ImageModel(dies_on={"b": 21})
+    swarm.crash(next(task for task in swarm.live("site") if task["NodeID"] == "b"))
+    attached.run(200)
+    crashes = sum(task["Status"]["State"] == "failed" for task in swarm.tasks_of("site"))
+    assert (swarm.spread("site"), crashes) == ((2, 0), 2)
+
+
 def test_an_unchanged_stack_with_a_wrong_login_stays_paused() -> None:
     swarm, attached = _begin_move("start-first", replicas=8)
     while swarm.spread("site") != (4, 4) or attached.next_written != "site":

@@ -30,7 +30,7 @@ NAMED = ("--hostname", "{{.Node.Hostname}}")
 SLEEP = (IMAGE, "sleep", "1000")
 #: Notes in /data/log when it starts and ends, and needs 3 s to end.
 WRITER = "echo start >> /data/log; trap 'sleep 3; echo end >> /data/log; exit' TERM; sleep 100000 & wait"
-#: The last release whose moves paused their source from beginning to end; and the last that left rollbacks as they were.
+#: The last release whose moves paused their source from beginning to end; and the last that left rollbacks alone.
 PAUSING_RELEASE, RELEASE_0_3 = "9a52a936", "e66017d7"
 
 
