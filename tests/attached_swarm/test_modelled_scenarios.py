@@ -28,6 +28,8 @@ RARE = {
     "a deployment replaces the task before the move does": 60194,
     "Docker rolls back to the temporary spec, and a kill has left the mark": 7606,
     "the owner rolls back to the temporary spec": 51295,
+    "a lost node delays the rollback of a service that has not moved": 8976,
+    "a lost node pauses a deployment during a move": 51878,
 }
 
 

@@ -24,6 +24,8 @@ class Excuse(Enum):
 
     # a_rollback_keeps_a_task_that_does_not_run; only with the owner's label, and swarmlab has to halt
     ROLLBACK = "a rollback stops the moving replica early"
+    # The same chapter. A lost node delays the rollback until the failed task of the deployment is restarted.
+    LATE_ROLLBACK = "a late rollback keeps the restart of a broken task, in a slot that does not move"
     # an_update_does_not_count_missing_replicas; only with the owner's label
     TWO_MISSING = "an update and a move stop one replica each"
     # a_new_leader_begins_each_update_again
@@ -188,6 +190,14 @@ class StockInvariants:
         if self._excuses(Excuse.LATE_CRASH, name, late := missing & _to_slots(crashed)):
             missing -= late
         moving = missing & _to_slots(task for task in tasks if task["Spec"]["Placement"].get("Constraints"))
+        if (
+            version == BROKEN
+            and swarm.update_state(name).startswith("rollback")
+            and self._seen_on(swarm, name, self.lost)
+        ):
+            slots = _to_slots(task for task in tasks if version_of(task["Spec"]) == BROKEN) & missing - moving
+            if self._excuses(Excuse.LATE_ROLLBACK, name, slots and service.order == "start-first"):
+                missing.remove(min(slots))
         stops = bool(moving) and service.move_order == "stop-first", bool(version) and service.order == "stop-first"
         allowed = int(any(stops))
         if len(missing) > allowed:
