@@ -10,10 +10,10 @@ spec. If that exclusion could stop a task too early, it marks the source, and ex
 With SwarmKit's control socket, a move that stops first may remove its task instead.
 
 **The words.** A *request* is the rebalancer's order to move one task. An *objection* is a reason not to begin it now,
-such as an update under way. There are three temporary specs: `EVICT` makes the move, `RETURN` brings a replica back
-after a failed one, and `PROBE` finds out whether a changed registry login would restart tasks. Docker keeps the spec
-before the last write for rollbacks, so the mover has to replace a temporary spec there, too. An update by the owner may
-copy a temporary spec; `copied_updates` has the way out.
+such as an update under way (`move_checks`). There are three temporary specs: `EVICT` makes the move, `RETURN` brings a
+replica back after a failed one, and `PROBE` finds out whether a changed registry login would restart tasks. Docker
+keeps the spec before the last write for rollbacks, so the mover has to replace a temporary spec there, too. An update
+by the owner may copy a temporary spec; `copied_updates` has the way out.
 
 **The states.** A move without trouble goes from `WAITING` through `MARKING`, `FOLLOWING`, `RESTORING` and `SETTLING`
 back to `WAITING`. Each service is in one `MoveState`. A step begins with a reading of the service and its tasks, or
@@ -89,7 +89,7 @@ from collections.abc import Iterator, Sequence
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.attached_swarm import copied_updates, side_effects
+from swarmlab.attached_swarm import copied_updates, move_checks, side_effects
 from swarmlab.attached_swarm.copied_updates import RevertedUpdate
 from swarmlab.attached_swarm.move_attempt import (
     BEGIN_TIMEOUT,
@@ -113,7 +113,6 @@ from swarmlab.attached_swarm.mover_messages import (
     WriteService,
 )
 from swarmlab.attached_swarm.node_marks import MARK_TIME, NodeMarked, NodeMarks, NodeUnmarked
-from swarmlab.attached_swarm.promises import find_objection, is_removable
 from swarmlab.attached_swarm.replica_returns import ReturnStep, find_open_nodes
 from swarmlab.attached_swarm.service_move import (
     MoveState,
@@ -157,16 +156,9 @@ from swarmlab.attached_swarm.spec_edits import (
 )
 from swarmlab.component import DELAY_TIMER, DelayQueue, Effect, Event, PostEvent, Record, TimerFired
 from swarmlab.manager.bystanders import (
-    explain_node_write,
-    explain_pause,
     find_bystander,
     find_changed_overlay,
-    find_displaced,
-    find_misplaced_sibling,
-    has_siblings,
-    needs_mark,
 )
-from swarmlab.manager.mounts import find_local_volumes
 from swarmlab.manager.moves import (
     MOVE_TIMEOUT,
     REBALANCER,
@@ -181,7 +173,6 @@ from swarmlab.manager.moves import (
     StopMoves,
     TaskDisturbed,
 )
-from swarmlab.manager.rebalancer.state import load_state
 from swarmlab.manager.task_states import is_live
 from swarmlab.plugin import Move
 from swarmlab.store import EMPTY, BecameLeader, Committed
@@ -199,8 +190,6 @@ TRIES = 3
 
 
 _STOPPED = api.Reason("other", "the program that makes the moves was stopped")
-#: Its node is excluded for the whole move, so SwarmKit would stop the others, too.
-NOT_ALONE = api.Reason("room", "it would have to leave its room to another task, beside tasks of its own service")
 _UPDATING = api.Reason("update", "the service is being updated")
 _LOST_UPDATE = (
     "an update of {} during a move was taken back for a moment, and a second update has overwritten it; deploy the "
@@ -335,12 +324,15 @@ class SwarmMover:
         others = (each for each in self._services.values() if not (each.request and each.request.releases))
         if any(move.source in each.overlay_nodes for each in others):
             return None
-        if (excluded := self._excluded_nodes() - {""}) and not excluded.isdisjoint(self._find_node_writes(move)):
+        excluded = self._excluded_nodes() - {""}
+        if excluded and not excluded.isdisjoint(
+            move_checks.find_node_writes(self._view, move, self._find_overlays(move))
+        ):
             return None
         return self._marks.free_at(move.source, move.to, now)
 
     def _write(self, moving: ServiceMove, service: Json, spec: Json) -> Effect:
-        moving.is_busy, moving.is_repeating = True, spec == service["Spec"]
+        moving.is_busy, moving.probe.is_repeating = True, spec == service["Spec"]
         return WriteService(moving.id, service["Version"]["Index"], spec)
 
     def _write_temporary(
@@ -353,9 +345,7 @@ class SwarmMover:
 
     def _on_written(self, moving: ServiceMove, event: ServiceWritten, now: api.Instant) -> Iterator[Effect]:
         moving.is_busy = False
-        if moving.is_repeating and not event.error:
-            moving.version = None
-        moving.is_repeating = False
+        moving.probe.on_written(has_failed=bool(event.error))
         if moving.state == MoveState.FOLLOWING and event.overtaken:
             self._return_to_waiting(moving, now)
         elif moving.state == MoveState.FOLLOWING and event.error:
@@ -386,7 +376,7 @@ class SwarmMover:
             yield from self._on_unreadable(moving, read, now)
             return
         moving.excluded = find_excluded(service["Spec"], tasks)
-        moving.check_version(service)
+        moving.probe.on_read(service)
         if moving.error and moving.attempt is not None and not moving.attempt.was_written(service, tasks):
             why = api.Reason("other", "the service cannot be written: {}", (moving.error,))
             self._return_to_waiting(moving, now)
@@ -458,12 +448,14 @@ class SwarmMover:
                 self._read_later(moving, now, now)
         elif step := moving.returns.next_step(self._view, service, tasks, now):
             yield from self._bring_back(moving, step, service, tasks, now)
-        elif has_remains(service) and not (moving.is_probed and moving.request is not None and moving.has_written):
+        elif has_remains(service) and not (
+            moving.probe.has_passed and moving.request is not None and moving.has_written
+        ):
             yield from self._remove_remains(moving, service, tasks, now)
         elif moving.request is None and now < moving.monitored_until:
             self._read_later(moving, now, now)
         elif moving.request is None:
-            if moving.is_probed and moving.returns.has_probed:
+            if moving.probe.has_passed and moving.probe.is_for_return:
                 self._probed_versions[moving.id] = service["Version"]["Index"]
             del self._services[moving.id]
             self._readings.schedule(moving.id, None)
@@ -511,12 +503,12 @@ class SwarmMover:
             moving.state, moving.attempt = MoveState.FOLLOWING, TaskRemoval(tasks, now, move)
             moving.is_own = moving.is_busy = True
             yield RemoveTask(moving.id, move.task)
-        elif not moving.is_probed and needs_probe(service, tasks):
+        elif not moving.probe.has_passed and needs_probe(service, tasks):
             yield self._probe(moving, service, tasks, now)
         elif self._free_at(move, now) != now:
             moving.needs_turn = True
         else:
-            moving.is_probed = True
+            moving.probe.has_passed = True
             yield self._take_turn(moving, service, move.source)
 
     def _take_turn(self, moving: ServiceMove, service: Json, node: api.NodeId) -> Effect:
@@ -538,18 +530,12 @@ class SwarmMover:
         """Mark the source if that is needed, and disturbs no task."""
         move = moving.request
         assert move is not None, "only a request reads its source"
-        marks = self._needs_mark(move)
         moving.needs_plan |= bool(read.error)
         why = api.Reason("other", "its node cannot be read: {}", (read.error,)) if read.error else None
-        for node, overlay in self._find_node_writes(move).items():
-            if why is None and (effect := find_bystander(self._view, node)):
-                why = explain_node_write(self._view, node, effect, overlay)
-        if why is None and marks:
-            why = explain_pause(self._view, move.source, find_displaced(self._view, move.source) - {moving.id})
-        if why:
+        if why := why or move_checks.check_nodes(self._view, move, self._find_overlays(move)):
             self._return_to_waiting(moving, now)
             yield from report_refusal(moving, why)
-        elif marks:
+        elif move_checks.marks_source(self._view, move):
             yield self._marks.mark(move.source, moving.mark)
             return
         moving.is_busy, moving.mark = False, ""
@@ -581,7 +567,7 @@ class SwarmMover:
         assert move is not None, "only a request marks a node"
         # The removal of another instance's mark would stop all tasks on an excluded node.
         lacks_mark = not moving.mark and (count_live(tasks)[move.source] > 1 or self._marks.is_marked(move.source))
-        is_changed = not moving.is_probed or find_label(service["Spec"]) is not None
+        is_changed = not moving.probe.has_passed or find_label(service["Spec"]) is not None
         if lacks_mark or is_changed or self._find_objection(moving, move, service, tasks):
             self._return_to_waiting(moving, now)
             return
@@ -616,8 +602,8 @@ class SwarmMover:
         if moving.is_own and attempt.target and not had_target:
             yield from report_begin(self._view, moving, attempt)
         if isinstance(attempt, LoginProbe):
-            moving.is_probed = attempt.ended_at is not None and attempt.why is None and not attempt.is_spent
-        is_returning = isinstance(attempt, LoginProbe | ReplicaReturn) and moving.is_probed and not moving.is_own
+            moving.probe.has_passed = attempt.ended_at is not None and attempt.why is None and not attempt.is_spent
+        is_returning = isinstance(attempt, LoginProbe | ReplicaReturn) and moving.probe.has_passed and not moving.is_own
         is_returning &= find_label(service["Spec"]) == attempt.label
         if attempt.ended_at is None:
             self._read_later(moving, attempt.begun_at, now)
@@ -708,9 +694,9 @@ class SwarmMover:
     ) -> Iterator[Effect]:
         lost = step.refill
         if step.attempt and self._probed_versions.pop(moving.id, None) == service["Version"]["Index"]:
-            moving.is_probed = True
-        if step.attempt and not moving.is_probed and needs_probe(service, tasks):
-            moving.returns.has_probed = True
+            moving.probe.has_passed = True
+        if step.attempt and not moving.probe.has_passed and needs_probe(service, tasks):
+            moving.probe.is_for_return = True
             yield self._probe(moving, service, tasks, now)
         elif step.spec and step.attempt:
             moving.returns.writes_left -= bool(step.nodes)
@@ -728,49 +714,20 @@ class SwarmMover:
 
     # --- facts
 
-    def _needs_mark(self, move: Move) -> bool:
-        return needs_mark(self._view, move.service, move.source, move.order)
-
     def _excluded_nodes(self) -> set[api.NodeId]:
         return {each.excluded for each in self._services.values()}
 
     def _find_overlays(self, move: Move) -> dict[api.NodeId, str]:
-        """Return {source or target: an overlay network that the move takes from it, or brings to it}."""
-        view, leaving = self._view, {key for key, each in self._services.items() if each.attempt} - {move.service}
-        overlays = {move.to: find_changed_overlay(view, move.service, move.to, leaving)}
-        if not has_siblings(view, move.service, move.source):
-            overlays[move.source] = find_changed_overlay(view, move.service, move.source, {*leaving, move.service})
-        return {node: name for node, name in overlays.items() if name}
-
-    def _find_node_writes(self, move: Move) -> dict[api.NodeId, str]:
-        """Return {node that is written for the move: the overlay network that causes this; empty: the mark does}."""
-        marked = {move.source: ""} if self._needs_mark(move) else {}
-        return marked | self._find_overlays(move)
+        return move_checks.find_overlays(
+            self._view, move, [key for key, each in self._services.items() if each.attempt]
+        )
 
     def _removes(self, move: Move, service: Json) -> bool:
-        """Return whether the move removes its task. That deletes its volumes, and may bring it back to its node."""
-        task = self._view.task(move.task)
-        is_known = task is not None and task.status.container is not None and task.status.container.image is not None
-        is_bare = task is not None and is_known and not find_local_volumes(task)
-        return self._can_remove and is_bare and not move.releases and is_removable(service["Spec"])
+        return self._can_remove and move_checks.is_by_removal(self._view, move, service)
 
     def _find_objection(
         self, moving: ServiceMove, move: Move, service: Json, tasks: Sequence[Json]
     ) -> api.Reason | None:
-        """Return why the move must not begin."""
         if self._is_stopped:
             return _STOPPED
-        if blocked := load_state(self._view).blocking_reason:
-            return api.Reason("other", "{}", (blocked,))
-        removes = self._removes(move, service)
-        # The spec for rollbacks may be that of the probe.
-        if why := find_objection({**service, "PreviousSpec": None}, tasks, removes=removes):
-            return why
-        if {task["ID"] for task in find_live(tasks)} != moving.planned_tasks:
-            return TASKS_CHANGED
-        if not api.node_takes_tasks(self._view.node(move.to)):
-            return api.Reason("target", "the target takes no tasks")
-        owners = self._view.service(moving.id)
-        if owners is not None and not removes and (why := find_misplaced_sibling(self._view, owners, move.source)):
-            return why
-        return NOT_ALONE if move.releases and count_live(tasks)[move.source] > 1 else None
+        return move_checks.check_request(self._view, moving, service, tasks, removes=self._removes(move, service))

@@ -78,8 +78,6 @@ class ReplicaReturns(Struct):
     #: Other slots that have failed on a target. SwarmKit may choose them, too, so each allows one more write.
     rival_slots: set[int] = field(default_factory=set)
     failed_at: api.Instant = api.Instant(0)
-    #: The registry login was tested for one of these returns.
-    has_probed: bool = False
 
     def add(self, move: Move, now: api.Instant) -> None:
         self.moves[move.slot] = move

@@ -49,6 +49,33 @@ class MoveState(Enum):
     SETTLING = auto()
 
 
+class ProbeResult(Struct):
+    """The result of the last `LoginProbe`. It holds until the owner writes the service, perhaps with a new login."""
+
+    #: No task has an earlier registry login.
+    has_passed: bool = False
+    #: The probe was made to bring a replica back.
+    is_for_return: bool = False
+    #: The version of the service at the last reading; None if this instance has since removed the remains.
+    version: int | None = None
+    #: The write under way repeats the present spec, which removes the remains.
+    is_repeating: bool = False
+    #: How many more writes by others lead to a new probe. A second instance cleans up after each one, without end.
+    probes_left: int = 2
+
+    def on_written(self, *, has_failed: bool) -> None:
+        if self.is_repeating and not has_failed:
+            self.version = None
+        self.is_repeating = False
+
+    def on_read(self, service: Json) -> None:
+        """Forget the result after a write by others. While a move has remains, a new version is Docker's report."""
+        is_written = self.version not in (None, service["Version"]["Index"]) and not has_remains(service)
+        if is_written and self.has_passed and self.probes_left:
+            self.has_passed, self.probes_left = False, self.probes_left - 1
+        self.version = service["Version"]["Index"]
+
+
 class ServiceMove(Struct):
     """The move of one service."""
 
@@ -71,16 +98,9 @@ class ServiceMove(Struct):
     #: A reading or a write is under way; the error of a write that may have happened.
     is_busy: bool = False
     error: str = ""
-    #: That write repeats the present spec, which removes the remains.
-    is_repeating: bool = False
     #: The request waits for the marks of others.
     needs_turn: bool = False
-    #: No task has an earlier registry login.
-    is_probed: bool = False
-    #: The version of the service at the last reading; None if this instance has since removed the remains.
-    version: int | None = None
-    #: How many more writes by others lead to a new probe. A second instance cleans up after each one, without end.
-    probes_left: int = 2
+    probe: ProbeResult = field(default_factory=ProbeResult)
     #: This instance has written a temporary spec.
     has_written: bool = False
     #: It has restored the owner's spec, also after a killed instance, and can soon replace the one for rollbacks.
@@ -98,16 +118,6 @@ class ServiceMove(Struct):
     #: their last reading was requested.
     overlay_nodes: tuple[api.NodeId, ...] = ()
     is_checking: bool = False
-
-    def check_version(self, service: Json) -> None:
-        """Forget the result of the probe if the owner has written the service, since the login may be new.
-
-        While a move has remains, a new version is Docker's report on that move.
-        """
-        is_written = self.version not in (None, service["Version"]["Index"]) and not has_remains(service)
-        if is_written and self.is_probed and self.probes_left:
-            self.is_probed, self.probes_left = False, self.probes_left - 1
-        self.version = service["Version"]["Index"]
 
     def check_source(self, view: Snapshot) -> None:
         """Store a loss of the source. The node may be back before the next reading."""

@@ -13,7 +13,7 @@ from swarmlab import api
 from swarmlab.attached_swarm import mover as mover_module
 from swarmlab.attached_swarm import mover_messages, node_marks
 from swarmlab.attached_swarm.copied_updates import find_due_write, find_repeat
-from swarmlab.attached_swarm.mover import NOT_ALONE
+from swarmlab.attached_swarm.move_checks import NOT_ALONE
 from swarmlab.attached_swarm.mover_messages import NodeRead, ReadNode, ServiceRead, ServiceWritten, WriteService
 from swarmlab.attached_swarm.service_move import ServiceMove
 from swarmlab.attached_swarm.spec_edits import DEFAULT_UPDATE, find_excluded, find_label, has_remains

@@ -7,7 +7,7 @@ from swarmlab.attached_swarm import mover, promises, replica_returns, spec_edits
 from swarmlab.attached_swarm.mirror import SwarmMirror
 from swarmlab.attached_swarm.node_marks import NodeMarks
 from swarmlab.manager import bystanders
-from swarmlab.manager.rebalancer import plan_executor, rules
+from swarmlab.manager.rebalancer import late_failures, plan_executor, rules
 from swarmlab.manager.rebalancer.plan_execution import PlanExecution
 from swarmlab.manager.rebalancer.state import RebalancerState
 from swarmlab.plugin import MoveRules
@@ -49,7 +49,7 @@ RULES = {
     "old tasks end first": ("two writers", 20, (mover, "is_old_task_stopping", _nothing)),
     "replicas return": ("a replica is not brought back", 14, (replica_returns, "_find_return", _nothing)),
     "delay": ("the delay does not hold", 14, (plan_executor.PlanExecutor, "_find_rests", lambda *_: [])),
-    "monitor": ("the monitor does not hold", 29, (plan_executor, "_has_failed", _nothing)),
+    "monitor": ("the monitor does not hold", 29, (late_failures, "_FAILURES", ())),
     "short pauses": ("others are delayed", 14, (mover.SwarmMover, "_follow", _mark_until_the_end)),
     "no pause beside data": ("others are displaced", 167, (bystanders, "_is_displaced", _nothing)),
     "failures are kept": ("a failed move is repeated", 7, (RebalancerState, "with_failure", lambda state, **_: state)),

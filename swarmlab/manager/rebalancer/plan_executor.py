@@ -27,11 +27,11 @@ from swarmlab.manager.moves import (
     ReturnRequested,
     UnplannedMove,
     disruptions_allowed,
-    is_being_updated,
     is_healthy,
     load_promise,
     takes_service_down,
 )
+from swarmlab.manager.rebalancer.late_failures import has_ended_by_itself
 from swarmlab.manager.rebalancer.plan_execution import (
     BEGUN,
     DROPPED,
@@ -52,9 +52,8 @@ from swarmlab.manager.rebalancer.state import (
     PlanRecord,
     RebalancerState,
     StateWriter,
-    find_move_of,
 )
-from swarmlab.manager.task_states import age_key, created_at, has_stopped, is_live, newest_task
+from swarmlab.manager.task_states import has_stopped, is_live
 from swarmlab.plugin import Move, MoveRules, Trigger
 from swarmlab.store import Snapshot
 
@@ -69,8 +68,6 @@ TOO_FEW_RUNNING = api.Reason(
     "other", "it would have to stop first, but too few other replicas of its service are running"
 )
 NO_ROOM_MADE = api.Reason("room", "a move that would have made room for it did not succeed")
-#: States of a task that has ended by itself.
-_FAILURES = (api.TaskState.COMPLETE, api.TaskState.FAILED, api.TaskState.REJECTED)
 
 
 class _OpenMove(Struct):
@@ -378,7 +375,7 @@ class PlanExecutor:
         for open_move in list(self._monitored):
             new, service = view.task(open_move.new), view.service(open_move.move.service)
             is_over = context.now >= (open_move.monitored_until or 0) and _has_left(open_move.move, view)
-            if new is not None and service is not None and _has_failed(new):
+            if new is not None and service is not None and has_ended_by_itself(new):
                 monitor = format_duration(api.update_config(service.spec).monitor or api.Duration(0))
                 text = "the new task ended within the monitor of {}, so a replica was missing: {}"
                 why = api.Reason("other", text, (monitor, new.status.err or new.status.state.name))
@@ -453,50 +450,6 @@ class PlanExecutor:
             yield _to_result(self.execution, move)
 
 
-def find_held_moves(task: api.Task, context: VettingContext) -> list[MoveRecord]:
-    """Return the moves of the task's service to its node that are in their cool-down, if its end fails one of them."""
-    restarts = api.restart_policy(task.spec).condition == api.RestartCondition.ANY
-    if not _has_failed(task) or (task.status.state == api.TaskState.COMPLETE and not restarts):
-        return []
-    service = context.snapshot.service(task.service_id)
-    if service is None or is_being_updated(service):
-        return []
-    since = context.now - context.state.settings.cooldown
-    made = [each for each in context.state.made if each.service == task.service_id]
-    # A killed process has not stored which slot Docker has chosen.
-    if load_promise(context.snapshot, task.service_id).edits_placement:
-        unreported = find_move_of(context.snapshot, task)
-        made = [replace(each, slot=task.slot) if each == unreported else each for each in made]
-    last = {each.slot: each for each in made}
-    recent = (each for each in last.values() if each.at > since and not each.undone and not each.is_superseded)
-    held = [each for each in recent if each.target == task.node_id and not has_new_spec(each, context.snapshot)]
-    return held if any(each.slot == task.slot for each in held) else []
-
-
-def has_new_spec(move: MoveRecord, view: Snapshot) -> bool:
-    """Return whether the tasks of a Docker Swarm show a deployment since the move. A killed process misses it."""
-    moved = view.task(move.new_task) or view.task(move.task)
-    if moved is None or not load_promise(view, move.service).edits_placement:
-        return False
-    newest = newest_task([moved, *view.tasks_of(move.service)]) or moved
-    then, now = (task.spec.container and replace(task.spec.container, pull_options=None) for task in (moved, newest))
-    return then != now
-
-
-def find_lost_replicas(context: VettingContext) -> Iterator[api.Task]:
-    """Yield the tasks that may have failed a move, if their replica has not recovered."""
-    view, since = context.snapshot, context.now - context.state.settings.cooldown
-    #: {service: {target: the time of the first move there}}
-    begun: dict[api.ServiceId, dict[api.NodeId, api.Instant]] = {}
-    for move in (move for move in context.state.made if move.at > since):
-        begun.setdefault(move.service, {}).setdefault(move.target, move.at)
-    for service, targets in begun.items():
-        tasks = sorted(view.tasks_of(service), key=age_key)
-        served = {task.slot for task in tasks if is_healthy(view, task)}
-        moved = (task for task in tasks if task.node_id in targets and created_at(task) >= targets[task.node_id])
-        yield from {task.slot: task for task in moved if _has_failed(task) and task.slot not in served}.values()
-
-
 def _find_recoveries(context: VettingContext) -> list[api.Instant]:
     """Return until when each service is awaited that a failed move has left without a running task."""
     view = context.snapshot
@@ -531,11 +484,6 @@ def _has_other_tasks(move: Move, execution: PlanExecution, view: Snapshot) -> bo
 
 def _runs(task: api.Task | None) -> bool:
     return task is not None and task.status.state == api.TaskState.RUNNING
-
-
-def _has_failed(task: api.Task) -> bool:
-    """Return whether the task has ended by itself. One that is stopped ends as SHUTDOWN."""
-    return task.status.state in _FAILURES and task.desired_state < api.TaskState.REMOVE
 
 
 def _may_cost_replica(open_move: _OpenMove, view: Snapshot) -> bool:

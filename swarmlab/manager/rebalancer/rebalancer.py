@@ -58,9 +58,15 @@ from swarmlab.manager.moves import (
     promise_id,
 )
 from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, LossTimes, NodeLosses
+from swarmlab.manager.rebalancer.late_failures import (
+    find_held_moves,
+    find_lost_replicas,
+    find_unblocked_replicas,
+    has_new_spec,
+)
 from swarmlab.manager.rebalancer.oscillation import OscillationDetector
 from swarmlab.manager.rebalancer.plan_execution import MOVED, UNDER_WAY, to_plan_record, to_trial_records
-from swarmlab.manager.rebalancer.plan_executor import PlanExecutor, find_held_moves, find_lost_replicas, has_new_spec
+from swarmlab.manager.rebalancer.plan_executor import PlanExecutor
 from swarmlab.manager.rebalancer.plan_timing import PlanTiming, RebalancerTimer
 from swarmlab.manager.rebalancer.planner import VettedPlan, plan_moves
 from swarmlab.manager.rebalancer.room import MAKE_ROOM, plan_room
@@ -70,7 +76,7 @@ from swarmlab.manager.rebalancer.state import RESOURCE_ID, RebalancerState, load
 from swarmlab.manager.rebalancer.triggers import PendingTriggers, RoomQueue, waits_for_room
 from swarmlab.manager.scheduler.object_views import to_service_view
 from swarmlab.manager.scheduler.scheduler import fault_records
-from swarmlab.manager.task_states import has_stopped, newest_task
+from swarmlab.manager.task_states import has_stopped
 from swarmlab.plugin import Host, PluginError, Trigger
 from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
 
@@ -338,8 +344,7 @@ class Rebalancer:
                     if self._waiting.is_new(task):
                         yield from self._set_room_timer(api.after(now, self._settle))
                     if self.state.made and _ended(change):
-                        yield from self._check_held_moves(task, now)
-                        yield from self._check_blocked_returns(task, now)
+                        yield from self._on_task_ended(task, now)
                     if not watching:
                         continue
                     if self._executor is not None and self._executor.is_part(task):
@@ -389,15 +394,10 @@ class Rebalancer:
                 yield Record("node-flapping", {"node": node, "reason": why})
         self._save_flapping(before)
 
-    def _check_blocked_returns(self, task: api.Task, now: api.Instant) -> Iterator[Effect]:
-        """Bring back the replicas that were given up beside this task. In a Docker Swarm, it was in their way."""
-        service, node, view = task.service_id, task.node_id, self._view
-        is_avoided = any((each.service, each.target) == (service, node) for each in self.state.failures)
-        if is_avoided and load_promise(view, service).edits_placement:
-            for lost in find_lost_replicas(self._context(now)):
-                last = newest_task([each for each in view.tasks_of(service) if each.slot == lost.slot])
-                if lost == last and lost.node_id == node and lost.slot != task.slot:
-                    yield from self._check_held_moves(lost, now)
+    def _on_task_ended(self, task: api.Task, now: api.Instant) -> Iterator[Effect]:
+        yield from self._check_held_moves(task, now)
+        for lost in find_unblocked_replicas(task, self._context(now)) if self.state.failures else ():
+            yield from self._check_held_moves(lost, now)
 
     def _check_lost_replicas(self, now: api.Instant) -> Iterator[Effect]:
         """Bring back the replicas that failed while no rebalancer ran, or while no node could take them."""

@@ -1,0 +1,95 @@
+"""What a requested move would write in a Docker Swarm, and why it must not begin."""
+
+from collections.abc import Collection, Mapping, Sequence
+
+from swarmlab import api
+from swarmlab.attached_swarm.promises import find_objection, is_removable
+from swarmlab.attached_swarm.service_move import (
+    ServiceMove,
+)
+from swarmlab.attached_swarm.spec_edits import (
+    Json,
+    count_live,
+    find_live,
+)
+from swarmlab.manager.bystanders import (
+    explain_node_write,
+    explain_pause,
+    find_bystander,
+    find_changed_overlay,
+    find_displaced,
+    find_misplaced_sibling,
+    has_siblings,
+    needs_mark,
+)
+from swarmlab.manager.mounts import find_local_volumes
+from swarmlab.manager.moves import (
+    TASKS_CHANGED,
+)
+from swarmlab.manager.rebalancer.state import load_state
+from swarmlab.plugin import Move
+from swarmlab.store import Snapshot
+
+#: Its node is excluded for the whole move, so SwarmKit would stop the others, too.
+NOT_ALONE = api.Reason("room", "it would have to leave its room to another task, beside tasks of its own service")
+
+
+def is_by_removal(view: Snapshot, move: Move, service: Json) -> bool:
+    """Return whether the move may remove its task. That deletes its volumes, and may bring it back to its node."""
+    task = view.task(move.task)
+    is_known = task is not None and task.status.container is not None and task.status.container.image is not None
+    is_bare = task is not None and is_known and not find_local_volumes(task)
+    return is_bare and not move.releases and is_removable(service["Spec"])
+
+
+def find_overlays(view: Snapshot, move: Move, moving: Collection[api.ServiceId]) -> dict[api.NodeId, str]:
+    """Return {source or target: an overlay network that the move takes from it, or brings to it}.
+
+    `moving`: the services with a move under way, whose tasks may leave meanwhile.
+    """
+    leaving = set(moving) - {move.service}
+    overlays = {move.to: find_changed_overlay(view, move.service, move.to, leaving)}
+    if not has_siblings(view, move.service, move.source):
+        overlays[move.source] = find_changed_overlay(view, move.service, move.source, {*leaving, move.service})
+    return {node: name for node, name in overlays.items() if name}
+
+
+def marks_source(view: Snapshot, move: Move) -> bool:
+    """Return whether the move needs a mark."""
+    return needs_mark(view, move.service, move.source, move.order)
+
+
+def find_node_writes(view: Snapshot, move: Move, overlays: Mapping[api.NodeId, str]) -> dict[api.NodeId, str]:
+    """Return {node that is written for the move: the overlay network that causes this; empty: the mark does}."""
+    return {move.source: "", **overlays} if marks_source(view, move) else dict(overlays)
+
+
+def check_nodes(view: Snapshot, move: Move, overlays: Mapping[api.NodeId, str]) -> api.Reason | None:
+    """Return how the writes of nodes would disturb another task; None if they would not."""
+    for node, overlay in find_node_writes(view, move, overlays).items():
+        if effect := find_bystander(view, node):
+            return explain_node_write(view, node, effect, overlay)
+    if not marks_source(view, move):
+        return None
+    return explain_pause(view, move.source, find_displaced(view, move.source) - {move.service})
+
+
+def check_request(
+    view: Snapshot, moving: ServiceMove, service: Json, tasks: Sequence[Json], *, removes: bool
+) -> api.Reason | None:
+    """Return why the request must not begin after this reading of its service; None if it may."""
+    move = moving.request
+    assert move is not None, "only a request is checked"
+    if blocked := load_state(view).blocking_reason:
+        return api.Reason("other", "{}", (blocked,))
+    # The spec for rollbacks may be that of the probe.
+    if why := find_objection({**service, "PreviousSpec": None}, tasks, removes=removes):
+        return why
+    if {task["ID"] for task in find_live(tasks)} != moving.planned_tasks:
+        return TASKS_CHANGED
+    if not api.node_takes_tasks(view.node(move.to)):
+        return api.Reason("target", "the target takes no tasks")
+    owners = view.service(moving.id)
+    if owners is not None and not removes and (why := find_misplaced_sibling(view, owners, move.source)):
+        return why
+    return NOT_ALONE if move.releases and count_live(tasks)[move.source] > 1 else None
