@@ -141,8 +141,9 @@ def is_cut_short(view: Snapshot, service: Json, tasks: Sequence[Json], attempt: 
     if parts is None or (parts.kind, parts.order) != (EVICT, START_FIRST) or "rollback" not in update_state(service):
         return False
     live = find_live(tasks)
-    moved = (task for task in live if task["Spec"].get("Placement") == placement)
-    starting = {task.get("Slot") for task in moved if not _replaces_other_version(task, tasks)}
+    moved = [task for task in live if task["Spec"].get("Placement") == placement]
+    starting = {task.get("Slot") for task in moved}
+    starting -= {task.get("Slot") for task in moved if _replaces_other_version(task, tasks)}
     starting -= {task.get("Slot") for task in live if is_running(task)}
     has_left = any(task.get("Slot") in starting and task.get("NodeID") == parts.source for task in tasks)
     return has_left and api.hosts_tasks(view.node(parts.source))

@@ -30,6 +30,7 @@ RARE = {
     "the owner rolls back to the temporary spec": 51295,
     "a lost node delays the rollback of a service that has not moved": 8976,
     "a lost node pauses a deployment during a move": 51878,
+    "a rollback and a restart both replace a broken task": 71319,
 }
 
 
