@@ -15,6 +15,7 @@ spec:
   template:
     metadata:
       labels: {app: swarmlab}
+      annotations: {swarmlab.rebalance: never}  # It opens gates, so it must not get one itself.
     spec:
       serviceAccountName: swarmlab
       securityContext: {runAsNonRoot: true, runAsUser: 65534, seccompProfile: {type: RuntimeDefault}}

@@ -126,6 +126,7 @@ spec:
   template:
     metadata:
       labels: {app: swarmlab-watchdog}
+      annotations: {swarmlab.rebalance: never}  # It opens gates, so it must not get one itself.
     spec:
       serviceAccountName: swarmlab-watchdog
       terminationGracePeriodSeconds: 1

@@ -49,6 +49,7 @@ _NO_SURGE = (
     f"it would have to stop first, since its Deployment has the strategy Recreate or maxSurge 0, {_START_ANYWAY}"
 )
 _NO_PROBE = "without a readiness probe, a new pod counts as soon as it runs"
+_RESIZED = "a pod has other requests than its template; a move undoes a resize in place"
 _UNAVAILABLE = "all replicas serve during a move, but Available is False, since maxUnavailable comes to 0 pods"
 
 #: The part that all promises share.
@@ -59,12 +60,15 @@ def find_protection(pod: PodFacts, workloads: WorkloadIndex) -> str:
     """Return what forbids the release or the eviction of this pod at any time; empty if nothing does."""
     if unread := [name for (namespace, _), (name, _) in workloads.unreadable.items() if namespace == pod.namespace]:
         return f"the {min(unread)} cannot be read, and may be about it"
-    services = [each for each in workloads.services.group((pod.namespace, "")) if each.selects(pod.labels)]
-    for service in sorted(services, key=lambda each: each.metadata.name):
+    replica_set = workloads.replica_sets.get(pod.owner)
+    new_labels = pod.labels if replica_set is None else replica_set.spec.template.metadata.labels
+    for service in workloads.services_of(pod.namespace, pod.labels):
         name = service.metadata.name
         if HASH in service.spec.selector:
             return f"the Service {name} selects it by {HASH}, and would lose it during a move"
-        if not pod.can_leave_address:
+        if lacking := service.spec.selector.items() - new_labels.items():
+            return f"the Service {name} selects it by {'='.join(min(lacking))}, which its pod template does not have"
+        if service.spec.local_policy and not pod.can_leave_address:
             return (
                 f"the Service {name} has {service.spec.local_policy} Local, so it answers only on the nodes of its "
                 f"pods; in the pod template, {MoveRules.ALLOW}={NODE_ADDRESS} lets it move"
@@ -152,7 +156,17 @@ def make_promise(
         default_order=START_FIRST if deployment.surges else STOP_FIRST,
         refused_orders={STOP_FIRST: _STOPS_FIRST if deployment.surges else _NO_SURGE},
         notes=(_NO_PROBE,) * (not replica_set.spec.template.spec.has_probe)
-        + (_UNAVAILABLE,) * deployment.needs_all_replicas,
+        + (_UNAVAILABLE,) * deployment.needs_all_replicas
+        + (_RESIZED,) * _has_other_requests(replicas.values(), replica_set),
+    )
+
+
+def _has_other_requests(replicas: Iterable[PodFacts], replica_set: ReplicaSet) -> bool:
+    """Return whether a replica lacks a request of the template. Further ones may be defaults of its namespace."""
+    return any(
+        not each.resources.requests.items() <= requests.get(each.name, {}).items()
+        for requests, _ in groupby(pod.requests for pod in replicas)
+        for each in replica_set.spec.template.spec.containers
     )
 
 
@@ -241,19 +255,22 @@ class PromiseWriter:
 
     def mark_objects(self, changed: Iterable[WorkloadObject]) -> None:
         """Check the promises again that these objects may change."""
-        selecting: dict[str, list[KubernetesService | DisruptionBudget]] = {}
+        selecting: dict[OwnerKey, list[KubernetesService | DisruptionBudget]] = {}
         for each in changed:
             if isinstance(each, KubernetesService | DisruptionBudget):
-                selecting.setdefault(each.metadata.namespace, []).extend([each] if each.group else [])
+                if each.group is not None:
+                    selecting.setdefault(each.group, []).append(each)
                 continue
             self.mark_owner(each.key)
             for replica_set in self._workloads.replica_sets.group(
                 each.key if isinstance(each, Deployment) else each.owner
             ):
                 self.mark_owner(replica_set.key)
-        for service, pod in self._samples.items() if any(selecting.values()) else ():
-            if any(each.selects(one) for each in selecting.get(pod.namespace, ()) for one in self._labels[service]):
-                self._stale[service] = None
+        for service, pod in self._samples.items() if selecting else ():
+            for labels in self._labels[service]:
+                groups = (selecting.get((pod.namespace, key), ()) for key in ("", *map("=".join, labels.items())))
+                if any(each.selects(labels) for group in groups for each in group):
+                    self._stale[service] = None
 
     def pop_changes(self, view: Snapshot, moving: Container[OwnerKey], only_on_request: str) -> api.Changes:
         """Return the changes of the marked promises. `moving`: the ReplicaSets of which a pod is being moved."""

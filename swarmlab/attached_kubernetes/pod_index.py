@@ -18,7 +18,7 @@ from swarmlab.attached_kubernetes.released_pods import (
     to_owner_pod,
 )
 from swarmlab.kubernetes.decoding import to_instant
-from swarmlab.kubernetes.objects import Labels, ObjectMeta, Pod, PodCondition
+from swarmlab.kubernetes.objects import Labels, ObjectMeta, Pod, PodCondition, Quantity
 from swarmlab.kubernetes.pod_mounts import SAFE_TO_EVICT
 from swarmlab.plugin import MoveRules
 from swarmlab.plugin.move_rules import NODE_ADDRESS, VOLUMES, split_list
@@ -70,6 +70,8 @@ class PodFacts(api.Value, frozen=True, kw_only=True):
     version: str = ""
     #: As before its release.
     labels: Labels = _NOTHING
+    #: {container: its requests}
+    requests: Mapping[str, Mapping[str, Quantity]] = MappingProxyType({})
     node: str = ""
     nominated: str = ""
     priority: int = 0
@@ -142,6 +144,7 @@ def to_facts(seen: Pod) -> PodFacts:
         can_leave_address=NODE_ADDRESS in _read_allowed(pod),
         version=metadata.resource_version,
         labels=metadata.labels,
+        requests={each.name: each.resources.requests for each in pod.spec.containers},
         node=sys.intern(pod.spec.node_name),
         nominated=pod.status.nominated_node_name,
         priority=pod.spec.priority,
@@ -235,14 +238,14 @@ class PodIndex:
         return self._replicas.get(owner, {})
 
     def add(self, pod: Pod) -> PodFacts:
-        """Store a new or changed pod. Equal labels of a ReplicaSet's pods are stored once."""
+        """Store a new or changed pod. Equal labels and requests of a ReplicaSet's pods are stored once."""
         facts = to_facts(pod)
         self.remove(facts.uid)
         if facts.replica_set and not (facts.note or facts.is_stopping or facts.has_ended):
             replicas = self._replicas.setdefault(facts.owner, {})
             other = next(reversed(replicas.values()), facts)
-            if other.labels == facts.labels:
-                facts = replace(facts, labels=other.labels)
+            if (other.labels, other.requests) == (facts.labels, facts.requests):
+                facts = replace(facts, labels=other.labels, requests=other.requests)
             replicas[facts.uid] = facts
         self._pods[facts.uid] = facts
         return facts

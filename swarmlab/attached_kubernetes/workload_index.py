@@ -13,9 +13,15 @@ from msgspec.structs import fields
 from swarmlab import api
 from swarmlab.attached_kubernetes.messages import GATE, KindUnreadable, ObjectsSeen
 from swarmlab.attached_kubernetes.pod_index import OwnerKey
-from swarmlab.attached_kubernetes.released_pods import HASH
 from swarmlab.kubernetes.decoding import ObjectDecoder, read_identity
-from swarmlab.kubernetes.objects import KubernetesValue, Labels, LabelSelector, OwnerReference, PodCondition
+from swarmlab.kubernetes.objects import (
+    KubernetesValue,
+    Labels,
+    LabelSelector,
+    OwnerReference,
+    PodCondition,
+    Requirements,
+)
 
 REPLICA_SETS, DEPLOYMENTS = "/apis/apps/v1/replicasets", "/apis/apps/v1/deployments"
 SERVICES, BUDGETS = "/api/v1/services", "/apis/policy/v1/poddisruptionbudgets"
@@ -87,6 +93,8 @@ class WorkloadObject(KubernetesValue, frozen=True, kw_only=True):
 class TemplateContainer(KubernetesValue, frozen=True, kw_only=True):
     """A container of a pod template. Of a probe, no field is read."""
 
+    name: str = ""
+    resources: Requirements = Requirements()
     readiness_probe: KubernetesValue | None = None
     startup_probe: KubernetesValue | None = None
 
@@ -218,14 +226,13 @@ class KubernetesServiceSpec(KubernetesValue, frozen=True, kw_only=True):
 
 
 class KubernetesService(WorkloadObject, frozen=True, kw_only=True):
-    """A Service. Only those that select by the hash, or have a `local_policy`, have a group."""
+    """A Service. Its group is one of the labels that it selects by."""
 
     spec: KubernetesServiceSpec = KubernetesServiceSpec()
 
     @property
     def group(self) -> OwnerKey | None:
-        keeps_pods = HASH in self.spec.selector or (self.spec.selector and self.spec.local_policy)
-        return (self.metadata.namespace, "") if keeps_pods else None
+        return (self.metadata.namespace, "=".join(min(self.spec.selector.items()))) if self.spec.selector else None
 
     def selects(self, labels: Labels) -> bool:
         """Return whether it sends requests to a pod with these labels."""
@@ -361,6 +368,11 @@ class WorkloadIndex:
             BUDGETS: self.budgets.apply,
         }
         return [*tables[event.path](event)] if event.path in tables else []
+
+    def services_of(self, namespace: str, labels: Labels) -> list[KubernetesService]:
+        """Return the Services that send requests to a pod with these labels, by name."""
+        found = (each for label in labels.items() for each in self.services.group((namespace, "=".join(label))))
+        return sorted((each for each in found if each.selects(labels)), key=lambda each: each.metadata.name)
 
     def budgets_of(self, namespace: str, labels: Labels) -> list[DisruptionBudget]:
         """Return the budgets that protect a pod with these labels, by name."""

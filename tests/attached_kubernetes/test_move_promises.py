@@ -108,13 +108,17 @@ def test_a_service_that_answers_only_on_the_nodes_of_its_pods_keeps_them(field: 
 
 
 @pytest.mark.parametrize("number", range(3))
-def test_a_budget_for_the_leader_keeps_that_pod_alone(number: int) -> None:
+@pytest.mark.parametrize("kind", ["budget", "Service"])
+def test_what_selects_the_leader_keeps_that_pod_alone(kind: str, number: int) -> None:
     harness = uneven()
     harness.start()
     leader = harness.model.all("Pod")[number]
     harness.model.patch("Pod", name_of(leader), {"metadata": {"labels": {"role": "leader"}}})
     harness.run(1)
-    harness.model.create(budget(selector={"matchLabels": {"role": "leader"}}, maxUnavailable=0))
+    labels = {"app": "web", "role": "leader"}
+    harness.model.create(
+        service(selector=labels) if kind == "Service" else budget(selector={"matchLabels": labels}, maxUnavailable=0)
+    )
     harness.run(1)
     [move] = harness.plan().moves
     assert move.task != leader["metadata"]["uid"]
@@ -137,6 +141,16 @@ def test_a_label_of_the_deployment_must_be_in_its_template_too(setting: Json) ->
         harness.start()
     assert "belong into the pod template" in why_staying(misplaced)
     assert len(both.plan().moves) == 1
+
+
+def test_a_note_says_that_a_move_undoes_a_resize() -> None:
+    harness = uneven()
+    harness.start()
+    assert "resize" not in str(harness.plan().notes)
+    resized = {"spec": {"containers": pod("web", "300m")["spec"]["containers"]}}
+    harness.model.patch("Pod", name_of(harness.model.all("Pod")[0]), resized)
+    harness.run(1)
+    assert "a move undoes a resize in place: web" in str(harness.plan().notes)
 
 
 def test_notes_name_lost_data_and_a_missing_probe_but_no_image() -> None:

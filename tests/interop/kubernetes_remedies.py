@@ -129,6 +129,27 @@ def the_settings_that_a_plan_names_let_pods_move(plane: KubernetesPlane) -> None
             assert {each["metadata"]["labels"]["app"] for each in pods} == moved, plan
 
 
+def a_plan_keeps_the_pods_of_a_service_and_never_gates_the_watchdog(plane: KubernetesPlane) -> None:
+    plane.create(node("n1"), node("n2", unschedulable=True))
+    plane.kubectl("apply", "-f", str(MANIFEST))
+    with AttachProcess(plane).without_min_age() as attach:
+        plane.create(safe_deployment("web", 2))
+        wait_for_counts(plane, "web", 2)
+        plane.kubectl("rollout", "status", "deployment", "--namespace=swarmlab", "--timeout=100s")
+        plane.kubectl("label", "pods", "--selector=app=web", "role=leader")
+        plane.kubectl("expose", "deployment", "web", "--port=80", "--selector=app=web,role=leader")
+        set_cordon(plane, "n2", False)
+        plan = swarmlab(attach.environment, "rebalance", "plan", "--kube")
+        assert "the Service web selects it by role=leader" in plan, plan
+        assert GATE not in plan, plan
+        leader, follower = (each["metadata"]["name"] for each in plane.list("pods", labelSelector="app=web"))
+        plane.kubectl("label", "pod", follower, "role-")
+        swarmlab(attach.environment, "rebalance", "apply", "--kube", "--wait", "--timeout=2m")
+        wait_for_counts(plane, "web", 1, 1)
+        assert is_ready(plane.get("pods", leader))
+    plane.kubectl("delete", "deployments", "--all", "--namespace=swarmlab")
+
+
 def wait_for_remedies(environment: dict[str, str], *checks: str) -> str:
     """Wait until only these checks of `doctor` find something, beside those of late pods. Return the remedies."""
     findings: list[dict] = []
@@ -321,6 +342,7 @@ CHAPTERS = (
     the_remedies_for_waiting_pods_start_them,
     the_remedies_for_missing_rights_end_the_findings,
     the_settings_that_a_plan_names_let_pods_move,
+    a_plan_keeps_the_pods_of_a_service_and_never_gates_the_watchdog,
     the_commands_of_doctor_and_of_a_plan_work,
     the_right_that_openshift_demands_lets_pods_move,
 )
