@@ -10,7 +10,7 @@ import yaml
 
 from swarmlab import api
 from swarmlab.api.yaml_limits import YamlLimits
-from swarmlab.traces.text_files import plain_name, read_text
+from swarmlab.traces.text_files import find_dumped_pods, plain_name, read_text
 from swarmlab.traces.trace import SkippedRows
 
 _BLANK = re.compile(r"\s*")
@@ -20,6 +20,10 @@ _KIND = re.compile(r"""^[^#\n]*?\bkind["']?\s*:\s*["']?(Node|Pod)(List)?\b""", r
 
 class _InventoryLoader(YamlLimits, yaml.CSafeLoader):
     """PyYAML's fast loader."""
+
+
+# kubectl prints the text `=` without quotes.
+_InventoryLoader.add_constructor("tag:yaml.org,2002:value", lambda _, node: node.value)
 
 
 def is_kubernetes(start: str) -> bool:
@@ -39,7 +43,7 @@ def read_documents(path: Path) -> Iterator[tuple[Path, dict[str, Any]]]:
     files = [path]
     if path.is_dir():
         files = [file for file in sorted(path.iterdir()) if plain_name(file).endswith((".json", ".yaml", ".yml"))]
-        files += sorted(path.glob("*/pods.json"))  # `kubectl cluster-info dump` has a folder for each namespace.
+        files += find_dumped_pods(path)
     for file in files:
         text = read_text(file)
         documents = _read_json(file, text) if text.lstrip().startswith(("{", "[")) else _read_yaml(file, text)

@@ -166,3 +166,8 @@ def _encoding(data: bytes) -> str:
         if len(start) > 3 and not any(start[first::2]) and all(start[1 - first :: 2]):
             return encoding
     return "utf-8-sig"
+
+
+def find_dumped_pods(folder: Path) -> list[Path]:
+    """Return the files with pods in the output of `kubectl cluster-info dump`: one in the folder of each namespace."""
+    return sorted(file for file in folder.glob("*/pods.*") if plain_name(file) in ("pods.json", "pods.yaml"))

@@ -13,7 +13,7 @@ from swarmlab import api
 from swarmlab.traces.column_names import TableSettings, parse_settings
 from swarmlab.traces.distributions import PortableRandom
 from swarmlab.traces.log_times import LATEST_START
-from swarmlab.traces.text_files import plain_name, read_text
+from swarmlab.traces.text_files import find_dumped_pods, plain_name, read_text
 from swarmlab.traces.trace import Trace, with_columns, with_later_start
 
 #: {format: module of its reader}. The module has the reader in `READERS`, and is imported when a file needs it.
@@ -102,6 +102,8 @@ def locate_trace(path: Path) -> tuple[str, Path]:
     if path.is_dir():
         files = sorted(path.iterdir())
         names = {plain_name(file) for file in files}
+        if names & {"nodes.json", "nodes.yaml"} and find_dumped_pods(path):
+            return "kubernetes", path
         # Some publishers name the folder after the table, and its files by their numbers.
         whole = names | {path.resolve().name.lower()} if has_prefix(names, "part-", "0000") else names
         found = {name: path for name in FORMATS if find_reader(name).folder(whole)} or _formats_inside(files, path)

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 from pod_cluster import apart, term
 
 from swarmlab.api import InvalidSpec, NodeId, Resources, Service, ServiceId, generic_amount
@@ -19,7 +20,7 @@ from swarmlab.traces.column_names import TableSettings
 from swarmlab.traces.formats.csv_format import read_csv, write_csv
 from swarmlab.traces.formats.docker_swarm import read_docker
 from swarmlab.traces.formats.kubernetes import read_kubernetes
-from swarmlab.traces.sources import is_scenario
+from swarmlab.traces.sources import is_scenario, open_trace
 
 GIB = 1 << 30
 
@@ -395,3 +396,20 @@ def test_tasks_that_need_an_ordinary_node_fit_on_other_machines(tmp_path: Path) 
     services = refused["services.json", OTHER_MACHINES[0]]
     assert services.count(" on no machine") == 1
     assert "no machine meets node.labels.node.role == manager" in services
+
+
+@pytest.mark.parametrize("namespaces", [1, 25])
+@pytest.mark.parametrize("ending", ["json", "yaml"])
+def test_a_dump_has_the_pods_of_all_namespaces(tmp_path: Path, ending: str, namespaces: int) -> None:
+    def write(name: str, kind: str, *items: object) -> None:
+        path, document = tmp_path / f"{name}.{ending}", {"items": list(items), "kind": f"{kind}List"}
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(json.dumps(document) if ending == "json" else yaml.safe_dump(document).replace("'='", "="))
+
+    write("nodes", "Node", {"metadata": {"name": "n1"}})
+    for name in (f"app-{number}" for number in range(namespaces)):
+        write(f"{name}/daemonsets", "DaemonSet")
+        spec = {"containers": [{"name": "web", "args": ["="]}]}
+        write(f"{name}/pods", "Pod", {"metadata": {"name": "web", "namespace": name}, "spec": spec})
+    trace = open_trace(str(tmp_path))
+    assert (len(trace), len(trace.machines)) == (namespaces, 1)
