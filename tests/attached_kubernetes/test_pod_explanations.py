@@ -110,3 +110,5 @@ def test_a_missing_gpu_has_its_name_in_kubernetes():
     cluster.settle()
     found = str(cluster.core.explain(cluster.task("train").id))
     assert ("1 nvidia.com/gpu" in found, "thousandths" in found) == (True, False)
+    [waiting] = cluster.core.explain_service(cluster.task("train").service_id).waiting
+    assert waiting.summary.endswith("; on n1: needs 1 nvidia.com/gpu, has 0 free")

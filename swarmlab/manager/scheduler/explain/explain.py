@@ -169,13 +169,22 @@ def _waiting_tasks(
     return tuple(
         api.WaitingTasks(
             verdict=key[0],
-            summary=key[1],
+            summary=_summarize_waiting(explanations[key]),
             tasks=len(waiting),
             task_id=waiting[0].id,
             suggestions=explanations[key].suggestions,
         )
         for key, waiting in most
     )
+
+
+def _summarize_waiting(explanation: api.Explanation) -> str:
+    """Return the summary of a task. If no suggestion names the cause, add the node with the fewest refusals."""
+    nearest = min(explanation.nodes, key=lambda node: len(node.refusals), default=None)
+    if explanation.verdict != "forbidden" or explanation.suggestions or nearest is None or not nearest.refusals:
+        return explanation.summary
+    reasons = "; ".join(reason for _, reason in sorted(nearest.refusals.items()))
+    return f"{explanation.summary}; on {nearest.hostname or nearest.node_id}: {reasons}"
 
 
 def _to_refused_nodes(found: Sequence[RefusalCount]) -> tuple[api.RefusedNodes, ...]:
