@@ -5,6 +5,7 @@ them (`proxy-url`, `tls-server-name`, `disable-compression`, impersonation) or r
 """
 
 import base64
+import codecs
 import ipaddress
 import os
 import ssl
@@ -22,6 +23,7 @@ from lightkube.config.kubeconfig import SERVICE_ACCOUNT, KubeConfig, SingleConfi
 from lightkube.config.models import User
 from lightkube.core.exceptions import ConfigError
 
+from swarmlab.api.yaml_limits import YamlLimits
 from swarmlab.edges.kubernetes.credentials import KubernetesCredentials
 from swarmlab.edges.kubernetes.errors import KubernetesError
 from swarmlab.edges.kubernetes.transport import ApiEndpoint
@@ -119,19 +121,30 @@ def find_access(context: str, kubeconfig: Path | None = None) -> KubernetesAcces
     return _to_access(config._replace(context_name="in-cluster"), "the service account", {}, {})
 
 
-class _KubeconfigLoader(yaml.SafeLoader):
-    """Reads a date as text, as kubectl does: a context may be named `2024-05-01`."""
+class _KubeconfigLoader(YamlLimits, yaml.CSafeLoader):
+    """Reads YAML as kubectl does, whose parser is a port of libyaml: tabs may separate words.
+
+    Some types of YAML 1.1 are text there: a context may be named `2024-05-01`, `12:30` or `=`.
+    """
 
 
-_KubeconfigLoader.add_constructor("tag:yaml.org,2002:timestamp", lambda _, node: node.value)
+def _construct_number(loader: Any, node: yaml.Node) -> object:
+    """Return a number, or the text of one in base 60."""
+    return node.value if ":" in node.value else yaml.SafeLoader.yaml_constructors[node.tag](loader, node)
+
+
+for _tag in ("timestamp", "value"):
+    _KubeconfigLoader.add_constructor(f"tag:yaml.org,2002:{_tag}", lambda _, node: node.value)
+for _tag in ("int", "float"):
+    _KubeconfigLoader.add_constructor(f"tag:yaml.org,2002:{_tag}", _construct_number)
 
 
 def _parse(data: bytes) -> object:
-    """Parse JSON, which unlike YAML may be indented with tabs, or else YAML."""
+    """Parse JSON, or else the first document of YAML. kubectl ignores the others, too."""
     try:
-        return msgspec.json.decode(data)
+        return msgspec.json.decode(data.removeprefix(codecs.BOM_UTF8))
     except msgspec.DecodeError:
-        return yaml.load(data, _KubeconfigLoader)  # noqa: S506 - a SafeLoader
+        return next(yaml.load_all(data, _KubeconfigLoader), None)
 
 
 def _read_file(path: Path) -> _KubeconfigFile:

@@ -271,3 +271,18 @@ async def test_a_renewal_that_fails_is_not_repeated_for_each_request(server, con
 def test_tabs_in_json_and_dates_as_names_are_read(text, tmp_path, monkeypatch):
     monkeypatch.setenv("KUBECONFIG", str(write(tmp_path / "config", text)))
     assert list_contexts() == ("2024-05-01",)
+
+
+@pytest.mark.parametrize(
+    ("text", "name"),
+    [
+        ("contexts: [{name: x}]\n---\n", "x"),
+        ("contexts: [{name: x}]\n---\ncontexts: [{name: other}]", "x"),
+        ("kind:\tConfig\t\ncontexts: [{name: x}]", "x"),
+        ('\ufeff{\n\t"contexts": [{"name": "x"}]}', "x"),
+        *((f"contexts:\n- name: {name}", name) for name in ("12:30", "12:30.5", "=")),
+    ],
+)
+def test_yaml_is_read_as_kubectl_reads_it(text, name, tmp_path, monkeypatch):
+    monkeypatch.setenv("KUBECONFIG", str(write(tmp_path / "config", text)))
+    assert list_contexts() == (name,)
