@@ -151,8 +151,13 @@ def workload_name(pod: Pod) -> str:
     metadata = pod.metadata
     name = pod.owner.name or metadata.name
     name = name.removesuffix(f"-{metadata.labels.get('pod-template-hash', '')}")
-    if metadata.namespace != "default":
-        name = f"{metadata.namespace}_{name}"
+    return to_service_name(metadata.namespace, name)
+
+
+def to_service_name(namespace: str, name: str) -> str:
+    """Return the name of the service for the workload with this name."""
+    if namespace != "default":
+        name = f"{namespace}_{name}"
     return name.replace(".", "-")[:MAX_NAME].strip("-")
 
 

@@ -17,6 +17,17 @@ TESTED_VERSIONS = ("1.31", "1.33", "1.34")
 FOLLOWED_SHARE, LEAST_HINTS = 0.9, 10
 _GATE = "swarmlab.io/placement"
 _MANIFEST = "examples/kubernetes/swarmlab.yml"
+#: {pattern in the API server's refusal of a pod: remedy}. Webhooks and policies are first: their messages are any text.
+_CREATION_REMEDIES = {
+    'webhook "': "'kubectl get validatingwebhookconfigurations,mutatingwebhookconfigurations' lists the webhooks",
+    "ValidatingAdmissionPolicy": "'kubectl describe validatingadmissionpolicies' shows the rules",
+    "violates PodSecurity": "correct the template with 'kubectl edit {name} --namespace {namespace}'; "
+    "'kubectl get namespace {namespace} --show-labels' shows the enforced level",
+    "service account": "create it, or name one that 'kubectl get serviceaccounts --namespace {namespace}' lists",
+    " quota[: ]| per (Container|Pod) ": "'kubectl describe resourcequotas,limitranges --namespace {namespace}' "
+    "shows the limits",
+}
+_SHOW_TEMPLATE = "'kubectl get {name} --namespace {namespace} -o yaml' shows the refused template"
 
 
 def followed_text(status: api.KubernetesStatus) -> str:
@@ -172,8 +183,9 @@ def _released(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
 def _created(_: ClusterFacts, status: api.KubernetesStatus) -> CheckResult:
     found = []
     for workload, why in sorted(status.lacking.items()):
-        namespace = workload.partition("/")[0]
-        remedy = f"'kubectl describe resourcequotas,limitranges --namespace {namespace}' shows the limits"
+        namespace, name = workload.split("/", 1)
+        remedy = next((text for words, text in _CREATION_REMEDIES.items() if re.search(words, why)), _SHOW_TEMPLATE)
+        remedy = remedy.format(namespace=namespace, name=name)
         found.append(problem(f"{workload}: {why}", remedy, severe=True))
     return found or "no ReplicaSet is known that cannot create its pods"
 

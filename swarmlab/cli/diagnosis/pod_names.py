@@ -65,7 +65,8 @@ class PodNames:
         namespace: str,
         lacking: Mapping[str, str] = MappingProxyType({}),
     ) -> None:
-        self._namespace, self._lacking = namespace, lacking
+        self._namespace = namespace
+        self._lacking = {KubernetesName(*workload.split("/", 2)): why for workload, why in lacking.items()}
         self._objects: dict[KubernetesName, list[api.Service | api.Task]] = defaultdict(list)
         for service in sorted(services, key=lambda one: (one.meta.created_at or 0, one.id)):
             name = KubernetesName(*service.spec.annotations.labels[WORKLOAD].split("/", 2))
@@ -80,18 +81,23 @@ class PodNames:
 
         Raises:
             CommandError: The word names several.
+            NotFound: It names a workload that cannot create any pod.
         """
-        found = [name for name in self._objects if name.matches(word)]
+        found = [name for name in self._objects.keys() | self._lacking.keys() if name.matches(word)]
         found = [name for name in found if name.namespace == self._namespace] or found
         if len(found) > 1:
             names = some_names(sorted(map(str, found)))
             raise CommandError(f"{quote(word)} is ambiguous; use one of these: {names}", Exit.CONFLICT)
+        if found and found[0] not in self._objects:
+            raise self.not_found(str(found[0]))
         return self._objects[found[0]] if found else ()
 
     def not_found(self, word: str) -> api.NotFound:
         """Return the error for a word that names nothing, with similar names."""
+        from swarmlab.kubernetes.workloads import to_service_name  # The import is slow.
+
         for workload, why in sorted(self._lacking.items()):
-            if KubernetesName(*workload.split("/", 2)).matches(word):
+            if workload.matches(word) or word == to_service_name(workload.namespace, workload.name):
                 return api.NotFound(f"{workload} has no pod: {why}")
         last = word.rpartition("/")[2]
         same = sorted(str(name) for name in self._objects if name.name == last)

@@ -83,6 +83,23 @@ def test_a_problem_is_named_with_its_remedy(status: api.KubernetesStatus, check:
     assert words in found[2]
 
 
+@pytest.mark.parametrize(
+    ("refusal", "command"),
+    [
+        ("exceeded quota: pods", "describe resourcequotas,limitranges --namespace a"),
+        ("maximum cpu usage per Container is 1", "describe resourcequotas,limitranges --namespace a"),
+        ('violates PodSecurity "restricted:latest"', "get namespace a --show-labels"),
+        ("error looking up service account a/robot", "get serviceaccounts --namespace a"),
+        ('admission webhook "x" denied the request: no quota left', "get validatingwebhookconfigurations"),
+        ("ValidatingAdmissionPolicy 'x' denied request", "describe validatingadmissionpolicies"),
+        ("no PriorityClass with name high was found", "get deployment/w --namespace a -o yaml"),
+    ],
+)
+def test_the_remedy_for_a_refused_pod_fits_the_cause(refusal: str, command: str) -> None:
+    [(_, _, text)] = problems(replace(READING, lacking={"a/deployment/w": refusal}))
+    assert f"'kubectl {command}" in text
+
+
 def test_a_node_that_is_not_ready_is_left_to_kubectl() -> None:
     node = replace(a_node("n1", api.NodeState.DOWN), id=api.NodeId("n1"))
     [(_, _, text)] = problems(ACTING, nodes=(node,))
@@ -154,3 +171,15 @@ def test_an_ambiguous_or_unknown_name_lists_the_full_ones() -> None:
         names("shop").find("db")
     assert str(names("shop").not_found("deploy/db")).endswith("there is shop/job/db, shop/statefulset/db")
     assert str(names("shop").not_found("wbe")).endswith('did you mean "web"?')
+
+
+def test_a_workload_without_pods_has_the_same_names_as_others() -> None:
+    services = [a_service("q_web", labels={WORKLOAD: "q/deployment/web"})]
+    lacking = {"psa/deployment/web": "refused", "q/deployment/web": "one is missing"}
+    default, psa, q = (PodNames(services, (), namespace, lacking) for namespace in ("default", "psa", "q"))
+    with pytest.raises(CommandError, match="use one of these: psa/deployment/web, q/deployment/web"):
+        default.find("deployment/web")
+    with pytest.raises(api.NotFound, match="psa/deployment/web has no pod: refused"):
+        psa.find("web")
+    assert q.find("web") == services
+    assert str(default.not_found("psa_web")) == "psa/deployment/web has no pod: refused"
