@@ -120,8 +120,21 @@ def _run(words: list[str], on_loaded: Callable[[], None] | None) -> int:
             _print_cause(error)
         raise
     if isinstance(result, Coroutine):
-        result = _awaited(result)
+        try:
+            result = _awaited(result)
+        except Exception as error:
+            _add_kube_flag(error, getattr(call.options, "kube", None))
+            raise
     return Exit.OK if result is None else int(result)
+
+
+def _add_kube_flag(error: Exception, context: str | None) -> None:
+    """Add this value of --kube to the commands in the message of the error."""
+    from swarmlab import api
+    from swarmlab.cli.connection.kube_flag import with_kube_flag
+
+    error = api.single_exception(error)
+    error.args = tuple(with_kube_flag(part, context) if isinstance(part, str) else part for part in error.args)
 
 
 def _print_cause(error: BaseException) -> None:

@@ -27,20 +27,22 @@ async def connect(options: argparse.Namespace) -> AsyncIterator[Client]:
     """Yield a client of the cluster at --socket, $SWARMLAB_SOCKET or the default socket.
 
     If no cluster has run there, and the Engine that the 'docker' command uses manages a swarm, yield a client of it.
-    With --kube, yield a client of that Kubernetes cluster.
+    With --kube, yield a client of that Kubernetes cluster. `options.attaches_itself` becomes whether the server of the
+    client ends with this command.
 
     Raises:
         Unreachable: No cluster answers there, or the connection is lost.
         Unsupported: The cluster is Kubernetes, and the command does not apply to it.
     """
     async with AsyncExitStack() as stack:
-        path = socket_path(options.socket)
+        path = usual = socket_path(options.socket)
         if is_kube(options):
             from swarmlab.cli.connection.kubernetes_attachment import kubernetes_socket
 
             path = await stack.enter_async_context(kubernetes_socket(options, path))
         elif not path.exists():
             path = await stack.enter_async_context(attached_socket(options, path))
+        options.attaches_itself = path != usual
         from swarmlab.edges.grpc.client import Client
 
         client = Client(path)

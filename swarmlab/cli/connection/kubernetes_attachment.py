@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.cli.connection.attachment import temporary_socket, wait_for_moves
-from swarmlab.cli.connection.kube_flag import with_kube_flag
 from swarmlab.cli.connection.paths import runtime_directory
 from swarmlab.cli.exit_codes import CommandError, Unreachable
 from swarmlab.cli.output.formats import print_line
@@ -67,13 +66,9 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
         if moving is not None and moving.has_open_moves:
             print_line("An earlier process has left moves; this one ends them first.", error=True)
             await _wait_while(lambda: moving.has_open_moves, options.timeout)
-        try:
-            yield path
-        except api.Precondition as error:
-            raise api.Precondition(with_kube_flag(str(error), options.kube)) from error
+        yield path
         if moving is not None and not was_halted and (halted := moving.rebalance_status().halted):
-            remedy = with_kube_flag("'swarmlab rebalance resume' ends that", options.kube)
-            raise CommandError(f"the rebalancer is halted: {halted}; {remedy}")
+            raise CommandError(f"the rebalancer is halted: {halted}; 'swarmlab rebalance resume' ends that")
 
 
 async def _wait_while(is_open: Callable[[], bool], limit: api.Duration) -> None:

@@ -224,7 +224,7 @@ async def pause(options: argparse.Namespace) -> None:
     """Pause the rebalancer."""
     async with connect(options) as client:
         await client.rebalance_pause(options.reason or "")
-    print("Rebalancer paused; 'swarmlab rebalance resume' ends the pause.")
+    print(with_kube_flag("Rebalancer paused; 'swarmlab rebalance resume' ends the pause.", options.kube))
 
 
 async def resume(options: argparse.Namespace) -> None:
@@ -347,9 +347,14 @@ async def _ended(client: Client, number: int, options: argparse.Namespace) -> ap
             names = await names_of(client)
             late = ", ".join(names.of_move(result) for result in report.results if result.outcome not in _ENDED)
             waited = api.format_duration(options.timeout)
+            sequel = (
+                "the plan ends with this command, and 'swarmlab rebalance plan' shows the remaining moves"
+                if options.attaches_itself
+                else "the plan goes on, and 'swarmlab rebalance status' shows how far it is"
+            )
             raise CommandError(
                 f"plan {number} still runs after {waited}: {_counts(report)}; not moved yet: {late}; "
-                "--timeout 0 waits for the end of a plan",
+                f"{sequel}; next time, --timeout 0 waits for the end of a plan",
                 Exit.TIMED_OUT,
             )
         await asyncio.sleep(_PERIOD)

@@ -2,6 +2,7 @@
 
 import io
 import json
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -174,6 +175,26 @@ def test_apply_that_takes_too_long_ends_with_its_own_code(planned: CliHarness) -
     assert answer.code == Exit.TIMED_OUT
     assert "plan 3 still runs after 200ms: 0 of 1 move made" in answer.err
     assert "--timeout 0 waits" in answer.err
+    assert "the plan goes on, and 'swarmlab rebalance status' shows" in answer.err
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        ("pause", "'swarmlab rebalance resume --kube=prod'"),
+        ("apply /dev/null", "'swarmlab rebalance plan -o json --kube=prod'"),
+        ("apply --wait --timeout 1ms", "goes on, and 'swarmlab rebalance status --kube=prod'"),
+        ("apply --wait --timeout 1ms --socket none", "with this command, and 'swarmlab rebalance plan --kube=prod'"),
+    ],
+)
+def test_printed_commands_keep_the_flag_kube(
+    planned: CliHarness, monkeypatch: pytest.MonkeyPatch, line: str, words: str
+) -> None:
+    socket = nullcontext(planned.served.path)
+    monkeypatch.setattr("swarmlab.cli.connection.kubernetes_attachment.kubernetes_socket", lambda *_: socket)
+    planned.served.lab.rebalancing = [status(replace(REPORT, state="under way", moved=0, results=()))]
+    answer = planned.cli("rebalance", *line.split(), "--kube=prod")
+    assert words in answer.out + answer.err
 
 
 def test_apply_without_wait_shows_the_started_plan(planned: CliHarness) -> None:
