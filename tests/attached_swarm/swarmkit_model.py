@@ -378,7 +378,7 @@ class SwarmKitModel:
             is_given_up = (
                 task["Spec"].get("RestartPolicy", {}).get("MaxAttempts") and task["Status"]["State"] == "failed"
             )
-            if is_given_up and self._state(name) != "rollback_started":
+            if (is_given_up or self._has_succeeded(task)) and self._state(name) != "rollback_started":
                 slots.setdefault(task["Slot"], [task])
         wanted = service["Spec"]["Mode"]["Replicated"]["Replicas"]
         seen: Counter[str] = Counter()
@@ -409,7 +409,7 @@ class SwarmKitModel:
         slot = updater.slots.pop()
         tasks = [task for task in slot if task["DesiredState"] != "shutdown"]
         if not tasks and all(task["Slot"] != slot[0]["Slot"] for task in self.live(name)):
-            tasks = [task for task in slot if task["Status"]["State"] == "failed"]
+            tasks = [task for task in slot if task["Status"]["State"] in ("failed", "complete")]
         clean = [task for task in tasks if not self._is_dirty(updater, task)]
         kept = [task for task in clean if task["DesiredState"] == "running"][:1] or clean[-1:]
         stops_first = updater.config.get("Order") != "start-first"
@@ -482,6 +482,8 @@ class SwarmKitModel:
 
     def _restart(self, task: Json) -> None:
         self._shut_down(task, "")
+        if self._has_succeeded(task):
+            return
         policy = task["Spec"].get("RestartPolicy") or {}
         slot = task["ServiceID"], task["Slot"], self.services[task["ServiceID"]]["UpdatedAt"]
         self._restarts[slot] += 1
@@ -490,6 +492,10 @@ class SwarmKitModel:
             self._starts[new["ID"]] = self.now + policy.get("Delay", RESTART_DELAY), "", self.now
             if not task["Slot"]:
                 new.update(NodeID=task["NodeID"], Status={"State": "assigned"})
+
+    def _has_succeeded(self, task: Json) -> bool:
+        condition = task["Spec"].get("RestartPolicy", {}).get("Condition")
+        return (task["Status"]["State"], condition) == ("complete", "on-failure")
 
     def _shut_down(self, task: Json, cause: str) -> None:
         if task["DesiredState"] != "shutdown":

@@ -60,6 +60,21 @@ def test_replicas_come_back_after_a_late_crash(policy: dict[str, object], replic
     assert (status.plans[0].state, status.plans[0].failed) == ("stopped", replicas // 2)
 
 
+@pytest.mark.parametrize("is_server", [True, False])
+def test_a_server_comes_back_after_an_exit_with_code_0_and_a_job_does_not(is_server: bool) -> None:
+    swarm = SwarmKitModel("a", "b")
+    container = {"Image": "v2"} | ({"Healthcheck": {"Test": ["CMD", "true"]}} if is_server else {})
+    swarm.create("shop", 2, 0, ContainerSpec=container, RestartPolicy={"Condition": "on-failure"})
+    swarm.services["shop"]["Spec"]["Labels"]["swarmlab.rebalance.allow"] = "jobs"
+    attached = AttachedHarness(swarm, {"mode": "auto"})
+    attached.run(30)
+    [moved] = swarm.read_on("b")[1]
+    swarm.crash(moved)
+    moved["Status"] = {"State": "complete"}
+    attached.run(60)
+    assert (swarm.spread("shop"), len(attached.core.rebalance_status().failures)) == ((1 + is_server, 0), is_server)
+
+
 @pytest.mark.parametrize("opened", ["a", "c"])
 def test_a_replica_whose_source_is_paused_comes_back_once_a_node_takes_it(opened: str) -> None:
     swarm = SwarmKitModel("a", "b", "c")

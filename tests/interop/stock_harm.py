@@ -362,6 +362,17 @@ def two_commands_undo_a_move(stage: Stage) -> None:
     swarm.docker("service", "rm", "web")
 
 
+def a_server_that_exits_with_code_0_comes_back(stage: Stage) -> None:
+    stage.steps.step("the moved task ends after its monitor, and Docker restarts only after a failure")
+    program = "test $(hostname) = worker3 && exec sleep 20; exec sleep 1000"
+    stage.create("web", 4, *NAMED, *SLOW, "--restart-condition=on-failure", command=("sh", "-c", program))
+    with attached(stage.swarm.manager, "exit", "--auto") as swarmlab:
+        until(lambda: stage.swarm.spread("web")[2], what="a task moves")
+        stage.swarm.wait_spread("web", 2, 2, 0)
+        stage.says(swarmlab("doctor", check=False), "a move of web to worker3 failed")
+    stage.swarm.docker("service", "rm", "web")
+
+
 def a_rollback_to_the_temporary_spec_stops_no_replica(stage: Stage) -> None:
     """The mark stays, so Docker wants to replace all three tasks, and the target has room for one."""
     swarm = stage.swarm
@@ -445,6 +456,7 @@ CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     a_task_goes_to_the_planned_node,
     jobs_and_deployments_stay,
     two_commands_undo_a_move,
+    a_server_that_exits_with_code_0_comes_back,
     a_rollback_to_the_temporary_spec_stops_no_replica,
     moves_of_an_earlier_release_are_repaired,
 )

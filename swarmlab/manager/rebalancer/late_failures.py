@@ -10,7 +10,7 @@ from swarmlab.manager.moves import (
     is_healthy,
     load_promise,
 )
-from swarmlab.manager.rebalancer.rules import VettingContext
+from swarmlab.manager.rebalancer.rules import VettingContext, is_server
 from swarmlab.manager.rebalancer.state import (
     MoveRecord,
     find_move_of,
@@ -29,11 +29,10 @@ def has_ended_by_itself(task: api.Task) -> bool:
 
 def find_held_moves(task: api.Task, context: VettingContext) -> list[MoveRecord]:
     """Return the moves of the task's service to its node that are in their cool-down, if its end fails one of them."""
-    restarts = api.restart_policy(task.spec).condition == api.RestartCondition.ANY
-    if not has_ended_by_itself(task) or (task.status.state == api.TaskState.COMPLETE and not restarts):
-        return []
     service = context.snapshot.service(task.service_id)
-    if service is None or is_being_updated(service):
+    if not has_ended_by_itself(task) or service is None or is_being_updated(service):
+        return []
+    if task.status.state == api.TaskState.COMPLETE and not is_server(service, task):
         return []
     since = context.now - context.state.settings.cooldown
     made = [each for each in context.state.made if each.service == task.service_id]

@@ -409,6 +409,12 @@ def _find_label_mistake(service: api.Service) -> str:
     return ""
 
 
+def is_server(service: api.Service, task: api.Task) -> bool:
+    """Return whether the task is meant to keep running, so that even its exit with code 0 is a failure."""
+    restarts = api.restart_policy(task.spec).condition == api.RestartCondition.ANY
+    return restarts or not (_find_job_sign(service) or _may_be_job(service, task))
+
+
 def _find_job_sign(service: api.Service) -> str:
     """Return what shows that a replicated service is a job; empty if nothing does."""
     policy = api.restart_policy(service.spec.task)
