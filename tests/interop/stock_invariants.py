@@ -38,6 +38,7 @@ class Excuse(Enum):
     DOUBLED = "a slot keeps two tasks if a lost node pauses an update that starts first"
     # the_version_for_rollbacks_cannot_be_written, and any_write_resumes_a_paused_update
     PAUSED_REMAINS = "the spec for rollbacks stays temporary while a lost node has paused a deployment"
+    PAUSED_MOVE = "both tasks of a move run while a lost node has paused a deployment"
     # only_a_pause_protects_excluded_tasks
     PAUSE = "a node stays paused while swarmlab reaches no leader"
     MARK_WAIT = "the restart of a bystander waits for a marked node"
@@ -196,7 +197,9 @@ class StockInvariants:
             and self._seen_on(swarm, name, self.lost)
         ):
             slots = _to_slots(task for task in tasks if version_of(task["Spec"]) == BROKEN) & missing - moving
-            if self._excuses(Excuse.LATE_ROLLBACK, name, slots and service.order == "start-first"):
+            slots &= _to_slots(task for task in tasks if task["DesiredState"] in ("ready", "running"))
+            is_owners = not swarm.template_of(name)["Placement"].get("Constraints")
+            if self._excuses(Excuse.LATE_ROLLBACK, name, slots and is_owners and service.order == "start-first"):
                 missing.remove(min(slots))
         stops = bool(moving) and service.move_order == "stop-first", bool(version) and service.order == "stop-first"
         allowed = int(any(stops))
@@ -274,9 +277,12 @@ class StockInvariants:
         if doubled := {slot for slot, tasks in Counter(task["Slot"] for task in lasting).items() if tasks > 1}:
             moved = (task for task in lasting if task["Spec"]["Placement"].get("Constraints"))
             is_paused = service.order == "start-first" and swarm.update_state(name).endswith("paused")
-            if not self._excuses(
-                Excuse.DOUBLED, name, is_paused and on_lost and doubled <= _to_slots((*on_lost, *moved))
+            of_move = doubled & _to_slots(moved) - _to_slots(on_lost)
+            if self._excuses(
+                Excuse.PAUSED_MOVE, name, is_paused and on_lost and version != FIRST and len(of_move) == 1
             ):
+                doubled -= of_move
+            if doubled and not self._excuses(Excuse.DOUBLED, name, is_paused and doubled <= _to_slots(on_lost)):
                 yield f"something is left: {name} has two tasks in the slots {sorted(doubled)}"
         if len(_to_slots(lasting)) != service.replicas:
             has_no_restarts = service.fatal_worker and len(_to_slots((*lasting, *on_lost))) == service.replicas
