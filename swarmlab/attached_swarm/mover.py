@@ -172,6 +172,7 @@ from swarmlab.manager.moves import (
     ReturnRequested,
     StopMoves,
     TaskDisturbed,
+    takes_service_down,
 )
 from swarmlab.manager.task_states import is_live
 from swarmlab.plugin import Move
@@ -324,6 +325,8 @@ class SwarmMover:
         others = (each for each in self._services.values() if not (each.request and each.request.releases))
         if any(move.source in each.overlay_nodes for each in others):
             return None
+        if takes_service_down(move, self._view) and any(each.is_stopped_by_others for each in self._services.values()):
+            return None
         excluded = self._excluded_nodes() - {""}
         if excluded and not excluded.isdisjoint(
             move_checks.find_node_writes(self._view, move, self._find_overlays(move))
@@ -345,6 +348,8 @@ class SwarmMover:
 
     def _on_written(self, moving: ServiceMove, event: ServiceWritten, now: api.Instant) -> Iterator[Effect]:
         moving.is_busy = False
+        # Another write has then restored the spec, perhaps with a new login.
+        moving.has_restored &= not (event.error and moving.state == MoveState.RESTORING)
         moving.probe.on_written(has_failed=bool(event.error))
         if moving.state == MoveState.FOLLOWING and event.overtaken:
             self._return_to_waiting(moving, now)
@@ -473,7 +478,7 @@ class SwarmMover:
         spec, before = find_repair(service), service.get("PreviousSpec")
         parts = read_label(before or {})
         is_deployed = parts is not None and parts.digest not in ("", to_digest(service["Spec"]["TaskTemplate"]))
-        if is_restore_paused(service, tasks):
+        if is_restore_paused(service, tasks, is_own=moving.has_restored):
             spec = service["Spec"]
         # A new leader calls an update complete before its task runs. The owner may still need the rollback.
         is_unproven = is_deployed and bool(live := find_live(tasks)) and not any(map(is_running, live))

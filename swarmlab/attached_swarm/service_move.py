@@ -23,6 +23,7 @@ from swarmlab.manager.moves import (
     MOVE_TIMEOUT,
     MOVED,
     REBALANCER,
+    STOP_FIRST,
     FailureScope,
     MoveBegun,
     MoveEnded,
@@ -123,6 +124,11 @@ class ServiceMove(Struct):
         """Store a loss of the source. The node may be back before the next reading."""
         if isinstance(self.attempt, TaskEviction) and not api.hosts_tasks(view.node(self.attempt.source)):
             self.attempt.on_source_lost()
+
+    @property
+    def is_stopped_by_others(self) -> bool:
+        """Whether another instance makes a move that stops first. The rebalancer knows only those of this one."""
+        return isinstance(self.attempt, TaskEviction) and self.attempt.order == STOP_FIRST and not self.is_own
 
     @property
     def is_idle(self) -> bool:

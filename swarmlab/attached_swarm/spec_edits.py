@@ -235,7 +235,9 @@ def _with_parts(service: Json, parts: TemporaryParts) -> Json:
         version=service["Version"]["Index"],
         update=_FOR_LATER_RELEASES,
         before=_FOR_LATER_RELEASES,
-        settings={key: spec.get(key) for key in parts.temporary_settings},
+        settings={
+            key: spec.get(key) for key in (("UpdateConfig",) if _runs_one_version(spec) else parts.temporary_settings)
+        },
         digest=parts.digest or to_digest(spec["TaskTemplate"]),
         placement_digest=parts.placement_digest or to_placement_digest(spec),
     )
@@ -246,6 +248,11 @@ def _with_parts(service: Json, parts: TemporaryParts) -> Json:
     spec |= {key: _to_temporary_setting(key, parts) for key in parts.owner_settings}
     spec["Labels"] = {**(spec.get("Labels") or {}), RESTORE: msgspec.json.encode(parts).decode()}
     return spec
+
+
+def _runs_one_version(spec: Json) -> bool:
+    """Return whether the owner's updates never run two versions together. Then its rollbacks must not either."""
+    return spec["Mode"]["Replicated"]["Replicas"] == 1 and (spec.get("UpdateConfig") or {}).get("Order") != START_FIRST
 
 
 def _to_temporary_setting(key: str, parts: TemporaryParts) -> Json:
@@ -361,13 +368,16 @@ def may_roll_back_to_probe(service: Json, tasks: Sequence[Json]) -> bool:
     return bool(starting) and update_state(service) in ("", "updating")
 
 
-def is_restore_paused(service: Json, tasks: Sequence[Json]) -> bool:
-    """Return whether a paused update only restores the spec before a move, so that a write may resume it."""
+def is_restore_paused(service: Json, tasks: Sequence[Json], *, is_own: bool) -> bool:
+    """Return whether a paused update only restores the spec before a move, so that a write may resume it.
+
+    `is_own`: this instance has made the write that restores it.
+    """
     if update_state(service) != "paused" or not is_restored(service):
         return False
     # The owner may have deployed the same spec with a new login. That replaces the tasks with another placement.
     running, placement = filter(is_running, find_live(tasks)), service["Spec"]["TaskTemplate"].get("Placement")
-    is_same = all(task["Spec"].get("Placement") == placement for task in running)
+    is_same = is_own or all(task["Spec"].get("Placement") == placement for task in running)
     return is_same and not has_older_tasks(service, tasks) and is_safe_to_restore(service, tasks)
 
 

@@ -177,7 +177,8 @@ def _find_overbooked(view: Snapshot, node: api.Node, tasks: Sequence[api.Task]) 
         effect = f"reject tasks of {', '.join(running or finished)} there"
         if finished:
             jobs = _to_names(view, [task for task in holders if has_stopped(task) and view.service(task.service_id)])
-            way_out = f"once they are done, 'docker service rm {' '.join(jobs)}' frees it" if jobs else _NEW_LEADER
+            removal = f"once they are done, 'docker service rm {' '.join(jobs)}' frees it"
+            way_out = f"{removal} (Engine 20.10 then also needs a new leader)" if jobs else _NEW_LEADER
             yield f"{effect}, since it still counts the {what} that finished jobs have reserved; {way_out}"
         else:
             yield f"{effect}, since they reserve more {what} than the node has; lower their reservations"

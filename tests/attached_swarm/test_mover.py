@@ -222,6 +222,35 @@ def test_a_command_that_cleans_up_waits_for_the_update_that_it_has_caused() -> N
     assert (_spec(swarm, web), swarm.services[web]["PreviousSpec"]) == (before, before)
 
 
+def test_a_paused_restore_is_resumed_although_a_task_has_moved_before() -> None:
+    swarm = SwarmKitModel(*NODES)
+    swarm.images["v2"] = ImageModel(start=30)
+    web = _stopping_first(swarm, "web", 3, 3, 0)
+    before, mover = _spec(swarm, web), _mover(swarm)
+    mover.move(web, "w1", "w3")
+    _settle(swarm, mover)
+    swarm.full = {"w3"}
+    mover.move(web, "w2", "w3")
+    while not (starting := [task for task in swarm.live(web) if task["Status"]["State"] == "starting"]):
+        assert swarm.step() or mover.act() or swarm.pass_time(*mover.timers.values())
+    swarm.crash(starting[0])
+    _settle(swarm, mover)
+    assert swarm.services[web]["PreviousSpec"] == before
+
+
+def test_an_only_replica_waits_for_the_one_that_another_instance_has_stopped() -> None:
+    swarm = SwarmKitModel(*NODES)
+    swarm.images["v2"] = ImageModel(start=20)
+    one, two = _stopping_first(swarm, "one", 1, 0, 0), _stopping_first(swarm, "two", 0, 1, 0)
+    first = _mover(swarm)
+    first.move(one, "w1", "w3")
+    _run_until(swarm, first, lambda: not any(swarm.spread(one)))
+    second, running = _mover(swarm), []
+    second.move(two, "w2", "w3")
+    _settle(swarm, first, second, change=lambda: running.append(sum(swarm.spread(one) + swarm.spread(two))))
+    assert (min(running), swarm.spread(two)) == (1, (0, 0, 1))
+
+
 def test_a_node_does_not_stay_paused_after_a_kill() -> None:
     """The next instance activates it once it knows that no move needs it, and counts as busy until then."""
     swarm = SwarmKitModel(*NODES)

@@ -142,6 +142,25 @@ def test_a_write_never_omits_the_placement() -> None:
     assert to_owner_spec(service["Spec"])["TaskTemplate"]["Placement"] == {}
 
 
+@pytest.mark.parametrize(
+    ("order", "replicas", "updates", "wanted"),
+    [
+        ("start-first", 6, "stop-first", "start-first"),
+        ("start-first", 1, "start-first", "start-first"),
+        ("start-first", 1, "stop-first", "stop-first"),
+        ("stop-first", 6, "stop-first", "stop-first"),
+    ],
+)
+def test_rollbacks_start_first_only_if_two_tasks_may_overlap(
+    order: str, replicas: int, updates: str, wanted: str
+) -> None:
+    service, tasks = _web()
+    service["Spec"] |= {"UpdateConfig": {"Order": updates}, "RollbackConfig": {"Order": "stop-first"}}
+    service["Spec"]["Mode"]["Replicated"]["Replicas"] = replicas
+    spec = to_evict_spec(service, tasks, (), (W1, W3), order, "")
+    assert (spec["RollbackConfig"], to_owner_spec(spec)) == ({"Order": wanted}, service["Spec"])
+
+
 def test_a_move_of_release_0_3_is_restored() -> None:
     """It has not changed the order of rollbacks."""
     service, _ = _web()
