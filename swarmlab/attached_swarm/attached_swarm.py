@@ -159,14 +159,18 @@ class AttachedSwarm(AttachedCluster):
 
     async def _read(self, kinds: Collection[type[api.StoreObject]]) -> None:
         async with self._reading:
-            self._mirror.apply(await self._add_nodes(await self._connection.read(kinds)), self.clock())
+            self._mirror.apply(await self._add_causes(await self._connection.read(kinds)), self.clock())
             self.core.report(self._mirror.remains)
         if api.Service in kinds:
             await self._read_images()
 
-    async def _add_nodes(self, lists: Lists) -> Lists:
-        """Return the lists, with a newer one of the nodes if a task has stopped."""
-        return lists | await self._connection.read((api.Node,) if self._mirror.shows_new_stop(lists) else ())
+    async def _add_causes(self, lists: Lists) -> Lists:
+        """Return the lists, with those of `_read_causes` if a task has stopped."""
+        return lists | await self._read_causes() if self._mirror.shows_new_stop(lists) else lists
+
+    async def _read_causes(self) -> Lists:
+        """Read what may explain a stop that was just seen: a lost node, or a deployment during a move."""
+        return await self._connection.read((api.Node, api.Service) if self.core.is_moving else (api.Node,))
 
     async def _read_images(self) -> None:
         """Read the images that are new, or were read some time ago."""
@@ -238,14 +242,14 @@ class AttachedSwarm(AttachedCluster):
     async def _apply_events(self, events: Sequence[api.WatchEvent]) -> None:
         tasks = (event.object for event in events if isinstance(event.object, api.Task))
         if self._mirror.has_live_task(task.id for task in tasks if task.desired_state == api.TaskState.SHUTDOWN):
-            self._mirror.apply(await self._connection.read((api.Node,)), self.clock())
+            self._mirror.apply(await self._read_causes(), self.clock())
         for service in sorted(self._mirror.apply_events(events, self.clock())):
             await self._mirror_service(service)
 
     async def _mirror_service(self, service: api.ServiceId) -> ServiceRead:
         read, lists = await self._connection.read_service(service)
         try:
-            self._mirror.apply(await self._add_nodes(lists), self.clock(), service)
+            self._mirror.apply(await self._add_causes(lists), self.clock(), service)
         except api.ExecutorError as error:
             return ServiceRead(service, None, (), str(error))
         return read

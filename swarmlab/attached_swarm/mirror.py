@@ -180,7 +180,7 @@ class SwarmMirror:
         return any(task.desired_state <= api.TaskState.RUNNING for task in tasks)
 
     def apply(self, lists: Mapping[type[api.StoreObject], bytes], now: api.Instant, service: str = "") -> None:
-        """Commit the differences to these lists, all together. `service`: they lack other services and their tasks."""
+        """Commit the differences to these lists, all together. `service`: they may lack other services and tasks."""
         tasks = tuple(self._tasks.get(service, ()))
         self._apply(lists, now, {api.Service: (service,), api.Task: tasks} if service else {})
 

@@ -51,6 +51,8 @@ async def model_engine(folder: Path, swarm: SwarmKitModel) -> AsyncIterator[str]
         nodes = [{**node, "Version": {"Index": 1}} for node in swarm.read_nodes()]
         match kind, rest:
             case "services", [key, "update"]:
+                if int(request.query["version"]) != swarm.services[key]["Version"]["Index"]:
+                    return 500, {"message": "update out of sequence"}
                 swarm.write(
                     key, int(request.query["version"]), await request.json(), rolls_back="rollback" in request.query
                 )

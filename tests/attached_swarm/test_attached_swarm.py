@@ -1,6 +1,7 @@
 """Attached to a swarm whose managers are swarmlab's own; for moves, to a model of stock ones."""
 
 import asyncio
+import copy
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
@@ -179,6 +180,35 @@ async def test_a_node_that_is_lost_during_a_move_halts_nothing(tmp_path: Path, m
         swarm.hanging.clear()
         await until(is_over)
         assert (await client.rebalance_status()).halted == ""
+
+
+async def test_a_deployment_between_two_requests_of_a_reading_halts_nothing(tmp_path: Path) -> None:
+    """The service is read before it, and the stopped tasks after it."""
+    swarm = SwarmKitModel("w1", "w2", "w3")
+    service = swarm.services[swarm.create("web", 2, 2, 0)]
+    deployed = copy.deepcopy(service["Spec"]) | {"UpdateConfig": {"Parallelism": 0}}
+    deployed["TaskTemplate"]["ContainerSpec"]["Env"] = ["VERSION=next"]
+    swarm.hanging.add("w3")
+
+    class DeployingEngine(Engine):
+        async def request(self, method, path, *rest, **options):
+            answer = await super().request(method, path, *rest, **options)
+            if path == "/services/web" and swarm.hanging and swarm.read_on("w3")[1]:
+                swarm.hanging.clear()
+                swarm.write("web", service["Version"]["Index"], deployed)
+            return answer
+
+    async def is_over() -> bool:
+        return not swarm.hanging and not attached.core.is_moving
+
+    config = SwarmConfig(socket=tmp_path / "control.sock")
+    async with (
+        model_engine(tmp_path, swarm) as address,
+        AttachedSwarm(config, SwarmConnection(DeployingEngine(address))) as attached,
+    ):
+        attached.core.rebalance_apply(api.RebalanceOrder())
+        await until(is_over)
+        assert attached.core.rebalance_status().halted == ""
 
 
 async def _has_ended(client: Client) -> bool:
