@@ -441,7 +441,7 @@ def found_virtual_cluster(
         rng=rng,
         afresh=True,
         explains=False,
-        moves=host.registry.rebalance_strategy is not None,
+        moves=bool(host.registry.proposers),
         wrap_scheduler=wrap_scheduler,
     )
 

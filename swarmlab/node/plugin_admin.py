@@ -82,7 +82,7 @@ class PluginAdmin:
     @property
     def moves_tasks(self) -> bool:
         """Whether a strategy in use moves running tasks."""
-        return self._host.registry.rebalance_strategy is not None
+        return bool(self._host.registry.proposers)
 
     def reload(self, view: Snapshot, name: str, by: str) -> tuple[str, ...]:
         """Reload that plugin or strategy from its file, or all if `name` is empty. Return their names.

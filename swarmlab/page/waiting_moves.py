@@ -49,7 +49,7 @@ def find_waiting_moves(view: Snapshot, host: Host, now: api.Instant) -> WaitingM
         return WaitingMoves()
     host.registry.apply_choices(choices_of(cluster.spec.annotations.labels if cluster is not None else {}))
     services: list[api.Service] = []
-    if (state.settings.mode or (AUTO if host.registry.rebalance_strategy is not None else PLAN)) == AUTO:
+    if (state.settings.mode or (AUTO if host.registry.proposers else PLAN)) == AUTO:
         default = PLAN if state.settings.only_labelled else AUTO
         services = [
             one for one in view.services() if one.spec.annotations.labels.get(MoveRules.POLICY, default) == PLAN

@@ -1,4 +1,4 @@
-"""Hook specifications of plugins, all since plugin API 1.0.
+"""Hook specifications of plugins, for pluggy.
 
 An implementation may leave out any argument that it does not need:
 
@@ -11,13 +11,13 @@ No exception is expected. Any becomes PluginError(plugin, hook): a simulated run
 continues without this plugin's result.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 import pluggy
 
 from swarmlab import api
-from swarmlab.plugin.decisions import Decision, Limit, Refusals, Scores, Terms
+from swarmlab.plugin.decisions import Decision, Limit, Move, Moves, Refusals, Scores, Terms, Trigger
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.nodes import NodeTable, Samples
 from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
@@ -168,6 +168,18 @@ def swarmlab_affinity(group: Group, view: ClusterView, options: Mapping[str, Any
 
     Hard terms refuse nodes, weighted ones score them. Called for the group to place, and, for symmetric terms, for the
     running services. So the result must depend on `group` and `options` only, never on the nodes of tasks.
+    """
+
+
+@hookspec
+def swarmlab_rebalance(
+    view: ClusterView, trigger: Trigger, nodes: NodeTable, options: Mapping[str, Any]
+) -> Moves | Move | Iterable[Move] | None:
+    """Return or yield moves of running tasks to other nodes; None: no move. Since plugin API 1.1.
+
+    Called for each plan of the rebalancer, after `Strategy.rebalance` and under the same guards. `view` includes the
+    accepted moves of the strategy and of earlier plugins. A plugin with `rebalance_every = 10 * MINUTE` in its module
+    or class is also called at this interval.
     """
 
 

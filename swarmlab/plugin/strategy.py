@@ -1,7 +1,7 @@
 """Base class of strategies: a strategy decides how many tasks each node gets."""
 
 import heapq
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
 from typing import Any, ClassVar
 
@@ -13,6 +13,7 @@ from swarmlab.plugin.decisions import (
     DeferredGroups,
     Floats,
     Ints,
+    Move,
     Moves,
     PendingEvaluation,
     Placement,
@@ -28,7 +29,7 @@ from swarmlab.plugin.nodes import NodeTable
 from swarmlab.plugin.views import ClusterView
 
 #: Version (major, minor) of this API. Additions raise the minor number; removed or changed members raise the major one.
-API: tuple[int, int] = (1, 0)
+API: tuple[int, int] = (1, 1)
 #: Counts of a placement of one task.
 _ONE = read_only(np.ones(1, np.int64))
 #: Allowed values of `Strategy.aim`.
@@ -58,6 +59,8 @@ class Strategy(RenamedMembers):
     api: ClassVar[tuple[int, int]] = API
     #: Timeout of `place` and `rebalance` in a live cluster, which decides nothing else meanwhile; 0: the host's 5 s.
     deadline_seconds: ClassVar[float] = 0.0
+    #: Interval of regular calls of `rebalance`, such as `10 * MINUTE`; 0: it is called only after changes.
+    rebalance_every: int = 0
     #: `place` and `score` draw no random numbers, and no call changes the result of a later one. A simulation then
     #: leaves out the plans that must fail. Subclasses do not inherit it.
     is_stateless: ClassVar[bool] = False
@@ -101,8 +104,8 @@ class Strategy(RenamedMembers):
         """
         return None
 
-    def rebalance(self, view: ClusterView, trigger: Trigger) -> Moves:  # noqa: ARG002
-        """Return the moves of running tasks to other nodes. The inherited method returns none."""
+    def rebalance(self, view: ClusterView, trigger: Trigger) -> Moves | Move | Iterable[Move] | None:  # noqa: ARG002
+        """Return or yield moves of running tasks to other nodes. The inherited method returns none."""
         return Moves()
 
     def rank(self, group: Group, view: ClusterView) -> Ints | Floats:

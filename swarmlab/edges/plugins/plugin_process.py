@@ -29,6 +29,8 @@ from swarmlab.edges.plugins.plugin_wire import (
     RngState,
     hook_signature,
     members_of,
+    to_call_name,
+    to_hook_name,
     types_of,
 )
 from swarmlab.plugin import (
@@ -202,8 +204,8 @@ class PluginProcess:
 
     # Calls
 
-    def create(self, remote: RemotePlugin) -> tuple[str, str]:
-        """Create a strategy. Return its aim and formula."""
+    def create(self, remote: RemotePlugin) -> tuple[str, str, int]:
+        """Create a strategy. Return its aim, its formula and `rebalance_every`."""
         return self._guard(lambda connection: connection.create(remote), remote.name, "")
 
     def call(self, remote: RemotePlugin, method: str, arguments: Sequence[Any], result: Any) -> Any:
@@ -212,7 +214,7 @@ class PluginProcess:
         Raises:
             PluginError: It raised an exception, or its result has a wrong type.
         """
-        hook = _HOOK_NAMES.get(method, method)
+        hook = _HOOK_NAMES.get(method) or to_hook_name(method)
 
         def call(connection: "_ProcessConnection") -> Any:
             if remote.number not in connection.created:
@@ -353,14 +355,14 @@ class _ProcessConnection(PluginConnection):
         """Return the exit code of the process, which has closed the connection, and may be about to end."""
         return self._process.wait(CHECK_SECONDS)
 
-    def create(self, remote: RemotePlugin) -> tuple[str, str]:
-        """Create the strategy or plugin in the process. Return the aim and the formula of a strategy."""
-        found = ("", "")
+    def create(self, remote: RemotePlugin) -> tuple[str, str, int]:
+        """Create the strategy or plugin in the process. Return the same as `PluginProcess.create`."""
+        found = ("", "", 0)
         if remote.parameters is None:
             self.call(SERVER, "load_plugin", (remote.number, remote.spec, remote.source), LoadedPlugin)
         else:
             arguments = (remote.number, remote.spec, remote.source, remote.parameters)
-            found = self.call(SERVER, "create_strategy", arguments, tuple[str, str])
+            found = self.call(SERVER, "create_strategy", arguments, tuple[str, str, int])
         self.created.add(remote.number)
         return found
 
@@ -479,7 +481,7 @@ def _strategy_class(loader: PluginProcess, spec: str, described: LoadedStrategy)
         self.remote = RemotePlugin(
             next(_NUMBERS), described.name, spec, described.source, parameters, described.deadline_seconds
         )
-        self.aim, self.text = (_ACTIVE.get() or loader).create(self.remote)
+        self.aim, self.text, self.rebalance_every = (_ACTIVE.get() or loader).create(self.remote)
 
     def method(name: str) -> Callable[..., Any]:
         result = types_of(getattr(Strategy, name))[1]
@@ -508,22 +510,26 @@ def _strategy_class(loader: PluginProcess, spec: str, described: LoadedStrategy)
 def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: LoadedPlugin) -> Any:
     """Return an object with the hook implementations of the plugin."""
 
-    def hook(name: str, names: Sequence[str]) -> Callable[..., Any]:
-        result = types_of(hook_signature(name))[1]
+    def hook(name: str, names: Sequence[str], rank: int = 0, position: int = 0) -> Callable[..., Any]:
+        result, called = types_of(hook_signature(name))[1], to_call_name(name, position)
 
         def call(*arguments: Any) -> Any:
-            found = (_ACTIVE.get() or loader).call(remote, name, arguments, result)
+            found = (_ACTIVE.get() or loader).call(remote, called, arguments, result)
             return _to_limits(found) if name == "swarmlab_limit" else found
 
-        call.arguments = tuple(names)  # type: ignore[attr-defined]
+        call.arguments, call.position = tuple(names), position  # type: ignore[attr-defined]
         # The arguments of a queue are not those of its hook.
         declared = () if name == "swarmlab_schedule" else names
         call.__signature__ = inspect.Signature(  # type: ignore[attr-defined]
             [inspect.Parameter(name, inspect.Parameter.POSITIONAL_OR_KEYWORD) for name in declared]
         )
-        return hookimpl(call)
+        return hookimpl(specname=name, tryfirst=rank < 0, trylast=rank > 0)(call)
 
-    functions = {name: hook(name, names) for name, names in described.hooks.items()}
+    functions = {
+        to_call_name(name, position): hook(name, names, rank, position)
+        for name, several in described.hooks.items()
+        for position, (names, rank) in enumerate(several)
+    }
     if "swarmlab_schedule" in functions:
         functions["swarmlab_schedule"].advance_pool = hook(ADVANCE_POOL, ())  # type: ignore[attr-defined]
     if described.options:
@@ -531,6 +537,7 @@ def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: Loade
     return SimpleNamespace(
         **functions,
         api=described.api,
+        rebalance_every=described.rebalance_every,
         is_stateless=described.is_stateless,
         is_simulation_only=described.is_simulation_only,
         is_site_model=described.is_site_model,

@@ -34,9 +34,11 @@ from swarmlab.edges.plugins.plugin_wire import (
     RngState,
     hook_signature,
     members_of,
+    to_call_name,
+    to_hook_name,
     types_of,
 )
-from swarmlab.plugin import API, Catalog, ClusterView, NodeTable, Option, Strategy
+from swarmlab.plugin import API, Catalog, ClusterView, Moves, NodeTable, Option, Strategy
 from swarmlab.plugin.hosting.hook_implementations import (
     HookFunction,
     collect_hook_implementations,
@@ -56,25 +58,11 @@ from swarmlab.plugin.hosting.loading import (
 from swarmlab.plugin.hosting.pool import PoolLoop
 from swarmlab.plugin.hosting.registry import create_strategy
 from swarmlab.plugin.hosting.shortcuts import is_stateless, is_stateless_plugin, places_in_order, queue_needs_room
-from swarmlab.plugin.hosting.validation import check_type, constructor_parameters
+from swarmlab.plugin.hosting.validation import check_type, constructor_parameters, to_moves
 from swarmlab.process.message_socket import MessageSocket, connect_owner
 
 #: Most memory that the process may use: this share of the machine's.
 MEMORY_SHARE = 0.5
-#: {field of `HookImplementations`: its hook}
-_HOOKS = {
-    "filters": "swarmlab_filter",
-    "scorers": "swarmlab_score",
-    "affinities": "swarmlab_affinity",
-    "observers": "swarmlab_observe",
-    "speeds": "swarmlab_speed",
-    "metrics": "swarmlab_metrics",
-    "powers": "swarmlab_power",
-    "usages": "swarmlab_usage",
-    "limits": "swarmlab_limit",
-    "gangs": "swarmlab_gang",
-    "queues": "swarmlab_schedule",
-}
 #: Arguments of these types are compared by value.
 _PLAIN_TYPES = (str, int, float)
 #: Members of a view or node table that all its branches share.
@@ -96,7 +84,7 @@ class PluginServer(PluginConnection):
         #: {("./file.py:Class" or name, content of the file): class}
         self._classes: dict[tuple[str, bytes], type[Strategy]] = {}
         self._strategies: dict[int, Strategy] = {}
-        #: {number of a plugin: {hook: its implementation}}
+        #: {number of a plugin: {name of a call: its hook implementation}}
         self._plugins: dict[int, dict[str, HookFunction]] = {}
         #: Random generator of the running call: (number of the view, generator, state that the manager has).
         self._rng: tuple[int, random.Random, RngState] | None = None
@@ -151,8 +139,9 @@ class PluginServer(PluginConnection):
             function = getattr(self._strategies[call.target], call.name)
             types, result = types_of(getattr(Strategy, call.name))
         else:
-            _, function, names = self._plugins[call.target][call.name]
-            spec = hook_signature(call.name)
+            hook = self._plugins[call.target][call.name]
+            function, names = hook.function, hook.arguments
+            spec = hook_signature(to_hook_name(call.name))
             types, result = types_of(spec)
             known = dict(
                 zip([name for name in inspect.signature(spec).parameters if name != "self"], types, strict=True)
@@ -161,7 +150,8 @@ class PluginServer(PluginConnection):
         arguments = self.decode(call.arguments, types)
         before, self._rng = self._rng, None
         try:
-            return _check_object(function(*arguments), result)
+            found = function(*arguments)
+            return to_moves(found) if result is Moves else _check_object(found, result)
         finally:
             if self._rng is not None and self._rng[1].getstate() != self._rng[2]:
                 self.call(self._rng[0], "set_rng", (self._rng[1].getstate(),), None)
@@ -187,27 +177,32 @@ class PluginServer(PluginConnection):
         self._classes[spec, used.get(spec, b"")] = cls
         return _describe_strategy(cls, origin, used.get(spec, b""))
 
-    def create_strategy(self, number: int, spec: str, source: bytes, parameters: Mapping[str, Any]) -> tuple[str, str]:
-        """Create a strategy of a class. Return its aim and its formula."""
+    def create_strategy(
+        self, number: int, spec: str, source: bytes, parameters: Mapping[str, Any]
+    ) -> tuple[str, str, int]:
+        """Create a strategy of a class. Return its aim, its formula and `rebalance_every`."""
         if (spec, source) not in self._classes:
             self.describe_strategy(spec, source)
         strategy = self._strategies[number] = create_strategy(self._classes[spec, source], parameters, spec)
-        return strategy.aim, strategy.formula()
+        return strategy.aim, strategy.formula(), int(strategy.rebalance_every)
 
     def load_plugin(self, number: int, spec: str, source: bytes) -> LoadedPlugin:
         """Load the plugin that `spec` names, as the function `load_plugin`. `source`: instead of the present file."""
         with use_source(spec, source) as used:
             plugin, name = load_plugin(spec, self._installed)
         hooks = collect_hook_implementations({name: plugin}, {})
-        own = {hook: getattr(hooks, field)[0] for field, hook in _HOOKS.items() if getattr(hooks, field)}
-        self._plugins[number] = dict(own)
+        own = {hook: functions for hook, functions in hooks.by_hook.items() if functions}
+        self._plugins[number] = {
+            to_call_name(hook, position): one for hook in own for position, one in enumerate(own[hook])
+        }
         if hooks.queues:
             loop = PoolLoop(hooks.queues[0].function, time.perf_counter_ns, needs_room=queue_needs_room(hooks))
             self._plugins[number][ADVANCE_POOL] = HookFunction(name, loop.advance, ("request", "options"))
         return LoadedPlugin(
             name=name,
             api=getattr(plugin, "api", API),
-            hooks={hook: function.arguments for hook, function in own.items()},
+            hooks={hook: tuple((one.arguments, one.rank) for one in own[hook]) for hook in own},
+            rebalance_every=int(getattr(plugin, "rebalance_every", 0)),
             options=tuple(Option(option.partition(".")[2], value) for option, value in hooks.options.items()),
             is_stateless=is_stateless_plugin(plugin),
             is_simulation_only=is_simulation_only(plugin),

@@ -8,7 +8,7 @@ import inspect
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache
-from typing import Any, get_type_hints
+from typing import Any, get_args, get_type_hints
 
 import msgspec
 import numpy as np
@@ -93,8 +93,9 @@ class LoadedPlugin(api.Value, frozen=True, kw_only=True):
 
     name: str
     api: tuple[int, int]
-    #: {hook: the arguments that its implementation takes}
-    hooks: Mapping[str, tuple[str, ...]]
+    #: {hook: (`arguments`, `rank`) of each `HookFunction`}
+    hooks: Mapping[str, tuple[tuple[tuple[str, ...], int], ...]]
+    rebalance_every: int = 0
     options: tuple[Option, ...] = ()
     is_stateless: bool = False
     is_simulation_only: bool = False
@@ -140,7 +141,19 @@ def types_of(function: Callable[..., Any]) -> tuple[tuple[Any, ...], Any]:
     """Return the types of a function's arguments, without `self`, and of its result."""
     hints = get_type_hints(function)
     names = [name for name in inspect.signature(function).parameters if name != "self"]
-    return tuple(hints.get(name, Any) for name in names), hints.get("return", Any)
+    result = hints.get("return", Any)
+    # All forms of moves are sent as `Moves`.
+    return tuple(hints.get(name, Any) for name in names), Moves if Moves in get_args(result) else result
+
+
+def to_call_name(hook: str, position: int) -> str:
+    """Return `Call.name` for one of a plugin's implementations of a hook."""
+    return f"{hook}#{position}" if position else hook
+
+
+def to_hook_name(call: str) -> str:
+    """Return the hook of a result of `to_call_name`."""
+    return call.partition("#")[0]
 
 
 def hook_signature(hook: str) -> Callable[..., Any]:

@@ -58,7 +58,7 @@ def is_pool_run(run: Run, trace: Trace, machines: Sequence[TraceMachine], host: 
         and all(one in (*hooks.queues, *speeds, *hooks.metrics) or one.plugin in DEFAULT_PLUGINS for one in functions)
         and strategy.name in POOL_STRATEGIES
         and strategy.__module__.startswith("swarmlab_strategies.")
-        and host.registry.rebalance_strategy is None
+        and not host.registry.proposers
     )
 
 

@@ -317,8 +317,8 @@ class ManagerMeter:
         host = self._host
         placing = {host.strategy.name, *(strategy.name for strategy in host.registry.pools.values())}
         used: dict[Labels, float] = {(name, "places"): 1.0 for name in sorted(placing)}
-        if host.registry.rebalance_strategy is not None:
-            used[host.registry.rebalance_strategy.name, "moves"] = 1.0
+        for proposer in host.registry.proposers:
+            used[proposer.name, "moves"] = 1.0
         self.registry.set_gauges("swarmlab_strategy_info", used)
 
     def _fill_rebalancer(self, now: api.Instant) -> None:

@@ -120,7 +120,7 @@ class FrameReplayer:
                 others = {
                     name: {move.task: move.to for move in shadow.plan_moves(frame).moves}
                     for name, shadow in self.shadows.items()
-                    if shadow.host.registry.rebalance_strategy is not None
+                    if shadow.host.registry.proposers
                 }
                 yield RecordedMoves(frame.at, view.version, dict(frame.moves), others)
             case Gap():

@@ -61,10 +61,12 @@ class PluginCaller:
         *,
         timeout: api.Duration | None = None,
         arguments: Mapping[str, Any] | None = None,
+        is_last: bool = True,
     ) -> _T | _U:
         """Return the result of `work`, which calls a hook of a plugin; `otherwise` if that fails or is blocked.
 
         `timeout`: by default that of hooks. `arguments`: for `on_call`, which is not called without them.
+        `is_last`: no other implementation of this plugin follows, so that a success closes the circuit breaker.
         """
         if (self._blocked or self._breakers) and self.is_blocked(plugin, hook):
             return otherwise
@@ -82,7 +84,7 @@ class PluginCaller:
         finally:
             if began is not None:
                 self.record_duration(plugin, hook, began)
-        if self._breakers and (plugin, hook) in self._breakers:
+        if self._breakers and is_last and (plugin, hook) in self._breakers:
             self._breakers[plugin, hook].record_success()
         if self.on_call is not None and arguments is not None:
             self.on_call(hook, plugin, arguments, result)

@@ -174,7 +174,7 @@ class HookCalls:
         arguments = {"group": group, "nodes": nodes, "view": view, "options": self.registry.hooks.options, **others}
         for one in functions:
             call = partial(_call_hook, one, arguments, check)
-            result = self.caller.call(call, one.plugin, hook, None, arguments=arguments)
+            result = self.caller.call(call, one.plugin, hook, None, arguments=arguments, is_last=one.is_last)
             if result is not None:
                 yield one.plugin, result
 

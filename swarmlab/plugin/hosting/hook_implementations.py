@@ -15,12 +15,25 @@ from swarmlab.plugin import hookspecs
 from swarmlab.plugin.hookspecs import Option
 from swarmlab.plugin.hosting.queue_runner import QueueRunner
 from swarmlab.plugin.hosting.queue_state import NEEDS_DECLARATION
-from swarmlab.plugin.hosting.validation import check_api, source_location, validate_options
+from swarmlab.plugin.hosting.validation import (
+    check_api,
+    source_location,
+    validate_options,
+    validate_rebalance_interval,
+)
 
 #: Attribute that pluggy sets on functions marked with `hookimpl`.
 _MARK = "swarmlab_impl"
 #: Arguments of `QueueRunner.run_turn`.
 QUEUE_ARGUMENTS = ("update", "placer", "options")
+#: {hook: its specification}
+HOOK_SPECS: Mapping[str, Callable[..., Any]] = {
+    name: spec for name, spec in sorted(vars(hookspecs).items()) if hasattr(spec, "swarmlab_spec")
+}
+#: The hooks that a host calls. Those without arguments are called once, to load a plugin.
+CALLED_HOOKS = tuple(name for name, spec in HOOK_SPECS.items() if spec.__code__.co_argcount)
+#: Hooks that decide alone, so that a second implementation has no meaning.
+_SINGLE_HOOKS = ("swarmlab_schedule", "swarmlab_power")
 
 
 class HookFunction(NamedTuple):
@@ -30,6 +43,10 @@ class HookFunction(NamedTuple):
     function: Callable[..., Any]
     #: Names of the arguments that it takes; a function that stands for one in another process lists them.
     arguments: tuple[str, ...]
+    #: -1 with `tryfirst`, 1 with `trylast`.
+    rank: int = 0
+    #: Whether it is the plugin's last one for the hook. All of them share a circuit breaker.
+    is_last: bool = True
 
 
 def create_manager(plugins: Mapping[str, Any]) -> pluggy.PluginManager:
@@ -53,12 +70,16 @@ def _check_hooks(plugin: Any, name: str) -> None:
     api = getattr(plugin, "api", None)
     if api is not None:
         check_api(api, name, "the plugin")
-    known = {hook: getattr(hookspecs, hook) for hook in dir(hookspecs) if hook.startswith("swarmlab_")}
-    for member in hooks_of(plugin):
-        function = getattr(plugin, member)
+    validate_rebalance_interval(plugin, name, can_move="swarmlab_rebalance" in hooks_of(plugin))
+    known, seen = HOOK_SPECS, set[str]()
+    for hook, function in _marked_functions(plugin):
         marked = getattr(function, _MARK)
-        hook = marked.get("specname") or member
         at = source_location(function)
+        if hook not in known and marked.get("optionalhook"):
+            continue
+        if hook in seen and hook in _SINGLE_HOOKS:
+            raise PluginError(name, hook, f"has a second implementation{at}, wanted: one, since it decides alone")
+        seen.add(hook)
         if hook not in known:
             # Compare without the common prefix, which makes all names similar.
             words = {name.removeprefix("swarmlab_"): name for name in known}
@@ -71,7 +92,7 @@ def _check_hooks(plugin: Any, name: str) -> None:
             raise PluginError(
                 name, hook, f"is a hook wrapper{at}, which has no effect here; write a plain hook implementation"
             )
-        if inspect.iscoroutinefunction(function):
+        if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
             raise PluginError(name, hook, f"is a coroutine{at}; write it as a plain function, without 'async'")
         takes = list(inspect.signature(known[hook]).parameters)
         given = inspect.signature(function).parameters.values()
@@ -94,36 +115,61 @@ def call_registration_hook(manager: pluggy.PluginManager, hook: str, name: str) 
 
 def require_hooks(plugin: Any, name: str) -> None:
     """Raise PluginError if the plugin implements no hook, so that it has no effect."""
-    if not hooks_of(plugin):
+    if not _marked_functions(plugin):
         remedy = "name its functions as the hooks, and mark them with @hookimpl; a strategy belongs to --strategy"
         raise PluginError(name, "", f"implements no hook; {remedy}")
 
 
 def hooks_of(plugin: Any) -> tuple[str, ...]:
     """Return the names of the hooks that a plugin implements."""
-    return tuple(name for name in dir(plugin) if isinstance(getattr(getattr(plugin, name, None), _MARK, None), dict))
+    return tuple(sorted({hook for hook, _ in _marked_functions(plugin)} & HOOK_SPECS.keys()))
 
 
-class HookImplementations(NamedTuple):
-    """Implementations by hook, in the order in which the plugins were named."""
+def _marked_functions(plugin: Any) -> list[tuple[str, Any]]:
+    """Return (hook, function) of the members with `hookimpl`, also for unknown hooks."""
+    members = ((name, getattr(plugin, name, None)) for name in dir(plugin))
+    return [
+        (marked.get("specname") or name, member)
+        for name, member in members
+        if isinstance(marked := getattr(member, _MARK, None), dict)
+    ]
 
-    plugins: Mapping[str, Any]
-    #: {"plugin.option": value}
-    options: Mapping[str, Any]
-    filters: tuple[HookFunction, ...]
-    scorers: tuple[HookFunction, ...]
-    affinities: tuple[HookFunction, ...]
-    observers: tuple[HookFunction, ...]
-    usages: tuple[HookFunction, ...]
-    limits: tuple[HookFunction, ...]
-    gangs: tuple[HookFunction, ...]
-    #: The options that were set.
-    given: Mapping[str, Any]
-    #: Each takes the arguments of `QueueRunner.run_turn`.
-    queues: tuple[HookFunction, ...] = ()
-    speeds: tuple[HookFunction, ...] = ()
-    metrics: tuple[HookFunction, ...] = ()
-    powers: tuple[HookFunction, ...] = ()
+
+class HookImplementations:
+    """Implementations by hook, in the order of their calls.
+
+    Args:
+        plugins: {name: module or object}
+        options: {"plugin.option": value}
+        given: The options that were set.
+        by_hook: {hook: its implementations}, for all of `CALLED_HOOKS`.
+    """
+
+    def __init__(
+        self,
+        plugins: Mapping[str, Any],
+        options: Mapping[str, Any],
+        given: Mapping[str, Any],
+        by_hook: Mapping[str, tuple[HookFunction, ...]],
+    ) -> None:
+        self.plugins, self.options, self.given, self.by_hook = plugins, options, given, by_hook
+        # Short names for those that are read in each scheduling round.
+        self.filters = by_hook["swarmlab_filter"]
+        self.scorers = by_hook["swarmlab_score"]
+        self.affinities = by_hook["swarmlab_affinity"]
+        self.observers = by_hook["swarmlab_observe"]
+        self.usages = by_hook["swarmlab_usage"]
+        self.limits = by_hook["swarmlab_limit"]
+        self.gangs = by_hook["swarmlab_gang"]
+        #: Each takes the arguments of `QueueRunner.run_turn`.
+        self.queues = by_hook["swarmlab_schedule"]
+        self.speeds = by_hook["swarmlab_speed"]
+        self.metrics = by_hook["swarmlab_metrics"]
+        self.powers = by_hook["swarmlab_power"]
+
+    def without(self, hook: str) -> "HookImplementations":
+        """Return a copy without the implementations of one hook."""
+        return HookImplementations(self.plugins, self.options, self.given, {**self.by_hook, hook: ()})
 
     @property
     def simulation_plugins(self) -> list[str]:
@@ -180,9 +226,8 @@ def collect_hook_implementations(plugins: Mapping[str, Any], parameters: Mapping
         PluginError: A plugin is not valid, or has no such option.
     """
     if not plugins:  # A manager takes a millisecond.
-        return HookImplementations(
-            {}, validate_options(parameters, {}, ()), (), (), (), (), (), (), (), dict(parameters)
-        )
+        options = validate_options(parameters, {}, ())
+        return HookImplementations({}, options, dict(parameters), dict.fromkeys(CALLED_HOOKS, ()))
     manager = create_manager(plugins)
     known: dict[str, Any] = {}
     for name in plugins:
@@ -192,31 +237,37 @@ def collect_hook_implementations(plugins: Mapping[str, Any], parameters: Mapping
                     name, "swarmlab_add_options", f"gave {option!r}, wanted Option with a bool, int, float or str"
                 )
             known[f"{name}.{option.name}"] = option.default
+    options = validate_options(parameters, known, tuple(plugins))
+    by_hook = {hook: _find_implementations(manager, hook, tuple(plugins)) for hook in CALLED_HOOKS}
+    by_hook["swarmlab_schedule"] = tuple(_to_queue(one, plugins[one.plugin]) for one in by_hook["swarmlab_schedule"])
+    return HookImplementations(dict(plugins), options, dict(parameters), by_hook)
 
-    def functions(hook: str) -> tuple[HookFunction, ...]:
-        by_plugin = {
-            found.plugin_name: HookFunction(
-                found.plugin_name, found.function, tuple(getattr(found.function, "arguments", found.argnames))
-            )
-            for found in getattr(manager.hook, hook).get_hookimpls()
-        }
-        return tuple(by_plugin[name] for name in plugins if name in by_plugin)
 
-    return HookImplementations(
-        dict(plugins),
-        validate_options(parameters, known, tuple(plugins)),
-        functions("swarmlab_filter"),
-        functions("swarmlab_score"),
-        functions("swarmlab_affinity"),
-        functions("swarmlab_observe"),
-        functions("swarmlab_usage"),
-        functions("swarmlab_limit"),
-        functions("swarmlab_gang"),
-        dict(parameters),
-        tuple(_to_queue(hook, plugins[hook.plugin]) for hook in functions("swarmlab_schedule")),
-        speeds=functions("swarmlab_speed"),
-        metrics=functions("swarmlab_metrics"),
-        powers=functions("swarmlab_power"),
+def _find_implementations(
+    manager: pluggy.PluginManager, hook: str, plugins: tuple[str, ...]
+) -> tuple[HookFunction, ...]:
+    """Return all implementations of a hook: by `tryfirst` and `trylast`, then by plugin, then by line."""
+
+    def rank(one: pluggy.HookImpl) -> int:
+        return 1 if one.trylast else -1 if one.tryfirst else 0
+
+    def order(one: pluggy.HookImpl) -> tuple[int, int, int]:
+        code = getattr(inspect.unwrap(one.function), "__code__", None)
+        # A function that stands for one in another process has its `position` there.
+        line = getattr(one.function, "position", code.co_firstlineno if code else 0)
+        return rank(one), plugins.index(one.plugin_name), line
+
+    found = sorted(getattr(manager.hook, hook).get_hookimpls(), key=order)
+    last = {one.plugin_name: one for one in found}
+    return tuple(
+        HookFunction(
+            one.plugin_name,
+            one.function,
+            tuple(getattr(one.function, "arguments", one.argnames)),
+            rank(one),
+            last[one.plugin_name] is one,
+        )
+        for one in found
     )
 
 

@@ -22,6 +22,7 @@ from swarmlab.plugin.hosting.caller import PluginCaller
 from swarmlab.plugin.hosting.circuit_breaker import DeadlineRunner, FaultPolicy, InvalidResult
 from swarmlab.plugin.hosting.hook_calls import HookCalls
 from swarmlab.plugin.hosting.hook_implementations import (
+    HookFunction,
     check_missing_prefix,
     check_power_plugins,
     check_simulation_plugins,
@@ -41,6 +42,7 @@ from swarmlab.plugin.hosting.plan_evaluator import NO_EVALUATION, PlanEvaluator,
 from swarmlab.plugin.hosting.queue_runner import MOST_QUICK_TURNS
 from swarmlab.plugin.hosting.registry import (
     NO_SOURCES,
+    MoveProposer,
     PluginRegistry,
     PluginSources,
     check_rebalance_strategy,
@@ -259,7 +261,7 @@ class Host(HookCalls):
             limits=self.caller.limits,
             sources=sources,
         )
-        clone.registry.hooks = clone.hooks._replace(observers=())
+        clone.registry.hooks = clone.hooks.without("swarmlab_observe")
         clone.preemption_budget = self.preemption_budget
         clone.registry.keeps_initial = bool(strategy)
         clone.registry.apply_choices(own.choices)
@@ -424,15 +426,27 @@ class Host(HookCalls):
             strategy, lambda: check_type(strategy.describe_placement(group, view), str), "describe_placement", ""
         )
 
-    def rebalance(self, view: ClusterView, trigger: Trigger, by: Strategy | None = None) -> Moves:
-        """Return the moves of `by`, by default of the rebalance strategy, else of the cluster's; none if it fails."""
-        strategy = by or self.registry.rebalance_strategy or self.strategy
+    def rebalance(self, view: ClusterView, trigger: Trigger, by: MoveProposer | Strategy | None = None) -> Moves:
+        """Return the validated moves of `by`, by default of the first proposer in use; none if it fails."""
+        by = by or next(iter(self.registry.proposers), self.strategy)
+        source = by.source if isinstance(by, MoveProposer) else by
+        if isinstance(source, HookFunction):
+            arguments = {"view": view, "trigger": trigger, "nodes": view.nodes, "options": self.hooks.options}
+            return self.caller.call(
+                lambda: validate_moves(source.function(*[arguments[name] for name in source.arguments]), view),
+                source.plugin,
+                "swarmlab_rebalance",
+                Moves(),
+                timeout=self.caller.limits.decision,
+                arguments=arguments,
+                is_last=source.is_last,
+            )
         return self._call_strategy(
-            strategy,
-            lambda: validate_moves(strategy.rebalance(view, trigger), view),
+            source,
+            lambda: validate_moves(source.rebalance(view, trigger), view),
             "rebalance",
             Moves(),
-            timeout=self.caller.timeout_of(strategy),
+            timeout=self.caller.timeout_of(source),
             arguments={"view": view, "trigger": trigger},
         )
 

@@ -8,9 +8,14 @@ from msgspec import field
 
 from swarmlab import api
 from swarmlab.plugin.groups import Group
-from swarmlab.plugin.hosting.hook_implementations import HookImplementations
+from swarmlab.plugin.hosting.hook_implementations import HookFunction, HookImplementations
 from swarmlab.plugin.hosting.loading import Catalog, is_file, load_offers, load_strategy_class, look_up
-from swarmlab.plugin.hosting.validation import coerce_parameter, constructor_parameters, validate_strategy_class
+from swarmlab.plugin.hosting.validation import (
+    coerce_parameter,
+    constructor_parameters,
+    validate_rebalance_interval,
+    validate_strategy_class,
+)
 from swarmlab.plugin.move_rules import MoveRules
 from swarmlab.plugin.strategy import Strategy
 
@@ -123,6 +128,26 @@ class SelectedStrategy(NamedTuple):
     source: str
 
 
+class MoveProposer(NamedTuple):
+    """A strategy that moves tasks, or an implementation of `swarmlab_rebalance`."""
+
+    #: Name of the strategy or plugin.
+    name: str
+    #: "rebalance" or "swarmlab_rebalance", as in the circuit breaker.
+    hook: str
+    #: `Strategy.aim`; "none" for a plugin.
+    aim: str
+    #: Interval of regular calls; 0: none.
+    every: api.Duration
+    source: Strategy | HookFunction
+
+
+def to_proposer(strategy: Strategy) -> MoveProposer:
+    """Return the proposer that calls `strategy.rebalance`. Raises PluginError if its interval is not valid."""
+    every = validate_rebalance_interval(strategy, strategy.name, can_move=can_rebalance(strategy))
+    return MoveProposer(strategy.name, "rebalance", strategy.aim, every, strategy)
+
+
 class PluginSources(NamedTuple):
     """Files and parameters that a host was loaded from, for a reload."""
 
@@ -187,6 +212,8 @@ class PluginRegistry:
         self._created: dict[str, Strategy | api.PluginError] = {}
         #: {name: strategy} of the rebalance strategies that were requested by name.
         self._requested: dict[str, Strategy] = {}
+        #: The rebalance strategy, if any, then the implementations of `swarmlab_rebalance`. Empty: no automatic moves.
+        self.proposers = self._collect_proposers()
 
     @property
     def strategy(self) -> Strategy:
@@ -215,6 +242,26 @@ class PluginRegistry:
             self._requested[name] = found
         check_rebalance_strategy(found, self.strategy)
         return found
+
+    def find_proposers(self, name: str = "") -> tuple[MoveProposer, ...]:
+        """Return the proposers of moves on request: by default those in use, else the strategy `rebalance`.
+
+        `name` is a strategy, or a plugin in use. Raises the same errors as `find_rebalance_strategy`.
+        """
+        found = tuple(one for one in self.proposers if name in ("", one.name))
+        if not found and name in self.hooks.plugins and name not in self.catalog.strategies:
+            raise api.PluginError(name, "", "moves no tasks, wanted: a plugin with the hook swarmlab_rebalance")
+        if found and isinstance(found[0].source, Strategy):
+            check_rebalance_strategy(found[0].source, self.strategy)
+        return found or (to_proposer(self.find_rebalance_strategy(name)),)
+
+    def _collect_proposers(self) -> tuple[MoveProposer, ...]:
+        strategy = self.rebalance_strategy
+        found = [] if strategy is None else [to_proposer(strategy)]
+        for one in self.hooks.by_hook["swarmlab_rebalance"]:
+            every = validate_rebalance_interval(self.hooks.plugins[one.plugin], one.plugin, can_move=True)
+            found.append(MoveProposer(one.plugin, "swarmlab_rebalance", "none", every, one))
+        return tuple(found)
 
     def strategies_in_use(self) -> tuple[Strategy, ...]:
         """Return all strategies that were created, the cluster's first."""
@@ -272,6 +319,7 @@ class PluginRegistry:
         )
         found = ((pool, self._try_choice(text)) for pool, text in choices.pools.items())
         self.pools = {pool: strategy for pool, strategy in found if strategy is not None}
+        self.proposers = self._collect_proposers()
 
     def replace(self, other: "PluginRegistry") -> None:
         """Use the plugins and the initial strategy of `other` from now on. All other strategies are created again."""
@@ -280,6 +328,7 @@ class PluginRegistry:
             self.initial, self.origin = other.initial, other.origin
             self._created.clear()
             self._apply(self.choices)
+        self.proposers = self._collect_proposers()
         self.generation += 1
 
     def check_service(self, labels: Mapping[str, str], constraints: tuple[str, ...]) -> None:
@@ -398,6 +447,7 @@ def create_strategy(cls: type[Strategy], given: Mapping[str, Any], origin: str) 
         raise
     except Exception as error:
         raise api.PluginError(cls.name, "", f"its constructor raised {api.summarize_exception(error)}") from error
+    validate_rebalance_interval(created, cls.name, can_move=can_rebalance(created))
     created._created_with = values
     return created
 

@@ -103,5 +103,5 @@ def _ask_all(host: Host, view: ClusterView) -> None:
     if host.hooks.usages:
         host.usage(view.now)
     host.plan_groups(groups, view)
-    if host.registry.rebalance_strategy is not None:
-        host.rebalance(view, Trigger("manual"))
+    for proposer in host.registry.proposers:
+        host.rebalance(view, Trigger("manual"), proposer)

@@ -3,7 +3,7 @@
 import inspect
 import math
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from difflib import get_close_matches
 from numbers import Real
 from typing import Any, TypeVar
@@ -18,6 +18,7 @@ from swarmlab.plugin.decisions import (
     Floats,
     Ints,
     Limit,
+    Move,
     Moves,
     Placement,
     Plan,
@@ -57,6 +58,18 @@ _LONGEST_TIMER = 3650 * 24 * api.HOUR
 def can_decide(cls: type[Strategy]) -> bool:
     """Return whether a strategy has a method that decides. Without one, only plugins prefer a node to the lowest id."""
     return any(getattr(cls, name) is not getattr(Strategy, name) for name in _DECIDING)
+
+
+def validate_rebalance_interval(owner: object, name: str, *, can_move: bool) -> api.Duration:
+    """Return `rebalance_every` of a plugin or strategy; 0 if it has none. Raises PluginError."""
+    every: Any = getattr(owner, "rebalance_every", 0)
+    if not _is_amount(every, Real) or (every and not api.SECOND <= every <= _LONGEST_TIMER):
+        wanted = "nanoseconds from one second to ten years, such as 10 * MINUTE"
+        raise api.PluginError(name, "", f"has rebalance_every = {every!r}, wanted: {wanted}")
+    if every and not can_move:
+        wanted = "the method rebalance" if isinstance(owner, Strategy) else "swarmlab_rebalance with @hookimpl"
+        raise api.PluginError(name, "", f"has rebalance_every but moves no tasks, wanted: {wanted}")
+    return api.Duration(int(every))
 
 
 def require_decisions(strategy: Strategy, *, has_scorers: bool) -> None:
@@ -321,19 +334,42 @@ def validate_proof(given: object) -> Proof:
     return given
 
 
+def to_moves(given: object) -> Moves:
+    """Return any result of `rebalance` or `swarmlab_rebalance` as `Moves` in which no task moves twice."""
+    whole, several = (given, given.moves) if isinstance(given, Moves) else (Moves(), () if given is None else given)
+    if isinstance(several, Move):
+        several = (several,)
+    if not isinstance(several, Iterable) or isinstance(several, str | bytes | Mapping):
+        raise InvalidResult(f"gave {_kind(several)}, wanted Moves, one Move, several or None")
+    moves: dict[api.TaskId, Move] = {}
+    for each in several:  # A generator without an end soon repeats a task.
+        move = _to_plain_move(check_type(each, Move, "has a move that is"))
+        if move.task in moves:
+            raise InvalidResult(f"moves the task {move.task} twice")
+        moves[move.task] = move
+    return replace(whole, moves=tuple(moves.values()))
+
+
+def _to_plain_move(move: Move) -> Move:
+    """Return the move without scalars of numpy, which the log cannot encode."""
+    for name in ("task", "to", "reason", "gain", "cost"):
+        if isinstance(value := getattr(move, name), np.generic):
+            move = replace(move, **{name: value.item()})
+    for name, wanted in (("task", "task.id"), ("to", "nodes.ids[index]"), ("reason", "'its node is full'")):
+        if not isinstance(value := getattr(move, name), str):
+            raise InvalidResult(f"has a move whose `{name}` is {_kind(value)}, wanted a text such as {wanted}")
+    return move
+
+
 def validate_moves(given: object, view: ClusterView) -> Moves:
     """Return the moves if their tasks and nodes exist, no task moves twice, and all numbers are finite."""
-    given = check_type(given, Moves)
-    moved = set()
+    given = to_moves(given)
     for move in given.moves:
         task = view.task(move.task)
         if task is None or view.nodes.index(task.node_id) is None:
             raise InvalidResult(f"moves the task {move.task!r}, which is on no node")
         if view.nodes.index(move.to) is None:
             raise InvalidResult(f"moves the task {move.task} to {move.to!r}, which is no node")
-        if move.task in moved:
-            raise InvalidResult(f"moves the task {move.task} twice")
-        moved.add(move.task)
         for name in ("gain", "cost"):
             if not _is_amount(getattr(move, name), _NUMBER):
                 amount = getattr(move, name)

@@ -51,7 +51,7 @@ class ScenarioRecording:
     def __init__(self, scenario: Scenario, host: Host) -> None:
         self._scenario = scenario
         self._strategy = host.strategy.name
-        moves = host.registry.rebalance_strategy is not None
+        moves = bool(host.registry.proposers)
         self._patience = MOVE_TIME if moves else ANSWER_TIME
         self._rule = strategy_rule(self._strategy, moves=moves)
         self._recorder: SceneRecorder | None = None

@@ -326,7 +326,7 @@ def _load_traits(arm: Arm, limits: CandidateLimits) -> ArmTraits:
     plugins = with_default_plugins(arm.plugins)
     with open_catalog([arm.strategy, *plugins, *queue_specs(arm.queue)], limits) as catalog:
         host = Host.load(arm.strategy, plugins, dict(arm.parameters), strict=True, catalog=catalog, queue=arm.queue)
-        return ArmTraits(host.hooks.has_site_model, host.strategy.aim, host.registry.rebalance_strategy is not None)
+        return ArmTraits(host.hooks.has_site_model, host.strategy.aim, bool(host.registry.proposers))
 
 
 def _versions(plan: TrialPlan) -> "dict[str, CodeVersion]":
