@@ -27,7 +27,6 @@ from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.manager.virtual_cluster import Recorder
 from swarmlab.plugin import Host
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
-from swarmlab.plugin.hosting.hook_implementations import HookFunction
 from swarmlab.plugin.hosting.job_placer import GPU, JobState, Units
 from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS
 from swarmlab.plugin.hosting.pool import NEVER, TIME_SLICE, PoolDecisions, PoolLoop, PoolRequest
@@ -45,7 +44,7 @@ _RUNNING = api.TaskStatus(state=api.TaskState.RUNNING)
 def is_pool_run(run: Run, trace: Trace, machines: Sequence[TraceMachine], host: Host) -> bool:
     """Return whether only the queue and the free amounts of one machine decide when the jobs run."""
     hooks, strategy = host.hooks, type(host.strategy)
-    functions = [one for some in hooks if isinstance(some, tuple) for one in some if isinstance(one, HookFunction)]
+    functions = [one for some in hooks.by_hook.values() for one in some]
     speeds = hooks.speeds if hooks.speeds and any(job.max_size for job in trace.jobs) else ()
     return (
         len(machines) == len(hooks.queues) == 1
