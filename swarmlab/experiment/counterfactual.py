@@ -11,8 +11,9 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.kubernetes.store_labels import is_node_bound
 from swarmlab.manager.job_labels import STOPPED
+from swarmlab.manager.mirrored_moves import repeat_settings
 from swarmlab.manager.moves import MOVE_FROM
-from swarmlab.manager.rebalancer.state import RESOURCE_ID, load_state, state_changes
+from swarmlab.manager.rebalancer.state import RESOURCE_ID
 from swarmlab.manager.recording.frames import AnyFrame, PluginHostConfig
 from swarmlab.manager.recording.history import RecordedHistory
 from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node, reservations
@@ -167,6 +168,7 @@ class Rerun:
             afresh=afresh,
             pace=history.lives.median_start_time,
             ends=history.lives.next_end,
+            images=history.images,
         )
 
     def run(self) -> Iterator[api.Instant]:
@@ -210,7 +212,7 @@ def repeat_request(change: api.Change, before: Snapshot, after: Snapshot, target
     if isinstance(new, api.Task) or (isinstance(new, api.Resource) and new.kind == RUN_TIMES_KIND):
         return
     if isinstance(new, api.Resource) and new.id == RESOURCE_ID:
-        yield from _repeat_settings(before, after, target)
+        yield from repeat_settings(before, after, target)
         return
     present: api.StoreObject | None = target.get(type(new), new.id)
     if change.kind is api.ChangeKind.REMOVED:
@@ -271,15 +273,6 @@ def _is_automatic_rollback(service: api.Service) -> bool:
     """Return whether the managers started a rollback by themselves. They will do so in the other cluster, if needed."""
     status = service.update_status
     return status is not None and status.state == api.UpdateState.ROLLBACK_STARTED and service.previous_spec is None
-
-
-def _repeat_settings(before: Snapshot, after: Snapshot, target: Snapshot) -> Iterator[api.Action]:
-    """Yield the actions that repeat an operator's settings of the rebalancer."""
-    was, now = load_state(before), load_state(after)
-    if (was.settings, was.paused) != (now.settings, now.paused):
-        wanted = state_changes(target, lambda state: replace(state, settings=now.settings, paused=now.paused))
-        for group in wanted.groups:
-            yield from group
 
 
 class _IntervalCounter:

@@ -18,6 +18,7 @@ from swarmlab.component import Component, Record, derived_rng
 from swarmlab.component.virtual_time import EPOCH, EventQueue, ScheduledEvent, Timers
 from swarmlab.kubernetes.store_labels import is_kubernetes
 from swarmlab.manager.bootstrap import bootstrap_cluster, control_plane_components
+from swarmlab.manager.mirrored_moves import KnownImages
 from swarmlab.manager.moves import MOVED
 from swarmlab.manager.orchestrator.cleanup import ConstraintEnforcer
 from swarmlab.manager.orchestrator.jobs import JobsOrchestrator
@@ -149,6 +150,7 @@ class VirtualCluster(VirtualManager):
         explains: Whether the scheduler keeps the reasons of its decisions.
         pace: Time that machines take to start or stop a task.
         ends: Called once for each running task; returns its end, or None if it does not end by itself.
+        images: Facts of images, besides those that the tasks of `state` have.
         moves: Whether tasks may move. If not, there is no rebalancer.
         wrap_scheduler: Wraps the scheduler, for example to measure its time.
     """
@@ -165,6 +167,7 @@ class VirtualCluster(VirtualManager):
         explains: bool = True,
         pace: api.Duration = STEP_DELAY,
         ends: Callable[[api.Task], TaskEnd | None] = lambda _: None,
+        images: KnownImages | None = None,
         moves: bool = True,
         wrap_scheduler: Callable[[Component], Component] = lambda component: component,
     ) -> None:
@@ -188,6 +191,8 @@ class VirtualCluster(VirtualManager):
             memory = None if afresh else state.planning or rebalancer.PlanningMemory()
             self.rebalancer = rebalancer.Rebalancer(host, settle=state.settle, continues=memory)
         self._pace = pace
+        self._images = images or KnownImages()
+        self._images.add(state.snapshot.tasks())
         self._predict_end = ends
         self._subscribers = [*subscribers]
         #: Open calls of `call_at`, the earliest first.
@@ -221,6 +226,8 @@ class VirtualCluster(VirtualManager):
         self.runner.broadcast(BecameLeader(state.snapshot))
         if has_pods and (changes := take_over_pods(self.view)):
             self.commit(changes)
+        if images is not None:
+            self._report_images()
 
     @property
     def is_busy(self) -> bool:
@@ -253,6 +260,21 @@ class VirtualCluster(VirtualManager):
     def commit(self, changes: api.Changes) -> None:
         """Commit changes, as a client does. Raises the store's error if it rejects them."""
         self.store.commit(changes)
+
+    def add_images(self, live: Iterable[api.Task]) -> None:
+        """Take over the facts of images that live tasks report, also for own tasks that have started before."""
+        if self._images.add(live):
+            self._report_images()
+
+    def _report_images(self) -> None:
+        unknown = [
+            task
+            for task in self.view.tasks()
+            if _is_started(task) and (task.status.container is None or task.status.container.image is None)
+        ]
+        statuses = [(task, self._images.with_facts(task.status, task)) for task in unknown]
+        if updates := [api.Update(replace(task, status=new)) for task, new in statuses if new is not task.status]:
+            self.commit(api.Changes.each(updates))
 
     def run_until_idle(self) -> bool:
         """Run until nothing is left to do. Return False if a limit ended the simulation before."""
@@ -384,7 +406,7 @@ class VirtualCluster(VirtualManager):
                 statuses[state] = api.TaskStatus(
                     state=state, timestamp=self.events.now, message=state.name.lower(), err=error
                 )
-            actions.append(api.Update(replace(task, status=statuses[state])))
+            actions.append(api.Update(replace(task, status=self._images.with_facts(statuses[state], task))))
         if actions:
             self.commit(api.Changes.each(actions))
 
@@ -421,17 +443,23 @@ def found_virtual_cluster(
     wrap_scheduler: Callable[[Component], Component] = lambda component: component,
     *,
     exact: bool = False,
+    settings: Mapping[str, str] | None = None,
 ) -> VirtualCluster:
     """Return a new cluster with these nodes. Those that are READY are up.
 
     The random generators are those of the first manager of a `SimCluster` with the same seed, so both make the same
     choices. The scheduler keeps no reasons, which nothing reads here. Nobody requests moves, so there is a rebalancer
-    only if a strategy plans them. If `exact`, a round follows each commit at once, and tasks start and stop in no time.
+    only if a strategy or plugin plans them, or with `settings` for it. If `exact`, a round follows each commit at once,
+    and tasks start and stop in no time.
     """
     rng = cache(lambda name: derived_rng(seed, f"manager@0/{name}"))
     store = Store(ImmediateProposer(), lambda: EPOCH, history=0)
     store.commit(bootstrap_cluster(store.view, rng("requests"), heartbeat=api.seconds(5))[0])
     store.commit(api.Changes.each(map(api.Create, nodes)))
+    if settings:
+        from swarmlab.manager.rebalancer import configure
+
+        store.commit(configure(store.view, settings)[0])
     state = DecisionState(store.view, EPOCH, {})
     return VirtualCluster(
         state._replace(debounce=api.Duration(0)) if exact else state,
@@ -441,7 +469,7 @@ def found_virtual_cluster(
         rng=rng,
         afresh=True,
         explains=False,
-        moves=bool(host.registry.proposers),
+        moves=bool(host.registry.proposers or settings),
         wrap_scheduler=wrap_scheduler,
     )
 

@@ -8,6 +8,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.meter import NodeLoads
+from swarmlab.manager.mirrored_moves import repeat_settings
+from swarmlab.manager.rebalancer.state import EXTENSION_ID, RESOURCE_ID
 from swarmlab.manager.recording.frames import (
     AnyFrame,
     CommitFrame,
@@ -54,12 +56,20 @@ class ShadowCluster:
             view, start.at, {}, start.memory, debounce=start.debounce, latency=start.latency, settle=start.settle
         )
         self._moves = 0
+        self._live = view
         self.cluster = VirtualCluster(state, host, self._on_record, afresh=True, explains=False)
 
-    def apply(self, changes: Sequence[api.Change], now: api.Instant) -> None:
-        """Take over what a live commit changed, except for the decisions in it."""
+    def apply(self, view: Snapshot, changes: Sequence[api.Change], now: api.Instant) -> None:
+        """Take over what a live commit changed, except for the decisions in it. `view` is the state after it."""
         self.advance(now)
-        actions = [action for change in changes if (action := self._mirrored(change)) is not None]
+        before, self._live = self._live, view
+        self.cluster.add_images(change.object for change in changes if isinstance(change.object, api.Task))
+        actions: list[api.Action] = []
+        for change in changes:
+            if change.object.id == RESOURCE_ID:
+                actions += repeat_settings(before, view, self.cluster.view)
+            elif change.object.id != EXTENSION_ID and (action := self._mirrored(change)) is not None:
+                actions.append(action)
         if actions:
             self.cluster.commit(api.Changes.each(actions))
 
@@ -131,7 +141,7 @@ class ShadowClusters:
         if isinstance(frame, CommitFrame) and self._view is not None:
             self._view, changes = apply_entry(self._view, frame.data)
             for shadow in self.shadows:
-                shadow.apply(changes, frame.at)
+                shadow.apply(self._view, changes, frame.at)
         return False
 
 

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from swarmlab import api
 from swarmlab.manager.job_labels import PREEMPTED_AT, RAN, STOPPED, read_number
+from swarmlab.manager.mirrored_moves import KnownImages
 from swarmlab.manager.recording.frames import AnyFrame, CommitFrame, SnapshotChunk, SnapshotStart, snapshot_of
 from swarmlab.manager.virtual_cluster import TaskEnd
 from swarmlab.store import EMPTY, Snapshot, apply_entry, diff_snapshots
@@ -162,6 +163,7 @@ class RecordedHistory:
         self.view = EMPTY
         #: Lifetimes of its tasks.
         self.lives = RecordedLifetimes()
+        self.images = KnownImages()
         began: SnapshotStart | None = None
         self.end = api.Instant(0)
         for frame in frames():
@@ -175,6 +177,7 @@ class RecordedHistory:
                 self.lives.begin(self.view.tasks())
             for change in step.changes:
                 self.lives.apply_change(change)
+            self.images.add(change.object for change in step.changes if isinstance(change.object, api.Task))
 
     def steps(self) -> Iterator[HistoryStep]:
         view: Snapshot | None = None
