@@ -24,8 +24,16 @@ def _scope(parser: Parser) -> None:
     parser.value(
         "--strategy",
         "NAME",
-        "strategy that plans the moves (default: that of the cluster, or 'rebalance' if it plans no moves)",
+        "strategy, or plugin in use, that alone plans the moves (default: all that move tasks in the cluster, else "
+        "'rebalance')",
     )
+    parser.many(
+        "--plugin",
+        "NAME|FILE",
+        "on a Docker Swarm or Kubernetes without 'swarmlab attach': plugin to load; one that moves tasks replaces "
+        "'rebalance'; may be repeated",
+    )
+    parser.many("--set", "PLUGIN.KEY=VALUE", "option of a --plugin; may be repeated")
     parser.many("--service", "SERVICE", "move only tasks of this service; may be repeated")
     parser.many("--node", "NODE", "move only to or from this node; may be repeated")
     parser.many("--empty", "NODE", "move all tasks away from this node, and no others; may be repeated")
@@ -107,7 +115,7 @@ def set_arguments(parser: Parser) -> None:
       cooldown        time before a moved task may move again (10m)
       min-age         time before a new task may move (5s)
       no-return       time before a task may return to a node that it was moved from (1h)
-      halt-after      halt the rebalancer after this number of plans in a row that fail or improve nothing (3)
+      halt-after      halt the rebalancer after this number of plans that fail or move tasks back and forth (3)
       drift           minimum time between two checks for imbalance without a node event (5m)
       stable          time for which a flapping node must stay ready before it gets moves again (1m)
       schedule        times of day in UTC at which moves are always planned, such as 02:00,14:30 (none)

@@ -1,43 +1,124 @@
-"""Detects plans that undo each other."""
+"""Detects plans that move tasks back and forth.
 
+**The problem.** A task that returns to its old node proves nothing: the cluster may have changed. Nor does an imbalance
+that stays the same, since many good moves may be needed to lower it.
+
+**The idea.** Only the moves of one *chain* are compared: the plans between which nothing but their moves has changed.
+Plans that improve any measure of the placement never lead to the same placement twice. There are three signs:
+
+1. A plan would take back the whole plan that has just ended.
+2. `halt-after` plans lead to a placement that the chain has had.
+3. One slot moves again as soon as the guards allow it, `halt-after` times in a row.
+
+Plans that depend on the time or on measured usage may restore a placement for a reason. Only 3 applies to them.
+"""
+
+from collections import Counter, deque
+from collections.abc import Iterable
+
+from swarmlab import api
+from swarmlab.manager.rebalancer.plan_execution import MOVED, PlanExecution
 from swarmlab.manager.rebalancer.planner import VettedPlan
+from swarmlab.manager.rebalancer.rules import VettingContext
+from swarmlab.manager.task_states import is_live
+from swarmlab.plugin import Move
+from swarmlab.store import Snapshot
+
+#: A move within this time after the end of a guard has only waited for that guard.
+AT_ONCE = api.MINUTE
+#: Placements of a chain that are kept. Sign 3 finds longer circles.
+MOST_PLACEMENTS = 32
+
+#: {(service, node): tasks}
+_Counts = Counter[tuple[api.ServiceId, api.NodeId]]
 
 
 class OscillationDetector:
-    """Detects plans that undo each other.
-
-    A plan is *chained* if only the end of the last plan triggered it. If all goes well, a chained plan moves no slot
-    back to the node that it came from, and finds less imbalance than the last plan found.
-    """
+    """Follows the chain of automatic plans. Lives for one leader term."""
 
     def __init__(self) -> None:
-        #: The imbalance that the last plan with moves found.
-        self._before = 0.0
-        #: Chained plans in a row that found no less imbalance.
-        self._fruitless = 0
+        self.reset()
 
-    def check(self, plan: VettedPlan, halt_after: int, *, chained: bool) -> str:
-        """Check the next plan. Return the reason to halt, or an empty text.
+    def reset(self) -> None:
+        """Begin a new chain."""
+        #: What moves do not change, and the placement after the last plan; None before the first move.
+        self._expected: tuple[object, _Counts] | None = None
+        #: All moves of the chain as a change of its first placement, after each plan.
+        self._changes = deque([_Counts()], MOST_PLACEMENTS)
+        self._repeats = 0
+        #: {slot that the chain has moved: its moves in a row that have only waited for a guard}
+        self._restless: dict[tuple[api.ServiceId, int], int] = {}
+        #: Whether the last plan had moves, and none was refused.
+        self._was_whole = False
+        self._is_timed = False
 
-        Args:
-            plan: The next plan.
-            halt_after: Halt after so many plans in a row without progress.
-            chained: Whether only the end of the last plan triggered this one.
+    def check(self, plan: VettedPlan, context: VettingContext, *, is_timed: bool) -> str:
+        """Return why to halt instead of beginning the plan, or an empty text.
+
+        `is_timed`: the plan depends on the time or on measured usage.
         """
-        if not chained:
-            self._fruitless = 0
-        elif plan.return_moves:
-            moves = "a slot" if plan.return_moves == 1 else f"{plan.return_moves} slots"
-            return f"oscillation: {plan.strategy} moves {moves} back to nodes that the last plans moved them from"
-        elif plan.moves and plan.before >= self._before:
-            self._fruitless += 1
-            if self._fruitless >= halt_after:
-                return (
-                    f"oscillation: {self._fruitless} plans of {plan.strategy} in a row did not reduce the imbalance: "
-                    f"it is {plan.before:g}, and was {self._before:g} before the last plan"
-                )
-        else:
-            self._fruitless = 0
-        if plan.moves:
-            self._before = plan.before
+        if context.trigger.kind not in ("drift", "schedule"):
+            self.reset()
+        if plan.moves or (plan.refused and self._expected):
+            found = _read_cluster(context.snapshot)
+            if found != self._expected:
+                self.reset()
+            self._expected = found
+        self._is_timed |= is_timed or context.trigger.kind == "schedule"
+        sign = "" if self._is_timed else self._find_repetition(plan, context.state.settings.halt_after)
+        sign = sign or self._find_restless_slot(plan, context)
+        self._was_whole = bool(plan.moves) and not plan.refused
+        return sign and f"oscillation: {plan.strategy} {sign}, although nothing else has changed"
+
+    def on_plan_ended(self, execution: PlanExecution) -> None:
+        """Add the moves as they were made. A plan that did not succeed, or that others requested, ends the chain."""
+        is_own = execution.record.trigger not in ("manual", "room")
+        if self._expected is None or not is_own or execution.count(MOVED) < len(execution.moves):
+            self.reset()
+            return
+        self._expected = self._expected[0], _after(self._expected[1], execution.moves)
+        self._changes.append(_after(self._changes[-1], execution.moves))
+
+    def _find_repetition(self, plan: VettedPlan, halt_after: int) -> str:
+        if self._was_whole and len(self._changes) > 1:
+            proposed = (*plan.moves, *plan.refused)
+            back = sum((move.service, move.slot) in self._restless for move in proposed)
+            if back and _after(self._changes[-1], proposed) == self._changes[-2]:
+                return f"moves {'a slot' if back == 1 else f'{back} slots'} back right after its last plan"
+        self._repeats += bool(plan.moves) and _after(self._changes[-1], plan.moves) in self._changes
+        return f"has returned to an earlier placement in {halt_after} plans" if self._repeats >= halt_after else ""
+
+    def _find_restless_slot(self, plan: VettedPlan, context: VettingContext) -> str:
+        for move in plan.moves:
+            slot = move.service, move.slot
+            is_restless = slot in self._restless and _has_only_waited(move, context)
+            count = self._restless[slot] = self._restless[slot] + 1 if is_restless else 0
+            if count >= context.state.settings.halt_after and (service := context.snapshot.service(move.service)):
+                return f"moves {api.name_of(service)}.{move.slot} again as soon as cooldown and no-return allow it"
         return ""
+
+
+def _has_only_waited(move: Move, context: VettingContext) -> bool:
+    """Return whether a guard has kept the slot from this move until just now."""
+    settings = context.state.settings
+    rest = max(settings.cooldown, settings.min_age)
+    return any(
+        context.now <= each.at + max(rest, settings.no_return * (each.source == move.to)) + AT_ONCE
+        for each in context.state.made
+        if (each.service, each.slot) == (move.service, move.slot)
+    )
+
+
+def _read_cluster(view: Snapshot) -> tuple[object, _Counts]:
+    """Return the open nodes with the sizes of the services, and the placement."""
+    nodes = {node.id for node in view.nodes() if api.node_takes_tasks(node)}
+    sizes = {service.id: service.spec.task.resources for service in view.services()}
+    return (nodes, sizes), Counter((task.service_id, task.node_id) for task in view.tasks() if is_live(task))
+
+
+def _after(counts: _Counts, moves: Iterable[Move]) -> _Counts:
+    counts = counts.copy()
+    for move in moves:
+        counts[move.service, move.source] -= 1
+        counts[move.service, move.to] += 1
+    return counts

@@ -14,7 +14,7 @@ limit. Any other cause is a *replan*. `PendingTriggers` holds the triggers; this
 | settling | the triggers are gone, as when a node leaves again | cancels `SETTLE` | idle |
 | idle | an obstacle of a move is gone | `SETTLE`, at least the limit after the last plan | replan |
 | replan | another obstacle, or the triggers, are gone | | replan |
-| idle | a plan has ended that moved a task | `SETTLE`, in one settle time | replan, chained |
+| idle | a plan has ended that moved a task | `SETTLE`, in one settle time | replan |
 | any | only tasks have changed | `DRIFT`, once, `drift` after the last plan | the same |
 | any | a plan is made | | idle |
 | idle | its strategy still computes | `SETTLE`, at the strategy's time | replan, with that trigger |
@@ -68,9 +68,8 @@ class PlanTiming:
         self._settle = settle
         self.limit = api.Duration(MAX_SETTLE_PERIODS * settle)
         self.planned_at: api.Instant | None = None
-        #: Whether to plan without a trigger; and whether the only reason is the end of the last plan.
+        #: Whether to plan without a trigger.
         self.needs_replan = False
-        self.is_chained = False
         #: Whether the last plan has postponed moves; and the time of `LATER`, which later plans do not cancel.
         self.is_postponed = False
         self.postponed_until: api.Instant | None = None
@@ -97,11 +96,6 @@ class PlanTiming:
             earliest = now if self.planned_at is None else api.after(self.planned_at, self.limit)
             yield RebalancerTimer.SETTLE.set_at(max(api.after(now, self._settle), earliest))
 
-    def on_plan_ended(self, *, has_failed: bool) -> None:
-        """Request the next plan. After a failure, it counts as a failed one, and not as oscillation."""
-        self.needs_replan = True
-        self.is_chained = not has_failed
-
     def on_drift(self, now: api.Instant, interval: api.Duration) -> Iterator[Effect]:
         """Set the drift timer, once between two plans."""
         if not self._is_drift_timer_set:
@@ -113,15 +107,14 @@ class PlanTiming:
         """Clear all causes, and return the trigger of the plan that is made now."""
         trigger = trigger or self._deferred_trigger or Trigger("drift")
         self.planned_at = now
-        self.needs_replan = self.is_chained = self.is_postponed = self._is_drift_timer_set = False
+        self.needs_replan = self.is_postponed = self._is_drift_timer_set = False
         self._deferred_trigger = self._first_trigger_at = None
         return trigger
 
-    def defer(self, trigger: Trigger, until: api.Instant, *, is_chained: bool) -> Effect:
+    def defer(self, trigger: Trigger, until: api.Instant) -> Effect:
         """Repeat the plan of a strategy that still computes."""
         self._deferred_trigger = trigger
         self.needs_replan = True
-        self.is_chained = is_chained
         return RebalancerTimer.SETTLE.set_at(until)
 
     def postpone(self, movable_at: api.Instant, now: api.Instant) -> Effect:

@@ -100,8 +100,6 @@ class VettedPlan(NamedTuple):
     #: The imbalance before and after the moves, in the strategy's own unit.
     before: float = 0.0
     after: float = 0.0
-    #: Refused moves that lead back to the node that the slot came from.
-    return_moves: int = 0
     #: When the first task that had to stay for now may move; None if there is none.
     next_movable: api.Instant | None = None
     #: Errors of plugins and of the strategy.
@@ -250,7 +248,6 @@ def plan_moves(
         after=wanted.imbalance_after
         if whole
         else _imbalance_after(wanted, vetting.moves, context, host, strategy, scope),
-        return_moves=vetting.returning,
         next_movable=min((at for at in (rules.next_movable, vetting.next_movable) if at is not None), default=None),
         faults=host.caller.pop_faults(),
         again=wanted.again,
@@ -338,8 +335,6 @@ class MoveVetting:
         #: The moves of the plan, in their order.
         self.moves: tuple[Move, ...] = ()
         self.refused: list[Move] = []
-        #: Refused moves that lead back to the node that the slot came from.
-        self.returning = 0
         #: When the first refused move may be possible without any other change.
         self.next_movable: api.Instant | None = None
 
@@ -358,7 +353,6 @@ class MoveVetting:
                 if other is not None:
                     planned.add(other.task)
                     move, why = other, None
-                self.returning += bool(why and self._checks.rules.check_return(move))
             why = why or budget.exceeded_budget(move.service, move.source, move.to)
             why = why or self._checks.check_rivals(move, waiting)
             why = why or find_broken_rule(self._view, waiting, move)

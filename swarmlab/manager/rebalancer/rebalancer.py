@@ -412,13 +412,13 @@ class Rebalancer:
                 yield from self.plan_executor.on_late_failure(task, held, context)
 
     def _undo_moves(self, change: api.Change, node: api.Node) -> None:
-        """Drop the effect of earlier moves to a node that has lost its tasks: their slots may move again."""
+        """Drop the effect of earlier moves to and from a node that has lost its tasks: their slots may move again."""
         before, present = (node, None) if change.kind == api.ChangeKind.REMOVED else (change.old, node)
         if api.hosts_tasks(present) or not isinstance(before, api.Node) or not api.hosts_tasks(before):
             return
-        if any(move.target == node.id and not move.undone for move in self.state.made):
+        if any(node.id in (move.source, move.target) and not move.undone for move in self.state.made):
             stopped = api.is_stopped_by_user(node)
-            self.plan_executor.state_writer.enqueue(lambda state: state.without_moves_to(node.id, stopped=stopped))
+            self.plan_executor.state_writer.enqueue(lambda state: state.with_lost_node(node.id, stopped=stopped))
 
     def _forget_failures(self, change: api.Change) -> None:
         """Drop the failed moves of a service or node that is gone, and of a service whose tasks have a new spec."""
@@ -458,7 +458,7 @@ class Rebalancer:
             why = f"{'paused' if self.state.paused else 'halted'}: {self.state.blocking_reason}"
             yield from self._run_executor(self.plan_executor.stop(why), now)
         elif before.blocking_reason and not self.state.blocking_reason:
-            self._oscillation = OscillationDetector()
+            self._oscillation.reset()
             yield Record("rebalance-resumed", {})
             self._timing.needs_replan |= self.is_automatic
             yield from self._start_settle_timer(now)
@@ -558,7 +558,6 @@ class Rebalancer:
         if not self.state.settings.is_open(now):
             yield RebalancerTimer.HOURS.set_at(self.state.settings.next_opening(now))
             return
-        chained = self._timing.is_chained and not self._triggers.drifted and not self._triggers.has_external
         trigger = self._timing.begin_plan(self._triggers.pop_trigger(), now)
         self._triggers.drifted = False
         try:
@@ -573,10 +572,11 @@ class Rebalancer:
             self._on_plan(PlanWithContext(context, plan))
         yield from fault_records(self._host, plan.faults)
         if plan.again:
-            yield self._timing.defer(trigger, api.after(now, plan.again), is_chained=chained)
+            yield self._timing.defer(trigger, api.after(now, plan.again))
             return
         self._blocking = self._blocking_objects(plan, trigger)
-        halted = self._oscillation.check(plan, self.state.settings.halt_after, chained=chained)
+        is_timed = bool(self._host.hooks.usages)
+        halted = "" if self.mode == TRIAL else self._oscillation.check(plan, context, is_timed=is_timed)
         begins = bool(plan.moves) and not halted and self.mode != TRIAL
         if plan.moves or plan.refused or plan.kept or trigger.kind != "drift":
             yield self._plan_record(trigger, plan, begins=begins)
@@ -608,14 +608,10 @@ class Rebalancer:
         """Return the effects of the plan executor. If they end a plan that moved a task, request the next plan."""
         busy, execution = self.plan_executor.is_busy, self.plan_executor.execution
         yield from effects
-        if (
-            self.plan_executor.execution is None
-            and execution is not None
-            and (execution.count(MOVED) or execution.has_lasting_failure)
-            and self.is_automatic
-        ):
+        if self.plan_executor.execution is None and execution is not None and self.is_automatic:
+            self._oscillation.on_plan_ended(execution)
             # After a failure, other nodes or tasks may do.
-            self._timing.on_plan_ended(has_failed=execution.has_lasting_failure)
+            self._timing.needs_replan |= bool(execution.count(MOVED)) or execution.has_lasting_failure
         if busy and not self.plan_executor.is_busy:
             yield from self._start_settle_timer(now)
 

@@ -135,7 +135,7 @@ class SlotRules(MoveRules):
         self._last_from: dict[tuple[api.ServiceId, int, api.NodeId], MoveRecord] = {}
         for move in () if context.is_emptying else state.made:
             self._last[move.service, move.slot] = move
-            if not move.undone:
+            if not (move.undone or move.may_return):
                 self._last_from[move.service, move.slot, move.source] = move
         #: {service: {node, or "" for all: why a move there has failed}}
         self._failures: dict[api.ServiceId, dict[api.NodeId, str]] = {}

@@ -36,7 +36,7 @@ class RebalancerSettings(api.Value, frozen=True, kw_only=True):
     min_age: api.Duration = api.Duration(5 * api.SECOND)
     #: A slot does not return to a node within this time after it was moved away from there.
     no_return: api.Duration = api.HOUR
-    #: Halt after so many plans in a row that did not reduce the imbalance, or in which a move failed.
+    #: Halt after so many plans that oscillate, or so many in a row in which a move failed.
     halt_after: int = 3
     #: The least time between two plans that drift triggers.
     drift: api.Duration = api.Duration(5 * api.MINUTE)

@@ -50,6 +50,8 @@ class MoveRecord(api.Value, frozen=True):
     reason: str = ""
     #: The tasks of its service have got a new spec since. If they fail, the move is not the cause.
     is_superseded: bool = False
+    #: The source has lost its tasks since. So the reason for leaving it is gone, and `no-return` is over.
+    may_return: bool = False
 
 
 class PlanRecord(api.Value, frozen=True, kw_only=True):
@@ -135,14 +137,17 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
         halted = f"moves failed in {count} plans in a row; the last one: {plan.why}" if halts else self.halted
         return replace(self, failed_plans=count, halted=halted)
 
-    def without_moves_to(self, node: api.NodeId, *, stopped: bool) -> "RebalancerState":
+    def with_lost_node(self, node: api.NodeId, *, stopped: bool) -> "RebalancerState":
         """Return the state after the node has lost its tasks: the slots that were moved to it count as not moved.
 
-        `stopped`: a user stopped it. Then these moves do not count against the budgets either.
+        Those that have left it may return. `stopped`: a user stopped it. Then the moves to it do not count against the
+        budgets either.
         """
-        if stopped:
-            return replace(self, made=tuple(move for move in self.made if move.target != node))
-        made = tuple(replace(move, undone=True) if move.target == node else move for move in self.made)
+        made = tuple(
+            replace(move, undone=move.undone or move.target == node, may_return=move.may_return or move.source == node)
+            for move in self.made
+            if not (stopped and move.target == node)
+        )
         return replace(self, made=made)
 
     def with_plan(self, plan: PlanRecord) -> "RebalancerState":

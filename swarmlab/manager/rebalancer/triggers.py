@@ -207,11 +207,6 @@ class PendingTriggers:
         """Whether there is any trigger."""
         return bool(self._pending) or self.arrivals.has_pending
 
-    @property
-    def has_external(self) -> bool:
-        """Whether there is any trigger except drift."""
-        return self.arrivals.has_pending or any(kind != "drift" for kind in self._pending)
-
     def pop_trigger(self) -> Trigger | None:
         """Return all pending triggers as one, and clear them."""
         if not self.has_pending:

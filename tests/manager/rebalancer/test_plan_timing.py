@@ -46,11 +46,9 @@ def test_a_replan_is_neither_delayed_nor_cancelled(timing):
     assert ([*timing.replan(109), *timing.on_triggers_gone()], timing.needs_replan) == ([], True)
 
 
-@pytest.mark.parametrize("has_failed", [False, True])
-def test_the_end_of_a_plan_leads_to_the_next(timing, has_failed):
-    timing.on_plan_ended(has_failed=has_failed)
+def test_the_end_of_a_plan_leads_to_the_next(timing):
+    timing.needs_replan = True
     assert [*timing.settle(103, has_triggers=False)] == [SetTimer("settle", 104)]
-    assert timing.is_chained != has_failed
 
 
 @pytest.mark.parametrize(("now", "at"), [(110, 400), (500, 500)])
@@ -60,7 +58,7 @@ def test_drift_sets_its_timer_once(timing, now, at):
 
 def test_a_plan_clears_all_causes(timing):
     idle = dict(vars(timing))
-    timing.defer(Trigger("join"), 103, is_chained=True)
+    timing.defer(Trigger("join"), 103)
     timing.postpone(150, 100)
     trigger(timing, 101)
     list(timing.on_drift(101, 300))
@@ -69,7 +67,7 @@ def test_a_plan_clears_all_causes(timing):
 
 
 def test_a_deferred_plan_keeps_its_trigger(timing):
-    assert timing.defer(Trigger("join"), 103, is_chained=False) == SetTimer("settle", 103)
+    assert timing.defer(Trigger("join"), 103) == SetTimer("settle", 103)
     assert timing.needs_replan
     assert [timing.begin_plan(None, now).kind for now in (103, 104)] == ["join", "drift"]
 

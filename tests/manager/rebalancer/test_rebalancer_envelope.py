@@ -453,22 +453,19 @@ def test_an_oscillation_halts_it_until_an_operator_resumes_it(harness: Rebalance
     assert len(harness.strategy.triggers) == calls + 1
 
 
-def test_plans_without_progress_halt_it() -> None:
+@pytest.mark.parametrize("imbalance", [0.0, 4.0])
+def test_single_moves_go_on_although_the_imbalance_is_unreported_or_stays(imbalance: float) -> None:
     harness = leading_harness(all_on_one_node(9))
     setting(harness, halt_after="3")
     for number in range(1, 7):
-        answers(harness, move(f"web{number}"), before=4.0)
+        answers(harness, move(f"web{number}"), before=imbalance)
     ready(harness)
     for _ in range(6):
         if harness.rebalancer.plan_executor.execution is None:
             break
         harness.finish(harness.requested[-1])
         harness.wait(1)
-    assert (
-        "3 plans of script in a row did not reduce the imbalance: it is 4, and was 4 before the last plan"
-        in harness.rebalancer.state.halted
-    )
-    assert len(harness.requested) == 3
+    assert (len(harness.requested), harness.rebalancer.state.halted) == (6, "")
 
 
 def test_plans_with_progress_go_on(harness: RebalancerHarness) -> None:
