@@ -18,6 +18,7 @@ from swarmlab.edges.plugins.call_alarm import CallInterrupted, run_interruptible
 from swarmlab.edges.plugins.plugin_wire import (
     ADVANCE_POOL,
     BRANCHES,
+    RULES,
     SERVER,
     Answer,
     Call,
@@ -40,6 +41,7 @@ from swarmlab.plugin import (
     DeadlineExceeded,
     Group,
     Limit,
+    MoveRules,
     NodeTable,
     Placement,
     Plan,
@@ -426,6 +428,8 @@ class _ProcessConnection(PluginConnection):
             return self._register(answer) if result is NodeTable else answer
         if name in BRANCHES:
             return self._register(target.after(self.same(*self.decode(call.arguments, (BRANCHES[name],)))))
+        if name.startswith(RULES):
+            return self._read_rules(target.move_rules, name.removeprefix(RULES), call)
         if name == "rng":
             return target.rng.getstate()
         if name == "set_rng":
@@ -440,6 +444,13 @@ class _ProcessConnection(PluginConnection):
         if call.target in self._roles:
             self._habits.setdefault(self._roles[call.target], {})[name] = None
         return found
+
+    def _read_rules(self, rules: MoveRules, method: str, call: Call) -> Any:
+        """Return the result of a public method of the rules; without a method, their settings."""
+        if not method:
+            return rules.allowed, rules.shared
+        types = types_of(members_of(MoveRules)[method][0])[0]
+        return getattr(rules, method)(*self.decode(call.arguments, types))
 
     def _read(self, number: int, path: str) -> Any:
         """Return a member of a view or node table, or of the node table of a view ("nodes.NAME")."""
@@ -510,14 +521,16 @@ def _strategy_class(loader: PluginProcess, spec: str, described: LoadedStrategy)
 def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: LoadedPlugin) -> Any:
     """Return an object with the hook implementations of the plugin."""
 
-    def hook(name: str, names: Sequence[str], rank: int = 0, position: int = 0) -> Callable[..., Any]:
+    def hook(
+        name: str, names: Sequence[str], rank: int = 0, location: str = "", position: int = 0
+    ) -> Callable[..., Any]:
         result, called = types_of(hook_signature(name))[1], to_call_name(name, position)
 
         def call(*arguments: Any) -> Any:
             found = (_ACTIVE.get() or loader).call(remote, called, arguments, result)
             return _to_limits(found) if name == "swarmlab_limit" else found
 
-        call.arguments, call.position = tuple(names), position  # type: ignore[attr-defined]
+        vars(call).update(arguments=tuple(names), position=position, location=location)
         # The arguments of a queue are not those of its hook.
         declared = () if name == "swarmlab_schedule" else names
         call.__signature__ = inspect.Signature(  # type: ignore[attr-defined]
@@ -526,9 +539,9 @@ def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: Loade
         return hookimpl(specname=name, tryfirst=rank < 0, trylast=rank > 0)(call)
 
     functions = {
-        to_call_name(name, position): hook(name, names, rank, position)
+        to_call_name(name, position): hook(name, *each, position)
         for name, several in described.hooks.items()
-        for position, (names, rank) in enumerate(several)
+        for position, each in enumerate(several)
     }
     if "swarmlab_schedule" in functions:
         functions["swarmlab_schedule"].advance_pool = hook(ADVANCE_POOL, ())  # type: ignore[attr-defined]

@@ -19,10 +19,12 @@ from typing import Any, get_args
 
 import msgspec
 
+from swarmlab import api
 from swarmlab.api import Value
 from swarmlab.edges.plugins.plugin_wire import (
     ADVANCE_POOL,
     BRANCHES,
+    RULES,
     SERVER,
     Answer,
     Call,
@@ -38,7 +40,20 @@ from swarmlab.edges.plugins.plugin_wire import (
     to_hook_name,
     types_of,
 )
-from swarmlab.plugin import API, Catalog, ClusterView, Moves, NodeTable, Option, Strategy
+from swarmlab.plugin import (
+    API,
+    Catalog,
+    ClusterView,
+    MoveRules,
+    Moves,
+    NodeTable,
+    Option,
+    ServiceView,
+    Strategy,
+    TaskView,
+    Trigger,
+)
+from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
 from swarmlab.plugin.hosting.hook_implementations import (
     HookFunction,
     collect_hook_implementations,
@@ -63,6 +78,20 @@ from swarmlab.process.message_socket import MessageSocket, connect_owner
 
 #: Most memory that the process may use: this share of the machine's.
 MEMORY_SHARE = 0.5
+#: {name: class} of the manager's exceptions that a plugin may catch.
+_ERRORS: Mapping[str, type[Exception]] = {
+    cls.__name__: cls
+    for cls in (
+        api.InvalidSpec,
+        api.NotFound,
+        AttributeError,
+        IndexError,
+        InvalidResult,
+        KeyError,
+        TypeError,
+        ValueError,
+    )
+}
 #: Arguments of these types are compared by value.
 _PLAIN_TYPES = (str, int, float)
 #: Members of a view or node table that all its branches share.
@@ -157,6 +186,20 @@ class PluginServer(PluginConnection):
                 self.call(self._rng[0], "set_rng", (self._rng[1].getstate(),), None)
             self._rng = before
 
+    def to_failure(self, error: BaseException) -> CallError:
+        """Return an exception with the author's line, which only this process has."""
+        if isinstance(error, api.PluginError):
+            return super().to_failure(error)
+        message = error.describe() if isinstance(error, InvalidResult) else f"raised {api.summarize_exception(error)}"
+        return CallError("MemoryError" if isinstance(error, MemoryError) else "", message)
+
+    def to_exception(self, failure: CallError) -> Exception:
+        if failure.kind in _ERRORS:
+            return _ERRORS[failure.kind](failure.message)
+        if failure.plugin or failure.kind == "MemoryError":
+            return super().to_exception(failure)
+        return RuntimeError(f"{failure.kind}: {failure.message}")
+
     def rng_of(self, view: int) -> random.Random:
         """Return the random generator of a view. The manager gets its state after the running call."""
         if self._rng is None:
@@ -201,7 +244,7 @@ class PluginServer(PluginConnection):
         return LoadedPlugin(
             name=name,
             api=getattr(plugin, "api", API),
-            hooks={hook: tuple((one.arguments, one.rank) for one in own[hook]) for hook in own},
+            hooks={hook: tuple((one.arguments, one.rank, one.location) for one in own[hook]) for hook in own},
             rebalance_every=int(getattr(plugin, "rebalance_every", 0)),
             options=tuple(Option(option.partition(".")[2], value) for option, value in hooks.options.items()),
             is_stateless=is_stateless_plugin(plugin),
@@ -357,9 +400,33 @@ class RemoteView(_ViewMembers):  # type: ignore[misc]
         generator: random.Random = self._server.rng_of(self.number)
         return generator
 
+    @cached_property
+    def move_rules(self) -> MoveRules:
+        return RemoteMoveRules(self)
+
     def after(self, change: Any) -> "RemoteView":
-        name = next(name for name, kind in BRANCHES.items() if isinstance(change, kind))
+        name = next((name for name, kind in BRANCHES.items() if isinstance(change, kind)), "")
+        if not name:
+            raise TypeError(f"view.after got {type(change).__name__}, wanted: Plan, Placement or Moves")
         return RemoteView(self._server, self._server.call(self.number, name, (change,), int), self._shared)
+
+
+class RemoteMoveRules(MoveRules):
+    """The rules of a view of the manager, which have the settings and guards of its rebalancer."""
+
+    def __init__(self, view: RemoteView) -> None:
+        self._view = view
+        self.allowed, self.shared = view._server.call(view.number, RULES, (), tuple[tuple[str, ...], ...])
+
+    def check_service(self, service: ServiceView, trigger: Trigger) -> api.Reason | None:
+        found: api.Reason | None = self._view.fetch(
+            f"{RULES}check_service", (service, trigger), MoveRules.check_service
+        )
+        return found
+
+    def check_task(self, task: TaskView, service: ServiceView) -> api.Reason | None:
+        found: api.Reason | None = self._view.fetch(f"{RULES}check_task", (task, service), MoveRules.check_task)
+        return found
 
 
 def _placer_method(name: str, function: Callable[..., Any]) -> Callable[..., Any]:

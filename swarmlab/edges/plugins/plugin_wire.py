@@ -30,6 +30,8 @@ LARGEST_REQUEST = 1 << 16
 ADVANCE_POOL = "advance_pool"
 #: State of a `random.Random`.
 RngState = tuple[int, tuple[int, ...], float | None]
+#: Beginning of the names of calls that read `ClusterView.move_rules`.
+RULES = "move_rules."
 #: Calls of `ClusterView.after`, by the type of their argument.
 BRANCHES: Mapping[str, type[Any]] = {"after_plan": Plan, "after_placement": Placement, "after_moves": Moves}
 
@@ -58,7 +60,7 @@ class Answer(msgspec.Struct, tag="answer", array_like=True, frozen=True):
 class CallError(msgspec.Struct, tag="failure", array_like=True, frozen=True):
     """Exception that the last call raised."""
 
-    #: Name of the class in `swarmlab.api`, or "MemoryError"; empty for all others.
+    #: Name of the class; empty if the message has it.
     kind: str
     message: str
     #: For a PluginError.
@@ -93,8 +95,8 @@ class LoadedPlugin(api.Value, frozen=True, kw_only=True):
 
     name: str
     api: tuple[int, int]
-    #: {hook: (`arguments`, `rank`) of each `HookFunction`}
-    hooks: Mapping[str, tuple[tuple[tuple[str, ...], int], ...]]
+    #: {hook: (`arguments`, `rank`, `location`) of each `HookFunction`}
+    hooks: Mapping[str, tuple[tuple[tuple[str, ...], int, str], ...]]
     rebalance_every: int = 0
     options: tuple[Option, ...] = ()
     is_stateless: bool = False
@@ -233,7 +235,7 @@ class PluginConnection(ABC):
                 case Answer(value):
                     return self._to_result(value, result)
                 case CallError() as failure:
-                    raise _to_exception(failure)
+                    raise self.to_exception(failure)
 
     def _to_result(self, data: msgspec.Raw, kind: Any) -> Any:
         try:
@@ -247,12 +249,36 @@ class PluginConnection(ABC):
     def serve(self, call: Call) -> None:
         """Execute a call of the other end and send the result, or the exception."""
         try:
-            answer: Answer | CallError = Answer(self.encode(self.execute(call)))
+            answer: Answer | CallError = self._to_answer(self.execute(call))
         except self.ending_errors:
             raise
         except BaseException as error:  # sys.exit() of a plugin is an error of this call only.
-            answer = _to_failure(error)
+            answer = self.to_failure(error)
         self._send(answer)
+
+    def _to_answer(self, result: Any) -> Answer:
+        try:
+            return Answer(self.encode(result))
+        except (NotImplementedError, OverflowError, TypeError) as error:
+            raise InvalidResult(f"gave a result of a wrong type: {error}") from None
+
+    def to_failure(self, error: BaseException) -> CallError:
+        """Return an exception so that the other end raises the same, as if the call had been its own."""
+        if isinstance(error, api.PluginError):
+            near = error.near if isinstance(error, api.UnknownPlugin) else ()
+            return CallError(type(error).__name__, error.message, error.plugin, error.hook, near)
+        if isinstance(error, msgspec.ValidationError):
+            return CallError("TypeError", f"an argument has a wrong type: {error}")
+        message = str(error.args[0]) if isinstance(error, KeyError) and error.args else str(error)
+        return CallError(type(error).__name__, message)
+
+    def to_exception(self, failure: CallError) -> Exception:
+        """Return the exception for a failed call of the other end."""
+        if failure.kind == "UnknownPlugin":
+            return api.UnknownPlugin(failure.plugin, failure.message, failure.near)
+        if failure.plugin:
+            return api.PluginError(failure.plugin, failure.hook, failure.message)
+        return (MemoryError if failure.kind == "MemoryError" else RuntimeError)(failure.message)
 
     def receive(self) -> Call | Answer | CallError:
         return _MESSAGES.decode(self.read())
@@ -296,28 +322,3 @@ def _decode_array(code: int, data: memoryview) -> Any:
         return np.array(msgspec.msgpack.decode(data), np.object_)
     kind, shape, content = msgspec.msgpack.decode(data)
     return np.frombuffer(content, kind).reshape(shape)
-
-
-def _to_failure(error: BaseException) -> CallError:
-    if isinstance(error, api.PluginError):
-        near = error.near if isinstance(error, api.UnknownPlugin) else ()
-        return CallError(type(error).__name__, error.message, error.plugin, error.hook, near)
-    if isinstance(error, api.SwarmlabError):
-        return CallError(type(error).__name__, str(error))
-    if isinstance(error, InvalidResult):
-        return CallError("", str(error))
-    return CallError(
-        "MemoryError" if isinstance(error, MemoryError) else "", f"raised {api.summarize_exception(error)}"
-    )
-
-
-def _to_exception(failure: CallError) -> Exception:
-    if failure.kind == "UnknownPlugin":
-        return api.UnknownPlugin(failure.plugin, failure.message, failure.near)
-    if failure.plugin:
-        return api.PluginError(failure.plugin, failure.hook, failure.message)
-    if failure.kind == "MemoryError":
-        return MemoryError(failure.message)
-    cls = getattr(api, failure.kind, RuntimeError) if failure.kind else RuntimeError
-    found: Exception = cls(failure.message)
-    return found

@@ -214,7 +214,7 @@ class PluginCaller:
         if isinstance(error, api.PluginError):
             fault = error
         elif isinstance(error, InvalidResult):
-            fault = api.PluginError(plugin, hook, str(error))
+            fault = api.PluginError(plugin, hook, error.describe())
         else:
             fault = api.PluginError(plugin, hook, f"raised {summarize_exception(error)}")
         if self.strict:

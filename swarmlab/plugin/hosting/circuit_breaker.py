@@ -5,6 +5,7 @@ from collections.abc import Callable
 from typing import Literal, Protocol, TypeVar
 
 from swarmlab import api
+from swarmlab.api.errors import find_user_line
 
 T = TypeVar("T")
 
@@ -37,6 +38,10 @@ class LimitExceeded(api.PluginError):
 
 class InvalidResult(ValueError):
     """A result that breaks the rules of the API. `PluginCaller` adds the names of the plugin and its hook."""
+
+    def describe(self) -> str:
+        """Return the message, with the author's line if a call of theirs raised it."""
+        return f"{self}{find_user_line(self)}"
 
 
 class CallCancelled(BaseException):

@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, Self, TypeVar
 
 from swarmlab import api
-from swarmlab.plugin.decisions import Decision, Limit, Refusals, Scores, Term
+from swarmlab.plugin.decisions import Decision, Limit, Moves, Refusals, Scores, Term, Trigger, merge_scores, read_only
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.caller import PluginCaller
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
@@ -24,6 +24,7 @@ from swarmlab.plugin.hosting.validation import (
     validate_gang,
     validate_limits,
     validate_metrics,
+    validate_moves,
     validate_power_plan,
     validate_refusals,
     validate_samples,
@@ -112,7 +113,7 @@ class HookCalls:
             own = (HookFunction(strategy.name, strategy.score, ("group", "nodes", "view")),)
             parts += [scores for _, scores in self._call_hooks(own, "score", validate_scores, group, view)]
         if scorers:
-            parts += [scores for _, scores in self._call_hooks(scorers, "swarmlab_score", validate_scores, group, view)]
+            parts += _join_scores(self._call_hooks(scorers, "swarmlab_score", validate_scores, group, view))
         return tuple(parts)
 
     def affinity(self, group: Group, view: ClusterView) -> tuple[tuple[str, Term], ...]:
@@ -158,6 +159,19 @@ class HookCalls:
         for _ in self._call_hooks(self.hooks.observers, "swarmlab_observe", _check_observer, decision=decision):
             pass
 
+    def _call_rebalancer(self, hook: HookFunction, view: ClusterView, trigger: Trigger) -> Moves:
+        """Return the validated moves of one implementation of `swarmlab_rebalance`; none if it fails."""
+        arguments = {"view": view, "trigger": trigger, "nodes": view.nodes, "options": self.hooks.options}
+        return self.caller.call(
+            lambda: _call_hook(hook, arguments, lambda given, _, __: validate_moves(given, view)) or Moves(),
+            hook.plugin,
+            "swarmlab_rebalance",
+            Moves(),
+            timeout=self.caller.limits.decision,
+            arguments=arguments,
+            is_last=hook.is_last,
+        )
+
     def _call_hooks(
         self,
         functions: Sequence[HookFunction],
@@ -179,13 +193,27 @@ class HookCalls:
                 yield one.plugin, result
 
 
+def _join_scores(results: Iterable[tuple[str, Scores]]) -> Iterable[Scores]:
+    """Return one part for each plugin, with the same weighted sum: explanations show scores by plugin."""
+    joined: dict[str, Scores] = {}
+    for plugin, scores in results:
+        before = joined.setdefault(plugin, scores)
+        if before is not scores and (weight := before.weight + scores.weight):
+            total = merge_scores((before, scores), len(scores.values))
+            joined[plugin] = Scores(read_only(total / weight), weight, plugin)
+    return joined.values()
+
+
 def _call_hook(hook: HookFunction, arguments: Mapping[str, Any], check: Callable[[Any, int, str], _T]) -> _T | None:
     """Call the implementation with the arguments that it takes. Return its validated result, if it has one."""
     result = hook.function(*[arguments[name] for name in hook.arguments])
     if result is None:
         return None
     nodes = arguments["nodes"]
-    return check(result, 0 if nodes is None else len(nodes), hook.plugin)
+    try:
+        return check(result, 0 if nodes is None else len(nodes), hook.plugin)
+    except InvalidResult as error:
+        raise InvalidResult(f"{error}{hook.location}") from error.__cause__
 
 
 def _check_timer(result: object, _: int, __: str) -> int:

@@ -27,6 +27,7 @@ from swarmlab.plugin.hosting.hook_implementations import (
     check_power_plugins,
     check_simulation_plugins,
     collect_hook_implementations,
+    hooks_of,
 )
 from swarmlab.plugin.hosting.job_placer import RunFacts
 from swarmlab.plugin.hosting.listing import list_plugins, list_strategies
@@ -41,6 +42,7 @@ from swarmlab.plugin.hosting.loading import (
 from swarmlab.plugin.hosting.plan_evaluator import NO_EVALUATION, PlanEvaluator, load_evaluator
 from swarmlab.plugin.hosting.queue_runner import MOST_QUICK_TURNS
 from swarmlab.plugin.hosting.registry import (
+    MOVER,
     NO_SOURCES,
     MoveProposer,
     PluginRegistry,
@@ -132,7 +134,7 @@ class Host(HookCalls):
     @classmethod
     def load(
         cls,
-        strategy: str | type[Strategy] = "spread",
+        strategy: str | type[Strategy] | None = "spread",
         plugins: Sequence[str] = (),
         parameters: Mapping[str, Any] | None = None,
         *,
@@ -151,7 +153,8 @@ class Host(HookCalls):
         """Return a host with the named strategy and plugins.
 
         Args:
-            strategy: Name of a strategy, "./file.py:Class", or a class.
+            strategy: Name of a strategy, "./file.py:Class", or a class. None: `rebalance`, or `spread` if a plugin
+                moves tasks.
             plugins: Names of plugins, "./file.py" or "./file.py:Class"; called in this order.
             parameters: {"parameter": value} of the strategy, {"plugin.option": value} of the plugins; strings are
                 converted.
@@ -172,11 +175,13 @@ class Host(HookCalls):
             PluginError: One cannot be loaded or is not valid, or `mover` and `strategy` have opposite aims.
         """
         catalog = load_installed(watch if isinstance(watch, PluginLoader) else None) if catalog is None else catalog
-        chosen, origin = load_strategy_class(strategy, catalog)
+        named = None if strategy is None else load_strategy_class(strategy, catalog)
+        loaded, files, queue = load_plugins(plugins, queue, catalog)
+        strategy = strategy or _choose_strategy(loaded)
+        chosen, origin = named or load_strategy_class(strategy, catalog)
         strategy = strategy if isinstance(strategy, str) else chosen.name
         given = dict(parameters or {})
         own = {name: given.pop(name) for name in list(given) if "." not in name}
-        loaded, files, queue = load_plugins(plugins, queue, catalog)
 
         def create(name: str) -> Strategy:
             return create_strategy(load_strategy_class(name, catalog)[0], {}, name)
@@ -431,16 +436,7 @@ class Host(HookCalls):
         by = by or next(iter(self.registry.proposers), self.strategy)
         source = by.source if isinstance(by, MoveProposer) else by
         if isinstance(source, HookFunction):
-            arguments = {"view": view, "trigger": trigger, "nodes": view.nodes, "options": self.hooks.options}
-            return self.caller.call(
-                lambda: validate_moves(source.function(*[arguments[name] for name in source.arguments]), view),
-                source.plugin,
-                "swarmlab_rebalance",
-                Moves(),
-                timeout=self.caller.limits.decision,
-                arguments=arguments,
-                is_last=source.is_last,
-            )
+            return self._call_rebalancer(source, view, trigger)
         return self._call_strategy(
             source,
             lambda: validate_moves(source.rebalance(view, trigger), view),
@@ -449,6 +445,11 @@ class Host(HookCalls):
             timeout=self.caller.timeout_of(source),
             arguments={"view": view, "trigger": trigger},
         )
+
+
+def _choose_strategy(plugins: Mapping[str, Any]) -> str:
+    """Return the strategy that places as `spread`, and moves tasks unless a plugin does."""
+    return "spread" if any("swarmlab_rebalance" in hooks_of(plugin) for plugin in plugins.values()) else MOVER
 
 
 def _place_batches(strategy: Strategy, groups: Sequence[Group], view: ClusterView) -> Plan:

@@ -18,7 +18,13 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab.api import PluginError, UnknownPlugin, Value, did_you_mean, summarize_exception
-from swarmlab.plugin.hosting.hook_implementations import call_registration_hook, create_manager, require_hooks
+from swarmlab.plugin.hosting.hook_implementations import (
+    CALLED_HOOKS,
+    call_registration_hook,
+    create_manager,
+    hooks_of,
+    require_hooks,
+)
 from swarmlab.plugin.hosting.validation import validate_strategy_class
 from swarmlab.plugin.strategy import Strategy
 
@@ -402,6 +408,8 @@ def _load_strategy_file(spec: str) -> tuple[type[Strategy], str]:
         remedy = f"{seen}; name it: {path}:CLASS" if seen else "none; write it as 'class NAME(Strategy):'"
         if not seen and hasattr(module, "swarmlab_schedule"):
             remedy = "a queue, which belongs to --queue"
+        elif not seen and set(hooks_of(module)).intersection(CALLED_HOOKS):
+            remedy = "none; its hooks make it a plugin, which belongs to --plugin"
         raise PluginError(path, "", f"wanted one strategy in the file, found {remedy}")
     return validate_strategy_class(classes[0], spec), path
 

@@ -225,6 +225,16 @@ class PluginRegistry:
         """Strategy that moves tasks automatically; None if there is none."""
         return self._rebalance_strategy_beside(self.strategy)
 
+    @property
+    def moving_plugins(self) -> tuple[str, ...]:
+        """Names of the plugins that propose moves."""
+        return tuple(dict.fromkeys(one.plugin for one in self.hooks.by_hook["swarmlab_rebalance"]))
+
+    @property
+    def proposer_names(self) -> tuple[str, ...]:
+        """Names of `proposers`, each once."""
+        return tuple(dict.fromkeys(one.name for one in self.proposers))
+
     def find_rebalance_strategy(self, name: str = "") -> Strategy:
         """Return the strategy for moves on request: `name`, by default the one in use, else `rebalance`.
 

@@ -339,7 +339,8 @@ def to_moves(given: object) -> Moves:
     whole, several = (given, given.moves) if isinstance(given, Moves) else (Moves(), () if given is None else given)
     if isinstance(several, Move):
         several = (several,)
-    if not isinstance(several, Iterable) or isinstance(several, str | bytes | Mapping):
+    has_numbers = isinstance(several, np.ndarray) and several.dtype != np.object_
+    if not isinstance(several, Iterable) or isinstance(several, str | bytes | Mapping) or has_numbers:
         raise InvalidResult(f"gave {_kind(several)}, wanted Moves, one Move, several or None")
     moves: dict[api.TaskId, Move] = {}
     for each in several:  # A generator without an end soon repeats a task.
