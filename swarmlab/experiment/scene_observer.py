@@ -121,7 +121,7 @@ class _WorkloadRecording:
         self._end = api.after(cluster.events.start, span)
         self._nodes = cluster.view.count(api.Node)
         name = cluster.host.strategy.name
-        rule = strategy_rule(name, moves=bool(cluster.host.registry.proposers))
+        rule = strategy_rule(name, cluster.host.registry.proposer_names)
         self._recorder = SceneRecorder(cluster.view, cluster.events.start, name, rule)
         self._has_ended = False
         cluster.subscribe(self._on_commit)

@@ -23,7 +23,7 @@ from swarmlab.component import (
 )
 from swarmlab.manager.forecast import DecisionState
 from swarmlab.manager.meter import ManagerMeter
-from swarmlab.manager.moves import ORCHESTRATOR
+from swarmlab.manager.moves import ORCHESTRATOR, PlanOutdated
 from swarmlab.manager.rebalancer import ManualPlans, PlanRequested, Rebalancer, to_api_plan
 from swarmlab.manager.recording import DecisionRecorder
 from swarmlab.manager.scheduler import Scheduler
@@ -140,7 +140,12 @@ class DecisionCore(ManagerWiring, ABC):
         )
         #: Handles requests about strategies and plugins.
         self.plugin_admin = PluginAdmin(
-            host, self._scheduler, ports.record, ports.clock, lambda: self._on_timer(Scheduler.name, QUEUE_TICK)
+            host,
+            self._scheduler,
+            ports.record,
+            ports.clock,
+            lambda: self._on_timer(Scheduler.name, QUEUE_TICK),
+            lambda: self._post(Rebalancer.name, PlanOutdated()),
         )
         self._rebalancer = Rebalancer(
             host, settle=config.settle, on_plan=self.recorder.on_moves_planned, mover=config.mover

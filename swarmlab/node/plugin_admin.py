@@ -15,7 +15,7 @@ Recorder = Callable[[str, str, Mapping[str, Any]], None]
 class PluginAdmin:
     """Handles requests about the strategies and plugins of one manager. Called between two decisions.
 
-    `give_turn` lets the queue decide.
+    `give_turn` lets the queue decide, and `plan_moves` the rebalancer.
     """
 
     def __init__(
@@ -25,8 +25,10 @@ class PluginAdmin:
         record: Recorder,
         clock: Callable[[], api.Instant],
         give_turn: Callable[[], None] = lambda: None,
+        plan_moves: Callable[[], None] = lambda: None,
     ) -> None:
         self._give_turn = give_turn
+        self._plan_moves = plan_moves
         self._host = host
         self._scheduler = scheduler
         self._record = record
@@ -80,9 +82,9 @@ class PluginAdmin:
         return chosen[0] if chosen else self._host.registry.initial.name
 
     @property
-    def moves_tasks(self) -> bool:
-        """Whether a strategy in use moves running tasks."""
-        return bool(self._host.registry.proposers)
+    def proposer_names(self) -> tuple[str, ...]:
+        """Names of the strategy and the plugins that move running tasks."""
+        return self._host.registry.proposer_names
 
     def reload(self, view: Snapshot, name: str, by: str) -> tuple[str, ...]:
         """Reload that plugin or strategy from its file, or all if `name` is empty. Return their names.
@@ -104,6 +106,7 @@ class PluginAdmin:
             self._record("plugins", "plugin-reloaded", {"plugin": reloaded_name, "by": by})
         if self._host.hooks.queues:
             self._give_turn()
+        self._plan_moves()
         return reloaded.names
 
     def _to_chosen_strategy(self, source: str, strategy: Strategy, text: str, by: str) -> api.ChosenStrategy:
@@ -111,8 +114,8 @@ class PluginAdmin:
         if source == "start":
             parameters = {key: str(value) for key, value in self._host.registry.sources.parameters.items()}
         formula = strategy.formula() or "unknown"
-        if self._host.hooks.scorers:
-            formula += f"; added: weight x score of {', '.join(scorer.plugin for scorer in self._host.hooks.scorers)}"
+        if scorers := dict.fromkeys(scorer.plugin for scorer in self._host.hooks.scorers):
+            formula += f"; added: weight x score of {', '.join(scorers)}"
         return api.ChosenStrategy(source=source, name=strategy.name, parameters=parameters, formula=formula, by=by)
 
     def _check_service(self, service: api.Service, view: Snapshot) -> None:

@@ -33,8 +33,8 @@ def recorded_scene(frames: Iterable[AnyFrame]) -> Scene:
             if recorder is None or before is None:
                 first = start.at
                 registry = start.cast.host().registry
-                name, moves = registry.initial.name, bool(registry.proposers)
-                recorder = SceneRecorder(view, first, name, strategy_rule(name, moves=moves))
+                name = registry.initial.name
+                recorder = SceneRecorder(view, first, name, strategy_rule(name, registry.proposer_names))
             else:
                 recorder.apply(Committed(view, diff_snapshots(before, view)), frame.at)
             start = None

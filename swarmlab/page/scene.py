@@ -152,10 +152,12 @@ class SceneNews(api.Value, frozen=True, kw_only=True):
     again: bool = False
 
 
-def strategy_rule(name: str, *, moves: bool) -> str:
-    """Return what a strategy does in general, in one or two sentences."""
-    if not moves:
+def strategy_rule(name: str, proposers: Sequence[str]) -> str:
+    """Return what a strategy does in general, in one or two sentences. `proposers`: names of all that move tasks."""
+    if not proposers:
         return f"{name} only chooses nodes for new tasks. It never moves a running one."
+    if list(proposers) != [name]:
+        return f"{name} chooses nodes for new tasks. Running ones are moved by {' and '.join(proposers)}."
     if name == "rebalance":
         return f"{name} moves the fewest tasks that make each service even again."
     return f"{name} also moves running tasks."

@@ -23,7 +23,7 @@ _PATIENCE = api.seconds(10)
 def _record(cluster: VirtualCluster, began: api.Instant) -> tuple[SceneRecorder, StrategyPanel]:
     """Record a cluster that has just begun, in a scene that `began` earlier. Return the recorder and its panel."""
     registry, now = cluster.host.registry, cluster.events.now
-    rule = strategy_rule(registry.initial.name, moves=bool(registry.proposers))
+    rule = strategy_rule(registry.initial.name, registry.proposer_names)
     recorder = SceneRecorder(cluster.view, began, registry.initial.name, rule, patience=_PATIENCE)
     cluster.subscribe(lambda committed: recorder.apply(committed, cluster.events.now))
     [panel] = recorder.scene("", now).panels

@@ -30,6 +30,7 @@ from swarmlab.manager.rebalancer.state import (
 from swarmlab.metrics.registry import MetricsSnapshot
 from swarmlab.node import Ports
 from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.registry import PluginRegistry
 from swarmlab.serving.attached_control_plane import AttachedControlPlane
 from swarmlab.serving.attached_core import AttachedCore
 from swarmlab.serving.attached_metrics import attached_source, attached_targets
@@ -53,7 +54,7 @@ LogReader = Callable[[api.LogSelector, api.LogSubscriptionOptions], AsyncGenerat
 class AttachmentConfig(SchedulingConfig, frozen=True, kw_only=True):
     """Configuration of `swarmlab attach` for every kind of cluster."""
 
-    strategy: str = "rebalance"
+    strategy: str = ""
     #: The control socket.
     socket: Path
     #: Stores the settings, budgets and plans of the rebalancer. None: this is for one command, so they cannot change.
@@ -90,6 +91,7 @@ class AttachedCluster(StackedContext):
 
     # Available after entry.
     core: AttachedCore
+    registry: PluginRegistry
     #: None without a metrics server.
     metrics: MetricsServer | None = None
     _group: asyncio.TaskGroup
@@ -121,6 +123,7 @@ class AttachedCluster(StackedContext):
             make_directory(config.state_dir)
             stack.enter_context(DirectoryLock(config.state_dir / "lock"))
         host = self._load_host(stack.enter_context(closing(PluginProcess(self.clock))))
+        self.registry = host.registry
         self._group = await stack.enter_async_context(asyncio.TaskGroup())
         signal = FailureSignal()
         self._run_until_exit(stack, signal.wait(), "failures")

@@ -26,7 +26,7 @@ class MetricsConfig(api.Value, frozen=True, kw_only=True):
 class SchedulingConfig(api.Value, frozen=True, kw_only=True):
     """Strategies and plugins of a cluster."""
 
-    #: The strategy that places tasks.
+    #: The strategy that places tasks; empty: `rebalance`, or `spread` if a plugin moves tasks.
     strategy: str = "spread"
     #: The strategy that moves tasks; empty: `strategy`, if it can.
     rebalance: str = ""
@@ -51,7 +51,7 @@ class SchedulingConfig(api.Value, frozen=True, kw_only=True):
             UnknownPlugin, PluginError: A strategy or plugin does not exist or cannot be loaded.
         """
         return Host.load(
-            self.strategy,
+            self.strategy or None,
             plugins=with_default_plugins(self.plugins),
             parameters=dict(self.parameters),
             watch=deadlines,

@@ -33,7 +33,7 @@ def page_source(
 
     def strategy() -> tuple[str, str]:
         name = core.plugin_admin.cluster_strategy_name(core.view)
-        rule = strategy_rule(name, moves=core.plugin_admin.moves_tasks)
+        rule = strategy_rule(name, core.plugin_admin.proposer_names)
         return name, f"{rule} That holds for the pods that opt in." if is_kubernetes(core.view.cluster()) else rule
 
     async def details(kind: str, name: str, logs: bool) -> Sequence[Detail]:

@@ -287,6 +287,28 @@ def it_is_deleted_while_nothing_runs(plane: KubernetesPlane) -> None:
     print("  the garbage collector has deleted the released pod, too")
 
 
+def a_plugin_moves_alone(plane: KubernetesPlane) -> None:
+    """best_move.py makes one move in each plan, for `attach` and then for a single command."""
+    plugin = f"--plugin={Path(__file__).parents[2]}/examples/plugins/best_move.py"
+    plane.create(node("n1"), node("n2", unschedulable=True), node("n3", unschedulable=True))
+    with attach_for_moves(plane, "--auto", plugin) as attach:
+        plane.create(safe_deployment("web", 10))
+        wait_for_counts(plane, "web", 10)
+        with MoveWitness(plane) as witness:
+            set_cordon(plane, "n2", False)
+            wait_until_even(plane, "web", 10, 2)
+            wait_until(lambda: is_at_rest(attach), lambda: attach.log, 0.2)
+        assert (witness.fewest, len(witness.created)) == ({"web": 10}, 5), vars(witness)
+        assert "moves are proposed by best_move\n" in attach.log, attach.log
+        check_plan_is_empty(attach)
+    set_cordon(plane, "n3", False)
+    plan = ("rebalance", "plan", "--kube", plugin)
+    wait_until(lambda: "evens its service" in swarmlab(attach.environment, *plan), lambda: "no move is planned", 0.2)
+    made = swarmlab(attach.environment, "rebalance", "apply", "--kube", plugin)
+    assert "1 of 1" in made, made
+    print("  even after 5 moves, all replicas ready throughout; a single command makes one further move")
+
+
 def a_command_makes_the_moves(plane: KubernetesPlane) -> None:
     """Without `attach`. A Deployment without the gate stays, and a reader who lacks a right gets no moves."""
     plane.create(node("n1"), node("n2", unschedulable=True))
@@ -374,6 +396,7 @@ CHAPTERS = (
     twelve_deployments_keep_three_zones,
     a_preemption_halts_all_moves,
     a_node_returns,
+    a_plugin_moves_alone,
     a_command_makes_the_moves,
     a_rollout_begins,
     it_is_scaled_up,

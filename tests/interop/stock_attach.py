@@ -77,6 +77,22 @@ def attached_process_moves_the_surplus(stage: Stage) -> None:
         stage.steps.checked(swarmlab.moved() == 5, "5 moves in all")
 
 
+def a_plugin_moves_alone(stage: Stage) -> None:
+    """best_move.py makes one move in each plan: the first for a single command, the others for `attach`."""
+    stage.steps.step("a plugin alone moves tasks, when a worker loses its power and returns")
+    plugin = f"--plugin={REPOSITORY}/examples/plugins/best_move.py"
+    stage.create_even()
+    before = stage.lose_worker()
+    stage.swarm.return_power("worker3")
+    until(lambda: "evens its service" in stage.swarmlab("rebalance", "plan", plugin), what="the plugin has a move")
+    stage.says(stage.swarmlab("rebalance", "apply", plugin), "1 of 1")
+    with attached(stage.swarm.manager, "plugin", "--auto", plugin) as swarmlab:
+        stage.check_surplus_moved(before)
+        until(lambda: swarmlab.moved() == 4, what="4 further moves are reported")
+        stage.says(swarmlab("rebalance", "status"), "best_move", "1 of 1")
+    stage.swarm.docker("service", "rm", *before)
+
+
 def stack_moves_the_surplus(stage: Stage) -> None:
     """The same with the image and the stack of `examples`, on the manager itself."""
     swarm, steps, manager = stage.swarm, stage.steps, stage.swarm.manager
@@ -201,6 +217,7 @@ CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     moves_lose_no_request,
     node_changes_during_a_move,
     attached_process_moves_the_surplus,
+    a_plugin_moves_alone,
     two_attached_processes_agree,
     owner_scales_during_a_move,
     owner_rolls_back_during_a_move,

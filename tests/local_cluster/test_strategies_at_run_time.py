@@ -1,11 +1,13 @@
 """A cluster whose strategy changes at run time, and a plugin that hangs."""
 
+import asyncio
 import time
 from pathlib import Path
 
 import pytest
 from local_cluster.test_embedded_cluster import deploy, runs, spec, until
 from msgspec.structs import replace
+from waiting import wait_until
 
 from swarmlab.api import Annotations, InvalidSpec
 from swarmlab.local_cluster import EmbeddedCluster, EmbeddedConfig
@@ -42,6 +44,19 @@ async def test_a_choice_holds_at_once_and_over_a_restart(tmp_path: Path) -> None
         assert cluster.status().strategy == "binpack"
         [chosen] = cluster.lab.chosen_strategies()
         assert (chosen.source, chosen.name, chosen.by.partition(" ")[0]) == ("cluster", "binpack", "me")
+
+
+async def test_a_reload_starts_regular_calls_in_a_quiet_cluster(tmp_path: Path) -> None:
+    file, called = tmp_path / "mine.py", tmp_path / "schedule"
+    head = "from swarmlab.plugin import *\n@hookimpl\n"
+    file.write_text(f"{head}def swarmlab_filter(): ...")
+    async with EmbeddedCluster(config(tmp_path, plugins=(str(file),))) as cluster:
+        await deploy(cluster, spec(3))
+        await until(cluster, runs(3))
+        hook = f"def swarmlab_rebalance(trigger): open('{tmp_path}/' + trigger.kind, 'w').close()"
+        file.write_text(f"{head}{hook}\nrebalance_every = SECOND")
+        cluster.lab.reload("", "me")
+        await asyncio.to_thread(wait_until, called.exists, lambda: "the hook is not called")
 
 
 async def test_a_filter_that_sleeps_for_ever_holds_up_one_decision(tmp_path: Path) -> None:

@@ -77,7 +77,11 @@ def attach_arguments(parser: Parser) -> None:
         "else swarmlab/attached in $XDG_STATE_HOME or ~/.local/state; with --kube, kubernetes/SERVER beside it)",
     )
     parser.value("--socket", "PATH", "control socket to create (default $SWARMLAB_SOCKET, else one for this user)")
-    add_strategies(parser, " in shadow and in forecasts; with --kube, the pods that opt in", "rebalance")
+    add_strategies(
+        parser,
+        " in shadow and in forecasts; with --kube, the pods that opt in",
+        "rebalance; spread if a plugin moves tasks",
+    )
     parser.value(
         "--queue", "NAME|FILE", "with --kube: queue that starts the pods of Jobs that opt in; none is preempted"
     )

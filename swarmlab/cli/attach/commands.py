@@ -34,6 +34,8 @@ async def attach(options: argparse.Namespace) -> int:
     begin_log(options)
     stop = stop_event()
     async with (_swarm if options.kube is None else _kubernetes)(options, shared) as cluster:
+        if cluster.registry.moving_plugins:
+            _say(f"moves are proposed by {', then '.join(cluster.registry.proposer_names)}")
         if cluster.metrics is not None:
             _say(f"page {cluster.metrics.page_url}, metrics {cluster.metrics.url}/metrics")
         await stop.wait()
@@ -82,7 +84,7 @@ async def _kubernetes(options: argparse.Namespace, shared: dict[str, Any]) -> As
         _say(f"attached to {cluster.description}, socket {config.socket}")
         if config.acts:
             pods = "pods with the gate swarmlab.io/placement or with 'schedulerName: swarmlab'"
-            _say(f"strategy {config.strategy} places {pods}")
+            _say(f"strategy {cluster.registry.initial.name} places {pods}")
             if cause := cluster.why_not_spread:
                 _say(f"{cause} gives up the default spreading of Kubernetes: all replicas may share a zone, or a node")
             conflict = cluster.core.rebalance_status().conflict

@@ -7,10 +7,12 @@ import tempfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
+from typing import Any
 
 from swarmlab import api
 from swarmlab.cli.connection.paths import runtime_directory
 from swarmlab.cli.exit_codes import CommandError, Unreachable, UsageError
+from swarmlab.cli.parser import labels
 
 
 @asynccontextmanager
@@ -38,7 +40,7 @@ async def attached_socket(options: argparse.Namespace, missing: Path) -> AsyncIt
     except api.SwarmlabError as error:
         raise Unreachable(f"{nothing}. A Docker Swarm was looked for, too: {error}") from error
     with temporary_socket() as socket:
-        config = SwarmConfig(socket=socket, failures_dir=runtime_directory())
+        config = SwarmConfig(socket=socket, failures_dir=runtime_directory(), **plugin_fields(options))
         async with AttachedSwarm(config, connection) as swarm:
             print(f"This is {swarm.description}; no cluster of swarmlab runs here.", file=sys.stderr)
             if swarm.core.is_moving:
@@ -51,6 +53,13 @@ async def attached_socket(options: argparse.Namespace, missing: Path) -> AsyncIt
             yield config.socket
         if not was_halted and (halted := load_state(swarm.core.view).halted):
             raise CommandError(f"the rebalancer is halted: {halted}; 'swarmlab rebalance resume' ends that")
+
+
+def plugin_fields(options: argparse.Namespace) -> dict[str, Any]:
+    """Return the fields of an `AttachmentConfig` for the plugins that the command loads to plan moves."""
+    if options.words not in ("rebalance plan", "rebalance apply"):
+        return {}
+    return {"plugins": tuple(options.plugin), "parameters": labels("--set", options.set)}
 
 
 @contextmanager

@@ -9,7 +9,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.cli.connection.attachment import temporary_socket, wait_for_moves
+from swarmlab.cli.connection.attachment import plugin_fields, temporary_socket, wait_for_moves
 from swarmlab.cli.connection.paths import runtime_directory
 from swarmlab.cli.exit_codes import CommandError, Unreachable
 from swarmlab.cli.output.formats import print_line
@@ -54,7 +54,7 @@ async def kubernetes_socket(options: argparse.Namespace, usual: Path) -> AsyncIt
                     socket=path, failures_dir=runtime_directory(), context=options.kube, acts=acts, keeps_holds=True
                 )
                 resumes = options.words == "rebalance resume" and bool(await read_lease_note(client, config))
-                config = replace(config, acts=acts or resumes)
+                config = replace(config, acts=acts or resumes, **plugin_fields(options))
                 cluster = await stack.enter_async_context(AttachedKubernetes(config, client))
                 moving = cluster.core if acts else None
                 if resumes and not cluster.core.is_acting:

@@ -47,6 +47,7 @@ async def plan(options: argparse.Namespace) -> None:
     scope = [("--strategy", options.strategy), *(("--service", word) for word in options.service)]
     scope += [*(("--node", word) for word in options.node), *(("--empty", word) for word in options.empty)]
     scope += [*(("--allow", word) for word in options.allow), *(("--shared", word) for word in options.shared)]
+    scope += [*(("--plugin", word) for word in options.plugin), *(("--set", word) for word in options.set)]
     flags = [word for flag in scope if flag[1] for word in flag]
     if options.kube is not None:
         flags.insert(0, f"--kube={options.kube}" if options.kube else "--kube")
@@ -258,6 +259,9 @@ async def _find_services(client: Client, options: argparse.Namespace, words: Seq
 
 
 async def _order(client: Client, options: argparse.Namespace, given: "_PlanFile | None" = None) -> api.RebalanceOrder:
+    if (options.plugin or options.set) and not options.attaches_itself:
+        flag = f"--plugin {options.plugin[0]}" if options.plugin else f"--set {options.set[0]}"
+        raise UsageError(f"{flag}: swarmlab runs already, wanted: this flag at its start")
     aims = [f"--{flag}" for flag in ("empty", "spare", "strategy", "service", "node") if getattr(options, flag, None)]
     spare = "--spare" in aims
     if (options.empty or spare) and len(aims) > 1:

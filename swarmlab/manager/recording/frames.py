@@ -147,6 +147,8 @@ class MovesPlanned(Frame, tag="drew", frozen=True, kw_only=True):
     moves: tuple[tuple[api.TaskId, api.NodeId], ...] = ()
     #: Nodes that have just joined or returned, and receive no tasks yet.
     arrived: tuple[api.NodeId, ...] = ()
+    #: (plugin, hook) of those that failed, or whose circuit breaker was open.
+    left_out: tuple[tuple[str, str], ...] = ()
 
 
 class Gap(Frame, tag="missed", frozen=True, kw_only=True):

@@ -83,6 +83,7 @@ class DecisionRecorder:
         """Publish a plan of moves that the rebalancer made by itself."""
         if self._subscribers:
             context, plan = planned
+            failed = {(fault.plugin, fault.hook) for fault in plan.faults}
             self._notify(
                 MovesPlanned(
                     at=context.now,
@@ -90,6 +91,7 @@ class DecisionRecorder:
                     nodes=context.trigger.nodes,
                     flapping=tuple(context.flapping),
                     arrived=tuple(context.arrived),
+                    left_out=tuple(sorted(failed.union(self._host.caller.blocked_hooks))),
                     moves=tuple((move.task, move.to) for move in plan.moves),
                 )
             )

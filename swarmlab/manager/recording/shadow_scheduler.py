@@ -124,10 +124,11 @@ class ShadowScheduler:
 
     def plan_moves(self, frame: MovesPlanned) -> VettedPlan:
         """Repeat a plan of moves. Raises PluginError if there is no rebalance strategy."""
+        self.host.caller.block(frame.left_out)
         trigger = Trigger(frame.trigger, frame.nodes)
         state, losses = load_state(self._view), self._columns.losses.times
         context = VettingContext(self._view, state, trigger, frame.flapping, frame.at, frame.arrived, losses)
-        return plan_moves(context, self.host, self.host.registry.find_rebalance_strategy())
+        return plan_moves(context, self.host, self.host.registry.find_proposers())
 
     def pop_faults(self) -> tuple[PluginError, ...]:
         return self.host.caller.pop_faults()

@@ -53,7 +53,7 @@ class ScenarioRecording:
         self._strategy = host.strategy.name
         moves = bool(host.registry.proposers)
         self._patience = MOVE_TIME if moves else ANSWER_TIME
-        self._rule = strategy_rule(self._strategy, moves=moves)
+        self._rule = strategy_rule(self._strategy, host.registry.proposer_names)
         self._recorder: SceneRecorder | None = None
         self._last = api.Instant(0)
         times = [parse_duration(event.at) for event in scenario.events if not _PASSIVE & set(event.actions())]

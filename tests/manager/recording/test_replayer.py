@@ -11,7 +11,7 @@ from swarmlab.api import HOUR, Instant, StateError
 from swarmlab.component import Record
 from swarmlab.experiment.counterfactual import compute_counterfactual
 from swarmlab.experiment.replay import replay
-from swarmlab.manager.recording import RecorderEvent
+from swarmlab.manager.recording import MovesPlanned, RecorderEvent
 from swarmlab.manager.recording.frame_writer import FrameWriter
 from swarmlab.manager.recording.frames import (
     AnyFrame,
@@ -103,6 +103,17 @@ def test_the_recorded_strategy_decides_the_same(strategy: str) -> None:
     assert found.placements == found.same > 9
     assert (found.moves > 0) == (strategy == "rebalance")
     assert found.faults == ()
+
+
+def test_moves_of_a_plugin_are_replayed_unless_it_was_left_out() -> None:
+    file = Path(__file__).parents[3] / "examples/plugins/best_move.py"
+    frames = record_scenario("rejoin", "spread", plugins=(str(file),)).frames
+    found = replay(frames)
+    assert (found.moves, found.differences, found.faults) == (2, (), ())
+    failed = {"moves": (), "left_out": (("best_move", "swarmlab_rebalance"),)}
+    assert (
+        replay([replace(one, **failed) if isinstance(one, MovesPlanned) else one for one in frames]).differences == ()
+    )
 
 
 def test_recorded_usage_is_replayed(tmp_path: Path) -> None:
