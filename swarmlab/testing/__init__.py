@@ -28,6 +28,7 @@ from swarmlab.testing.clock import START, VirtualClock
 from swarmlab.testing.clusters import cases
 from swarmlab.testing.conformance import CHECKS, Report, Result, assert_conforms, class_spec, conformance
 from swarmlab.testing.desk import ManualProposer, SchedulerHarness
+from swarmlab.testing.move_trials import plan_rebalance
 from swarmlab.testing.random_clusters import CORNERS, random_case
 from swarmlab.testing.trace import golden, trace_of
 
@@ -58,6 +59,7 @@ __all__ = [
     "class_spec",
     "conformance",
     "golden",
+    "plan_rebalance",
     "random_case",
     "tasks_of",
     "trace_of",

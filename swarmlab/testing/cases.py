@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from swarmlab import api
-from swarmlab.plugin import ClusterView, Group, Host
+from swarmlab.plugin import AFFINITY_LABEL, ClusterView, Group, Host
 from swarmlab.testing.builders import MIB, a_history, a_node, a_service, a_task
 from swarmlab.testing.desk import SchedulerHarness
 
@@ -50,6 +50,8 @@ class ServiceCase(api.Value, frozen=True, kw_only=True):
     port: int = 0
     #: Run time of each of `ENDED` earlier tasks; 0: none has ended.
     run_seconds: int = 0
+    #: Its affinity term, such as "service!=s0". Only a host with the plugin `affinity` reads it.
+    affinity: str = ""
 
     def __str__(self) -> str:
         asks = {
@@ -65,6 +67,7 @@ class ServiceCase(api.Value, frozen=True, kw_only=True):
         words += [f"only in zone {self.zone}"] if self.zone else []
         words += [f"{ENDED} tasks ended after {self.run_seconds} s"] if self.run_seconds else []
         words += ["spread over zones"] if self.spread else []
+        words += [f"affinity {self.affinity}"] if self.affinity else []
         return ", ".join(words)
 
 
@@ -130,6 +133,7 @@ class Case(api.Value, frozen=True):
             preferences=("node.labels.zone",) if wanted.spread else (),
             max_replicas=wanted.max_replicas,
             port=wanted.port,
+            labels={f"{AFFINITY_LABEL}case": wanted.affinity} if wanted.affinity else None,
         )
 
 

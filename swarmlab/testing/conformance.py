@@ -1,6 +1,7 @@
 """Conformance suite: checks on small clusters that every strategy has to pass."""
 
 import inspect
+import itertools
 import random
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
@@ -10,14 +11,26 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.plugin import Catalog, Host, Move, Strategy, Trigger
+from swarmlab.manager.rebalancer.planner import VettedPlan
+from swarmlab.plugin import Catalog, Host, Move, Strategy, with_default_plugins
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.hook_implementations import require_hooks
 from swarmlab.plugin.hosting.loading import Offers, load_installed, load_plugin, load_strategy_class, raw_offers
+from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.hosting.validation import validate_strategy_class
 from swarmlab.testing.cases import Case, service_name
 from swarmlab.testing.desk import SchedulerHarness
 from swarmlab.testing.hash_seed import find_hash_differences
+from swarmlab.testing.move_trials import (
+    AGE,
+    begin_trial,
+    describe_refusals,
+    plan_rebalance,
+    propose_moves,
+    run_placed_tasks,
+    trace_plugin_moves,
+    with_affinity,
+)
 from swarmlab.testing.random_clusters import CORNERS, random_case, shrink, with_run_times
 from swarmlab.testing.reference_checker import NodeAccounting
 from swarmlab.testing.trace import trace_of
@@ -28,6 +41,8 @@ _Check = Callable[["StrategyUnderTest", Case], str]
 _Other = Callable[[], tuple[str, Case | None]]
 #: Number of random clusters for each check, in addition to `CORNERS`.
 CASES = 60
+#: Plans for each task of a cluster, after which moves count as endless.
+PLANS_PER_TASK = 10
 
 
 class StrategyUnderTest(NamedTuple):
@@ -41,6 +56,8 @@ class StrategyUnderTest(NamedTuple):
     hosts: tuple[list[Host], ...]
     #: Clusters after the placement of their pending tasks, for the checks that only read them.
     placed: dict[Case, SchedulerHarness]
+    #: The plans of the check "moves-planned".
+    planned: dict[Case, VettedPlan]
 
     @classmethod
     def load(
@@ -53,7 +70,7 @@ class StrategyUnderTest(NamedTuple):
             require_hooks(plugin, name)
         strategies = Offers({**raw_offers(catalog.strategies), chosen.name: (chosen, origin)}, "strategy")
         known = Catalog(strategies, Offers({**raw_offers(catalog.plugins), **named}, "plugin"))
-        return cls(chosen.name, tuple(named), parameters, known, ([], []), {})
+        return cls(chosen.name, tuple(named), parameters, known, ([], []), {}, {})
 
     def without_hosts(self) -> "StrategyUnderTest":
         """Return the same subject without hosts, for the next check."""
@@ -104,7 +121,7 @@ class Report(api.Value, frozen=True, kw_only=True):
     queue: str = ""
     seed: int
     results: tuple[Result, ...]
-    #: What is allowed, but probably a mistake; "" if there is nothing.
+    #: What is allowed, but probably a mistake, in one line or several; "" if there is nothing.
     warning: str = ""
 
     @property
@@ -131,7 +148,7 @@ class Report(api.Value, frozen=True, kw_only=True):
                 details.append(f"the same error breaks: {', '.join(shared[result.check])}")
             lines += [f"           {detail}" for detail in details if detail]
         if self.warning:
-            lines.append(f"  warning  {self.warning}")
+            lines.append("  warning  " + self.warning.replace("\n", "\n           "))
         return "\n".join(lines)
 
 
@@ -177,20 +194,19 @@ def conformance(
     def other() -> tuple[str, Case | None]:
         return find_hash_differences([strategy], plugins, subject.parameters, tried).get(strategy, ("", None))
 
-    report = Report(
-        strategy=strategy,
-        plugins=tuple(plugins),
-        seed=seed,
-        results=tuple(
-            replace(_result(name, promise, check, subject.without_hosts(), tried, other), allowed=name in allow)
-            for name, (promise, check) in CHECKS.items()
-            if not checks or name in checks
-        ),
-    )
+    def run(name: str) -> Result:
+        own, clusters = subject.without_hosts(), tried
+        if name == "moves-planned" and "affinity" in known.plugins:
+            own, clusters = own._replace(plugins=with_default_plugins(own.plugins)), with_affinity(tried, rng)
+        return replace(_result(name, *CHECKS[name], own, clusters, other), allowed=name in allow)
+
+    results = tuple(run(name) for name in CHECKS if not checks or name in checks)
+    report = Report(strategy=strategy, plugins=tuple(plugins), seed=seed, results=results)
+    is_planned = subject.planned and not any(one.broken for one in results if one.check == "moves-planned")
+    warnings = describe_refusals(list(subject.planned.items())) if is_planned else []
     if report.passed and not _decides(subject.without_hosts(), tried):
-        warning = "score returned None for every task, so the node with the lowest id gets it; return Scores"
-        return replace(report, warning=warning)
-    return report
+        warnings.append("score returned None for every task, so the node with the lowest id gets it; return Scores")
+    return replace(report, warning="\n".join(warnings))
 
 
 def assert_conforms(strategy: str | type[Strategy], plugins: Sequence[str] = (), **options: Any) -> None:
@@ -309,7 +325,9 @@ def _all_placed(subject: StrategyUnderTest, case: Case) -> str:
 
 
 def _deterministic(subject: StrategyUnderTest, case: Case) -> str:
-    first, second = trace_of(subject.place(case)), trace_of(case.desk(subject.fresh()))
+    fresh = subject.fresh()
+    first = trace_of(subject.place(case)) + trace_plugin_moves(case, subject.host())
+    second = trace_of(case.desk(fresh)) + trace_plugin_moves(case, fresh)
     return _difference(first, second, "two runs with the same seed, the first on a host that has run other clusters,")
 
 
@@ -341,14 +359,22 @@ def _plan_is_apply(subject: StrategyUnderTest, case: Case) -> str:
     return ""
 
 
-def _moves_fit(subject: StrategyUnderTest, case: Case) -> str:
+def _check_proposers(
+    check: Callable[[Case, SchedulerHarness, MoveProposer], str], subject: StrategyUnderTest, case: Case
+) -> str:
     host = subject.host()
-    harness = _run_placed_tasks(case, host)
+    for proposer in host.registry.proposers:
+        if broken := check(case, begin_trial(case, host, proposer), proposer):
+            return broken if len(host.registry.proposers) == 1 else f"{proposer.name}: {broken}"
+    return ""
+
+
+def _moves_fit(case: Case, harness: SchedulerHarness, proposer: MoveProposer) -> str:
     accounting = NodeAccounting(replace(case, services=tuple(replace(wanted, running=()) for wanted in case.services)))
     at = {task.id: (int(task.service_id[1:]), int(task.node_id[1:])) for task in harness.view.tasks() if task.node_id}
     for service, node in at.values():
         accounting.add_tasks(service, node)
-    moves = host.rebalance(harness.seen(host), Trigger("manual")).moves
+    moves = propose_moves(harness, proposer)
     for move in moves:
         service, node = at[move.task]
         if int(move.to[1:]) == node:
@@ -363,24 +389,29 @@ def _moves_fit(subject: StrategyUnderTest, case: Case) -> str:
     return ""
 
 
-def _calm(subject: StrategyUnderTest, case: Case) -> str:
-    host = subject.host()
-    harness = _run_placed_tasks(case, host)
-    for move in host.rebalance(harness.seen(host), Trigger("manual")).moves:
-        _apply_move(harness, move)
-    again = host.rebalance(harness.seen(host), Trigger("manual")).moves
-    if again:
-        return f"a second rebalance of the same load moves {len(again)} tasks, {again[0].task} to {again[0].to} first"
+def _calm(case: Case, harness: SchedulerHarness, proposer: MoveProposer) -> str:
+    most = PLANS_PER_TASK * sum(wanted.count + sum(wanted.running) for wanted in case.services)
+    seen = set()
+    for number in itertools.count(1):
+        moves = propose_moves(harness, proposer)
+        if not moves:
+            break
+        nodes = frozenset((task.service_id, task.slot, task.node_id) for task in harness.view.tasks())
+        if nodes in seen or number > most:
+            how = "are back where they were" if nodes in seen else "have not settled"
+            first = f"{moves[0].task.rstrip('+')} to {moves[0].to}"
+            return f"the tasks {how}, and plan {number} for the same load moves {len(moves)} again, {first} first"
+        seen.add(nodes)
+        for move in moves:
+            _apply_move(harness, move)
     return ""
 
 
-def _run_placed_tasks(case: Case, host: Host) -> SchedulerHarness:
-    """Return a harness on which all tasks that could be placed are running."""
-    harness = case.desk(host)
-    for task in list(harness.view.tasks()):
-        if task.status.state == api.TaskState.ASSIGNED:
-            harness.report(task.id, api.TaskState.RUNNING)
-    return harness
+def _moves_planned(subject: StrategyUnderTest, case: Case) -> str:
+    host = subject.host()
+    if host.registry.proposers:  # The host raises each fault. Refusals do no harm, and become warnings.
+        subject.planned[case] = plan_rebalance(run_placed_tasks(case, host, AGE))
+    return ""
 
 
 def _apply_move(harness: SchedulerHarness, move: Move) -> None:
@@ -420,6 +451,7 @@ CHECKS: dict[str, tuple[str, _Check | None]] = {
     "deterministic": ("the same seed gives the same decisions", _deterministic),
     "hash-seed": ("the same seed gives the same decisions under another PYTHONHASHSEED", None),
     "plan-is-apply": ("applying a plan has the result that the view predicted", _plan_is_apply),
-    "moves-fit": ("all tasks have room after the moves", _moves_fit),
-    "calm": ("a second rebalance of the same load moves nothing", _calm),
+    "moves-fit": ("all tasks have room after the moves", partial(_check_proposers, _moves_fit)),
+    "calm": ("repeated plans for the same load come to an end", partial(_check_proposers, _calm)),
+    "moves-planned": ("the rebalancer gets valid moves, also on clusters with hard affinity", _moves_planned),
 }

@@ -13,6 +13,7 @@ import msgspec
 from swarmlab import api
 from swarmlab.plugin import Host
 from swarmlab.testing.cases import Case
+from swarmlab.testing.move_trials import trace_plugin_moves
 from swarmlab.testing.trace import trace_of
 
 #: Two values of PYTHONHASHSEED that give small sets of strings different orders.
@@ -80,6 +81,6 @@ def main() -> None:
     digests = []
     for strategy in job.strategies:
         host = Host.load(strategy, job.plugins, job.parameters, strict=True)
-        texts = ("\n".join(trace_of(case.desk(host))) for case in job.cases)
+        texts = ("\n".join(trace_of(case.desk(host)) + trace_plugin_moves(case, host)) for case in job.cases)
         digests.append([hashlib.sha256(text.encode()).hexdigest() for text in texts])
     sys.stdout.buffer.write(msgspec.json.encode(digests))

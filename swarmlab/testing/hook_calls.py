@@ -9,10 +9,13 @@ import numpy as np
 from swarmlab import api
 from swarmlab.plugin import Catalog, Group, Host, Moves, Plan, Refusals, Scores, Strategy, Trigger
 from swarmlab.testing.cases import Case, Machine, ServiceCase
+from swarmlab.testing.move_trials import AGE, run_placed_tasks
 from swarmlab.testing.random_clusters import random_case
 
 #: Three equal nodes, a service with one running task, and a new service.
 SMALL = Case((Machine(),) * 3, (ServiceCase(count=2, running=(1,), cpus=1), ServiceCase(count=1, memory_mib=512)))
+#: For plugins that move tasks: also a service whose tasks are all on the first node.
+UNEVEN = Case(SMALL.machines, (*SMALL.services, ServiceCase(count=0, running=(3,))))
 
 
 class HookCall(api.Value, frozen=True, kw_only=True):
@@ -48,12 +51,11 @@ def trace_hook_calls(
     for hook in host.hooks.powers:
         raise api.PluginError(hook.plugin, "", "switches machines, and no time passes here; 'sim run --log' shows that")
     host.caller.on_call = record
-    case = SMALL if seed is None else random_case(random.Random(seed))
-    harness = case.desk(host)
-    for task in list(harness.view.tasks()):
-        if task.status.state == api.TaskState.ASSIGNED:
-            harness.report(task.id, api.TaskState.RUNNING)
-    host.rebalance(harness.seen(host), Trigger("manual"))
+    proposers = host.registry.proposers
+    small = UNEVEN if host.registry.moving_plugins else SMALL
+    harness = run_placed_tasks(small if seed is None else random_case(random.Random(seed)), host, AGE)
+    for proposer in proposers or (None,):
+        host.rebalance(harness.seen(host), Trigger("manual"), proposer)
     return calls
 
 

@@ -114,7 +114,7 @@ def _simpler(wanted: ServiceCase) -> Iterator[ServiceCase]:
     for at, held in enumerate(wanted.running):
         if held:
             yield replace(wanted, running=(*wanted.running[:at], held - 1, *wanted.running[at + 1 :]))
-    for name in ("cpus", "memory_mib", "gpus", "zone", "spread", "max_replicas", "port", "run_seconds"):
+    for name in ("cpus", "memory_mib", "gpus", "zone", "spread", "max_replicas", "port", "run_seconds", "affinity"):
         plain = getattr(ServiceCase(), name)
         if getattr(wanted, name) != plain:
             yield replace(wanted, **{name: plain})

@@ -6,7 +6,7 @@ from swarmlab import api
 from swarmlab.plugin import API
 from swarmlab.plugin.hosting.loading import QUEUE_PREFIX
 
-KINDS = ("strategy", "filter", "score", "observe", "queue")
+KINDS = ("strategy", "filter", "score", "rebalance", "affinity", "observe", "queue")
 _NAME = re.compile(r"[a-z][a-z0-9]*(-[a-z0-9]+)*")
 
 _BODIES = {
@@ -47,6 +47,33 @@ from swarmlab.plugin import Scores, hookimpl
 def swarmlab_score(nodes):
     """Return the free share of each node's memory."""
     return Scores(np.clip(nodes.memory_free / np.maximum(nodes.memory_total, 1), 0.0, 1.0))
+''',
+    "rebalance": '''"""Plugin {name}: in each plan, makes the one move that evens a service most."""
+
+from swarmlab.plugin import Move, hookimpl
+
+
+@hookimpl
+def swarmlab_rebalance(view, nodes):
+    """Move a task to a node that has at least two fewer of its service."""
+    best, widest = None, 1
+    for task in view.movable_tasks():
+        held = nodes.tasks_of(task.service)
+        gap = held[nodes.index(task.node_id)] - held
+        if gap.max() > widest and (gap := gap * view.move_targets(task)).max() > widest:
+            best, widest = Move(task.id, nodes.ids[gap.argmax()], "evens its service"), gap.max()
+    return best
+''',
+    "affinity": '''"""Plugin {name}: keeps services with the same label `apart` on different nodes."""
+
+from swarmlab.plugin import Term, Terms, hookimpl
+
+
+@hookimpl
+def swarmlab_affinity(group):
+    """Avoid the nodes with a task of any service that has the same value."""
+    value = group.labels.get("apart")
+    return Terms((Term(label=("apart", value), avoid=True),)) if value else None
 ''',
     "observe": '''"""Plugin {name}: prints decisions to standard error."""
 
@@ -148,6 +175,46 @@ def test_the_node_with_more_free_memory_scores_better():
 def test_it_passes_the_conformance_suite():
     assert_conforms("spread", [FILE], cases=10)
 """,
+    "rebalance": _HEAD.replace("import Host", "import MINUTE, Host, TaskState")
+    + """FILE = str(Path({module}.__file__))
+
+
+def plan(service):
+    harness = SchedulerHarness([a_node("n1"), a_node("n2")], service, host=Host.load("spread", [FILE], strict=True))
+    harness.create(*tasks_of(service, 4, node="n1", state=TaskState.RUNNING))
+    harness.pass_time(MINUTE)
+    return plan_rebalance(harness)
+
+
+def test_one_task_moves_to_the_empty_node():
+    assert [(move.source, move.to) for move in plan(a_service("web", 4)).moves] == [("n1", "n2")]
+
+
+def test_it_proposes_no_move_that_breaks_a_constraint():
+    planned = plan(a_service("web", 4, constraints=["node.id == n1"]))
+    assert (planned.moves, planned.refused) == ((), ())
+
+
+def test_it_passes_the_conformance_suite():
+    assert_conforms("spread", [FILE], cases=10)
+""",
+    "affinity": _HEAD
+    + """DB, LOGS = (a_service(name, labels={{"apart": "disk"}}) for name in ("db", "logs"))
+FILE = str(Path({module}.__file__))
+
+
+def test_a_service_waits_for_a_node_without_the_other_one():
+    harness = SchedulerHarness([a_node("n1")], [DB, LOGS], host=Host.load("spread", [FILE], strict=True))
+    harness.create(*tasks_of(DB, 1))
+    harness.create(*tasks_of(LOGS, 1))
+    assert list(harness.pending()) == ["logs.01"]
+    harness.create(a_node("n2"))
+    assert harness.on("logs") == {{"n1": 0, "n2": 1}}
+
+
+def test_it_passes_the_conformance_suite():
+    assert_conforms("spread", [FILE], cases=10)
+""",
     "observe": _HEAD
     + """WEB = a_service("web", 2)
 FILE = str(Path({module}.__file__))
@@ -233,7 +300,7 @@ def skeleton(name: str, kind: str = "strategy", *, package: bool = True) -> dict
         "module": module,
         "api": ".".join(map(str, API)),
         "hookimpl": ", hookimpl" if package else "",
-        "more": ", class_spec" if kind == "strategy" else "",
+        "more": {"strategy": ", class_spec", "rebalance": ", plan_rebalance"}.get(kind, ""),
     }
     body = _BODIES[kind]
     tests = _TESTS[kind]

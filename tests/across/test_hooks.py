@@ -1,5 +1,6 @@
 """Each hook of a user's plugin has its effect on the tasks of a cluster, and users see its reasons."""
 
+from pathlib import Path
 from textwrap import dedent
 
 import pytest
@@ -74,6 +75,54 @@ def test_affinity(with_plugin):
     """)
     cluster.type("service create --name web --replicas 3 nginx")
     assert cluster.running("web") == {"w1": 3}
+
+
+def from_manual(file):
+    page = (Path(__file__).parents[2] / "docs/laboratory/write-a-strategy.md").read_text()
+    return page.split(f"```python {file}\n")[1].partition("```")[0]
+
+
+def test_services_with_the_same_label_keep_apart(with_plugin):
+    cluster = with_plugin(from_manual("keep_apart.py"), "--strategy binpack")
+    cluster.type("service create --name db --label apart=disk nginx")
+    cluster.type("service create --name logs --replicas 3 --label apart=disk nginx")
+    assert {**cluster.running("db"), **cluster.running("logs")} == EVERYWHERE
+    assert len(cluster.pending("logs")) == 1
+
+
+def test_rebalance(with_plugin):
+    cluster = with_plugin("""
+        @hookimpl
+        def swarmlab_rebalance(view, nodes):
+            for task in view.movable_tasks():
+                if nodes.label("node.labels.quiet")[nodes.index(task.node_id)] == "yes":
+                    yield Move(task.id, nodes.ids[view.move_targets(task).argmax()], "too loud")
+    """)
+    cluster.type("rebalance set mode=plan", "service create --name web --replicas 3 nginx")
+    cluster.pass_time("1m")
+    assert "too loud" in cluster.type("rebalance plan --strategy mine")
+    assert "swarmlab runs already" in cluster.run("rebalance plan --plugin ./other.py").err
+    cluster.type("rebalance apply")
+    cluster.pass_time("1m")
+    assert sorted(cluster.running("web")) == ["w2", "w3"]
+
+
+def test_one_move_in_each_plan_evens_a_service(with_plugin):
+    cluster = with_plugin(from_manual("best_move.py"))
+    cluster.type("node update --availability drain w3", "service create --name web --replicas 30 nginx")
+    cluster.type("node update --availability active w3")
+    cluster.pass_time("5m")
+    assert cluster.running("web") == {"w1": 10, "w2": 10, "w3": 10}
+
+
+def test_old_tasks_move_without_any_event(with_plugin):
+    cluster = with_plugin(from_manual("old_tasks.py").replace("24 * HOUR", "HOUR"))
+    cluster.type("service create --name web --replicas 3 nginx")
+    first = {task.id for task in cluster.tasks("web")}
+    cluster.pass_time("55m")
+    assert {task.id for task in cluster.tasks("web")} == first
+    cluster.pass_time("20m")
+    assert len({task.id for task in cluster.tasks("web")} - first) == 3
 
 
 def test_usage(with_plugin):

@@ -8,7 +8,9 @@ from swarmlab.plugin import Host
 from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, a_task, assert_conforms, tasks_of
 
 TEXT = (Path(__file__).parents[2] / "docs/laboratory/write-a-strategy.md").read_text()
-FIRST, STRATEGY, FILTER, LIMIT, SCORER = re.findall(r"```python[^\n]*\n(.*?)```", TEXT, re.DOTALL)
+FIRST, STRATEGY, FILTER, LIMIT, SCORER, APART, BEST_MOVE, OLD_TASKS = re.findall(
+    r"```python[^\n]*\n(.*?)```", TEXT, re.DOTALL
+)
 
 
 def test_the_first_strategy_keeps_all_promises(tmp_path: Path) -> None:
@@ -54,6 +56,12 @@ def test_the_scorer(tmp_path: Path) -> None:
     view = harness.seen()
     assert view.scores(view.group_of(web.id)).tolist() == [2.0, 1.75, 0.0]
     assert_conforms("spread", [str(file)], cases=5)
+
+
+def test_the_plugins_for_affinity_and_moves_are_short() -> None:
+    """tests/across/test_hooks.py runs them on clusters."""
+    assert max(len(source.splitlines()) for source in (APART, BEST_MOVE, OLD_TASKS)) <= 15
+    assert (Path(__file__).parents[2] / "examples/plugins/best_move.py").read_text() == BEST_MOVE
 
 
 def test_the_limit(tmp_path: Path) -> None:

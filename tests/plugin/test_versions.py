@@ -6,7 +6,8 @@ from typing import Any
 
 import pytest
 
-from swarmlab.plugin import Host, PluginError, Strategy, hookimpl
+from swarmlab.plugin import API, Host, PluginError, Strategy, hookimpl
+from swarmlab.plugin.hosting.hook_implementations import HOOK_SPECS
 from swarmlab.plugin.hosting.validation import check_api, source_location
 
 
@@ -36,11 +37,28 @@ def test_an_older_minor_number_fits_and_nothing_else(api: Any, message: str) -> 
 def test_a_plugin_declares_its_api_as_a_strategy_does(tmp_path: Path) -> None:
     file = tmp_path / "mine.py"
     file.write_text("from swarmlab.plugin import hookimpl\napi = (1, 7)\n@hookimpl\ndef swarmlab_filter(): ...\n")
-    with pytest.raises(PluginError, match=r"mine: the plugin is written for plugin API 1\.7, this is 1\.0; install"):
+    with pytest.raises(PluginError, match=r"mine: the plugin is written for plugin API 1\.7, this is 1\.1; install"):
         Host.load("spread", [str(file)])
     file.write_text(file.read_text().replace("(1, 7)", "(1, 0)"))
     (row,) = [row for row in Host.load("spread", [str(file)]).list_plugins() if row.name == "mine"]
     assert (row.api, row.origin) == ("1.0", str(file))
+
+
+#: {version: the hooks that it added}. Add a row; never change one.
+ADDED_HOOKS = {
+    (1, 0): "register_strategies register_plugins add_options filter limit gang schedule power speed metrics score "
+    "usage affinity observe",
+    (1, 1): "rebalance",
+}
+
+
+def test_a_new_hook_raises_the_api() -> None:
+    known = {f"swarmlab_{hook}" for version, hooks in ADDED_HOOKS.items() if version <= API for hook in hooks.split()}
+    assert set(HOOK_SPECS) == known, "raise API in swarmlab/plugin/strategy.py, and add a row for that version"
+    assert (
+        f"This page describes API {API[0]}.{API[1]}."
+        in (Path(__file__).parents[2] / "docs/reference/plugin-api.md").read_text()
+    )
 
 
 class Plain(Strategy):
@@ -66,7 +84,7 @@ HEAD = "from swarmlab.plugin import Option, Strategy, hookimpl\n"
         ),
         (
             "class Mine(Strategy):\n    name = 'm'\n    api = (2, 0)\n",
-            "Mine (mine.py, line 2) is written for plugin API 2.0, this is 1.0; install a swarmlab",
+            "Mine (mine.py, line 2) is written for plugin API 2.0, this is 1.1; install a swarmlab",
         ),
         (
             "class Mine(Strategy):\n    name = 'm'\n    async def score(self, group, nodes, view): ...\n",

@@ -68,7 +68,7 @@ def test_no_shipped_strategy_depends_on_the_hash_seed() -> None:
             "hash-seed",
             "decisions: does a set, hash(), a clock, or a random generator other than view.rng decide?",
         ),
-        ("Restless", "calm", "a second rebalance of the same load moves 1 tasks, "),
+        ("Restless", "calm", "the tasks are back where they were, and plan "),
         ("Pusher", "moves-fit", "has no room on"),
     ],
 )
@@ -134,7 +134,7 @@ def test_an_unknown_check_or_strategy_is_named() -> None:
 def test_a_report_names_every_check() -> None:
     report = conformance("spread", cases=1)
     assert [result.check for result in report.results] == list(CHECKS)
-    assert {result.cases for result in report.results} == {len(CORNERS) + 1}
+    assert {result.cases for result in report.results if result.check != "moves-planned"} == {len(CORNERS) + 1}
     with pytest.raises(AssertionError, match="BROKEN   all-placed"):
         assert_conforms(f"{BROKEN}:Lazy", cases=1, checks=["all-placed"])
 

@@ -41,10 +41,10 @@ def _passed(folder: Path) -> str:
 
 def test_the_tests_of_new_files_pass_as_they_are(here: Path) -> None:
     """One of each kind in the same folder."""
-    kinds = ("strategy", "filter", "score", "observe", "queue")
+    kinds = ("strategy", "filter", "score", "rebalance", "affinity", "observe", "queue")
     for kind in kinds:
         assert main(["plugin", "new", f"demo-{kind}", f"--{kind}", "--file"]) == Exit.OK
-    assert _passed(here).startswith(f"{2 * len(kinds)} passed")
+    assert _passed(here).startswith(f"{2 * len(kinds) + 1} passed")
 
 
 @pytest.mark.parametrize("kind", ["strategy", "score"])
@@ -110,7 +110,7 @@ def test_what_is_installed(capsys: pytest.CaptureFixture[str]) -> None:
     rows = {row["name"]: row for row in json.loads(capsys.readouterr().out)}
     assert rows["flapping"]["hooks"] == ["swarmlab_filter"]
     assert rows["rebalance"] | {"hooks": []} == {
-        "name": "rebalance", "kind": "strategy", "api": "1.0", "origin": "swarmlab_strategies", "hooks": [],
+        "name": "rebalance", "kind": "strategy", "api": "1.1", "origin": "swarmlab_strategies", "hooks": [],
         "in_use": False,
     }  # fmt: skip
     assert "rebalance" in rows["rebalance"]["hooks"]

@@ -187,9 +187,9 @@ def test_bad_moves() -> None:
     trigger = Trigger("manual")
     fine = Moves(moves=(Move("t", "n1", "why not"),), bound=1)  # type: ignore[arg-type]
     strategy.moves = fine
-    assert host.rebalance(view, trigger) is fine
+    assert host.rebalance(view, trigger) == fine
     for bad, message in [
-        (None, "gave None, wanted Moves"),
+        (7, "gave of the type int, wanted Moves"),
         (Moves(moves=(Move("new", "n1", ""),)), "moves the task 'new', which is on no node"),  # type: ignore[arg-type]
         (Moves(moves=(Move("gone", "n1", ""),)), "moves the task 'gone'"),  # type: ignore[arg-type]
         (Moves(moves=(Move("t", "n7", ""),)), "to 'n7', which is no node"),  # type: ignore[arg-type]

@@ -202,6 +202,16 @@ def test_swarmlab_usage() -> None:
     assert a_host(third=plugin(usage=lambda: None)).usage(Instant(5)) is None
 
 
+def test_swarmlab_rebalance() -> None:
+    seen = []
+    host = a_host(
+        own=plugin(rebalance=lambda options, nodes, trigger, view: seen.append((options, nodes, trigger, view)))
+    )
+    view = a_view(host)
+    assert host.rebalance(view, Trigger("join")) == Moves()
+    assert seen == [({}, view.nodes, Trigger("join"), view)]
+
+
 def test_swarmlab_observe() -> None:
     decisions: list[tuple[Decision, Mapping[str, Any]]] = []
     own = plugin(
@@ -249,6 +259,7 @@ def test_the_reference_names_each_hook_with_its_signature(hook: str) -> None:
 @pytest.mark.parametrize("hook", HOOKS)
 def test_each_hook_has_a_shipped_plugin(hook: str) -> None:
     files = [*(ROOT / "plugins").glob("*.py"), *(ROOT / "strategies").rglob("*.py")]
+    files += (ROOT / "examples/plugins").glob("*.py")
     trees = (ast.parse(text) for text in map(Path.read_text, files) if hook in text)
     assert hook in {node.name for tree in trees for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)}
 
@@ -324,7 +335,7 @@ def test_a_live_host_places_nothing_when_the_fall_back_fails_too() -> None:
 
 def test_a_live_host_moves_nothing_when_the_strategy_fails() -> None:
     strategy = FixedStrategy()
-    strategy.moves = None
+    strategy.moves = 7
     host = a_host(strategy, strict=False)
     assert host.rebalance(a_view(host), Trigger("manual")) == Moves()
     assert [fault.hook for fault in host.caller.pop_faults()] == ["rebalance"]

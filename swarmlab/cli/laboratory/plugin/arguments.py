@@ -12,6 +12,8 @@ def new_arguments(parser: Parser) -> None:
         ("strategy", "create a placement strategy (default)"),
         ("filter", "create a plugin that excludes nodes"),
         ("score", "create a plugin that scores nodes"),
+        ("rebalance", "create a plugin that moves running tasks"),
+        ("affinity", "create a plugin that keeps tasks together or apart"),
         ("observe", "create a plugin that observes decisions"),
         ("queue", "create a queue, which decides when jobs start"),
     ):
@@ -28,7 +30,7 @@ def new_arguments(parser: Parser) -> None:
 
 def check_arguments(parser: Parser) -> None:
     """For a check that fails, the smallest cluster that shows the fault is printed. A queue is tried on
-    small workloads of jobs.
+    small workloads of jobs. Moves that the rebalancer would refuse are listed as a warning.
     """
     parser.own_exits = {Exit.OK: "all checks passed", Exit.ERROR: "failure, or a check failed"}
     _subject(parser)

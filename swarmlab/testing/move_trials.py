@@ -1,0 +1,100 @@
+"""Trials of strategies and plugins that move tasks: their proposals, and what the planner makes of them."""
+
+import random
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.manager.rebalancer.planner import VettedPlan, plan_moves
+from swarmlab.manager.rebalancer.rules import VettingContext
+from swarmlab.manager.rebalancer.state import RebalancerState
+from swarmlab.plugin import Host, Move, Strategy, Trigger
+from swarmlab.plugin.hosting.registry import MoveProposer
+from swarmlab.testing.cases import Case, Machine, ServiceCase, service_name
+from swarmlab.testing.desk import SchedulerHarness
+
+#: Age of the tasks in a trial, so that neither a guard nor a proposer finds them too young.
+AGE = api.Duration(365 * 24 * api.HOUR)
+#: Uneven clusters in which the obvious move breaks a hard term: that of the moved service, or that of the other one.
+AFFINITY_CORNERS = tuple(
+    Case(
+        (Machine(),) * len(moved),
+        (ServiceCase(count=0, running=moved, affinity=own), ServiceCase(count=0, running=other, affinity=others)),
+    )
+    for moved, own, other, others in (
+        ((4, 0), "service==s1", (1, 0), ""),
+        ((1, 1, 0), "", (4, 4, 0), "service==s0"),
+        ((4, 0), "service!=s1", (0, 1), ""),
+        ((4, 0), "", (0, 1), "service!=s0"),
+    )
+)
+
+
+def plan_rebalance(harness: SchedulerHarness, trigger: Trigger | None = None) -> VettedPlan:
+    """Return the plan that a rebalancer with default settings makes now, with its `moves` and the `refused` ones.
+
+    Nothing moves. The default trigger is that of `rebalance plan`. New tasks stay, so let some time pass first.
+    """
+    context = VettingContext(harness.view, RebalancerState(), trigger or Trigger("manual"), (), harness.now)
+    return plan_moves(context, harness.host, harness.host.registry.find_proposers())
+
+
+def with_affinity(cases: Sequence[Case], rng: random.Random) -> list[Case]:
+    """Return `AFFINITY_CORNERS` and the cases. In each that has several services, one has a term about another."""
+    found = list(AFFINITY_CORNERS)
+    for case in cases:
+        services = list(case.services)
+        if len(services) > 1:
+            owner, other = rng.sample(range(len(services)), 2)
+            term = f"service{rng.choice(('==', '!='))}{service_name(other)}"
+            services[owner] = replace(services[owner], affinity=term)
+        found.append(replace(case, services=tuple(services)))
+    return found
+
+
+def run_placed_tasks(case: Case, host: Host, age: int = 0) -> SchedulerHarness:
+    """Return a harness on which all tasks that could be placed are running, and have that age."""
+    harness = case.desk(host)
+    for task in list(harness.view.tasks()):
+        if task.status.state == api.TaskState.ASSIGNED:
+            harness.report(task.id, api.TaskState.RUNNING)
+    harness.now = api.after(harness.now, age)  # No timer fires: a strategy may request a round every second.
+    return harness
+
+
+def begin_trial(case: Case, host: Host, proposer: MoveProposer) -> SchedulerHarness:
+    """Return the running cluster for `propose_moves`. Checks of strategies have always had new tasks."""
+    return run_placed_tasks(case, host, 0 if isinstance(proposer.source, Strategy) else AGE)
+
+
+def propose_moves(harness: SchedulerHarness, proposer: MoveProposer) -> tuple[Move, ...]:
+    """Return the moves of one proposer, before any guard."""
+    return harness.host.rebalance(harness.seen(), Trigger("manual"), proposer).moves
+
+
+def trace_plugin_moves(case: Case, host: Host) -> list[str]:
+    """Return a line for each move that a plugin proposes on the cluster."""
+    return [
+        f"{proposer.name} moves {move.task} to {move.to}"
+        for proposer in host.registry.proposers
+        if not isinstance(proposer.source, Strategy)
+        for move in propose_moves(begin_trial(case, host, proposer), proposer)
+    ]
+
+
+def describe_refusals(plans: Sequence[tuple[Case, VettedPlan]]) -> list[str]:
+    """Return a warning for each kind of refusal, hard rules first, each with the smallest cluster that has one."""
+    total = sum(len(plan.moves) + len(plan.refused) for _, plan in plans)
+    if not total:
+        return [f"it proposed no move on {len(plans)} clusters, so none was checked"]
+    by_code: dict[str, list[tuple[str, Move]]] = {}
+    for case, plan in plans:
+        for move in plan.refused:
+            by_code.setdefault(move.why.code if isinstance(move.why, api.Reason) else "", []).append((str(case), move))
+    warnings = []
+    for code in sorted(by_code, key=lambda code: (code != "rule", code)):
+        cluster, move = min(by_code[code], key=lambda found: len(found[0]))
+        refused = f"the rebalancer would refuse {len(by_code[code])} of {total} moves"
+        warnings.append(f"{refused}, such as {move.task} to {move.to}: {move.why}\nsmallest case: {cluster}")
+    return [*warnings, "view.movable_tasks() and view.move_targets(task) say what it accepts"] if warnings else []
