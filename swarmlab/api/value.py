@@ -1,7 +1,7 @@
 """The smallest words of the API: base classes, ids, instants and durations, labels, drivers."""
 
 import random
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, ClassVar, Literal, NewType
 
 import msgspec
@@ -64,8 +64,8 @@ PendingCode = Literal[
 ]
 #: Codes for moves that are not made. "policy": the service's labels or mode forbid it. "recent": the task is new, or
 #: its slot was moved recently. "target": the node is gone, accepts no tasks, or is flapping. "placement": the strategy
-#: that places tasks would move it back.
-MoveCode = Literal["policy", "volume", "recent", "budget", "room", "target", "update", "placement", "other"]
+#: that places tasks would move it back. "rule": a hard term, a rule of another pod, or a plugin's filter or limit.
+MoveCode = Literal["policy", "volume", "recent", "budget", "room", "target", "update", "placement", "rule", "other"]
 #: Codes for published ports that refuse or delay clients on a node; `swarmlab.api.relay` has their texts.
 PortCode = Literal[
     "no-task",
@@ -129,13 +129,35 @@ def base36(number: int) -> str:
     return text.lstrip("0") or "0"
 
 
+class OrderedIds(random.Random):
+    """Source for `new_id` whose ids begin, and so sort, as `models` do. All other bits come from `entropy`."""
+
+    #: Half of a short id, so that those differ too.
+    PREFIX_LENGTH = 6
+
+    def __init__(self, models: Iterable[str], entropy: random.Random) -> None:
+        super().__init__(0)
+        self._models, self._entropy = iter(models), entropy
+
+    def random(self) -> float:
+        return self._entropy.random()
+
+    def getrandbits(self, k: int, /) -> int:
+        return self._entropy.getrandbits(k)
+
+    def pop_prefix(self) -> str:
+        """Return the beginning of the next id; empty after the last model."""
+        return next(self._models, "")[: self.PREFIX_LENGTH]
+
+
 def new_id(entropy: random.Random) -> str:
     """Return a random id: 25 characters of base 36, about 129 bits.
 
     17 random bytes with the top bit set have at least 27 digits. The first digit is dropped, since it is not uniformly
     distributed. Source: SwarmKit `identity/randomid.go`.
     """
-    return base36(entropy.getrandbits(136) | 1 << 135)[1 : 1 + ID_LENGTH]
+    prefix = entropy.pop_prefix() if isinstance(entropy, OrderedIds) else ""
+    return prefix + base36(entropy.getrandbits(136) | 1 << 135)[1 + len(prefix) : 1 + ID_LENGTH]
 
 
 #: Nanoseconds since 1970-01-01 UTC; in a simulation, since its start plus an epoch.

@@ -40,6 +40,8 @@ class DaemonConfig(SchedulingConfig, frozen=True, kw_only=True):
     election_ticks: int = 10
     #: None: a random one.
     seed: int | None = None
+    #: In a cluster that has to repeat its decisions: an id that the node's own one sorts like. Otherwise empty.
+    id_model: str = ""
     #: None: there is no metrics server.
     metrics: MetricsConfig | None = None
     #: Address on which published ports are open.

@@ -231,7 +231,9 @@ class Daemon(StackedContext):
             if self.config.standalone:
                 start_state = standalone_start(request, earlier, self.clock(), listen.text, advertise.text)
             else:
-                start_state = first_member_start(request, self.clock(), self.hostname, listen.text, advertise.text)
+                start_state = first_member_start(
+                    request, self.clock(), self.hostname, listen.text, advertise.text, self.config.id_model
+                )
             record = self._new_record(start_state.credentials, listen, advertise, request.advertise_addr)
             await self._begin_swarm(start_state._replace(record=record))
             return api.SwarmInitResponse(record.node_id, record.cluster_id)

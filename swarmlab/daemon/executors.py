@@ -141,7 +141,7 @@ class SimTaskRuntime:
             loop.call_later(max(0, at - context.clock()) / 1e9, lambda: scheduled.action and scheduled.action())
             return scheduled
 
-        rng = derived_rng(context.seed, f"executor/{context.facts.node_id}")
+        rng = derived_rng(context.seed, f"executor/{context.facts.hostname}")
         self._executor = SimExecutor(context.clock, schedule_at, rng, ExecutorModel().of)
         self._executor.connect(context.post)
         self._post = context.post

@@ -14,6 +14,7 @@ import grpc
 from swarmlab import api
 from swarmlab.daemon.config import DaemonConfig
 from swarmlab.daemon.process_context import ManagerContext, ManagerPart, ProcessContext
+from swarmlab.daemon.repeatable_manager import RepeatableManager
 from swarmlab.edges.disk import KeyFile, SqliteRaftStorage, open_keys
 from swarmlab.edges.grpc import health
 from swarmlab.edges.grpc.call_router import CallRouter
@@ -269,7 +270,7 @@ class ManagerRunner(StackedContext):
             stack.callback(timers.close)
             return timers
 
-        return Manager(
+        return (RepeatableManager if config.id_model else Manager)(
             ManagerConfig(
                 seed=process.seed,
                 manager_id=self._membership.security.node_id,

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.api import defaults
 from swarmlab.api.validation import check_cluster_spec
+from swarmlab.api.value import OrderedIds
 from swarmlab.daemon.recovery import issue_credentials
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.new_cluster import create_credentials
@@ -17,9 +18,9 @@ from swarmlab.store import EMPTY, ImmediateProposer, ProposalResult, Snapshot, S
 
 
 def first_member_start(
-    request: api.SwarmInitRequest, now: api.Instant, hostname: str, listen: str, advertise: str
+    request: api.SwarmInitRequest, now: api.Instant, hostname: str, listen: str, advertise: str, id_model: str = ""
 ) -> MemberStart[Credentials]:
-    """Return the start of a new swarm's first manager.
+    """Return the start of a new swarm's first manager. `id_model` is as in `DaemonConfig`.
 
     The first objects are in the initial log, so that a crash never leaves a swarm without its root key.
 
@@ -30,7 +31,10 @@ def first_member_start(
     spec = request.spec
     check_cluster_spec(spec)
     bootstrap, credentials = create_credentials(
-        now, random.SystemRandom(), hostname=hostname, node_cert_expiry=spec.ca_config.node_cert_expiry
+        now,
+        OrderedIds([id_model], random.SystemRandom()),
+        hostname=hostname,
+        node_cert_expiry=spec.ca_config.node_cert_expiry,
     )
     bootstrap = replace(
         bootstrap,

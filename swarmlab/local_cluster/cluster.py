@@ -312,11 +312,13 @@ class EmbeddedCluster(StackedContext):
             wanted = "the number of --managers that it was started with" if count == 1 else "no --managers"
             raise api.StateError(f"{self.state_dir} holds a cluster with other managers, wanted: {wanted}")
         workers = [f"w{number}" for number in range(1, self.config.workers + 1)]
-        return {name: self._create_node(name, api.NodeRole.MANAGER) for name in managers} | {
-            name: self._create_node(name, api.NodeRole.WORKER) for name in workers
-        }
+        # Ties go to the lowest id. A scenario draws these ids for its cluster, and then for its workers.
+        ids = derived_rng(self._seed, "manager@0/requests")
+        models = {name: api.new_id(ids) for name in ("cluster", *workers, *managers)}
+        roles = dict.fromkeys(managers, api.NodeRole.MANAGER) | dict.fromkeys(workers, api.NodeRole.WORKER)
+        return {name: self._create_node(name, role, models[name]) for name, role in roles.items()}
 
-    def _create_node(self, name: str, role: api.NodeRole) -> LocalNode:
+    def _create_node(self, name: str, role: api.NodeRole, id_model: str) -> LocalNode:
         config = DaemonConfig(
             state_dir=self.state_dir / "nodes" / name,
             listen_addr="127.0.0.1:0",
@@ -325,6 +327,7 @@ class EmbeddedCluster(StackedContext):
             sim_gpus=self.config.sim_gpus,
             tick_ms=TICK_MS,
             seed=derived_rng(self._seed, name).getrandbits(63),
+            id_model="" if self.config.seed is None else id_model,
             standalone=name == MANAGER,
             **{name: getattr(self.config, name) for name in SchedulingConfig.__struct_fields__},
         )

@@ -5,6 +5,7 @@ import random
 from collections.abc import Callable, Mapping, Sequence
 
 from swarmlab import api
+from swarmlab.api.value import OrderedIds
 from swarmlab.daemon import Daemon, DaemonConfig
 from swarmlab.daemon.config import resolve_addresses
 from swarmlab.daemon.recovery import issue_credentials
@@ -86,7 +87,7 @@ class LocalNode:
             if record is None or present is None:
                 listen, advertise = resolve_addresses(self.config)
                 record = NodeRecord(
-                    node_id=api.NodeId(api.new_id(random.SystemRandom())),
+                    node_id=api.NodeId(api.new_id(OrderedIds([self.config.id_model], random.SystemRandom()))),
                     cluster_id=cluster.id,
                     listen_addr=listen.text,
                     advertise_addr=advertise.text,
