@@ -277,7 +277,14 @@ class VirtualCluster(VirtualManager):
             self.commit(api.Changes.each(updates))
 
     def run_until_idle(self) -> bool:
-        """Run until nothing is left to do. Return False if a limit ended the simulation before."""
+        """Run until nothing is left to do. Return False if a limit ended the simulation before.
+
+        The regular plans of `rebalance_every` stop: they never end, and are no effect of a change.
+        """
+        if self.rebalancer is not None and any(one.every for one in self.host.registry.proposers):
+            from swarmlab.manager.rebalancer.plan_timing import RebalancerTimer
+
+            self._timers.cancel(self.rebalancer.name, RebalancerTimer.EVERY)
         end = api.after(self.events.now, HORIZON)
         for _ in range(MOST_EVENTS):
             due = self.events.next_due()
