@@ -11,7 +11,7 @@ compare-strategy:
     - pip install --quiet "swarmlab[plots] @ $SWARMLAB"
     - git fetch --quiet origin "$CI_MERGE_REQUEST_TARGET_BRANCH_NAME"
     - >-
-      swarmlab ab --baseline ./mine.py:Mine --baseline-ref FETCH_HEAD --candidate ./mine.py:Mine
+      swarmlab ab --baseline ./mine.py:Mine --baseline-ref FETCH_HEAD --allow-new --candidate ./mine.py:Mine
       --cluster 10x8cpu/32GiB --workload poisson:rate=1/s,span=3m,lifetime=exponential:1m,cpu=choice:0.5:1:2
       --gate 'imbalance_cpu <= +20%' --gate 'pending_p99 <= +5' --html report.html --junit report.xml --markdown report.md
   allow_failure:

@@ -9,7 +9,8 @@ from swarmlab import api
 from swarmlab.api.quantities import parse_duration
 from swarmlab.experiment.ab.trial_folder import load_runs
 from swarmlab.experiment.runs import CandidateLimits, Run, RunResult, parse_preemption_cost
-from swarmlab.experiment.simulate import simulate
+from swarmlab.experiment.simulate import check_move_settings, simulate
+from swarmlab.manager.move_obstacles import SETTING_PREFIX
 from swarmlab.plugin import ClusterView, Group, NodeTable, Scores, Strategy, Turn, hookimpl
 from swarmlab.plugin.hosting.hook_implementations import hooks_of
 from swarmlab.plugin.hosting.validation import validate_strategy_class
@@ -28,6 +29,7 @@ def run_workload(
     cluster: str = "",
     strategy: str | type[Strategy] | ScoreFunction = "spread",
     *,
+    rebalance: str = "",
     parameters: Mapping[str, Any] | None = None,
     plugins: Sequence[str] = (),
     queue: str | type | QueueFunction | None = "",
@@ -41,6 +43,7 @@ def run_workload(
 
     `strategy` is a name, a class, or a function `score(group, nodes, view)`. `queue` is a name, a file, a
     function of a turn, or a class with the method `swarmlab_schedule`. `parameters` are the values of `--set`.
+    `rebalance` is the name or file of the strategy that moves tasks.
 
     Raises:
         NotFound: A file does not exist.
@@ -53,7 +56,8 @@ def run_workload(
         workload=os.fspath(workload),
         cluster=cluster,
         strategy=chosen if isinstance(chosen, str) else chosen.name,
-        parameters={name: str(value) for name, value in (parameters or {}).items()},
+        rebalance=rebalance,
+        parameters={name: _to_text(name, value) for name, value in (parameters or {}).items()},
         plugins=tuple(plugins),
         queue=queue if isinstance(queue, str) else queue.__name__ if isinstance(queue, type) else _QUEUE_NAME,
         preemption_cost=parse_preemption_cost(preemption_cost),
@@ -64,7 +68,14 @@ def run_workload(
         limits=CandidateLimits(in_process=True),
     )
     plugin = None if isinstance(queue, str) else _to_plugin(queue)
-    return simulate(run, strategy=None if isinstance(chosen, str) else chosen, queue=plugin)
+    own = None if isinstance(chosen, str) else chosen
+    check_move_settings(run, own, plugin)
+    return simulate(run, strategy=own, queue=plugin)
+
+
+def _to_text(name: str, value: object) -> str:
+    """Return a parameter as `--set` has it."""
+    return str(value).lower() if isinstance(value, bool) and name.startswith(SETTING_PREFIX) else str(value)
 
 
 def _to_plugin(given: type | QueueFunction) -> object:

@@ -28,6 +28,7 @@ import msgspec
 from swarmlab import api
 from swarmlab.experiment.measures import better_direction
 from swarmlab.experiment.runs import JobClassResult, Run, RunNode, RunResult, UserResult
+from swarmlab.manager.move_obstacles import MoveObstacles
 from swarmlab.plugin import JobPeriod, JobResult
 from swarmlab.plugin.hosting.loading import is_file
 from swarmlab.traces.sources import path_of
@@ -65,6 +66,7 @@ class Manifest(api.Value, frozen=True, kw_only=True):
     log_sha256: str
     done: float = 1.0
     notes: tuple[str, ...] = ()
+    held_back: MoveObstacles = MoveObstacles()
     rejected_jobs: tuple[str, ...] = ()
     job_models: Mapping[str, str] | None = None
 
@@ -107,6 +109,7 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
             log_sha256=outcome.log_sha256,
             done=outcome.done,
             notes=outcome.notes,
+            held_back=outcome.held_back,
             rejected_jobs=outcome.rejected_jobs,
             job_models=outcome.job_models,
         )
@@ -162,6 +165,7 @@ def load(directory: Path) -> RunResult:
             # Earlier versions have numbered the columns.
             heat_nodes=tuple(heat_nodes) if (directory / _NODE_IDS).exists() else (),
             notes=manifest.notes,
+            held_back=manifest.held_back,
             rejected_jobs=manifest.rejected_jobs,
             job_models=manifest.job_models,
             done=manifest.done,
@@ -200,7 +204,7 @@ def _versions() -> Iterable[tuple[str, str]]:
 def _inputs(run: Run) -> dict[str, str]:
     """Return {file: hash} for all files of the run: traces, scenarios, strategies, plugins."""
     # A name such as "spread" is not a file, even if a directory has the same name.
-    code = filter(is_file, (run.strategy, run.queue, *run.plugins))
+    code = filter(is_file, (*run.strategies, run.queue, *run.plugins))
     words = [*re.split(r"\s*\|\s*|\s+\+\s+", f"{run.workload} + {run.cluster}"), *code]
     found: dict[str, str] = {}
     for word in words:

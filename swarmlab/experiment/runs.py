@@ -1,6 +1,6 @@
 """Arms, settings and results of runs."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Literal, NamedTuple
 
@@ -8,6 +8,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.manager.move_obstacles import MoveObstacles
 from swarmlab.metrics.arm_sample import ArmSample
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult
 
@@ -62,7 +63,9 @@ class Run(api.Value, frozen=True, kw_only=True):
     #: Value of `--workload`: a trace, a generator, or a scenario file (*.yml) with its own cluster.
     workload: str
     strategy: str
-    #: Parameters of the strategy, and of plugins as PLUGIN.KEY.
+    #: Name or file of the strategy that moves tasks; empty: `strategy`, if it does.
+    rebalance: str = ""
+    #: Parameters of the strategy, of plugins as PLUGIN.KEY, and of the rebalancer as rebalancer.KEY.
     parameters: Mapping[str, str] = field(default_factory=dict)
     plugins: tuple[str, ...] = ()
     #: Name or file of the queue of jobs; empty: each job starts as soon as it fits.
@@ -88,6 +91,11 @@ class Run(api.Value, frozen=True, kw_only=True):
     #: Record `RunResult.samples`, and `RunResult.scene`. Neither changes a decision or a metric.
     samples: bool = False
     scene: bool = False
+
+    @property
+    def strategies(self) -> tuple[str, ...]:
+        """The strategy that places tasks, and the one that moves them if the run names one."""
+        return (self.strategy, self.rebalance) if self.rebalance else (self.strategy,)
 
     @property
     def decision_seed(self) -> int:
@@ -172,6 +180,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     scene: RunScene | None = None
     #: Notes on the validity of the metrics, such as tasks that fit on no machine.
     notes: tuple[str, ...] = ()
+    #: What held back its moves. The notes name that, too.
+    held_back: MoveObstacles = MoveObstacles()
     #: The inputs that the queue or the reader of the site ignores. The notes name them, too.
     unmodelled: tuple[str, ...] = ()
     #: Completed share of the run; below 1 after an interruption.
@@ -219,6 +229,8 @@ class Arm(api.Value, frozen=True, kw_only=True):
     #: Name in reports, unique in the experiment.
     name: str = ""
     strategy: str
+    #: As in `Run`.
+    rebalance: str = ""
     parameters: Mapping[str, str] = field(default_factory=dict)
     plugins: tuple[str, ...] = ()
     queue: str = ""
@@ -237,6 +249,7 @@ class Arm(api.Value, frozen=True, kw_only=True):
             setting,
             cluster=self.cluster or setting.cluster,
             strategy=self.strategy,
+            rebalance=self.rebalance,
             parameters=self.parameters,
             plugins=self.plugins,
             queue=self.queue,
@@ -250,11 +263,11 @@ def is_about_site(arms: Sequence[Arm]) -> bool:
     return arms[0].is_site_model or any(arm.cluster for arm in arms)
 
 
-def name_arms(arms: Iterable[Arm]) -> tuple[Arm, ...]:
-    """Return the arms with unique names: strategy, version, and the queues, clusters and settings that differ.
+def name_arms(arms: Iterable[Arm], moving_plugins: Collection[str] = ()) -> tuple[Arm, ...]:
+    """Name each arm uniquely: strategy, version, and the rebalancers, queues, clusters and settings that differ.
 
     If the strategies are equal and the queues are not, the queue stands in place of the strategy. So it does
-    in a question about a site.
+    in a question about a site. Of the plugins only `moving_plugins` count, since scripts read the names of the others.
     """
     arms = tuple(arms)
     common = {
@@ -268,6 +281,10 @@ def name_arms(arms: Iterable[Arm]) -> tuple[Arm, ...]:
             own.append(f"on {arm.cluster if arm.cluster[0].isdecimal() else Path(arm.cluster).name}")
         if arm.queue and (is_about_site(arms) or any(other.queue != arm.queue for other in arms)):
             words = [*(words if any(other.strategy != arm.strategy for other in arms) else ()), _short(arm.queue)]
+        if arm.rebalance and any(other.rebalance != arm.rebalance for other in arms):
+            words.append(f"+ {_short(arm.rebalance)}")
+        plugins = [_short(one) for one in arm.plugins if any(one not in other.plugins for other in arms)]
+        words += [f"+ {one}" for one in plugins if one in moving_plugins]
         name = " ".join([" ".join(words) + (f"@{arm.ref}" if arm.ref else ""), *own])
         taken = {other.name for other in named}
         number = 2

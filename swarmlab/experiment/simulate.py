@@ -27,6 +27,7 @@ from swarmlab.experiment.job_metrics import (
     with_plugin_metrics,
 )
 from swarmlab.experiment.job_outcomes import class_results, pending_share, unfinished_metrics, unserved_share
+from swarmlab.experiment.move_settings import can_move, refuse_unused_settings
 from swarmlab.experiment.players.admission import find_rejected
 from swarmlab.experiment.players.elastic_work import ElasticJobs
 from swarmlab.experiment.players.job_gate import describe_missing
@@ -38,7 +39,8 @@ from swarmlab.experiment.recorded_waits import recorded_wait_notes
 from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ClusterSample, RunMetrics
 from swarmlab.experiment.runs import Interrupted, Run, RunResult
-from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, load_simulation_host
+from swarmlab.manager.move_obstacles import SETTING_PREFIX, ObstacleCounter
+from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, find_settings, load_simulation_host
 from swarmlab.manager.task_states import is_live
 from swarmlab.metrics.quality import percentile
 from swarmlab.plugin import Group, Host, Strategy, with_default_plugins
@@ -58,7 +60,7 @@ from swarmlab.traces.elastic_jobs import find_elastic_jobs
 from swarmlab.traces.log_beginning import earlier_period
 from swarmlab.traces.machines import SLURM_SITE
 from swarmlab.traces.sources import as_pool, is_scenario, open_machines, open_trace
-from swarmlab.traces.trace import NO_JOB, ONLY_FOR_QUEUES, amounts, describe_late_start, report_notes
+from swarmlab.traces.trace import NO_JOB, ONLY_FOR_QUEUES, amounts, describe_late_start, is_service, report_notes
 
 if TYPE_CHECKING:
     from swarmlab.experiment.scene_observer import SceneObserver
@@ -68,7 +70,8 @@ if TYPE_CHECKING:
 class DecisionLog:
     """Collects decisions, and writes them to `path` if given. The file is compressed if its name ends in ".gz"."""
 
-    def __init__(self, path: Path | None = None) -> None:
+    def __init__(self, path: Path | None = None, warmup: int = 0) -> None:
+        self.obstacles = ObstacleCounter(warmup)
         self._hash = hashlib.sha256()
         self._raw: IO[bytes] | None = None if path is None else path.open("wb")
         self._file = self._raw
@@ -84,6 +87,7 @@ class DecisionLog:
         if self._is_closed:
             return
         self.counts[event] = self.counts.get(event, 0) + 1
+        self.obstacles.on_record(at, event, fields)
         line = encode_log_line(at, component, event, fields) + b"\n"
         self._hash.update(line)
         if self._file is not None:
@@ -151,14 +155,31 @@ def simulate(
 @contextmanager
 def open_host(run: Run, strategy: type[Strategy] | None = None, queue: object = None) -> Iterator[Host]:
     """Load the strategy, the plugins and the queue of a run, within its limits. The arguments are as for `simulate`."""
-    specs = [run.strategy, *with_default_plugins(run.plugins), *queue_specs(run.queue)]
+    specs = [*run.strategies, *with_default_plugins(run.plugins), *queue_specs(run.queue)]
     with open_catalog(specs, run.limits) as catalog:
         if queue is not None:
             own = dict.fromkeys(queue_specs(run.queue), (queue, ""))
             catalog = replace(catalog, plugins=Offers({**raw_offers(catalog.plugins), **own}, "plugin"))
         yield load_simulation_host(
-            strategy or run.strategy, run.plugins, run.parameters, queue=run.queue, regret=run.regret, catalog=catalog
+            strategy or run.strategy,
+            run.plugins,
+            run.parameters,
+            queue=run.queue,
+            rebalance=run.rebalance,
+            regret=run.regret,
+            catalog=catalog,
         )
+
+
+def check_move_settings(run: Run, strategy: type[Strategy] | None = None, queue: object = None) -> None:
+    """Raise InvalidSpec if a setting of the rebalancer is wrong or has no effect. The arguments are as for `simulate`.
+
+    `simulate` accepts settings without an effect, since the arms of a comparison share theirs.
+    """
+    if any(key.startswith(SETTING_PREFIX) for key in run.parameters):
+        with open_host(run, strategy, queue) as host:
+            if not can_move(host, settings := find_settings(run.parameters, host)):
+                refuse_unused_settings(settings, host.strategy.name, [run.workload])
 
 
 def simulate_trace(
@@ -190,7 +211,7 @@ def simulate_trace(
     log_start = api.Instant(api.seconds(date)) if isinstance(date, int | float) and 0 <= date < 2**32 else EPOCH
     host.run_facts = RunFacts(run.decision_seed, EPOCH, log_start)
     scene = _scene_observer(run, of_scenario=False) if run.scene and not trace.jobs else None
-    decision_log, spans = DecisionLog(log), list[int]()
+    decision_log, spans = DecisionLog(log, run.warmup), list[int]()
     # With a long queue, most of the work comes after the planned end.
     counts_starts = bool(trace.jobs) and not run.horizon
     done = 0.0
@@ -214,6 +235,8 @@ def simulate_trace(
             hours = {**hours, "unserved_time": unserved_share(trace, player.progress.times, cluster.elapsed, boot_time)}
         more = {**hours, "rejected": int(prepared.rejected.sum()) / int(prepared.arrives.sum()), **times}
         result = metrics.result(decision_log.sha256, more, [*prepared.notes, *_idle_notes(run, player, cluster)], done)
+        held_back = decision_log.obstacles.finish(cluster.view, cluster.elapsed)
+        result = replace(result, held_back=held_back, notes=(*held_back.to_notes(), *result.notes))
         result = _with_work(replace(result, scene=scene.finish() if scene else None), trace, player, cluster)
         measured = with_plugin_metrics(result.metrics, host, result.jobs, result.periods, node_periods)
         result = replace(result, metrics=measured, job_models=_hash_job_models(run, host))
@@ -266,6 +289,10 @@ def _prepare(
     notes = [*notes, *check_machines(machines, host)]
     if not trace.jobs and (what := _what_needs_jobs(run, host, has_meter=is_metered(machines))):
         raise api.InvalidSpec(f"{trace.name} has no jobs for {what}, wanted: a log of jobs, or the step `| jobs`")
+    if (run.rebalance or find_settings(run.parameters, host)) and not any(map(is_service, trace.kinds)):
+        raise api.InvalidSpec(
+            f"{trace.name} has no replicas for the rebalancer to move, wanted: services, or the step `| services`"
+        )
     specs = [task_spec(kind) for kind in trace.kinds]
     own_machines = tuple(machines) == trace.machines
     nodes = _nodes(machines, trace.events if own_machines else (), run.decision_seed)
@@ -479,11 +506,21 @@ def simulate_scenario(
             observer(cluster, end)
 
     try:
-        summary = play_scenario(scenario, host, run.workload, run.decision_seed, log, progress=progress, follow=follow)
+        summary = play_scenario(
+            scenario,
+            host,
+            run.workload,
+            run.decision_seed,
+            log,
+            progress=progress,
+            follow=follow,
+            settings=find_settings(run.parameters, host),
+            warmup=run.warmup,
+        )
     except LimitExceeded as error:
         raise _with_decision(error, describe_waiting(observed[0][0])) from error
     if run.regret:
         summary = replace(summary, regret=Regret.of(run.regret, host.evaluator.proofs))
     more = {"unmet": float(len(summary.failures)), "unfinished": pending_share(observed[0][0].view)}
-    result = observed[0][1].result(summary.log_sha256, more, summary.failures)
-    return replace(result, scene=scene.finish() if scene else None), summary
+    result = observed[0][1].result(summary.log_sha256, more, (*summary.held_back.to_notes(), *summary.failures))
+    return replace(result, held_back=summary.held_back, scene=scene.finish() if scene else None), summary

@@ -13,13 +13,15 @@ import subprocess
 import sys
 import tomllib
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.runs import FailedRun, Run, RunResult
+from swarmlab.experiment.runs import Arm, CandidateLimits, FailedRun, Run, RunResult
 from swarmlab.plugin.hosting.loading import is_file, split_spec
 from swarmlab.process.function_process import FunctionProcess
 
@@ -45,9 +47,24 @@ class CodeVersion(api.Value, frozen=True, kw_only=True):
         return replace(
             run,
             strategy=self._file_at_commit(run.strategy),
+            rebalance=self._file_at_commit(run.rebalance),
             queue=self._file_at_commit(run.queue),
             plugins=tuple(map(self._file_at_commit, run.plugins)),
         )
+
+    def find_missing(self, arm: Arm, limits: CandidateLimits) -> str:
+        """Return which file, class or name of the arm the commit lacks; empty if it has all."""
+        probe = Run(workload="poisson:tasks=1", cluster="1x1cpu/2GiB", strategy="", limits=limits)
+        try:
+            run = self.run(arm.run(probe, 0))
+        except api.NotFound as error:
+            return str(error)
+        if limits.confined and self.python:
+            return ""  # `simulate_in` refuses such a run.
+        with closing(FunctionProcess(_PROGRAM, "run_simulation", self.python)) as process:
+            kind, _, text = str(_call(process, run).get("error", "")).partition(": ")
+        name = text.partition(": ")[0].removeprefix(f"{self.folder}/")
+        return f"{name} does not exist at {self.ref}" if kind == api.UnknownPlugin.__name__ else ""
 
     def _file_at_commit(self, spec: str) -> str:
         if not is_file(spec) or Path(spec).is_absolute():
@@ -123,13 +140,21 @@ def simulate_in(python: str, run: Run) -> RunResult | FailedRun:
         raise api.Unsupported("a confined run needs the current version of the code, wanted: no other commit")
     if python not in _processes:
         _processes[python] = FunctionProcess(_PROGRAM, "run_simulation", python)
-    try:
-        response = _processes[python].call(msgspec.json.encode(run).decode())
-    except EOFError as error:
-        raise api.SwarmlabError(f"the process of the other version {str(error).removeprefix('it ')}") from error
+    response = _call(_processes[python], run)
     if "error" in response:
         return msgspec.convert(response, FailedRun)
-    return msgspec.convert(response["outcome"], RunResult)
+    result = msgspec.convert(response["outcome"], RunResult)
+    if result.run.rebalance != run.rebalance:
+        error = f"the other version of swarmlab ignores --rebalance {run.rebalance}, wanted: a later one"
+        return FailedRun(error=error, hopeless=True)
+    return result
+
+
+def _call(process: FunctionProcess, run: Run) -> Any:
+    try:
+        return process.call(msgspec.json.encode(run).decode())
+    except EOFError as error:
+        raise api.SwarmlabError(f"the process of the other version {str(error).removeprefix('it ')}") from error
 
 
 def _git(*words: str, wanted: str) -> str:

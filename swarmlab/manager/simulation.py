@@ -4,14 +4,16 @@
 resources of one machine. Metrics and samples read all three as an `ObservedCluster`, so they need no run of their own.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Protocol
 
 from swarmlab import api
 from swarmlab.component.virtual_time import EventQueue
+from swarmlab.manager.move_obstacles import SETTING_PREFIX
 from swarmlab.manager.scheduler.columns.node_columns import NodeColumns
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Catalog, Host, Strategy, with_default_plugins
+from swarmlab.plugin.hosting.registry import check_rebalance_strategy
 from swarmlab.plugin.hosting.validation import require_decisions
 from swarmlab.store import Committed, Snapshot
 
@@ -87,22 +89,43 @@ def load_simulation_host(
     parameters: Mapping[str, str] | None = None,
     *,
     queue: str = "",
+    rebalance: str = "",
     regret: str = "",
     catalog: Catalog | None = None,
 ) -> Host:
     """Return a host with the default plugins, in which each failure ends the run. Raises PluginError.
 
-    `regret` is an objective of the strategy "optimal", which then evaluates plans. The rest is as for `Host.load`.
+    `rebalance` is the strategy that moves tasks. `regret` is an objective of the strategy "optimal", which then
+    evaluates plans. Settings of the rebalancer among `parameters` are skipped. The rest is as for `Host.load`.
     """
-    host = Host.load(
-        strategy,
-        with_default_plugins(plugins),
-        parameters=dict(parameters or {}),
-        strict=True,
-        queue=queue,
-        catalog=catalog,
-        yardstick="optimal" if regret else "",
-        measure={"objective": regret} if regret else {},
-    )
+    given = parameters or {}
+
+    def load(options: Collection[str]) -> Host:
+        return Host.load(
+            strategy,
+            with_default_plugins(plugins),
+            {key: text for key, text in given.items() if key in options or not key.startswith(SETTING_PREFIX)},
+            strict=True,
+            queue=queue,
+            mover=rebalance,
+            catalog=catalog,
+            yardstick="optimal" if regret else "",
+            measure={"objective": regret} if regret else {},
+        )
+
+    host = load(())
+    if any(key.startswith(SETTING_PREFIX) and key in host.hooks.options for key in given):
+        host = load(host.hooks.options)  # A plugin with the name "rebalancer" keeps its options.
+    if rebalance and host.registry.rebalance_strategy is None:
+        check_rebalance_strategy(host.strategy, host.strategy)
     require_decisions(host.strategy, has_scorers=bool(host.hooks.scorers))
     return host
+
+
+def find_settings(parameters: Mapping[str, str], host: Host) -> dict[str, str]:
+    """Return {setting of the rebalancer: text}. A plugin with the name "rebalancer" keeps its options."""
+    return {
+        key.removeprefix(SETTING_PREFIX): text
+        for key, text in parameters.items()
+        if key.startswith(SETTING_PREFIX) and key not in host.hooks.options
+    }

@@ -233,3 +233,38 @@ def test_the_action_leaves_the_python_of_later_steps(tmp_path: Path) -> None:
         (tmp_path / name).chmod(0o700)
     script = steps["compare"]["run"].replace("${{ steps.python.outputs.python-path }}", str(tmp_path / "python"))
     assert subprocess.run(["sh", "-c", script], capture_output=True, check=True).stdout == b"found\n"
+
+
+@pytest.mark.parametrize(
+    ("committed", "arguments", "missing"),
+    [
+        (None, "", "file ./mine.py"),
+        (STRATEGIES.replace("Packed", "Other"), "", "mine.py:Packed"),
+        (STRATEGIES, "--plugin ./still.py", "file ./still.py"),
+        (STRATEGIES, "", ""),
+    ],
+    ids=["file", "class", "plugin", "nothing"],
+)
+def test_a_pull_request_that_adds_code_passes_with_a_notice(
+    step, env, tmp_path, monkeypatch, capfd, committed, arguments, missing
+):
+    """The gate demands a gain, which only a comparison with an earlier version can show."""
+    monkeypatch.setenv("PATH", f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}")
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    for name in ("GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.chdir(tmp_path)
+    if committed:
+        Path("mine.py").write_text(committed)
+    for words in ("init -q", "add .", "commit -qm one"):
+        subprocess.run(["git", "-c", "user.name=a", "-c", "user.email=a@b", *words.split()], check=True)
+    Path("mine.py").write_text(STRATEGIES)
+    Path("still.py").write_text("from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_rebalance(view): pass\n")
+    env |= {"AB_CANDIDATE": "./mine.py:Packed", "AB_BASELINE_REF": "HEAD", "AB_GATES": "packing >= +5%"}
+    assert step.main(env | {"AB_ARGUMENTS": f"--jobs 1 {arguments}"}) == (0 if missing else 1)
+    notices = [line for line in capfd.readouterr().out.splitlines() if line.startswith("::notice")]
+    assert [line.rpartition(": ")[2] for line in notices] == [f"{missing} does not exist at HEAD."] * bool(missing)
+    assert ("any verdict passes" in Path(env["GITHUB_STEP_SUMMARY"]).read_text()) == bool(missing)
+    if not committed:
+        Path("mine.py").write_text("1 / 0")
+        assert step.main(env) == 7, "new code has to work"

@@ -41,6 +41,8 @@ def command(env: Mapping[str, str], folder: Path) -> list[str]:
         words += [flag, value] if value and flag not in given else []
     for gate in filter(None, map(str.strip, env.get("AB_GATES", "").splitlines())):
         words += ["--gate", gate]
+    if "--baseline-ref" in {*words, *given} and "--allow-new" not in given:
+        words.append("--allow-new")
     words += arguments
     for flag, name in (("markdown", "md"), ("html", "html"), ("junit", "xml"), ("json", "json")):
         words += [f"--{flag}", str(folder / f"report.{name}")]
@@ -55,7 +57,10 @@ def main(env: Mapping[str, str]) -> int:
     if not report.is_file():
         print(f"::error title=swarmlab ab::There is no report; swarmlab ab ended with {code}.")
         return code or 1
-    verdict = json.loads((folder / "report.json").read_text(encoding="utf-8"))["verdict"]
+    result = json.loads((folder / "report.json").read_text(encoding="utf-8"))
+    verdict = result["verdict"]
+    if missing := result.get("reports", [result])[0].get("plan", {}).get("missing"):
+        print(f"::notice title=swarmlab ab::There is no earlier version to compare with: {missing}.")
     artifact = artifact_name(env.get("AB_NAME", ""), folder)
     _append(env.get("GITHUB_OUTPUT"), f"verdict={verdict}\nfolder={folder}\nartifact={artifact}\n")
     text = with_marker(report.read_text(encoding="utf-8"), env.get("AB_NAME", ""))

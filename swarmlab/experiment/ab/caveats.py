@@ -1,6 +1,7 @@
 """Finds large losses that a verdict does not reflect: in a tail, for a user, or for a class of jobs.
 
-It also finds what weakens the comparison itself: arms under different models of jobs, and a workload that does not fit.
+It also finds what weakens the comparison itself: arms under different models of jobs, a workload that does not fit, and
+moves that were held back.
 """
 
 import math
@@ -11,6 +12,7 @@ from swarmlab.experiment.ab.comparison import SAME, WORSE, Comparison, MetricCha
 from swarmlab.experiment.ab.summary import describe_change, format_amount
 from swarmlab.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, metric_info, prices_of_sizes
 from swarmlab.experiment.runs import JobClassResult, RunResult
+from swarmlab.manager.move_obstacles import MoveObstacles
 
 #: Results of (baseline, candidate) for each seed.
 RunPairs: TypeAlias = Sequence[tuple[RunResult, RunResult]]
@@ -73,6 +75,17 @@ def describe_setting(pairs: RunPairs) -> Iterator[str]:
     share = sum(min(run.metrics.get("rejected", 0.0) for run in pair) for pair in pairs) / len(pairs)
     if share > _MOST_REJECTED:
         yield f"this says little, since {100 * share:.3g} % of the tasks fit on no machine"
+
+
+def describe_obstacles(arm: str, runs: Sequence[RunResult]) -> Iterator[str]:
+    """Yield a clause if the rebalancer of an arm was halted, and one if a budget held back its moves."""
+    halts = [run.held_back for run in runs if run.held_back.halt]
+    spent = [run.held_back.budgets for run in runs if run.held_back.budgets]
+    budgets = MoveObstacles(budgets=dict(sorted(pair for one in spent for pair in one.items())))
+    for count, clause in (len(halts), halts and halts[0].describe_halt()), (len(spent), budgets.describe_budgets()):
+        if count:
+            seeds = f"at {count} of {len(runs)} seeds " if count < len(runs) else ""
+            yield f"{seeds}{arm} {clause}"
 
 
 def _is_much_worse(effect: MetricChange, pairs: RunPairs) -> bool:

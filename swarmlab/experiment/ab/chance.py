@@ -23,7 +23,7 @@ def find_chance(run: Run) -> str:
     """
     if run.strategy == "random":
         return "the strategy random"
-    specs = (run.strategy, *queue_specs(run.queue), *run.plugins)
+    specs = (*run.strategies, *queue_specs(run.queue), *run.plugins)
     paths = [Path(split_spec(spec)[0]) for spec in specs if is_file(spec)]
     paths += _installed_files([spec for spec in specs if not is_file(spec)])
     for path in paths:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.ab.caveats import describe_setting, find_caveats
+from swarmlab.experiment.ab.caveats import describe_obstacles, describe_setting, find_caveats
 from swarmlab.experiment.ab.chance import find_chance
 from swarmlab.experiment.ab.comparison import (
     BETTER,
@@ -32,6 +32,7 @@ from swarmlab.experiment.backends import Backend, RunJob
 from swarmlab.experiment.measures import ADVISORY, find_metric
 from swarmlab.experiment.paired_runs import PairedRuns
 from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult, is_about_site
+from swarmlab.manager.move_obstacles import MoveObstacles
 
 if TYPE_CHECKING:
     from swarmlab.experiment.versions import CodeVersion
@@ -56,8 +57,10 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     #: All seeds run the same recorded tasks. They show the chance within a run, which decides the verdict, but not how
     #: the result varies with the workload. See `has_intervals`.
     same_tasks: bool = False
-    #: Arms whose strategy can move running tasks.
+    #: Arms that can move running tasks.
     rebalancing_arms: tuple[str, ...] = ()
+    #: What the commit of the baseline lacks, if it runs the current code for that reason.
+    missing: str = ""
 
     @property
     def has_intervals(self) -> bool:
@@ -88,6 +91,7 @@ class SeedMetrics(api.Value, frozen=True, kw_only=True):
     arm: str
     seed: int
     metrics: Mapping[str, float]
+    held_back: MoveObstacles = MoveObstacles()
 
 
 def worst_verdict(verdicts: Iterable[str]) -> str:
@@ -258,7 +262,10 @@ class Trial:
             ),
             runs=tuple(
                 SeedMetrics(
-                    arm=arm.name, seed=seed, metrics=_comparable_metrics(run) | self._wait_metrics(arm.name, seed)
+                    arm=arm.name,
+                    seed=seed,
+                    metrics=_comparable_metrics(run) | self._wait_metrics(arm.name, seed),
+                    held_back=run.held_back,
                 )
                 for arm in plan.arms
                 for seed, run in self.outcomes(arm.name).items()
@@ -281,7 +288,9 @@ class Trial:
         found: dict[str, list[str]] = {}
         for arm in self.plan.arms:
             for seed, run in list(self.outcomes(arm.name).items())[:1]:
-                for note in run.notes:
+                # The first sentence has the halts and budgets of all seeds.
+                caveats = set(replace(run.held_back, refused={}, is_cut_off=False).to_notes())
+                for note in (note for note in run.notes if note not in caveats):
                     found.setdefault(f"at seed {seed}: {note}", []).append(arm.name)
         if is_about_site(self.plan.arms):  # There are many notes, and the names are long.
             found = {note: ["All arms"] if len(arms) == len(self._arms) else arms for note, arms in found.items()}
@@ -307,7 +316,14 @@ class Trial:
             ),
         )
         runs = list(pairs.values())
-        comparison = replace(comparison, caveats=(*describe_setting(runs), *find_caveats(comparison, runs)))
+        held_back = (
+            *describe_obstacles(candidate.name, [new for _, new in runs]),
+            *describe_obstacles(baseline.name, [old for old, _ in runs]),
+        )
+        comparison = replace(comparison, caveats=(*held_back, *describe_setting(runs), *find_caveats(comparison, runs)))
+        if self.plan.missing:
+            caveat = f"{self.plan.missing}, so the baseline ran the working copy, and any verdict passes"
+            comparison = replace(comparison, caveats=(caveat, *comparison.caveats))
         is_site = baseline.is_site_model and candidate.is_site_model
         if is_site and runs and (caveat := describe_blind_spot(*runs[0], is_identical=comparison.identical)):
             comparison = replace(comparison, caveats=(caveat, *comparison.caveats))

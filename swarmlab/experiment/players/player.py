@@ -10,6 +10,7 @@ from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.component import Component, Effect, Event, Propose, TimerFired
+from swarmlab.experiment.move_settings import can_move
 from swarmlab.experiment.players.elastic_player import ElasticTracePlayer
 from swarmlab.experiment.players.elastic_pool import ElasticPoolCluster, ElasticPoolPlayer
 from swarmlab.experiment.players.elastic_work import ElasticJobs
@@ -19,7 +20,7 @@ from swarmlab.experiment.players.work_progress import WorkProgress
 from swarmlab.experiment.power.machine_labels import is_metered
 from swarmlab.experiment.run_metrics import RunMetrics
 from swarmlab.experiment.runs import Run
-from swarmlab.manager.simulation import CommittingCluster, ObservedCluster
+from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, find_settings
 from swarmlab.manager.virtual_cluster import Recorder, found_virtual_cluster
 from swarmlab.plugin import Host
 from swarmlab.traces import Trace, TraceMachine
@@ -89,6 +90,7 @@ def create_player(
         metrics = measure(pool)
         play = PoolPlayer if prepared.elastic is None else partial(ElasticPoolPlayer, prepared.elastic)
         return pool, play(run, pool, prepared.rejected, metrics, on_record, spans), metrics
+    settings = find_settings(run.parameters, host)
     cluster = found_virtual_cluster(
         run.decision_seed,
         host,
@@ -96,6 +98,7 @@ def create_player(
         on_record,
         lambda scheduler: TimedComponent(scheduler, spans, debounces=not trace.jobs),
         exact=bool(trace.jobs),
+        settings=settings if can_move(host, settings) else None,
     )
     metrics = measure(cluster)
     cluster.subscribe(metrics.on_commit)

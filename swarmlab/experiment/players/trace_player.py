@@ -183,7 +183,7 @@ class TracePlayer:
         host = self._control_plane.host
         if self._trace.jobs or ((host.reads_run_times or self._control_plane.is_metered) and not self._pending):
             return end
-        if end > limit or not (self._pending or host.registry.proposers):
+        if end > limit or not (self._pending or self._control_plane.rebalancer is not None):
             return max(end, limit)
         start = self._control_plane.events.start
         period = min(self._period, REPORT_PERIOD) if 0 < self._pending <= LONG_QUEUE else self._period

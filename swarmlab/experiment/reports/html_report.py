@@ -88,6 +88,12 @@ def sweep_html(sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, 
     )
     body = [
         f"<h1>{escape(title)}: {_verdict_html(sweep.verdict)}</h1>",
+        *(
+            f"<p>On {escape(name)}: {escape(comparison.summary)}</p>"
+            for name, report in zip(sweep.workloads, sweep.reports, strict=True)
+            if any(run.held_back.halt or run.held_back.budgets for run in report.runs)
+            for comparison in report.comparisons
+        ),
         "<p class=note>The worst verdict counts. Each workload is a comparison with its own confidence.</p>",
         _plot(run_charts.sweep_charts(sweep)),
         f"<div class=table><table><tr><th>metric<th>candidate<th>workload{_FIGURES}{cells}</table></div>",

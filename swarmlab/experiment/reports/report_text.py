@@ -188,6 +188,7 @@ def describe_arm(arm: Arm) -> str:
         [
             arm.strategy,
             *(f"{key}={value}" for key, value in arm.parameters.items()),
+            *([f"rebalance {arm.rebalance}"] if arm.rebalance else []),
             *([f"queue {arm.queue}"] if arm.queue else []),
             *(f"plugin {plugin}" for plugin in arm.plugins),
             *([f"on {arm.cluster}"] if arm.cluster else []),

@@ -1,6 +1,7 @@
 """Runs a scenario and checks its expectations."""
 
 import hashlib
+import shlex
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -14,9 +15,11 @@ from swarmlab.api.quantities import format_duration, parse_bytes, parse_duration
 from swarmlab.component import derived_rng
 from swarmlab.component.virtual_time import RandomDuration
 from swarmlab.manager.controlapi import create_service, remove_node, remove_service, update_node, update_service
+from swarmlab.manager.move_obstacles import SETTING_PREFIX, MoveObstacles, ObstacleCounter
 from swarmlab.manager.rebalancer import configure, pause, resume
-from swarmlab.manager.simulation import load_simulation_host
-from swarmlab.plugin import NOT_SEARCHED, Catalog, Host, Proof
+from swarmlab.manager.rebalancer.settings import AUTO
+from swarmlab.manager.simulation import find_settings, load_simulation_host
+from swarmlab.plugin import NOT_SEARCHED, Catalog, Host, Proof, with_default_plugins
 from swarmlab.sim.checkers import InvariantViolation, is_running, is_schedulable, running_by_node
 from swarmlab.sim.cluster import SimCluster, SimClusterConfig
 from swarmlab.sim.scenarios.expectations import failed_expectations, find_service
@@ -104,6 +107,7 @@ class ScenarioResult(api.Value, frozen=True, kw_only=True):
     requests: int = 0
     #: SHA-256 of the decision log.
     log_sha256: str
+    held_back: MoveObstacles = MoveObstacles()
     #: None unless requested.
     regret: Regret | None = None
 
@@ -127,7 +131,7 @@ def run_scenario(
         strategy: Name of the strategy; None: the first one of the scenario.
         seed: Seed of all random choices.
         log: File for the decision log, one JSON object per line.
-        parameters: Parameters of the strategy.
+        parameters: Parameters of the strategy, and settings of the rebalancer as rebalancer.KEY.
         progress: Called with the elapsed share of the virtual time.
         regret: Objective of the strategy "optimal", which then evaluates each plan. This does not affect the run.
         follow: As in `play_scenario`.
@@ -140,7 +144,8 @@ def run_scenario(
     """
     scenario = load_scenario(path)
     host = load_simulation_host(strategy or scenario.strategies[0], (), parameters, regret=regret, catalog=catalog)
-    result = play_scenario(scenario, host, str(path), seed, log, progress=progress, follow=follow)
+    settings = find_settings(parameters or {}, host)
+    result = play_scenario(scenario, host, str(path), seed, log, progress=progress, follow=follow, settings=settings)
     return replace(result, regret=Regret.of(regret, host.evaluator.proofs)) if regret else result
 
 
@@ -153,21 +158,28 @@ def play_scenario(
     *,
     progress: Callable[[float], None] | None = None,
     follow: Callable[[SimCluster], None] | None = None,
+    settings: Mapping[str, str] | None = None,
+    warmup: int = 0,
 ) -> ScenarioResult:
     """Run a loaded scenario. `name` identifies it in messages; `follow` is called with the cluster before the start.
 
+    The rebalancer begins with `settings`. `warmup` is as for `ObstacleCounter`.
+
     Raises the same exceptions as `run_scenario`.
     """
-    run = _ScenarioRunner(name, scenario, host, seed)
+    run = _ScenarioRunner(name, scenario, host, seed, settings or {})
     if follow is not None:
         follow(run.cluster)
     try:
         run.play(progress)
     except InvariantViolation as error:
-        error.add_note(
-            f"after {format_duration(run.cluster.elapsed)} of: {reproduce_command(name, host.strategy.name, seed)}"
-        )
+        command = reproduce_command(name, host.registry.sources.strategy or host.strategy.name, seed)
+        command = " ".join([command, *map(shlex.quote, _to_flags(host, settings or {}))])
+        error.add_note(f"after {format_duration(run.cluster.elapsed)} of: {command}")
         raise
+    obstacles = ObstacleCounter(warmup)
+    for line in run.cluster.log:
+        obstacles.on_record(line.at, line.event, line.fields)
     text = b"".join(line.encode() + b"\n" for line in run.cluster.log)
     if log is not None:
         log.write_bytes(text)
@@ -184,16 +196,31 @@ def play_scenario(
         decisions=len(run.cluster.log),
         requests=run.clients.granted if run.clients is not None else 0,
         log_sha256=hashlib.sha256(text).hexdigest(),
+        held_back=obstacles.finish(run.cluster.view, run.cluster.elapsed),
     )
+
+
+def _to_flags(host: Host, settings: Mapping[str, str]) -> Iterator[str]:
+    """Yield the flags of `sim run` for all that a host has besides its strategy."""
+    sources = host.registry.sources
+    plugins = [name for name in host.hooks.plugins if name not in with_default_plugins(())]
+    options = {key: value for key, value in host.hooks.options.items() if key.partition(".")[0] in plugins}
+    if sources.rebalance_strategy:
+        yield f"--rebalance={sources.rebalance_strategy}"
+    yield from (f"--plugin={sources.plugins.get(name, name)}" for name in plugins)
+    yield from (f"--set={key}={value}" for key, value in {**sources.parameters, **options}.items())
+    yield from (f"--set={SETTING_PREFIX}{key}={text}" for key, text in settings.items())
 
 
 class _ScenarioRunner:
     """Runs one scenario with a strategy and a seed."""
 
-    def __init__(self, name: str, scenario: Scenario, host: Host, seed: int) -> None:
+    def __init__(self, name: str, scenario: Scenario, host: Host, seed: int, settings: Mapping[str, str]) -> None:
         self.name = name
         self.scenario = scenario
-        self.strategy = host.strategy.name
+        proposers = host.registry.find_proposers() if settings.get("mode") == AUTO else host.registry.proposers
+        #: Names that select the expectations. Those for a strategy that moves nothing do not hold beside one that does.
+        self._deciders = {one.name for one in proposers} or {host.strategy.name}
         self.cluster = SimCluster(
             SimClusterConfig(
                 seed=seed,
@@ -208,6 +235,8 @@ class _ScenarioRunner:
             ),
             host,
         )
+        if settings:
+            self.cluster.request_with_retry(lambda view, _, __: configure(view, settings))
         #: The result of the last `rebalance-plan`, and whether the last `rebalance-apply` was accepted.
         self.shown_plan: api.RebalancePlan | None = None
         self.applied: bool | None = None
@@ -474,7 +503,7 @@ class _ScenarioRunner:
         return node is not None and is_schedulable(node)
 
     def _check_expectation(self, at: str, expected: Expectation) -> None:
-        if expected.strategies and self.strategy not in expected.strategies:
+        if expected.strategies and not self._deciders.issubset(expected.strategies):
             return
         when = format_duration(parse_duration(at))
         found = failed_expectations(

@@ -50,13 +50,16 @@ def ab_arguments(parser: Parser) -> None:
     parser.many(
         "--workload",
         "TRACE",
-        "trace, generator or scenario; if repeated, a comparison for each (default: mixed tasks; with a queue, jobs)",
+        "trace, generator or scenario; if repeated, a comparison for each (default: mixed tasks; with a queue, jobs; "
+        "with a rebalancer beside the strategy, services on nodes that fail)",
     )
     parser.set_defaults(workload=None)  # As in releases in which it had one value.
     parser.value("--warmup", "DURATION", "measure only after this virtual time (default 0)", span)
     parser.value("--horizon", "DURATION", "end the runs at this virtual time (default: the end of the workload)", span)
     parser.many(
-        "--set", "KEY=VALUE", "parameter of baseline and candidates, or PLUGIN.KEY=VALUE of a plugin; may be repeated"
+        "--set",
+        "KEY=VALUE",
+        "parameter of baseline and candidates, PLUGIN.KEY=VALUE, or rebalancer.KEY=VALUE; may be repeated",
     )
     parser.many("--baseline-set", "KEY=VALUE", "parameter of the baseline only; may be repeated")
     parser.many("--candidate-set", "KEY=VALUE", "parameter of the candidates only; may be repeated")
@@ -66,6 +69,9 @@ def ab_arguments(parser: Parser) -> None:
         "run a candidate for each value of a parameter, or a comparison for each value of {KEY} in --workload or "
         "--cluster; if repeated, for each combination",
     )
+    parser.value("--rebalance", "NAME|FILE", "strategy that plans the moves of baseline and candidates")
+    parser.value("--baseline-rebalance", "NAME|FILE", "the same for the baseline only")
+    parser.many("--candidate-rebalance", "NAME|FILE", "the same for the candidates; if repeated, a candidate for each")
     parser.many("--plugin", "NAME|FILE", "plugin for baseline and candidates; may be repeated")
     parser.many("--baseline-plugin", "NAME|FILE", "plugin for the baseline only; may be repeated")
     parser.many("--candidate-plugin", "NAME|FILE", "plugin for the candidates only; may be repeated")
@@ -77,6 +83,7 @@ def ab_arguments(parser: Parser) -> None:
     add_preemption_cost(parser)
     parser.value("--baseline-ref", "GITREF", "run the baseline with the code of this commit, tag or branch")
     parser.value("--candidate-ref", "GITREF", "run the candidates with the code of this commit, tag or branch")
+    parser.switch("--allow-new", "if --baseline-ref lacks a strategy or plugin, run the working copy, and only report")
     parser.value("--seeds", "N", "maximum number of seeds (default 30)", positive)
     parser.value(
         "--windows", "N", "cut a recorded workload into N periods, one for each seed: gives intervals", positive
@@ -129,7 +136,11 @@ def ab_arguments(parser: Parser) -> None:
 def _check(options: argparse.Namespace) -> None:
     ways = (
         "candidate",
-        *(f"{arm}_{way}" for arm in ("baseline", "candidate") for way in ("set", "plugin", "queue", "cluster", "ref")),
+        *(
+            f"{arm}_{way}"
+            for arm in ("baseline", "candidate")
+            for way in ("set", "plugin", "rebalance", "queue", "cluster", "ref")
+        ),
     )
     if not any(getattr(options, way) for way in ways) and parameter_points(options) == [{}]:
         raise UsageError(
@@ -142,10 +153,11 @@ def _check(options: argparse.Namespace) -> None:
         raise UsageError("--openmetrics and --grafana show one comparison, wanted: one workload", "swarmlab ab")
     if options.preemption_cost is not None and not (options.queue or options.baseline_queue or options.candidate_queue):
         raise UsageError("--preemption-cost needs a queue", "swarmlab ab")
-    if options.queue and options.baseline_queue and options.candidate_queue:
-        raise UsageError("--queue has no effect beside --baseline-queue and --candidate-queue", "swarmlab ab")
-    if options.cluster and options.baseline_cluster and options.candidate_cluster:
-        raise UsageError("--cluster has no effect beside --baseline-cluster and --candidate-cluster", "swarmlab ab")
+    for way in ("queue", "cluster", "rebalance"):
+        if all(getattr(options, f"{arm}{way}") for arm in ("", "baseline_", "candidate_")):
+            raise UsageError(f"--{way} has no effect beside --baseline-{way} and --candidate-{way}", "swarmlab ab")
+    if options.allow_new and not options.baseline_ref:
+        raise UsageError("--allow-new needs --baseline-ref", "swarmlab ab")
     if (options.baseline_cluster or options.candidate_cluster) and not options.workload:
         raise UsageError("--baseline-cluster and --candidate-cluster need --workload", "swarmlab ab")
     has_one_queue = not options.queue and bool(options.baseline_queue) != bool(options.candidate_queue)

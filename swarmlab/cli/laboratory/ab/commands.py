@@ -35,8 +35,8 @@ from swarmlab.experiment.ab.sweep import SweepReport, SweepRow, runs_csv
 from swarmlab.experiment.ab.trial import Trial, TrialPlan, TrialReport, worst_verdict
 from swarmlab.experiment.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
 from swarmlab.experiment.backends import create_backend
-from swarmlab.experiment.candidate_process import open_catalog
 from swarmlab.experiment.measures import parse_measures
+from swarmlab.experiment.move_settings import can_move, refuse_unused_settings
 from swarmlab.experiment.reports.report_text import (
     WAITS_TITLE,
     comparison_heading,
@@ -57,7 +57,9 @@ from swarmlab.experiment.runs import (
     Run,
     name_arms,
 )
-from swarmlab.plugin import Host, with_default_plugins
+from swarmlab.experiment.simulate import open_host
+from swarmlab.manager.move_obstacles import SETTING_PREFIX
+from swarmlab.manager.simulation import find_settings
 from swarmlab.plugin.hosting.hook_implementations import is_site_model
 from swarmlab.plugin.hosting.loading import load_installed, load_plugin, queue_specs, to_plugin_name
 from swarmlab.traces.machines import SLURM_SITE
@@ -70,6 +72,13 @@ if TYPE_CHECKING:
 #: Default cluster and workload: tasks of mixed sizes for ten minutes that just fit.
 CLUSTER = "20x8cpu/32GiB"
 WORKLOAD = "poisson:rate=1/s,span=10m,lifetime=exponential:2m,cpu=choice:0.5:1:2,memory=choice:1GiB:2GiB:8GiB"
+#: Default workload for rebalancers: services of unlike sizes on nodes that fail and return.
+MOVE_WORKLOAD = (
+    "services:count=6,replicas=choice:3:6:12,cpu=choice:0.5:1 | machines:6x16cpu/64GiB"
+    " | failures:mtbf=3h,mttr=5m,span=3h"
+)
+#: It leaves time for the moves after the last return.
+MOVE_HORIZON = api.Duration(4 * api.HOUR)
 SEEDS = 30
 #: Flags that write a report to a file.
 FILES = ("markdown", "html", "junit", "json", "csv")
@@ -115,8 +124,11 @@ GATES: tuple[Column[GateFigure], ...] = (
 def ab(options: argparse.Namespace) -> int:
     """Run all arms on each workload; the exit code is the verdict."""
     workloads = swept_workloads(options)
-    arms, aim, rebalancing = _arms(options)
-    plans = [replace(_plan(options, workload, arms, aim), rebalancing_arms=rebalancing) for workload in workloads]
+    baseline = _baseline(options)
+    missing = _find_missing(baseline, limits_of(options)) if options.allow_new else ""
+    arms, traits = _arms(replace(baseline, ref="") if missing else baseline, options)
+    _check_move_settings(arms, traits, labels("--set", options.set), [one.workload for one in workloads])
+    plans = [replace(_plan(options, workload, arms, traits), missing=missing) for workload in workloads]
     for plan in plans[1:]:
         _check_input(plan.setting)
     directory = results_directory(options.results, TRIAL_COLUMNS)  # First, since reports may go there.
@@ -156,7 +168,7 @@ def ab(options: argparse.Namespace) -> int:
         where = f" on {name}" if len(plans) > 1 else ""
         for failure in report.failures:
             print(f"Failed: {failure.arm} at seed {failure.seed}{where}: {failure.error}", file=sys.stderr)
-    return _exit(sweep, report_only=bool(options.report_only))
+    return _exit(sweep, report_only=bool(options.report_only or missing))
 
 
 def _check_input(setting: Run) -> None:
@@ -207,23 +219,33 @@ def _exit(sweep: SweepReport, *, report_only: bool) -> Exit:
     return {WORSE: Exit.ERROR, INCONCLUSIVE: Exit.INCONCLUSIVE}.get(sweep.verdict, Exit.OK)
 
 
-def _plan(options: argparse.Namespace, swept: SweptWorkload, arms: tuple[Arm, ...], aim: str) -> TrialPlan:
+def _plan(
+    options: argparse.Namespace, swept: SweptWorkload, arms: tuple[Arm, ...], traits: Sequence["ArmTraits"]
+) -> TrialPlan:
     _, workload, cluster = swept
+    horizon, metrics = api.Duration(options.horizon or 0), options.metric
+    # The aim of another version of the code is unknown; then that of the first candidate counts.
+    aim = next((own.aim for own in traits if own.aim is not None), None)
     if not workload:
         if cluster:
             raise UsageError("--cluster needs --workload", "swarmlab ab")
         cluster, workload = (JOB_CLUSTER, JOB_WORKLOAD) if any(arm.queue for arm in arms) else (CLUSTER, WORKLOAD)
+        is_about_moves = any(arm.rebalance for arm in arms) or any(own.settings or own.moving_plugins for own in traits)
+        if workload == WORKLOAD and is_about_moves:
+            cluster, workload, horizon = "", MOVE_WORKLOAD, horizon or MOVE_HORIZON
+            # The usual metrics include restarts, which here depend on the nodes that happen to fail.
+            metrics = metrics or ["packing" if aim == "pack" else "imbalance_cpu", "pending_p99"]
     elif not cluster and any(arm.queue for arm in arms) and not all(arm.cluster for arm in arms):
         workload = as_pool(workload)  # Also for an arm without a queue, so that all have the same machines.
     _check_sites([arm.cluster or cluster for arm in arms if arm.is_site_model])
     if options.windows and not is_recorded(workload):
         raise UsageError("--windows needs a --workload with recorded tasks; for others, use --seeds", "swarmlab ab")
     rules = ComparisonRules(
-        measures=parse_measures(options.metric),
+        measures=parse_measures(metrics),
         gates=tuple(parse_gate(text) for text in options.gate),
         floor=0.01 if options.floor is None else options.floor,
         confidence=options.confidence or 0.95,
-        aim=aim,
+        aim="pack" if aim == "pack" else "spread",
     )
     return TrialPlan(
         arms=arms,
@@ -232,7 +254,7 @@ def _plan(options: argparse.Namespace, swept: SweptWorkload, arms: tuple[Arm, ..
             workload=workload,
             strategy="",
             warmup=api.Duration(options.warmup or 0),
-            horizon=api.Duration(options.horizon or 0),
+            horizon=horizon,
             preemption_cost=options.preemption_cost or NO_COST,
             checkpoint=api.Duration(options.checkpoint or 0),
             limits=limits_of(options),
@@ -244,6 +266,7 @@ def _plan(options: argparse.Namespace, swept: SweptWorkload, arms: tuple[Arm, ..
         early=not options.all_seeds and not options.windows,
         window=window_length(workload, options.windows) if options.windows else api.Duration(0),
         same_tasks=not options.windows and is_recorded(workload),
+        rebalancing_arms=tuple(arm.name for arm, own in zip(arms, traits, strict=True) if own.moves_tasks),
     )
 
 
@@ -258,24 +281,31 @@ def _check_sites(clusters: Sequence[str]) -> None:
             )
 
 
-def _arms(options: argparse.Namespace) -> tuple[tuple[Arm, ...], str, tuple[str, ...]]:
-    """Return the baseline and the candidates, the baseline's aim ("spread" or "pack"), and the arms that rebalance.
-
-    Without --candidate, the candidates use the strategy of the baseline. The aim of another version of the code is
-    unknown; then that of the first candidate counts.
-    """
-    common = labels("--set", options.set)
-    baseline = Arm(
+def _baseline(options: argparse.Namespace) -> Arm:
+    return Arm(
         strategy=options.baseline or "spread",
-        parameters={**common, **labels("--baseline-set", options.baseline_set)},
+        rebalance=options.baseline_rebalance or options.rebalance or "",
+        parameters={**labels("--set", options.set), **labels("--baseline-set", options.baseline_set)},
         plugins=(*options.plugin, *options.baseline_plugin),
         queue=options.baseline_queue or options.queue or "",
         cluster=options.baseline_cluster or "",
         ref=options.baseline_ref or "",
     )
+
+
+def _find_missing(arm: Arm, limits: CandidateLimits) -> str:
+    from swarmlab.experiment.versions import check_out
+
+    return check_out(arm.ref, lambda text: print(text, file=sys.stderr)).find_missing(arm, limits)
+
+
+def _arms(baseline: Arm, options: argparse.Namespace) -> tuple[tuple[Arm, ...], list["ArmTraits"]]:
+    """Return the baseline and the candidates, and their traits. Without --candidate, all have the same strategy."""
+    common = labels("--set", options.set)
     candidates = [
         Arm(
             strategy=strategy,
+            rebalance=rebalance,
             parameters={**common, **labels("--candidate-set", options.candidate_set), **point},
             plugins=(*options.plugin, *options.candidate_plugin),
             queue=queue,
@@ -283,6 +313,7 @@ def _arms(options: argparse.Namespace) -> tuple[tuple[Arm, ...], str, tuple[str,
             ref=options.candidate_ref or "",
         )
         for strategy in options.candidate or [baseline.strategy]
+        for rebalance in options.candidate_rebalance or [options.rebalance or ""]
         for queue in options.candidate_queue or [options.queue or ""]
         for cluster in options.candidate_cluster or [""]
         for point in parameter_points(options)
@@ -292,11 +323,23 @@ def _arms(options: argparse.Namespace) -> tuple[tuple[Arm, ...], str, tuple[str,
         open_machines(cluster)  # Raises its error before any run.
     traits = [_load_traits(_without_other_queues(arm, arms, common), limits_of(options)) for arm in arms]
     # The names come first, so that none has a setting of `--set`.
-    arms = name_arms(replace(arm, is_site_model=own.is_site_model) for arm, own in zip(arms, traits, strict=True))
-    arms = tuple(_without_other_queues(arm, arms, common) for arm in arms)
-    aims = [own.aim for own in traits if own.aim is not None]
-    rebalancing = tuple(arm.name for arm, own in zip(arms, traits, strict=True) if own.moves_tasks)
-    return arms, "pack" if aims[:1] == ["pack"] else "spread", rebalancing
+    arms = name_arms(
+        (replace(arm, is_site_model=own.is_site_model) for arm, own in zip(arms, traits, strict=True)),
+        {name for own in traits for name in own.moving_plugins},
+    )
+    return tuple(_without_other_queues(arm, arms, common) for arm in arms), traits
+
+
+def _check_move_settings(
+    arms: Sequence[Arm], traits: Sequence["ArmTraits"], common: Mapping[str, str], workloads: Sequence[str]
+) -> None:
+    """Refuse settings of the rebalancer without an effect. For those of `--set`, one arm that moves is enough."""
+    may_move = [own.moves_tasks or bool(arm.ref) for arm, own in zip(arms, traits, strict=True)]
+    shared = common if any(may_move) else {}
+    for arm, own, moves in zip(arms, traits, may_move, strict=True):
+        if not moves:
+            unused = [key for key, text in own.settings.items() if shared.get(SETTING_PREFIX + key) != text]
+            refuse_unused_settings(unused, arm.strategy, workloads)
 
 
 def _without_other_queues(arm: Arm, arms: Sequence[Arm], common: Mapping[str, str]) -> Arm:
@@ -315,6 +358,10 @@ class ArmTraits(NamedTuple):
     #: None for another version of the code.
     aim: str | None = None
     moves_tasks: bool = False
+    #: Settings of the rebalancer.
+    settings: Mapping[str, str] = {}
+    #: Names of the plugins with the hook `swarmlab_rebalance`.
+    moving_plugins: tuple[str, ...] = ()
 
 
 def _load_traits(arm: Arm, limits: CandidateLimits) -> ArmTraits:
@@ -323,10 +370,10 @@ def _load_traits(arm: Arm, limits: CandidateLimits) -> ArmTraits:
         shipped = load_installed(shipped=True)
         queues = [load_plugin(spec, shipped)[0] for spec in queue_specs(arm.queue) if spec in shipped.plugins]
         return ArmTraits(any(map(is_site_model, queues)))
-    plugins = with_default_plugins(arm.plugins)
-    with open_catalog([arm.strategy, *plugins, *queue_specs(arm.queue)], limits) as catalog:
-        host = Host.load(arm.strategy, plugins, dict(arm.parameters), strict=True, catalog=catalog, queue=arm.queue)
-        return ArmTraits(host.hooks.has_site_model, host.strategy.aim, bool(host.registry.proposers))
+    with open_host(arm.run(Run(workload="", strategy="", limits=limits), 0)) as host:
+        settings = find_settings(arm.parameters, host)
+        plugins = tuple(one.plugin for one in host.hooks.by_hook["swarmlab_rebalance"])
+        return ArmTraits(host.hooks.has_site_model, host.strategy.aim, can_move(host, settings), settings, plugins)
 
 
 def _versions(plan: TrialPlan) -> "dict[str, CodeVersion]":

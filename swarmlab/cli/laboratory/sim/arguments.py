@@ -30,7 +30,12 @@ def run_arguments(parser: Parser) -> None:
     parser.value("--workload", "TRACE", "file, folder or generator, and transforms: see docs/laboratory/workloads.md")
     parser.value("--cluster", "NODES", "machines, such as 100x16cpu/64GiB (default: the machines of the trace)")
     parser.value("--strategy", "NAME|FILE:CLASS", "placement strategy (default: that of the scenario, else spread)")
-    parser.many("--set", "KEY=VALUE", "parameter of the strategy; may be repeated")
+    parser.value(
+        "--rebalance", "NAME|FILE", "strategy that plans moves (default: the placement strategy, if it plans moves)"
+    )
+    parser.many(
+        "--set", "KEY=VALUE", "parameter of the strategy, PLUGIN.KEY=VALUE, or rebalancer.KEY=VALUE; may be repeated"
+    )
     parser.many("--plugin", "NAME|FILE", "plugin to load; may be repeated")
     parser.value(
         "--queue", "NAME|FILE", "with --workload: queue that starts the jobs (default: each as soon as it fits)"

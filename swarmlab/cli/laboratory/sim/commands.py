@@ -25,8 +25,10 @@ def run(options: argparse.Namespace) -> int:
     log = output_file("--log", options.log)
     _check_flags(options)
     from swarmlab.experiment.results import DECISIONS, RUN_COLUMNS, save
+    from swarmlab.experiment.simulate import check_move_settings
 
     runs = _runs(options)
+    check_move_settings(runs[0])
     export, directory = _export(options, runs), results_directory(options.results, RUN_COLUMNS)
     start = time.monotonic()
     with ExitStack() as stack:
@@ -52,7 +54,8 @@ def run(options: argparse.Namespace) -> int:
     if summaries:
         others = [f"{one.strategy}: {failure}" for one in summaries[1:] for failure in one.failures]
         return report_failures([*summaries[0].failures, *others])
-    for note in results[0].notes:
+    shown = set(results[0].held_back.to_notes()) if options.output in ("table", "wide") else ()
+    for note in (note for note in results[0].notes if note not in shown):
         print_line(f"Note: {note}", error=True)
     if results[0].done < 1:
         print(f"Interrupted: the metrics cover the first {results[0].done:.0%} of the time", file=sys.stderr)
@@ -118,7 +121,9 @@ def _export(options: argparse.Namespace, runs: Sequence["Run"]) -> MetricsExport
     if options.export is None and not options.grafana:
         return None
     is_named = options.workload or options.strategy or options.grafana or len(runs) > 1
-    arms = [[run.strategy if is_named else "as-the-scenario-says", run.queue, *options.set] for run in runs]
+    arms = [
+        [run.strategy if is_named else "as-the-scenario-says", run.rebalance, run.queue, *options.set] for run in runs
+    ]
     name = f"{options.workload or Path(options.scenario).stem}@{runs[0].seed}"
     return MetricsExport(options, name, [" ".join(filter(None, words)) for words in arms])
 
@@ -173,6 +178,7 @@ def _show_summary(result: "ScenarioResult", real_seconds: float, output: str) ->
             ("commits", result.commits),
             ("decisions", result.decisions),
             ("moves", result.moves),
+            *(("held back", note) for note in result.held_back.to_notes()),
             ("restarts", result.restarts),
             *((("requests", result.requests),) if result.requests else ()),
             ("log", result.log_sha256),
@@ -217,6 +223,7 @@ def _show(outcome: "RunResult", output: str) -> None:
         **({"recorded": recorded} if recorded else {}),
         "log_sha256": outcome.log_sha256,
         "notes": outcome.notes,
+        "held_back": outcome.held_back,
         "done": outcome.done,
     }
     if show_data(metrics, document, output):
@@ -231,4 +238,7 @@ def _show(outcome: "RunResult", output: str) -> None:
         Column("BETTER", lambda metric: better_direction(metric[0])),
     )
     show(list(metrics.items()), columns, output=output)
-    print(f"\nlog: {outcome.log_sha256}")
+    print()
+    for note in outcome.held_back.to_notes():
+        print_line(f"held back: {note}")
+    print(f"log: {outcome.log_sha256}")

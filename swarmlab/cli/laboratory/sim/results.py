@@ -37,7 +37,13 @@ def show(options: argparse.Namespace) -> int:
     into = Path(options.into) if options.into else paths[0]
     drawn = _draw(runs, into, options.picture or "png") if _can_draw(options.plots) else []
     values = [
-        {"directory": name, "run": run.run, "metrics": dict(sorted(run.metrics.items())), "notes": run.notes}
+        {
+            "directory": name,
+            "run": run.run,
+            "metrics": dict(sorted(run.metrics.items())),
+            "notes": run.notes,
+            "held_back": run.held_back,
+        }
         for name, run in runs.items()
     ]
     metrics = sorted({metric for run in runs.values() for metric in run.metrics})
@@ -93,8 +99,14 @@ def _tables(runs: Mapping[str, "RunResult"], names: Sequence[str], output: str) 
         ("seed", *(str(run.run.seed) for run in runs.values())),
         ("done", *(f"{run.done:.0%}" for run in runs.values())),
     ]
-    if any(run.run.queue for run in runs.values()):
-        facts.insert(1, ("queue", *(run.run.queue or "none" for run in runs.values())))
+    settings = [run.run for run in runs.values()]
+    optional = {
+        "rebalance": [one.rebalance for one in settings],
+        "queue": [one.queue for one in settings],
+        "plugins": [" ".join(one.plugins) for one in settings],
+        "set": [" ".join(map("=".join, one.parameters.items())) for one in settings],
+    }
+    facts[1:1] = [(name, *(text or "none" for text in texts)) for name, texts in optional.items() if any(texts)]
 
     def columns(title: str) -> list[Column[tuple[str, ...]]]:
         heads = ["VALUE"] if len(runs) == 1 else [Path(name).name for name in runs]

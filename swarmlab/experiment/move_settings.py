@@ -1,0 +1,45 @@
+"""Settings of the rebalancer among the parameters of a run, as `--set rebalancer.KEY=VALUE` gives them."""
+
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+from swarmlab import api
+from swarmlab.manager.move_obstacles import SETTING_PREFIX
+from swarmlab.plugin import Host
+from swarmlab.traces.sources import is_scenario
+
+
+def can_move(host: Host, settings: Mapping[str, str]) -> bool:
+    """Return whether a run needs a rebalancer although nobody requests a plan.
+
+    Raises:
+        InvalidSpec: A setting does not exist, or its value is not valid.
+        PluginError: The settings start a rebalance strategy that contradicts the one that places tasks.
+    """
+    if not settings:
+        return bool(host.registry.proposers)
+    # Most runs can save this import.
+    from swarmlab.manager.rebalancer.settings import AUTO, TRIAL, RebalancerSettings, with_settings
+
+    parsed = with_settings(RebalancerSettings(), settings)
+    proposers = host.registry.find_proposers() if parsed.mode in (AUTO, TRIAL) else host.registry.proposers
+    return bool(proposers) or parsed.make_room
+
+
+def refuse_unused_settings(settings: Iterable[str], arm: str, workloads: Iterable[str]) -> None:
+    """Raise InvalidSpec for the settings of an arm that moves no tasks, unless a scenario operates the rebalancer."""
+    key = min(settings, default=None)
+    if key is not None and not any(map(_operates_rebalancer, workloads)):
+        raise api.InvalidSpec(
+            f"{SETTING_PREFIX}{key} has no effect, since {arm} moves no tasks, wanted: a strategy that does, "
+            "--rebalance NAME, or a plugin with the hook swarmlab_rebalance"
+        )
+
+
+def _operates_rebalancer(workload: str) -> bool:
+    if not is_scenario(workload):
+        return False
+    from swarmlab.sim import load_scenario
+
+    events = load_scenario(Path(workload)).events
+    return any(action.startswith("rebalance_") for event in events for action in event.actions())

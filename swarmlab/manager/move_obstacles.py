@@ -1,0 +1,102 @@
+"""Finds what held back the moves of a simulation: halts, spent budgets, refusals, and the end of the run."""
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from msgspec import field
+
+from swarmlab import api
+from swarmlab.api.quantities import format_duration
+from swarmlab.store import Snapshot
+
+#: Among the parameters of a run, the settings of the rebalancer begin with this.
+SETTING_PREFIX = "rebalancer."
+#: Part of the reason of the one halt that comes at the first plan, whatever `halt-after` is.
+_UNCOUNTED_HALT = "right after its last plan"
+_BUDGET_OWNER = re.compile(r"budget of (?:the |a )?(cluster|service|node)")
+
+
+class MoveObstacles(api.Value, frozen=True, kw_only=True):
+    """What held back the moves of a run."""
+
+    #: Reason and second of the first halt; empty if there was none.
+    halt: str = ""
+    halt_seconds: float = 0.0
+    #: {setting of a budget that held back a move: its limit, such as "100 moves in 10m"}
+    budgets: Mapping[str, str] = field(default_factory=dict)
+    #: {code of a reason: number of tasks with a move that was refused for it, in any number of plans}
+    refused: Mapping[str, int] = field(default_factory=dict)
+    #: Whether the run ended while moves were under way, or waited for a budget.
+    is_cut_off: bool = False
+
+    def describe_halt(self) -> str:
+        """Return a clause that lacks its subject; empty without a halt."""
+        when = format_duration(api.seconds(round(self.halt_seconds)))
+        remedy = f"--set {SETTING_PREFIX}halt-after=N allows more such plans"
+        if _UNCOUNTED_HALT in self.halt:
+            remedy = "no setting allows that"
+        return self.halt and f"was halted after {when} ({self.halt}; {remedy})"
+
+    def describe_budgets(self) -> str:
+        """Return a clause that lacks its subject; empty if no budget held back a move."""
+        clauses = [
+            f"the budget of {limit} (--set {SETTING_PREFIX}{key}=N raises it)" for key, limit in self.budgets.items()
+        ]
+        return f"used up {' and '.join(clauses)}" if clauses else ""
+
+    def to_notes(self) -> Iterator[str]:
+        """Yield a sentence for each kind of obstacle."""
+        yield from (f"The rebalancer {clause}" for clause in (self.describe_halt(), self.describe_budgets()) if clause)
+        if self.is_cut_off:
+            yield "The run ended before all moves were made; --horizon, or `until` in a scenario, sets a later end"
+        if self.refused:
+            counts = ", ".join(f"{code} {count:,}" for code, count in self.refused.items())
+            yield f"Refused moves, by reason: {counts}"
+
+
+class ObstacleCounter:
+    """Reads the log of a run. Of the time before `warmup` only a halt counts, since it lasts."""
+
+    def __init__(self, warmup: int = 0) -> None:
+        self._warmup = warmup
+        self._halt = ("", 0.0)
+        self._budgets: dict[str, str] = {}
+        #: (code, task)
+        self._refused: set[tuple[str, str]] = set()
+        #: Time of the last plan, if a budget held back one of its moves.
+        self._postponed_at: api.Duration | None = None
+        self._has_plans = False
+
+    def on_record(self, at: api.Duration, event: str, fields: Mapping[str, Any]) -> None:
+        """Count an event of the log."""
+        if event == "rebalance-halted" and not self._halt[0]:
+            self._halt = str(fields["reason"]), at / api.SECOND
+        elif event == "rebalance-plan":
+            self._has_plans = True
+            self._postponed_at = at if "budget" in fields else None
+            if at >= self._warmup:
+                self._refused.update((move.get("code", "other"), move["task"]) for move in fields["refused"])
+                for text in (fields.get("budget", ""), *(move["why"] for move in fields["refused"])):
+                    if owner := _BUDGET_OWNER.search(text):
+                        self._budgets[f"{owner[1]}-moves"] = text.rpartition(" of ")[2]
+
+    def finish(self, view: Snapshot, elapsed: api.Duration) -> MoveObstacles:
+        """Return the obstacles of a run that ends with this state at this time."""
+        return MoveObstacles(
+            halt=self._halt[0],
+            halt_seconds=self._halt[1],
+            budgets=dict(sorted(self._budgets.items())),
+            refused=dict(Counter(sorted(code for code, _ in self._refused)).most_common()),
+            is_cut_off=self._has_plans and self._has_open_moves(view, elapsed),
+        )
+
+    def _has_open_moves(self, view: Snapshot, elapsed: api.Duration) -> bool:
+        # Most runs can save these imports.
+        from swarmlab.manager.rebalancer.plan_execution import UNDER_WAY
+        from swarmlab.manager.rebalancer.state import load_state
+
+        state = load_state(view)
+        waits = self._postponed_at is not None and elapsed - self._postponed_at <= state.settings.window
+        return not state.blocking_reason and (waits or any(plan.state == UNDER_WAY for plan in state.plans[-1:]))
