@@ -21,7 +21,6 @@ from swarmlab.plugin import (
     PluginError,
     ServiceId,
     ServiceView,
-    Term,
     Trigger,
     UnmovedService,
 )
@@ -451,24 +450,7 @@ def constrained_services(view: ClusterView) -> frozenset[ServiceId]:
 
     These are terms to stay near their tasks, terms with choices, terms that are not symmetric, and hard spread.
     """
-    found = set(view.depended_services)
-    for owner in view.services:
-        for term in view.terms(owner):
-            for choice in (term, *term.otherwise):
-                if not term.hard or (choice.avoid and choice.symmetric and not term.otherwise):
-                    continue
-                found |= {service.id for service in view.services.values() if _is_about(choice, owner, service)}
-    return frozenset(found)
-
-
-def _is_about(term: Term, owner: ServiceId, service: ServiceView) -> bool:
-    """Return whether a term of `owner` is about this other service."""
-    if service.id == owner or not term.is_about_tasks:
-        return False
-    if term.service:
-        return term.service in (service.id, service.name)
-    key, value = term.label
-    return service.labels.get(key) == value
+    return frozenset(view.depended_services)
 
 
 def _is_level(view: ClusterView, group: Group) -> bool:

@@ -267,11 +267,15 @@ MOVE_SINCE = "swarmlab.move.since"
 #: Labels of the new task of a stop-first move: its order; and that the old task stops before the new one has a place.
 MOVE_ORDER = "swarmlab.move.order"
 MOVE_RELEASES = "swarmlab.move.releases"
+#: Label for `Move.goes_ahead`.
+MOVE_AHEAD = "swarmlab.move.ahead"
 
 
 def move_labels(move: Move, order: str = START_FIRST) -> Mapping[str, str]:
     """Return the labels of the new task of the move."""
     labels = {MOVE_FROM: move.task, MOVE_TO: move.to, MOVE_REASON: move.reason}
+    if move.goes_ahead:
+        labels[MOVE_AHEAD] = "true"
     if order != START_FIRST:
         labels |= {MOVE_ORDER: order} | ({MOVE_RELEASES: "true"} if move.releases else {})
     return labels

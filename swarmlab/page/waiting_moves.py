@@ -57,11 +57,11 @@ def find_waiting_moves(view: Snapshot, host: Host, now: api.Instant) -> WaitingM
         if not services:
             return WaitingMoves()
     try:
-        strategy = host.registry.find_rebalance_strategy()
+        proposers = host.registry.find_proposers()
     except api.PluginError:
         return WaitingMoves()  # Moves would undo the work of the strategy that places tasks.
     context = VettingContext(view, state, Trigger("manual"), state.suspects, now)
-    plan = plan_moves(context, host, strategy, PlanScope(tuple(sorted(service.id for service in services))))
+    plan = plan_moves(context, host, proposers, PlanScope(tuple(sorted(service.id for service in services))))
     if plan.faults:
         raise plan.faults[0]
     names = {service.id: api.name_of(service) for service in view.services()}

@@ -273,6 +273,8 @@ class Move(api.Value, frozen=True):
     why: api.Reason | str = ""
     #: "start-first" or "stop-first".
     order: str = ""
+    #: The tasks that this one must be with are not on the target yet. The plan moves them, too.
+    goes_ahead: bool = False
 
 
 class UnmovedService(api.Value, frozen=True):
@@ -287,14 +289,15 @@ class Moves(api.Value, frozen=True, kw_only=True):
 
     moves: tuple[Move, ...] = ()
     kept: tuple[UnmovedService, ...] = ()
-    #: In the strategy's own unit, >= 0; not comparable between strategies.
+    #: Optional, and only shown to users. In the strategy's own unit, >= 0; not comparable between strategies.
     imbalance_before: float = 0.0
     imbalance_after: float = 0.0
     #: Lower bound on the moves of any plan with the same result.
     bound: int = 0
     #: Set by strategies that can prove how good the plan is.
     proof: Proof | None = None
-    #: If above 0, the strategy is still planning: call it again after this duration for a better plan.
+    #: If above 0, the strategy is still planning: call it again after this duration for a better plan. Automatic
+    #: moves wait for that plan. For regular calls, set `rebalance_every` instead.
     again: api.Duration = api.Duration(0)
 
 

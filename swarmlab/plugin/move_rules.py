@@ -61,6 +61,8 @@ class MoveRules:
     #: Values of `ALLOW` and of `SHARED` that hold for all services.
     allowed: tuple[str, ...] = ()
     shared: tuple[str, ...] = ()
+    #: The trigger of the plan.
+    trigger: Trigger = Trigger("manual")
 
     def service_exclusion(self, service: ServiceView, trigger: Trigger) -> str:
         """Return the text of `check_service`, or an empty one."""

@@ -45,7 +45,7 @@ class ClusterView(RenamedMembers, ABC):
         "wishes": "binding_terms",
     }
 
-    #: Rules for moves. The rebalancer sets its own on the view that a strategy gets, not on branches.
+    #: Rules for moves. The rebalancer sets its own on the view that a strategy gets, and its branches keep them.
     move_rules: MoveRules = MoveRules()
 
     #: Begins the error for a misspelled member; see `summarize_exception`.
@@ -117,16 +117,29 @@ class ClusterView(RenamedMembers, ABC):
         replaced = any(task.replaced for task in tasks)
         return not replaced and len(set(slots)) == len(slots) == self.services[service].replicas
 
-    def movable_tasks(self, service: api.ServiceId, trigger: Trigger) -> tuple[TaskView, ...]:
-        """Return the tasks of the service that may move now, the newest first; see `move_rules` for the reasons.
+    def movable_tasks(
+        self, service: api.ServiceId | None = None, trigger: Trigger | None = None
+    ) -> tuple[TaskView, ...]:
+        """Return the tasks that may move now, the newest first; see `move_rules` for the reasons.
 
-        Nodes take moves if they are `ready` and not `on_hold`. Provisional.
+        By default, those of all services, for the trigger of the plan. Provisional.
         """
-        found, rules = self.services[service], self.move_rules
-        if rules.check_service(found, trigger):
-            return ()
-        tasks = [task for task in self.tasks_of(service) if task.active and not rules.check_task(task, found)]
+        rules, tasks = self.move_rules, list[TaskView]()
+        for found in self.services.values() if service is None else (self.services[service],):
+            if not rules.check_service(found, trigger or rules.trigger):
+                tasks += (task for task in self.tasks_of(found.id) if task.active and not rules.check_task(task, found))
         return tuple(sorted(tasks, key=lambda task: (task.age, task.id)))
+
+    def move_targets(self, task: TaskView) -> Flags:
+        """Return for each node whether the task may move there now, by itself: with room, guards and hard rules.
+
+        Budgets and a few other guards need the whole plan. If they refuse all proposed moves, the proposer is called
+        again, and those targets are False. Provisional.
+        """
+        nodes = self.nodes
+        targets: Flags = (self.capacity(self.group_of(task.service)) > 0) & ~nodes.on_hold
+        targets[nodes.index(task.node_id)] = False
+        return targets
 
     @property
     def run_times(self) -> RunTimeHistory:
@@ -267,7 +280,7 @@ class ClusterView(RenamedMembers, ABC):
 
     @property
     def depended_services(self) -> tuple[api.ServiceId, ...]:
-        """Services whose moves may break the required affinity or hard spread of other pods, sorted. Provisional."""
+        """Services whose moves may break a hard term of another one, or a rule of other pods, sorted. Provisional."""
         return ()
 
     def pod_preferences(self, group: Group) -> PodPreferences | None:  # noqa: ARG002

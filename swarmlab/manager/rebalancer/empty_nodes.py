@@ -16,10 +16,9 @@ from swarmlab.kubernetes.rules import to_label_name
 from swarmlab.kubernetes.store_labels import is_kubernetes, is_node_bound
 from swarmlab.manager.moves import PROMISE_EXTENSION, STOP_FIRST, load_promise
 from swarmlab.manager.node_availability import shown_availability
+from swarmlab.manager.rebalancer.move_checks import MoveChecks
 from swarmlab.manager.rebalancer.notes import format_names, write_notes, write_shared_note
 from swarmlab.manager.rebalancer.planner import (
-    MoveChecks,
-    MoveVetting,
     PlanScope,
     VettedPlan,
     create_view,
@@ -28,6 +27,7 @@ from swarmlab.manager.rebalancer.planner import (
 from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.target_search import TargetChoice, TargetSearch
 from swarmlab.manager.rebalancer.triggers import waits_for_room
+from swarmlab.manager.rebalancer.vetting import MoveVetting
 from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Flags, Host, Move

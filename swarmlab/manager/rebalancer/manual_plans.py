@@ -12,7 +12,7 @@ from swarmlab.manager.mount_order import write_mount_order_note
 from swarmlab.manager.moves import is_healthy, load_promise
 from swarmlab.manager.rebalancer.empty_nodes import format_pause, is_open, plan_emptying, plan_spare, write_paused_note
 from swarmlab.manager.rebalancer.plan_execution import FAILED, MOVED, PlanExecution
-from swarmlab.manager.rebalancer.planner import PlanScope, VettedPlan, plan_moves
+from swarmlab.manager.rebalancer.planner import PlanScope, VettedPlan, join_names, plan_moves
 from swarmlab.manager.rebalancer.rebalancer import Rebalancer
 from swarmlab.manager.rebalancer.room import MAKE_ROOM, plan_room
 from swarmlab.manager.rebalancer.rules import UNREADABLE_IMAGE, SlotRules, is_closed
@@ -21,7 +21,8 @@ from swarmlab.manager.rebalancer.state import MoveBudget, PlanRecord
 from swarmlab.manager.rebalancer.triggers import find_waiting
 from swarmlab.manager.scheduler.object_views import to_service_view, to_task_view
 from swarmlab.manager.task_states import is_live
-from swarmlab.plugin import Host, Move, ServiceView, Strategy, Trigger
+from swarmlab.plugin import Host, Move, ServiceView, Trigger
+from swarmlab.plugin.hosting.registry import MoveProposer
 from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
 from swarmlab.store import Snapshot
 
@@ -131,7 +132,7 @@ class ManualPlans(Struct, eq=False):
         }
         strategy, conflict = "", ""
         try:
-            strategy = self.host.registry.find_rebalance_strategy().name
+            strategy = join_names(self.host.registry.find_proposers())
         except api.PluginError as error:
             conflict = str(error)
         return api.RebalanceStatus(
@@ -185,24 +186,29 @@ class ManualPlans(Struct, eq=False):
             if plan.faults:
                 raise plan.faults[0]
             return plan
-        strategy = self._find_strategy(name or (MAKE_ROOM if scope.room_for else ""))
-        if scope.room_for or strategy.name == MAKE_ROOM:
+        proposers = self._find_proposers(name or (MAKE_ROOM if scope.room_for else ""))
+        if scope.room_for or join_names(proposers) == MAKE_ROOM:
             waiting = find_waiting(view, self.host, scope.room_for)
             if not waiting:
-                return VettedPlan(strategy.name, view.version)
-            plan = plan_room(waiting[0], context, self.host, strategy, scope)
+                return VettedPlan(join_names(proposers), view.version)
+            plan = plan_room(waiting[0], context, self.host, proposers, scope)
         else:
-            plan = plan_moves(context, self.host, strategy, scope)
+            plan = plan_moves(context, self.host, proposers, scope)
         if plan.faults:
             raise plan.faults[0]
         for breaker in self.host.caller.breakers:
-            if (breaker.plugin, breaker.hook, breaker.state) == (strategy.name, "rebalance", "open"):
-                raise api.Precondition(f"strategy {strategy.name} is not called for now, after faults: {breaker.error}")
+            if breaker.state == "open" and any(
+                (one.name, one.hook) == (breaker.plugin, breaker.hook) for one in proposers
+            ):
+                kind = "strategy" if breaker.hook == "rebalance" else "plugin"
+                raise api.Precondition(f"{kind} {breaker.plugin} is not called for now, after faults: {breaker.error}")
         return plan
 
-    def _find_strategy(self, name: str) -> Strategy:
+    def _find_proposers(self, name: str) -> Sequence[MoveProposer]:
+        registry = self.host.registry
         try:
-            return self.host.registry.find_rebalance_strategy(name)
+            # A saved plan has the names of all its proposers.
+            return registry.find_proposers("" if name == join_names(registry.proposers) else name)
         except api.UnknownPlugin as error:
             raise api.NotFound(str(error)) from error
         except api.PluginError as error:

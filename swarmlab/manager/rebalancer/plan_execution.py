@@ -32,6 +32,8 @@ class PlanExecution(Struct, kw_only=True):
     planned_tasks: set[api.TaskId] = field(default_factory=set)
     #: Whether a move has failed in a way that would happen again.
     has_lasting_failure: bool = False
+    #: The same, without the retries of earlier failures. These have a limit of their own.
+    has_new_failure: bool = False
     #: The first task that the mover's writes have disturbed, with the cause.
     disturbance: str = ""
 
@@ -106,8 +108,13 @@ def to_plan_record(plan: VettedPlan, trigger: Trigger, number: int) -> Record:
         "before": plan.before,
         "after": plan.after,
         "kept": [{"service": kept.service, "reason": kept.reason} for kept in plan.kept],
-        "refused": [{"task": move.task, "to": move.to, "why": str(move.why)} for move in plan.refused],
+        "refused": [
+            {"task": move.task, "to": move.to, "why": str(move.why), "code": api.to_reason(move.why).code}
+            for move in plan.refused
+        ],
     }
+    if spent := next((move.why for move in plan.refused if api.to_reason(move.why).code == "budget"), None):
+        fields["budget"] = str(spent)
     return Record("rebalance-plan", fields | ({"notes": list(plan.notes)} if plan.notes else {}))
 
 

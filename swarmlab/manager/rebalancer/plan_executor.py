@@ -32,6 +32,7 @@ from swarmlab.manager.moves import (
     takes_service_down,
 )
 from swarmlab.manager.rebalancer.late_failures import has_ended_by_itself
+from swarmlab.manager.rebalancer.move_checks import MoveChecks
 from swarmlab.manager.rebalancer.plan_execution import (
     BEGUN,
     DROPPED,
@@ -44,7 +45,7 @@ from swarmlab.manager.rebalancer.plan_execution import (
     PlanExecution,
 )
 from swarmlab.manager.rebalancer.plan_timing import RebalancerTimer
-from swarmlab.manager.rebalancer.planner import MoveChecks, VettedPlan
+from swarmlab.manager.rebalancer.planner import VettedPlan
 from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.state import (
     MoveBudget,
@@ -187,7 +188,7 @@ class PlanExecutor:
         record = execution.to_record()
         self.state_writer.enqueue(lambda state: state.with_plan(record))
         if record.trigger not in MoveRules.ON_DEMAND:
-            self.state_writer.enqueue(lambda state: state.with_result(record, has_failed=execution.has_lasting_failure))
+            self.state_writer.enqueue(lambda state: state.with_result(record, has_failed=execution.has_new_failure))
 
     # --- which moves begin
 
@@ -431,6 +432,7 @@ class PlanExecutor:
             self.state_writer.enqueue(partial(RebalancerState.with_failure, failure=failure))
             if self.execution is not None:
                 self.execution.has_lasting_failure = True
+                self.execution.has_new_failure |= not context.state.count_retries(failure)
             if open_move.new and move.source:
                 yield PostEvent(self._mover, ReturnRequested(move))
         yield from self._finish(open_move, FAILED, why)

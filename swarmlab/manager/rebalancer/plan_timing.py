@@ -44,6 +44,9 @@ class RebalancerTimer(StrEnum):
     SCHEDULE = "schedule"
     LATER = "later"
     STABLE = "stable"
+    #: Further ones: the `rebalance_every` of a proposer, and the end of a failed move's back-off.
+    EVERY = "every"
+    BACKOFF = "backoff"
     #: The next attempt to make room, and the next request for samples.
     ROOM = "room"
     USAGE = "usage"

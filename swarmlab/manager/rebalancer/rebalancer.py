@@ -23,7 +23,7 @@ is busy, *due* with `has_pending_plan`, and otherwise *idle*. `plan_timing` has 
 | moving | a trigger | keeps it | moving |
 | moving | the plan ends with a moved task | plans again: more may be possible | due |
 | moving | the plan ends with a lasting failure | plans again: other targets may do | due |
-| moving | the plan ends with a passing failure | | idle |
+| moving | the plan ends with a passing failure | counts that as drift | idle |
 | moving | a disturbed task | halts; moves that have begun go on | blocked |
 | moving | a new leader | drops the plan | due |
 | blocked | a trigger | keeps it | blocked |
@@ -83,8 +83,6 @@ from swarmlab.store import EMPTY, BecameLeader, Committed, Snapshot
 #: Time between two requests for samples of the usage.
 USAGE_INTERVAL = api.Duration(15 * api.SECOND)
 
-#: Settings that decide which tasks may move.
-_WIDENING = ("allow", "shared", "only-labelled")
 _UPDATING = (api.UpdateState.UPDATING, api.UpdateState.ROLLBACK_STARTED)
 
 
@@ -114,7 +112,7 @@ class PlanningMemory(NamedTuple):
 
 
 class Rebalancer:
-    """Requests moves from the rebalance strategy, and has them made a few at a time.
+    """Requests moves from the rebalance strategy and from plugins, and has them made a few at a time.
 
     The state that must survive a change of leader is in the store: `RebalancerState`.
 
@@ -161,8 +159,8 @@ class Rebalancer:
         self.blocked_moves: Counter[api.ReasonCode] = Counter()
         #: Tasks for which to make room, if the settings say so.
         self._waiting = RoomQueue()
-        #: The rebalance strategy at the last change of the cluster object.
-        self._rebalance_strategy = self._host.registry.rebalance_strategy
+        #: The proposers of moves at the last event.
+        self._proposers = self._host.registry.proposers
         self._timing = PlanTiming(self._settle)
         #: Nodes and services that blocked moves of the last plan. If a task ends there, a new plan may succeed.
         self._blocking: frozenset[api.NodeId | api.ServiceId] = frozenset()
@@ -187,8 +185,8 @@ class Rebalancer:
 
     @property
     def mode(self) -> str:
-        """The mode: "auto", "trial" or "plan". If it is not set, "auto" if there is a rebalance strategy."""
-        return self.state.settings.mode or (AUTO if self._host.registry.rebalance_strategy is not None else PLAN)
+        """The mode: "auto", "trial" or "plan". If it is not set, "auto" if a strategy or plugin moves tasks."""
+        return self.state.settings.mode or (AUTO if self._host.registry.proposers else PLAN)
 
     @property
     def _makes_room(self) -> bool:
@@ -233,6 +231,8 @@ class Rebalancer:
 
     def step(self, event: Event, now: api.Instant) -> Sequence[Effect]:
         effects = list(self._on_event(event, now))
+        if self._proposers is not self._host.registry.proposers:
+            effects += self._on_proposers_changed(now)
         if self._executor is not None:
             effects += self._executor.state_writer.propose(self._view)
         return effects
@@ -287,6 +287,8 @@ class Rebalancer:
                 if self._timing.postponed_until is not None and self._timing.postponed_until > now:
                     yield RebalancerTimer.LATER.set_at(self._timing.postponed_until)
             yield from self._set_schedule_timer(now)
+            yield from self._set_every_timer(now)
+            yield from self._set_backoff_timer(now)
         if self.flapping or self._triggers.arrivals.arrived:
             yield from self._set_stable_timer()
         yield from self._set_room_timer(api.after(now, self._settle))
@@ -324,6 +326,12 @@ class Rebalancer:
                 self._triggers.add("schedule")
                 yield from self._set_schedule_timer(now)
                 yield from self._start_settle_timer(now)
+            case RebalancerTimer.EVERY if self._every:
+                self._triggers.add("schedule")
+                yield from self._set_every_timer(now)
+                yield from self._plan(now)
+            case RebalancerTimer.BACKOFF if self.mode == AUTO:
+                self.plan_executor.state_writer.enqueue(lambda state: state.with_retries(now))
             case RebalancerTimer.LATER:
                 yield from self._plan_again(now)
             case RebalancerTimer.ROOM:
@@ -366,10 +374,11 @@ class Rebalancer:
                 case api.Resource() as resource if resource.id == RESOURCE_ID:
                     state_changed = True
                 case api.Resource() as resource if resource.kind == PROMISE_KIND:
+                    self._triggers.drifted = True
                     if any(resource.id == promise_id(each) for each in self._blocking):
                         yield from self._plan_again(now)
                 case api.Cluster():
-                    yield from self._on_cluster_change(now)
+                    yield from self._read_usage(now)
                 case _:
                     pass
         if state_changed:
@@ -423,19 +432,21 @@ class Rebalancer:
     def _forget_failures(self, change: api.Change) -> None:
         """Drop the failed moves of a service or node that is gone, and of a service whose tasks have a new spec."""
         new, old = change.object, change.old
-        has_failed = any(new.id in (each.service, each.target) for each in self.state.failures)
+        has_failed = any(new.id in (each.service, each.target) for each in (*self.state.failures, *self.state.retried))
         is_updated = isinstance(new, api.Service) and isinstance(old, api.Service) and new.spec.task != old.spec.task
         if is_updated and (has_failed or any(each.service == new.id for each in self.state.made)):
             self.plan_executor.state_writer.enqueue(lambda state: state.with_new_spec(new.id))
         elif has_failed and change.kind == api.ChangeKind.REMOVED:
             self.plan_executor.state_writer.enqueue(lambda state: state.without_failures(new.id))
 
-    def _on_cluster_change(self, now: api.Instant) -> Iterator[Effect]:
-        """Plan again if the rebalance strategy changed: the new one may see an imbalance where the old one saw none."""
-        yield from self._read_usage(now)
-        before, self._rebalance_strategy = self._rebalance_strategy, self._host.registry.rebalance_strategy
-        if before is not self._rebalance_strategy:
+    def _on_proposers_changed(self, now: api.Instant) -> Iterator[Effect]:
+        """Plan again with other proposers: these may see an imbalance where the old ones saw none."""
+        before, self._proposers = self._proposers, self._host.registry.proposers
+        if before != self._proposers:
+            self._oscillation.reset()
             yield from self._set_schedule_timer(now)
+            yield from self._set_every_timer(now)
+            yield from self._set_backoff_timer(now)
             yield from self._plan_again(now)
 
     def _update_timers(self, due: bool, now: api.Instant) -> Iterator[Effect]:
@@ -450,7 +461,6 @@ class Rebalancer:
     def _reload_state(self, now: api.Instant) -> Iterator[Effect]:
         """Load the state from the store, where an operator may have changed it."""
         before, self.state = self.state, load_state(self._view)
-        mode = before.settings.mode or self.mode
         self._triggers.arrivals.settings = self.state.settings
         if self.state.blocking_reason and not before.blocking_reason:
             event = "rebalance-paused" if self.state.paused else "rebalance-halted"
@@ -471,9 +481,12 @@ class Rebalancer:
             yield from self._set_schedule_timer(now)
             if before.settings.return_wait != self.state.settings.return_wait:
                 yield from self._set_stable_timer()
-            if self.is_automatic and (mode != self.mode or any(new[key] != old[key] for key in _WIDENING)):
-                self._timing.needs_replan = True
+            yield from self._set_every_timer(now)
+            # Each of them may have held back a move.
+            self._timing.needs_replan |= self.is_automatic
             yield from self._start_settle_timer(now)
+        if (before.failures, before.settings) != (self.state.failures, self.state.settings):
+            yield from self._set_backoff_timer(now)
         if before.settings != self.state.settings or before.blocking_reason != self.state.blocking_reason:
             yield from self._set_room_timer(api.after(now, self._settle))
 
@@ -487,6 +500,11 @@ class Rebalancer:
         if self.is_automatic:
             yield from self._timing.replan(now)
 
+    def _plan_after_drift(self, now: api.Instant) -> Iterator[Effect]:
+        """Request a plan for an obstacle whose end no event shows."""
+        self._triggers.drifted = True
+        yield from self._timing.on_drift(now, self.state.settings.drift)
+
     def _set_stable_timer(self) -> Iterator[Effect]:
         at = self._triggers.arrivals.next_release_time
         yield RebalancerTimer.STABLE.cancel() if at is None else RebalancerTimer.STABLE.set_at(at)
@@ -497,6 +515,21 @@ class Rebalancer:
             yield RebalancerTimer.SCHEDULE.set_at(at)
         elif self.state.settings != RebalancerSettings():
             yield RebalancerTimer.SCHEDULE.cancel()
+
+    @property
+    def _every(self) -> api.Duration | None:
+        """The shortest interval at which a proposer is to be called; None if there is none."""
+        intervals = (each.every for each in self._host.registry.proposers if each.every)
+        return min(intervals, default=None) if self.is_automatic else None
+
+    def _set_every_timer(self, now: api.Instant) -> Iterator[Effect]:
+        """Set the timer to a multiple of the interval, so that a new leader keeps the times."""
+        if every := self._every:
+            yield RebalancerTimer.EVERY.set_at(api.Instant(now - now % every + every))
+
+    def _set_backoff_timer(self, now: api.Instant) -> Iterator[Effect]:
+        if self.mode == AUTO and (times := [*filter(None, map(self.state.retry_time, self.state.failures))]):
+            yield RebalancerTimer.BACKOFF.set_at(max(min(times), now))
 
     def _save_flapping(self, before: tuple[api.NodeId, ...]) -> None:
         now = self.flapping
@@ -561,13 +594,13 @@ class Rebalancer:
         trigger = self._timing.begin_plan(self._triggers.pop_trigger(), now)
         self._triggers.drifted = False
         try:
-            strategy = self._host.registry.find_rebalance_strategy()
+            proposers = self._host.registry.find_proposers()
         except PluginError as error:
             # The mode is "auto", but the strategy in use contradicts the one that places tasks.
             yield Record("rebalance-refused", {"trigger": trigger.kind, "reason": str(error)})
             return
         context = self.vetting_context(trigger, now)
-        plan = plan_moves(context, self._host, strategy)
+        plan = plan_moves(context, self._host, proposers)
         if self._on_plan is not None and not plan.again:
             self._on_plan(PlanWithContext(context, plan))
         yield from fault_records(self._host, plan.faults)
@@ -575,10 +608,17 @@ class Rebalancer:
             yield self._timing.defer(trigger, api.after(now, plan.again))
             return
         self._blocking = self._blocking_objects(plan, trigger)
-        is_timed = bool(self._host.hooks.usages)
+        if plan.faults or self._host.caller.has_faults:
+            yield from self._plan_after_drift(now)
+        is_timed = bool(self._every or self._host.hooks.usages)
         halted = "" if self.mode == TRIAL else self._oscillation.check(plan, context, is_timed=is_timed)
         begins = bool(plan.moves) and not halted and self.mode != TRIAL
-        if plan.moves or plan.refused or plan.kept or trigger.kind != "drift":
+        if (
+            plan.moves
+            or plan.refused
+            or plan.kept
+            or not (trigger.kind == "drift" or (self._every and trigger.kind == "schedule"))
+        ):
             yield self._plan_record(trigger, plan, begins=begins)
         if halted:
             self.plan_executor.state_writer.enqueue(
@@ -612,6 +652,8 @@ class Rebalancer:
             self._oscillation.on_plan_ended(execution)
             # After a failure, other nodes or tasks may do.
             self._timing.needs_replan |= bool(execution.count(MOVED)) or execution.has_lasting_failure
+            if not self._timing.needs_replan:
+                yield from self._plan_after_drift(now)
         if busy and not self.plan_executor.is_busy:
             yield from self._start_settle_timer(now)
 

@@ -1,5 +1,7 @@
 """Plans that make room: other tasks move so that waiting ones fit."""
 
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 
 from swarmlab import api
@@ -8,6 +10,7 @@ from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.state import MoveBudget
 from swarmlab.manager.rebalancer.triggers import RoomRequest
 from swarmlab.plugin import Host, Strategy, UnmovedService
+from swarmlab.plugin.hosting.registry import MoveProposer
 
 #: The strategy that plans these moves.
 MAKE_ROOM = "make-room"
@@ -16,7 +19,11 @@ ATTEMPTS = 8
 
 
 def plan_room(
-    waiting: RoomRequest, context: VettingContext, host: Host, strategy: Strategy, scope: PlanScope = EVERYTHING
+    waiting: RoomRequest,
+    context: VettingContext,
+    host: Host,
+    proposers: Sequence[MoveProposer] | Strategy,
+    scope: PlanScope = EVERYTHING,
 ) -> VettedPlan:
     """Return moves after which the tasks fit, as many as possible; all tasks of a gang, or no moves.
 
@@ -28,7 +35,7 @@ def plan_room(
     excluded: dict[api.TaskId, api.Reason] = {}
     for _ in range(ATTEMPTS):
         context = context._replace(trigger=replace(context.trigger, waiting=counts))
-        plan = plan_moves(context, host, strategy, scope, excluded)
+        plan = plan_moves(context, host, proposers, scope, excluded)
         if not plan.refused:
             break
         excluded |= {move.task: api.to_reason(move.why) for move in plan.refused}

@@ -126,17 +126,18 @@ class SlotRules(MoveRules):
         state = context.state
         self._snapshot, self._settings, self._now = context.snapshot, state.settings, context.now
         self._excluded, self._context = excluded, context
+        self.trigger = context.trigger
         self._is_requested = context.trigger.kind in self.ON_DEMAND
         self.allowed, self.shared = split_list(state.settings.allow), split_list(state.settings.shared)
         #: When the first of the tasks that had to stay for now may move; None if there was none.
         self.next_movable: api.Instant | None = None
         #: The last move of each slot, and of each slot from each node.
         self._last: dict[tuple[api.ServiceId, int], MoveRecord] = {}
-        self._last_from: dict[tuple[api.ServiceId, int, api.NodeId], MoveRecord] = {}
+        self._last_from: dict[tuple[api.ServiceId, int], dict[api.NodeId, MoveRecord]] = {}
         for move in () if context.is_emptying else state.made:
             self._last[move.service, move.slot] = move
             if not (move.undone or move.may_return):
-                self._last_from[move.service, move.slot, move.source] = move
+                self._last_from.setdefault((move.service, move.slot), {})[move.source] = move
         #: {service: {node, or "" for all: why a move there has failed}}
         self._failures: dict[api.ServiceId, dict[api.NodeId, str]] = {}
         for failure in state.failures:
@@ -226,11 +227,14 @@ class SlotRules(MoveRules):
         free = grown if moved_at is None else max(grown, api.after(moved_at, settings.cooldown))
         if free <= self._now:
             return None
-        self.next_movable = free if self.next_movable is None else min(free, self.next_movable)
+        self._postpone(free)
         if moved_at is None or self._now < grown:
             return api.Reason("recent", "it is younger than min-age ({})", (format_duration(settings.min_age),))
         times = self._ago(moved_at), format_duration(settings.cooldown)
         return api.Reason("recent", "its slot was moved {}, and stays for {}", times)
+
+    def _postpone(self, until: api.Instant) -> None:
+        self.next_movable = until if self.next_movable is None else min(until, self.next_movable)
 
     def _check_spec(self, view: TaskView, service: ServiceView) -> api.Reason | None:
         task, owner = self._snapshot.task(view.id), self._snapshot.service(service.id)
@@ -287,11 +291,16 @@ class SlotRules(MoveRules):
 
     # --- targets
 
+    def left_nodes(self, service: api.ServiceId, slot: int) -> Collection[api.NodeId]:
+        """Return the nodes for which `check_return` may have a reason."""
+        return self._last_from.get((service, slot), ())
+
     def check_return(self, move: Move) -> api.Reason | None:
         """Return why the slot must not go back to the node `move.to` yet; None if it may."""
-        last = self._last_from.get((move.service, move.slot, move.to))
+        last = self._last_from.get((move.service, move.slot), {}).get(move.to)
         if last is None or self._now >= api.after(last.at, self._settings.no_return):
             return None
+        self._postpone(api.after(last.at, self._settings.no_return))
         return api.Reason("recent", "its slot was moved away from there {}", (self._ago(last.at),))
 
     def check_target(self, service: api.ServiceId, node: api.Node) -> api.Reason | None:

@@ -30,6 +30,9 @@ PLANS = 10
 MOVES = 2000
 #: The most failures on record.
 FAILURES = 200
+#: A failed move may be tried again after this time, unless it has failed `halt-after` times within `RETRY_WINDOW`.
+RETRY_BACKOFF = api.HOUR
+RETRY_WINDOW = api.Duration(3 * 24 * api.HOUR)
 
 
 class MoveRecord(api.Value, frozen=True):
@@ -91,6 +94,8 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
     failed_plans: int = 0
     #: Settings that flags of the last start have set. They do not hold beyond it.
     from_flags: tuple[str, ...] = ()
+    #: Earlier `failures` whose back-off is over, oldest first.
+    retried: tuple[api.FailedMove, ...] = ()
 
     @property
     def blocking_reason(self) -> str:
@@ -123,7 +128,28 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
 
     def without_failures(self, key: str) -> "RebalancerState":
         """Return the state without the failures of this service or node."""
-        return replace(self, failures=tuple(each for each in self.failures if key not in (each.service, each.target)))
+        failures, retried = (
+            tuple(each for each in some if key not in (each.service, each.target))
+            for some in (self.failures, self.retried)
+        )
+        return replace(self, failures=failures, retried=retried)
+
+    def count_retries(self, failure: api.FailedMove) -> int:
+        """Return how often the same move has failed shortly before."""
+        same = (each for each in self.retried if (each.service, each.target) == (failure.service, failure.target))
+        return sum(each.at > failure.at - RETRY_WINDOW for each in same)
+
+    def retry_time(self, failure: api.FailedMove) -> api.Instant | None:
+        """Return when automatic plans may repeat the failed move; None if that needs an operator."""
+        if self.count_retries(failure) + 1 >= self.settings.halt_after:
+            return None
+        return api.after(failure.at, max(RETRY_BACKOFF, self.settings.cooldown))
+
+    def with_retries(self, now: api.Instant) -> "RebalancerState":
+        """Return the state without the failures whose back-off is over."""
+        over = [each for each in self.failures if (at := self.retry_time(each)) is not None and at <= now]
+        retried = (*self.retried, *(replace(each, why="") for each in over))[-FAILURES:]
+        return replace(self, failures=tuple(each for each in self.failures if each not in over), retried=retried)
 
     def with_new_spec(self, service: str) -> "RebalancerState":
         """Return the state after the tasks of the service have got a new spec, which earlier moves did not have."""

@@ -13,7 +13,10 @@ from typing import NamedTuple
 import numpy as np
 from msgspec.structs import replace
 
-from swarmlab.manager.rebalancer.planner import LEAVES_GAP, find_broken_rule
+from swarmlab.manager.rebalancer.hard_rules import (
+    find_broken_rule,
+)
+from swarmlab.manager.rebalancer.move_checks import LEAVES_GAP
 from swarmlab.manager.rebalancer.rules import SlotRules
 from swarmlab.manager.scheduler.pods.pod_filter import filter_of
 from swarmlab.manager.scheduler.pods.preference_costs import preference_costs
@@ -78,7 +81,7 @@ class TargetSearch:
     def check_alone(self, move: Move) -> Move:
         """Return the move with `why` if no other node takes its task, even if nothing else moves."""
         # The way out of a gap would not help such a task.
-        if move.why not in ("", LEAVES_GAP) or self._count_targets(move.service) > 1:
+        if move.why not in ("", LEAVES_GAP) or self._count_targets(move.service) > 1 or self._follows(move):
             return move
         source = np.arange(len(self._is_open)) == self._view.nodes.index(move.source)
         targets = self._find_targets(self._view.with_replaced(move.task), self._group_of(move.service), source)
@@ -90,16 +93,21 @@ class TargetSearch:
         cpu, memory = (int(each[nodes.ready & ~emptied].clip(0).sum()) for each in (nodes.cpu_free, nodes.memory_free))
         return sum(each.nano_cpus for each in needs) <= cpu and sum(each.memory_bytes for each in needs) <= memory
 
-    def _to_sort_key(self, move: Move) -> tuple[int, float, str, int, str]:
+    def _follows(self, move: Move) -> bool:
+        """Return whether the task must be with others, which have to choose their targets first."""
+        return any(each.aims and not each.term.avoid for each in self._view.hard_choices(move.service))
+
+    def _to_sort_key(self, move: Move) -> tuple[bool, int, float, str, int, str]:
         group = self._group_of(move.service)
         need = group.reservation
         size = need.nano_cpus / self._cpu + need.memory_bytes / self._memory
-        return -sum(need.generic.values()) - sum(need.devices.values()), -size, move.service, move.slot, move.task
+        units = sum(need.generic.values()) + sum(need.devices.values())
+        return self._follows(move), -units, -size, move.service, move.slot, move.task
 
     def _pack(self, moves: Sequence[Move], emptied: Flags) -> TargetChoice | None:
         """Search depth first, with the fullest target first. Tasks that only some nodes take choose before others."""
         options = cache(lambda service: int(self._view.capacity(self._group_of(service))[~emptied].sum()))
-        moves = sorted(moves, key=lambda move: options(move.service))
+        moves = sorted(moves, key=lambda move: (self._follows(move), options(move.service)))
         made: list[Move] = []
         # Each entry holds a branch, so those that backtracking cannot reach are dropped.
         stack = deque([self._find_steps(self._view, moves[0], emptied)], MAX_BACKTRACKS)
@@ -134,7 +142,7 @@ class TargetSearch:
             )
         for place in islice(places[np.lexsort([key[places] for key in reversed(keys)])], MAX_TARGETS):
             made = replace(move, to=nodes.ids[place])
-            if not find_broken_rule(view, (), made):
+            if not find_broken_rule(view, made, may_part=(move.source,)):
                 yield TargetChoice(view.after(Moves(moves=(made,))), (made,))
 
     def _find_targets(self, view: SchedulerView, group: Group, emptied: Flags) -> Ints:
@@ -150,7 +158,7 @@ class TargetSearch:
         """Return the move with the reason why it has no target."""
         group, replaced = self._group_of(move.service), view.with_replaced(move.task)
         for place in self._find_targets(replaced, group, emptied)[:MAX_TARGETS]:
-            if why := find_broken_rule(view, (), replace(move, to=view.nodes.ids[place])):
+            if why := find_broken_rule(view, replace(move, to=view.nodes.ids[place]), may_part=(move.source,)):
                 return replace(move, why=why)
         others, counts = ~emptied, Counter[str]()
         for mask, reason in (

@@ -154,7 +154,7 @@ class PendingTriggers:
         self.arrivals = NodeArrivals(view, flapping, settings, now)
         #: {kind: its nodes}, of all triggers except arrivals.
         self._pending: dict[str, set[api.NodeId]] = {}
-        #: Tasks started or ended since the last plan, outside of its moves.
+        #: Something has changed since the last plan that is no trigger, but may allow or call for a move.
         self.drifted = False
 
     def apply_change(self, change: api.Change, now: api.Instant) -> None:
@@ -181,7 +181,7 @@ class PendingTriggers:
                         kind: nodes for kind, nodes in self._pending.items() if nodes or kind in _WITHOUT_NODES
                     }
             case api.Service() as service:
-                old = change.old
+                old, self.drifted = change.old, True
                 if (
                     change.kind == api.ChangeKind.UPDATED
                     and isinstance(old, api.Service)
@@ -191,12 +191,10 @@ class PendingTriggers:
                     self._pending.setdefault("labels", set())
 
     def apply_task_change(self, change: api.Change) -> None:
-        """Note drift if a task that is not part of a move occupied or left a node."""
-        task, old = change.object, change.old
-        assert isinstance(task, api.Task)
-        now = change.kind != api.ChangeKind.REMOVED and occupies_node(task) and is_active(task)
-        was = isinstance(old, api.Task) and occupies_node(old) and is_active(old)
-        self.drifted = self.drifted or now != was
+        """Note drift if a task that is not part of a move occupied or left a node, or began to run."""
+        if not self.drifted:
+            is_removed = change.kind == api.ChangeKind.REMOVED
+            self.drifted = _stage(change.object) != _stage(None if is_removed else change.old)
 
     def add(self, kind: str) -> None:
         """Add a trigger that is about no node."""
@@ -221,6 +219,13 @@ class PendingTriggers:
 
 #: Kinds that may have no nodes.
 _WITHOUT_NODES = frozenset({"labels", "schedule", "drift"})
+
+
+def _stage(task: object) -> tuple[bool, bool] | None:
+    """Return whether the task stays on its node, and whether it runs; None if it takes no room."""
+    if not (isinstance(task, api.Task) and occupies_node(task)):
+        return None
+    return is_active(task), task.status.state == api.TaskState.RUNNING
 
 
 def _traits(node: api.Node) -> NodeTraits | None:

@@ -110,6 +110,20 @@ class AffinityIndex:
         """Return the terms of one service, in the order of their plugins."""
         return tuple(self.resolve_term(plugin, term, service) for plugin, term in self.terms_of(service))
 
+    def find_dependents(self) -> dict[api.ServiceId, tuple[api.ServiceId, ...]]:
+        """Return {service: the services with a hard term that its moves may break although the target takes it}.
+
+        These are terms to stay near tasks, terms with choices, and terms that are not symmetric.
+        """
+        found: dict[api.ServiceId, dict[api.ServiceId, None]] = {}
+        for owner, terms in sorted(self._terms.items()):
+            for _, term in terms:
+                if term.hard and (term.otherwise or not (term.avoid and term.symmetric)):
+                    aims = [each for one in (term, *term.otherwise) for each in self.matching_services(one, owner)]
+                    for service in (*aims, owner) if aims else ():
+                        found.setdefault(service, {})[owner] = None
+        return {service: tuple(owners) for service, owners in found.items()}
+
     def binding_terms(self, group: Group, own: Sequence[PluginTerm]) -> tuple[ResolvedTerm, ...]:
         """Return the terms of the group itself, and the symmetric terms of other services about it."""
         if not own and not self._by_target:

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.component import Record
-from swarmlab.manager.moves import MOVE_FROM, MOVE_REASON, MOVE_RELEASES, MOVE_TO
+from swarmlab.manager.moves import MOVE_AHEAD, MOVE_FROM, MOVE_REASON, MOVE_RELEASES, MOVE_TO
 from swarmlab.manager.scheduler.backlog import LEAST_BACKLOG, Backlog
 from swarmlab.manager.scheduler.columns.demand import (
     choose_units,
@@ -332,7 +332,7 @@ class SchedulingRound:
             "to": to,
             "reason": labels.get(MOVE_REASON, ""),
         }
-        if place is not None and self._view.capacity(group)[place] > 0:
+        if place is not None and self._view.takes_move(group, place, goes_ahead=MOVE_AHEAD in labels):
             placement = Placement(group.id, np.array([place], np.int64), np.array([1], np.int64))
             batch = TaskBatch(group.id, (task,), (task.id,))
             self._assign_all(group, placement, batch, placement.nodes, self._assigned, None)
@@ -351,9 +351,9 @@ class SchedulingRound:
         if MOVE_RELEASES not in new.annotations.labels:
             return False
         old = self._snapshot.task(api.TaskId(new.annotations.labels[MOVE_FROM]))
-        if old is not None and (
-            occupies_node(old) or self._now < api.after(old.meta.updated_at or api.Instant(0), RELEASE_TIMEOUT)
-        ):
+        # With a short history, the old task is removed once it has stopped.
+        since = (new.meta.created_at if old is None else old.meta.updated_at) or api.Instant(0)
+        if (old is not None and occupies_node(old)) or self._now < api.after(since, RELEASE_TIMEOUT):
             return True
         leaving = self._view.replaced_tasks
         return any(

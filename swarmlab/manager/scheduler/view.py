@@ -46,6 +46,7 @@ from swarmlab.plugin import (
     Host,
     Ints,
     Limit,
+    MoveRules,
     Moves,
     NodeTable,
     Placement,
@@ -60,6 +61,7 @@ from swarmlab.plugin import (
     TaskView,
     Term,
     Usage,
+    format_term,
     merge_scores,
     read_only,
 )
@@ -106,6 +108,8 @@ class SharedViewState:
         self.has_filters = bool(host.hooks.filters)
         #: Returns the nodes that take no moves of a group, in a view for a plan of moves.
         self.closed_nodes: Callable[[Group], list[Refusals]] | None = None
+        self.move_rules = MoveRules()
+        self.find_targets: Callable[[SchedulerView, TaskView], Flags] | None = None
 
     @cached_property
     def services(self) -> Mapping[api.ServiceId, ServiceView]:
@@ -122,7 +126,12 @@ class SharedViewState:
 
     @cached_property
     def depended_services(self) -> tuple[api.ServiceId, ...]:
-        return tuple(self.base.pod_services.depended_services())
+        by_terms = (service for service, owners in self.dependents.items() if owners != (service,))
+        return tuple(sorted({*self.base.pod_services.depended_services(), *by_terms}))
+
+    @cached_property
+    def dependents(self) -> Mapping[api.ServiceId, tuple[api.ServiceId, ...]]:
+        return self.affinity_index.find_dependents()
 
     @cached_property
     def constrained_services(self) -> Set[api.ServiceId]:
@@ -319,6 +328,37 @@ class SchedulerView(ClusterView):
     def close_nodes(self, find: Callable[[Group], list[Refusals]]) -> None:
         """Add refusals to this view and to its branches. Call this before anything is read."""
         self._root.closed_nodes, self._root.has_filters = find, True
+
+    @cached_property
+    def move_rules(self) -> MoveRules:  # type: ignore[override]
+        return self._root.move_rules
+
+    def set_move_rules(
+        self, rules: MoveRules, find_targets: Callable[["SchedulerView", TaskView], Flags] | None = None
+    ) -> None:
+        """Set `move_rules`, and the function behind `move_targets`, for this view and its new branches."""
+        self.move_rules = self._root.move_rules = rules
+        self._root.find_targets = find_targets
+
+    def move_targets(self, task: TaskView) -> Flags:
+        if not isinstance(task, TaskView):
+            raise api.InvalidSpec(f"move_targets got {task!r}, wanted: a task of view.movable_tasks()")
+        find = self._root.find_targets
+        return super().move_targets(task) if find is None else find(self, task)
+
+    def takes_move(self, group: Group, node: int, *, goes_ahead: bool) -> bool:
+        """Return whether the node takes the new task of a move; see `Move.goes_ahead`."""
+        if goes_ahead:
+            return not any(each.mask[node] and each.unit != filters.WANTED for each in self.refusals(group))
+        return bool(self.capacity(group)[node] > 0)
+
+    def refused_by_plugins(self, group: Group) -> Flags:
+        """Return the nodes that a hard term, or the filter or limit of a plugin, refuses."""
+        refused = np.zeros(len(self.table), np.bool_)
+        for each in self.refusals(group):
+            if each.plugin in self._root.host.hooks.plugins:
+                refused |= each.mask
+        return refused
 
     @contextmanager
     def refusing(self, refusals: list[Refusals]) -> Iterator["SchedulerView"]:
@@ -630,10 +670,25 @@ class SchedulerView(ClusterView):
         terms = self.binding_terms(group)
         return affinity.ranks(group, terms, self.table) if terms else read_only(np.zeros(len(self.table), np.int64))
 
+    @property
+    def dependents(self) -> Mapping[api.ServiceId, tuple[api.ServiceId, ...]]:
+        """As `AffinityIndex.find_dependents` returns them."""
+        return self._root.dependents
+
+    def hard_choices(self, service: api.ServiceId, text: str = "") -> list[ResolvedTerm]:
+        """Return each choice of the service's hard terms: of all, or of the one with this text."""
+        terms = (each for each in self._root.affinity_index.own_terms(service) if each.term.hard)
+        chosen = (each for each in terms if not text or text == format_term(each.term))
+        return [choice for each in chosen for choice in each.choices or (each,)]
+
+    def term_violations(self, services: Collection[api.ServiceId]) -> tuple[api.Violation, ...]:
+        """Return the violations of the constraints and hard terms of these services."""
+        return affinity.find_violations(services, self._root.affinity_index, self.table, self.node_of)
+
     def violations(self) -> tuple[api.Violation, ...]:
         root = self._root
         services = root.constrained_services | root.affinity_index.services_with_terms
-        broken = affinity.find_violations(services, root.affinity_index, self.table, self.node_of) if services else ()
+        broken = self.term_violations(services) if services else ()
         if not root.base.pod_services:
             return broken
         return tuple(

@@ -190,7 +190,7 @@ def test_bad_moves_are_refused_with_the_reason(objects: list[StoreObject], wante
     harness.state("n2", NodeState.READY)
     harness.wait(1)
     assert harness.requested == []
-    assert harness.plans()[-1]["refused"] == [{"task": "web1", "to": wanted.to, "why": why}]
+    assert harness.plans()[-1]["refused"] == [{"task": "web1", "to": wanted.to, "why": why, "code": code}]
     assert harness.rebalancer.blocked_moves == {code: 1}
     assert harness.plans()[-1]["moves"] == []
 
@@ -207,7 +207,7 @@ def test_moves_of_an_excluded_service_are_refused(policy: str) -> None:
     harness.wait(1)
     assert harness.requested == []
     assert harness.plans()[0]["refused"] == [
-        {"task": "web1", "to": "n2", "why": f"the service says swarmlab.rebalance={policy}"}
+        {"task": "web1", "to": "n2", "why": f"the service says swarmlab.rebalance={policy}", "code": "policy"}
     ]
 
 
@@ -217,7 +217,9 @@ def test_a_plan_follows_when_an_update_ends(harness: RebalancerHarness) -> None:
     harness.strategy.answers = [Moves(moves=(move("web1"),)), Moves(moves=(move("web1"),))]
     harness.state("n2", NodeState.READY)
     harness.wait(1)
-    assert harness.plans()[0]["refused"] == [{"task": "web1", "to": "n2", "why": "the service is being updated"}]
+    assert harness.plans()[0]["refused"] == [
+        {"task": "web1", "to": "n2", "why": "the service is being updated", "code": "update"}
+    ]
     web = harness.view.service(ServiceId("web"))
     harness.change(replace(web, update_status=UpdateStatus(state=UpdateState.COMPLETED)))
     harness.wait(10)
@@ -239,7 +241,7 @@ def test_every_new_task_must_fit_while_all_old_ones_are_there() -> None:
     harness.wait(1)
     assert harness.requested == [move("web1")]
     why = "the target cannot take it now: insufficient resources"
-    assert harness.plans()[0]["refused"] == [{"task": "web2", "to": "n2", "why": why}]
+    assert harness.plans()[0]["refused"] == [{"task": "web2", "to": "n2", "why": why, "code": "room"}]
 
 
 def test_no_plan_is_made_while_moves_are_under_way(harness: RebalancerHarness) -> None:
@@ -273,7 +275,7 @@ def test_plans_follow_each_other_until_one_has_no_moves(harness: RebalancerHarne
     assert len(harness.plans()) == 2
 
 
-def test_failed_moves_are_not_repeated(harness: RebalancerHarness) -> None:
+def test_failed_moves_are_not_repeated_within_an_hour(harness: RebalancerHarness) -> None:
     harness.strategy.answers = [Moves(moves=(move("web4"),))] * 5
     harness.state("n2", NodeState.READY)
     harness.wait(1)
@@ -283,7 +285,7 @@ def test_failed_moves_are_not_repeated(harness: RebalancerHarness) -> None:
     assert [(each.source, each.to) for each in harness.returns] == [("n1", "n2")]
     harness.observe(new, TaskState.FAILED, TaskState.REMOVE)
     harness.become_leader()
-    harness.wait(100_000)
+    harness.wait(3599)
     assert len(harness.requested) == 1
     assert harness.plans()[-1]["refused"][0]["why"] == "a move there has failed: the new task FAILED"
 
@@ -428,7 +430,9 @@ def test_cockroach_66818_a_flapping_node_gets_no_moves_until_it_is_stable(harnes
     harness.put(node("n3"))
     harness.wait(1)
     assert seen[-1] == [False, True, False]
-    assert harness.plans()[-1]["refused"] == [{"task": "web1", "to": "n2", "why": "the target is flapping"}]
+    assert harness.plans()[-1]["refused"] == [
+        {"task": "web1", "to": "n2", "why": "the target is flapping", "code": "target"}
+    ]
     assert harness.requested == []
     harness.wait(60)
     assert harness.strategy.triggers[-1] == Trigger("return", (NodeId("n2"),))

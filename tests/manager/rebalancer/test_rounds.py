@@ -4,8 +4,9 @@ from rebalancer_harness import ScriptedStrategy
 
 from swarmlab.api import SECOND, NodeId, Service, TaskId, TaskState
 from swarmlab.manager.rebalancer import RebalancerState
-from swarmlab.manager.rebalancer.planner import CIRCLE, VettedPlan, plan_moves
+from swarmlab.manager.rebalancer.planner import VettedPlan, plan_moves
 from swarmlab.manager.rebalancer.rules import VettingContext
+from swarmlab.manager.rebalancer.vetting import CIRCLE
 from swarmlab.plugin import Host, Move, Moves, Trigger
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
@@ -35,6 +36,7 @@ def plan_of(
     if wanted is None:
         return plan_moves(context, harness.host, harness.host.strategy)
     strategy = ScriptedStrategy()
+    strategy.aim = ""
     strategy.answers = [Moves(moves=tuple(Move(TaskId(task), NodeId(to), "") for task, to in wanted.items()))]
     return plan_moves(context, harness.host, strategy)
 

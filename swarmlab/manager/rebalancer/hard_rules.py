@@ -1,0 +1,155 @@
+"""The hard rules that no plan breaks, under any proposer of moves.
+
+The rules of the moving task are those of a new task: room, constraints, its terms, and the filters and limits of
+plugins. The rules of other tasks are their terms about it, and the rules of pods.
+
+All of them hold after each move, with one exception. Tasks that a term keeps together move one after the other, so such
+a term has to hold only after the whole plan. If the plan ends in between, the next one finishes it.
+"""
+
+from collections.abc import Collection, Sequence
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.manager.rebalancer.rules import VettingContext
+from swarmlab.manager.scheduler.pod_violations import find_pod_violations
+from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.plugin import (
+    Flags,
+    Move,
+    Moves,
+)
+
+
+def index_of(view: SchedulerView, node: api.NodeId) -> int:
+    """Return the place of the node in the table."""
+    at = view.nodes.index(node)
+    assert at is not None, f"node {node} is gone in the middle of a plan"
+    return at
+
+
+def find_lack(branch: SchedulerView, move: Move) -> api.Reason | None:
+    """Return why the target cannot take the task now; None if it can."""
+    group, at = branch.group_of(move.service), index_of(branch, move.to)
+    if branch.takes_move(group, at, goes_ahead=move.goes_ahead):
+        return None
+    reasons = ", ".join(dict.fromkeys(refusal.reason for refusal in branch.refusals(group) if refusal.mask[at]))
+    is_rule = branch.refused_by_plugins(group)[at]
+    return api.Reason("rule" if is_rule else "room", "the target cannot take it now: {}", (reasons or "no room",))
+
+
+def find_broken_rule(
+    done: SchedulerView, move: Move, may_part: Collection[api.NodeId] | bool = False
+) -> api.Reason | None:
+    """Return which rule the move would break, of the rules that `find_lack` leaves out.
+
+    `may_part`: tasks may lose those that they must be with; on these nodes, or on all.
+    """
+    has_pod_rules = bool(done.table.base.pod_services) and move.service in done.depended_services
+    if not (has_pod_rules or move.service in done.dependents):
+        return None
+    after = done.after(Moves(moves=(move,)))
+    if has_pod_rules:
+        old, new = ([*find_pod_violations(each.table, each.node_of, move.service)] for each in (done, after))
+        if len(new) > len(old):
+            broken = next(each for each in new if each not in old)
+            return _to_reason(replace(broken, term=broken.reason))
+    for broken in _find_new_violations(done, after, move.service):
+        is_excused = may_part if isinstance(may_part, bool) else broken.node_id in may_part
+        if not (is_excused and _find_partners(done, broken)):
+            return _to_reason(broken)
+    return None
+
+
+def find_breaking_targets(view: SchedulerView, move: Move, targets: Flags) -> Flags:
+    """Return those of the targets with which the move alone would break a term.
+
+    Nodes in the same domains, with as many of the tasks concerned, have the same result. Only one of them is checked.
+    """
+    nodes, breaking = view.nodes, np.zeros(len(targets), np.bool_)
+    terms = [term for owner in view.dependents.get(move.service, ()) for term in view.hard_choices(owner)]
+    if not terms:
+        return breaking
+    keys = [nodes.tasks_of(each) for term in terms for each in (term.owner, *term.aims)]
+    keys += [nodes.domain(term.term.domain)[0] for term in terms if term.term.domain != "node.id"]
+    keys += [view.holds(term.term).astype(np.int32) for term in terms if term.term.node]
+    places = np.flatnonzero(targets)
+    _, first, kinds = np.unique(np.array(keys)[:, places], axis=1, return_index=True, return_inverse=True)
+    breaks = [bool(find_broken_rule(view, replace(move, to=nodes.ids[at]))) for at in places[first]]
+    breaking[places] = np.array(breaks, np.bool_)[kinds.ravel()]
+    return breaking
+
+
+def find_spoiling_moves(
+    start: SchedulerView, end: SchedulerView, moves: Sequence[Move]
+) -> dict[api.TaskId, api.Reason]:
+    """Return {task: reason} of moves to leave out, because a term that holds at the start does not hold at the end."""
+    related = [move for move in moves if move.service in start.dependents]
+    services = dict.fromkeys(move.service for move in related)
+    broken = {_key(each): each for service in services for each in _find_new_violations(start, end, service)}
+    found: dict[api.TaskId, api.Reason] = {}
+    for key, violation in broken.items():
+        causes = [move for move in reversed(related) if violation.service_id in start.dependents[move.service]]
+        near = sorted(causes, key=lambda move: (move.task != key[0], key[1] not in (move.source, move.to)))
+        # Several moves may have to go for one term. The caller checks again without this one.
+        cause = next((move for move in near if key not in _find_violations(_undo(end, move), move.service)), near[0])
+        found.setdefault(cause.task, _to_reason(violation))
+    return found
+
+
+def sort_together(view: SchedulerView, moves: Sequence[Move]) -> list[Move]:
+    """Return the moves, with those side by side that may belong together. So a budget ends between such sets."""
+    sets: dict[object, list[Move]] = {}
+    for move in moves:
+        sets.setdefault((move.source, move.to) if move.service in view.dependents else move.task, []).append(move)
+    return [move for each in sets.values() for move in each]
+
+
+def find_following_moves(view: SchedulerView, context: VettingContext) -> list[Move]:
+    """Return moves that join tasks again which an unfinished plan has parted."""
+    made = [each for each in reversed(context.state.made) if each.service in view.dependents]
+    found: dict[api.TaskId, Move] = {}
+    for service in dict.fromkeys(each.service for each in made):
+        for key, broken in _find_violations(view, service).items():
+            partners = _find_partners(view, broken)
+            # If a move has failed, its task is on the source again.
+            ends = (node for each in made if each.service in partners for node in (each.target, each.source))
+            for node in dict.fromkeys(ends) if broken.task_id not in found else ():
+                move = Move(broken.task_id, node, f"follows a move, for {broken.term}", service=broken.service_id)
+                is_open = node != key[1] and api.node_takes_tasks(view.snapshot.node(node))
+                if is_open and not find_lack(view.with_replaced(move.task), move):
+                    found[move.task], view = move, view.after(Moves(moves=(move,)))
+                    break
+    return list(found.values())
+
+
+def _find_partners(view: SchedulerView, broken: api.Violation) -> set[api.ServiceId]:
+    """Return the services that the broken term keeps its task with; none if it keeps tasks apart."""
+    choices = view.hard_choices(broken.service_id, broken.term)
+    return {service for choice in choices if not choice.term.avoid for service in choice.aims}
+
+
+def _undo(view: SchedulerView, move: Move) -> SchedulerView:
+    return view.after(Moves(moves=(replace(move, to=move.source),)))
+
+
+def _key(violation: api.Violation) -> tuple[api.TaskId, api.NodeId, str]:
+    return violation.task_id, violation.node_id, violation.term
+
+
+def _find_violations(
+    view: SchedulerView, service: api.ServiceId
+) -> dict[tuple[api.TaskId, api.NodeId, str], api.Violation]:
+    return {_key(each): each for each in view.term_violations(view.dependents.get(service, ()))}
+
+
+def _find_new_violations(before: SchedulerView, after: SchedulerView, service: api.ServiceId) -> list[api.Violation]:
+    new = _find_violations(after, service)
+    old = _find_violations(before, service) if new else {}
+    return [each for key, each in new.items() if key not in old]
+
+
+def _to_reason(broken: api.Violation) -> api.Reason:
+    return api.Reason("rule", "it would break a rule of {}: {}", (broken.service_name, broken.term))

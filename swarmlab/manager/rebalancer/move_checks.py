@@ -1,0 +1,134 @@
+"""The guards of single moves, for the planner and again for the executor."""
+
+from collections import Counter
+from collections.abc import Collection, Iterable
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.manager.bystanders import constraints_of
+from swarmlab.manager.constraint import unmet_constraints
+from swarmlab.manager.moves import ORDER, START_FIRST, STOP_FIRST, TASK_GONE, max_unavailable
+from swarmlab.manager.orchestrator.slot_reconciler import blocking_reason
+from swarmlab.manager.orchestrator.slots import ServiceContexts
+from swarmlab.manager.rebalancer.rules import SlotRules, VettingContext
+from swarmlab.manager.scheduler.object_views import to_service_view, to_task_view
+from swarmlab.manager.task_states import SlotKey, created_at, is_live, tasks_at
+from swarmlab.plugin import (
+    Move,
+)
+from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
+
+_NONE_UNAVAILABLE = api.Reason("policy", "it would have to stop first, but the service allows no unavailable replica")
+LEAVES_GAP = api.Reason(
+    "policy",
+    f"its only replica would stop first; the label {ORDER}={START_FIRST} says that two may run together, and "
+    f"--allow {ONE_REPLICA} accepts the gap",
+)
+
+
+class MoveChecks:
+    """Checks of single moves that do not depend on free resources. Valid for one snapshot and instant."""
+
+    def __init__(self, context: VettingContext) -> None:
+        self._snapshot, self._trigger, self._now = context.snapshot, context.trigger, context.now
+        self._flapping, self._emptied = context.flapping, context.emptied
+        self._service_objections: dict[api.ServiceId, api.Reason | None] = {}
+        self.rules = SlotRules(context)
+        replicated = [service.id for service in self._snapshot.services() if service.spec.replicated is not None]
+        self._service_contexts = ServiceContexts(self._snapshot, frozenset(replicated), context.now)
+
+    def permanent_objection(self, move: Move) -> api.Reason | None:
+        """Return why neither this task nor an equal one may make the move; None if one may."""
+        snapshot = self._snapshot
+        task = snapshot.task(move.task)
+        service = snapshot.service(task.service_id) if task is not None else None
+        slot = tasks_at(snapshot, SlotKey(task.service_id, task.slot)) if task is not None else ()
+        service_context = self._service_contexts.get(service.id) if service is not None else None
+        why = blocking_reason(move, slot, service_context, snapshot)
+        if why or service is None:
+            return why or TASK_GONE
+        why = self._check_service(service)
+        if not why and (target := snapshot.node(move.to)) is not None:
+            why = self._check_target(service.id, target)
+        if not why and move.order == STOP_FIRST and max_unavailable(service) < 1:
+            why = _NONE_UNAVAILABLE
+        return why
+
+    def check_departure(self, move: Move) -> api.Reason | None:
+        """Return why the task must stay, whatever the target; None if it may leave. `move.to` is empty."""
+        task, service = self._snapshot.task(move.task), self._snapshot.service(move.service)
+        if task is None or not is_live(task):
+            return api.Reason("other", "it is still stopping")
+        if service is None:
+            return api.Reason("policy", "it belongs to no service, so nothing would replace it")
+        why = self._check_service(service)
+        if why in (None, ONLY_REPLICA):
+            why = self.temporary_objection(move) or (why and LEAVES_GAP)
+        if not why and move.order == STOP_FIRST and max_unavailable(service) < 1:
+            why = _NONE_UNAVAILABLE
+        why = why or self.permanent_objection(move)
+        return why if why and why.code != "target" else None
+
+    def _check_service(self, service: api.Service) -> api.Reason | None:
+        if service.id not in self._service_objections:
+            self._service_objections[service.id] = self.rules.check_service(to_service_view(service), self._trigger)
+        return self._service_objections[service.id]
+
+    def _check_target(self, service: api.ServiceId, node: api.Node) -> api.Reason | None:
+        if node.id in self._flapping:
+            return api.Reason("target", "the target is flapping")
+        return self.rules.check_target(service, node)
+
+    def check_rivals(
+        self, move: Move, earlier: Iterable[Move] = (), excluded: Collection[api.NodeId] = ()
+    ) -> api.Reason | None:
+        """Return which node that takes no moves Docker might choose in place of the target; None if there is none.
+
+        Docker takes a node with the fewest tasks of the service. A temporary placement cannot exclude one that has
+        such a task, since that task would be replaced. `earlier`: moves that are made before this one.
+        `excluded`: nodes that swarmlab's own hard rules refuse, of which Docker has none.
+        """
+        view, promise = self._snapshot, self.rules.promise_of(move.service)
+        service = view.service(move.service)
+        if service is None or not (promise.edits_placement or promise.removes_task):
+            return None
+        count = Counter(task.node_id for task in view.tasks_of(move.service) if is_live(task))
+        for each in (each for each in earlier if each.service == move.service):
+            count.update({each.source: -1, each.to: 1})
+        # A removal does not exclude the source. In other plans, that has more tasks than the target.
+        may_return = promise.removes_task and move.source in self._emptied
+        count[move.source] -= 1
+        for node in view.nodes() if promise.removes_task else filter(None, map(view.node, sorted(+count))):
+            if (
+                node.id != move.to
+                and (may_return or node.id != move.source)
+                and count[node.id] <= count[move.to]
+                and api.node_takes_tasks(node)
+                and (node.id in excluded or self._check_target(move.service, node))
+                and not unmet_constraints(constraints_of(service.spec.task), node)
+            ):
+                if node.id in excluded:
+                    return api.Reason("rule", "Docker might choose {} instead, against a rule", (api.node_name(node),))
+                text = "Docker might choose {} instead, which takes no moves; "
+                text += "'docker node update --availability pause {}' prevents that"
+                return api.Reason("target", text, (api.node_name(node),) * 2)
+        return None
+
+    def temporary_objection(self, move: Move) -> api.Reason | None:
+        """Return why this task must not make the move yet; None if it may."""
+        task = self._snapshot.task(move.task)
+        service = self._snapshot.service(move.service)
+        if task is None or service is None:
+            return TASK_GONE
+        why = self.rules.check_task(to_task_view(task, self._now), to_service_view(service))
+        return why or self.rules.check_return(move)
+
+    def find_substitute(self, move: Move, planned: Collection[api.TaskId]) -> Move | None:
+        """Return the same move with the newest equal task of the node that may make it; None if there is none."""
+        tasks = [task for task in self._snapshot.tasks_of(move.service) if task.node_id == move.source]
+        for task in sorted(tasks, key=lambda task: (-created_at(task), task.id)):
+            other = replace(move, task=task.id, slot=task.slot)
+            if task.id not in planned and not (self.permanent_objection(other) or self.temporary_objection(other)):
+                return other
+        return None

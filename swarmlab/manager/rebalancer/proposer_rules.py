@@ -1,0 +1,77 @@
+"""The guards as a proposer of moves sees them: behind `view.movable_tasks` and `view.move_targets`.
+
+Some refusals depend on the whole plan, or cost too much to compute for each node. These are added once a move has got
+them, so that the proposer chooses another move in its next call.
+"""
+
+from collections.abc import Iterable
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.manager.rebalancer.hard_rules import (
+    find_breaking_targets,
+)
+from swarmlab.manager.rebalancer.move_checks import MoveChecks
+from swarmlab.manager.rebalancer.rules import ExcludedTasks, SlotRules, VettingContext
+from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.plugin import (
+    Flags,
+    Move,
+    ServiceView,
+    TaskView,
+)
+
+
+class ProposerRules(SlotRules):
+    """The rules for the calls of one proposer in one plan."""
+
+    def __init__(self, context: VettingContext, checks: MoveChecks, excluded: ExcludedTasks) -> None:
+        super().__init__(context, excluded)
+        self._checks = checks
+        #: Tasks whose rules the proposer has read; and (service, source) whose targets it has read.
+        self._read_tasks: set[api.TaskId] = set()
+        self._read_targets: set[tuple[api.ServiceId, api.NodeId]] = set()
+        #: By (service, source): refused targets; or, if the proposer reads no targets, why its tasks stay.
+        self._refused: dict[tuple[api.ServiceId, api.NodeId], list[api.NodeId]] = {}
+        self._staying: dict[tuple[api.ServiceId, api.NodeId], api.Reason] = {}
+        #: The branch that was read last, and its targets by (service, source).
+        self._branch = -1
+        self._targets: dict[tuple[api.ServiceId, api.NodeId], Flags] = {}
+
+    def check_task(self, task: TaskView, service: ServiceView) -> api.Reason | None:
+        self._read_tasks.add(task.id)
+        return super().check_task(task, service) or self._staying.get((task.service, task.node_id))
+
+    def find_targets(self, view: SchedulerView, task: TaskView) -> Flags:
+        """Return `ClusterView.move_targets` on a branch."""
+        nodes, key = view.nodes, (task.service, task.node_id)
+        self._read_targets.add(key)
+        service = self._snapshot.service(task.service)
+        order = self.order_of(service) if service is not None else ""
+        move = Move(task.id, api.NodeId(""), "", service=task.service, slot=task.slot, source=key[1], order=order)
+        if task.id in view.moved_tasks or task.id in self._excluded or self._checks.check_departure(move):
+            return np.zeros(len(nodes), np.bool_)
+        if view.branch != self._branch:
+            self._branch, self._targets = view.branch, {}
+        if key not in self._targets:
+            room = (view.with_replaced(task.id).capacity(view.group_of(task.service)) > 0) & ~nodes.on_hold
+            self._targets[key] = room & ~find_breaking_targets(view, move, room)
+        targets = self._targets[key].copy()
+        left = (node for node in self.left_nodes(task.service, task.slot) if self.check_return(replace(move, to=node)))
+        closed = map(nodes.index, (task.node_id, *left, *self._refused.get(key, ())))
+        targets[[at for at in closed if at is not None]] = False
+        return targets
+
+    def add_refusals(self, refused: Iterable[Move]) -> bool:
+        """Hide these moves from the proposer. Return whether that changes anything that it has read."""
+        is_changed = False
+        for move in {(move.service, move.source, move.to): move for move in refused}.values():
+            key = move.service, move.source
+            if key in self._read_targets and move.to not in self._refused.setdefault(key, []):
+                self._refused[key].append(move.to)
+                is_changed = True
+            elif move.task in self._read_tasks and key not in self._staying:
+                self._staying[key], is_changed = api.to_reason(move.why), True
+        return is_changed

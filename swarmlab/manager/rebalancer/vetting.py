@@ -1,0 +1,333 @@
+"""Checks the proposed moves of a plan together, and arranges them in rounds."""
+
+import math
+from collections.abc import Iterable, Sequence
+from functools import cache
+from typing import NamedTuple
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.manager.moves import STOP_FIRST, takes_service_down
+from swarmlab.manager.rebalancer.hard_rules import (
+    find_breaking_targets,
+    find_broken_rule,
+    find_lack,
+    find_spoiling_moves,
+    index_of,
+    sort_together,
+)
+from swarmlab.manager.rebalancer.move_checks import MoveChecks
+from swarmlab.manager.rebalancer.preference_guard import PreferenceGuard
+from swarmlab.manager.rebalancer.rules import VettingContext
+from swarmlab.manager.rebalancer.state import MoveBudget
+from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.plugin import (
+    Host,
+    Move,
+    Moves,
+    Placement,
+    Strategy,
+)
+
+#: The most third nodes that are tried for one plan.
+DETOURS = 32
+#: Why moves that wait for each other are refused.
+CIRCLE = api.Reason(
+    "room",
+    "the target cannot take it now: tasks that must leave first wait for this one, no third node has room, and none of "
+    "their services may stop a task first",
+)
+#: Most attempts to give the budget of refused moves to others.
+BUDGET_PASSES = 4
+_RULE_HOOKS = ("swarmlab_filter", "swarmlab_limit", "swarmlab_affinity")
+_NEXT_ROUND = api.Reason("rule", "a task that is being replaced does not count for a term")
+_RULES_UNKNOWN = api.Reason("rule", "a plugin with hard rules has failed, so they cannot be checked")
+
+
+class _Arrangement(NamedTuple):
+    """Moves in rounds, and the cluster after them."""
+
+    moves: tuple[Move, ...]
+    view: SchedulerView
+    #: Moves without room, with the reason.
+    left: tuple[Move, ...] = ()
+
+
+class MoveVetting:
+    """Checks the moves of one plan, and arranges them."""
+
+    def __init__(
+        self, context: VettingContext, checks: MoveChecks, view: SchedulerView, host: Host, placing: Strategy | None
+    ) -> None:
+        self._context, self._checks, self._view, self._host = context, checks, view, host
+        #: The strategy that places tasks, if it may undo the moves.
+        self._placing = placing
+        self._guard = PreferenceGuard(view)
+        self._group_of = cache(view.group_of)
+        self._detours = 0
+        #: {task that makes a detour or follows it: the move that was wanted}
+        self._wanted: dict[api.TaskId, Move] = {}
+        #: The moves of the plan, in their order.
+        self.moves: tuple[Move, ...] = ()
+        #: The same as they were proposed: without rounds and detours.
+        self.accepted: list[Move] = []
+        self.refused: list[Move] = []
+        #: When the first refused move may be possible without any other change.
+        self.next_movable: api.Instant | None = None
+
+    def vet(self, wanted: Sequence[Move]) -> None:
+        """Set `moves` and `refused`. If a task must stay for now, an equal task of its node moves in its place."""
+        wanted, dropped = sort_together(self._view, wanted), list[Move]()
+        for _ in range(BUDGET_PASSES):
+            budget = MoveBudget(self._context.state.made, self._context.state.settings, self._context.now)
+            waiting, refused = self._check_singly(wanted, budget)
+            left = self._check_together(waiting, budget)
+            over = [move for move in refused if api.to_reason(move.why).code == "budget"]
+            self.refused = [*dropped, *refused, *left]
+            if over:
+                self.next_movable = budget.frees_at or api.after(self._context.now, self._context.state.settings.window)
+            if not (over and left):
+                break
+            # Moves that are not made must not use up the budget in each plan.
+            dropped = [move for move in self.refused if api.to_reason(move.why).code != "budget"]
+            wanted = [*self.accepted, *(replace(move, outcome="waits", why="") for move in over)]
+        if any(map(self._host.caller.has_blocked_plugin, _RULE_HOOKS)):
+            self.refused += (replace(move, outcome="later", why=_RULES_UNKNOWN) for move in self.accepted)
+            self.moves, self.accepted = (), []
+
+    def _check_singly(self, wanted: Sequence[Move], budget: MoveBudget) -> tuple[list[Move], list[Move]]:
+        """Return the moves that pass the guards of a single move, and the others. The budget counts the first."""
+        planned = {move.task for move in wanted}
+        waiting, refused = list[Move](), list[Move]()
+        done, has_pods = self._view, bool(self._view.table.base.pod_services)
+        for move in wanted:
+            why, outcome = self._checks.permanent_objection(move), "refused"
+            if not why:
+                why, outcome = self._checks.temporary_objection(move), "later"
+                other = self._checks.find_substitute(move, planned) if why else None
+                if other is not None:
+                    planned.add(other.task)
+                    move, why = other, None
+            why = why or budget.exceeded_budget(move.service, move.source, move.to)
+            is_docker = self._checks.rules.is_moved_by_docker(move.service)
+            if is_docker and not why:
+                why = self._checks.check_rivals(move, waiting, self._find_excluded(done, move))
+            if has_pods and not why:
+                why = find_broken_rule(done, move, may_part=True)
+                why = why or (None if self._context.is_emptying else self._guard.check(done, move))
+            if why:
+                refused.append(replace(move, outcome=outcome, why=why))
+            else:
+                budget.count_move(move.service, move.source, move.to)
+                waiting.append(move)
+                done = done.after(Moves(moves=(move,))) if has_pods or is_docker else done
+        return waiting, refused
+
+    def _find_excluded(self, done: SchedulerView, move: Move) -> set[api.NodeId]:
+        """Return the nodes on which the task would break a term, a filter or a limit."""
+        refused = done.with_replaced(move.task).refused_by_plugins(self._group_of(move.service))
+        return {
+            done.nodes.ids[at] for at in np.flatnonzero(refused | find_breaking_targets(done, move, ~refused)).tolist()
+        }
+
+    def _check_together(self, waiting: Sequence[Move], budget: MoveBudget) -> list[Move]:
+        """Set `moves` and `accepted` to those that fit and have a valid result. Return the others."""
+        refused: dict[api.TaskId, Move] = {}
+        while True:
+            self._detours, self._wanted = 0, {}
+            found = self._arrange(waiting, self._view, 1, budget)
+            wrong = find_spoiling_moves(self._view, found.view, found.moves) or self._undone_by_placement(found)
+            if not wrong:
+                break
+            for move in found.moves:
+                if move.task in wrong:
+                    original = self._wanted.get(move.task, move)
+                    refused[original.task] = replace(original, outcome="refused", why=wrong[move.task])
+            # Others may have counted on the room that these moves would have made.
+            waiting = [move for move in waiting if move.task not in refused]
+        refused |= {move.task: move for move in found.left}
+        self.moves, self.accepted = found.moves, [move for move in waiting if move.task not in refused]
+        return list(refused.values())
+
+    def _arrange(self, waiting: Sequence[Move], done: SchedulerView, number: int, budget: MoveBudget) -> _Arrangement:
+        """Arrange moves in rounds. All new tasks of a round fit while the old ones still run.
+
+        The next round uses the room that they leave. Limits on the number of tasks do not count a task that moves,
+        unless the mover says so. If all moves wait for each other, tasks part that must be together; or else one move
+        is made over a third node, or stops first.
+
+        Args:
+            waiting: The moves.
+            done: The cluster after the earlier rounds.
+            number: Number of the next round.
+            budget: The budgets without the moves.
+        """
+        made: list[Move] = []
+        while waiting:
+            begun, left = self._fill_round(waiting, done, number)
+            if not begun and (tied := [move for move in waiting if move.service in done.dependents]):
+                # A task that the others need goes first. If all need each other, they go ahead without their terms.
+                ahead = [replace(move, goes_ahead=True) for move in tied]
+                begun = self._fill_round(tied, done, number, may_part=True)[0]
+                begun = begun or self._fill_round(ahead, done, number, may_part=True)[0]
+                left = [move for move in left if all(move.task != each.task for each in begun)]
+            if not begun:
+                found = self._find_detour(left, done, number, budget)
+                return _Arrangement((*made, *found.moves), found.view, found.left)
+            made += begun
+            done = done.after(Moves(moves=tuple(begun)))
+            waiting, number = [replace(move, outcome="waits", why="") for move in left], number + 1
+        return _Arrangement(tuple(made), done)
+
+    def _fill_round(
+        self, waiting: Sequence[Move], done: SchedulerView, number: int, *, may_part: bool = False
+    ) -> tuple[list[Move], list[Move]]:
+        """Return the moves that can begin together, and the others with the reason."""
+        begun, left = list[Move](), list[Move]()
+        branch, moved, owners = done, done, done.dependents.get
+        for move in waiting:
+            replaced = branch.with_replaced(move.task)
+            why = find_lack(replaced, move) or find_broken_rule(moved, move, may_part)
+            # The other moves of the round may begin later, or fail.
+            if begun and not why and done.refused_by_plugins(self._group_of(move.service)).any():
+                why = find_lack(done.with_replaced(move.task), move)
+            if begun and not why and move.service in done.dependents:
+                others = {owner for each in begun if each.service != move.service for owner in owners(each.service, ())}
+                is_tied = not (move.goes_ahead or others.isdisjoint(owners(move.service, ())))
+                why = _NEXT_ROUND if is_tied else find_broken_rule(done, move, may_part)
+            if why:
+                left.append(replace(move, outcome="refused", why=why))
+            else:
+                branch = replaced.after(_single_placement(replaced, move))
+                moved = moved.after(Moves(moves=(move,))) if done.dependents or done.depended_services else moved
+                begun.append(replace(move, round=number))
+        return begun, left
+
+    def _find_detour(
+        self, waiting: Sequence[Move], done: SchedulerView, number: int, budget: MoveBudget
+    ) -> _Arrangement:
+        """Arrange moves that wait for each other, over a third node.
+
+        One task goes to a node with room instead. Once there is room at its target, an equal task goes there from that
+        node. So no task moves twice, but there is one move more.
+        """
+        nodes, planned = done.nodes, {*done.moved_tasks, *(move.task for move in waiting)}
+        names = nodes.hostnames
+        for move in waiting:
+            room = done.capacity(done.group_of(move.service)) > 0
+            target = index_of(done, move.to)
+            for third in np.flatnonzero(room & nodes.ready & ~nodes.on_hold).tolist():
+                if self._detours == DETOURS or nodes.ids[third] in (move.source, move.to):
+                    continue
+                self._detours += 1
+                there = (
+                    f"makes room: {names[target]} has none until others have left, and {names[third]} can wait for it"
+                )
+                after = f"follows the equal task that came to {names[third]} while {names[target]} had no room"
+                first = replace(move, to=nodes.ids[third], reason=there, outcome="waits", why="")
+                second = self._checks.find_substitute(
+                    replace(first, source=first.to, to=move.to, reason=after), planned
+                )
+                if (
+                    second is None
+                    or self._checks.permanent_objection(first)
+                    or self._checks.temporary_objection(first)
+                    or budget.exceeded_budget(second.service, second.source, second.to)
+                    or find_broken_rule(done, first)
+                    or self._guard.check(done, first)
+                    or self._guard.check(done.after(Moves(moves=(first,))), second)
+                ):
+                    continue
+                self._wanted[first.task] = self._wanted[second.task] = self._wanted.get(move.task, move)
+                others = [replace(each, outcome="waits", why="") for each in waiting if each is not move]
+                begun = replace(first, round=number)
+                found = self._arrange((*others, second), done.after(Moves(moves=(begun,))), number + 1, budget)
+                if any(each.task == second.task for each in found.moves):
+                    return found._replace(moves=(begun, *found.moves))
+        return self._find_release(waiting, done, number, budget)
+
+    def _find_release(
+        self, waiting: Sequence[Move], done: SchedulerView, number: int, budget: MoveBudget
+    ) -> _Arrangement:
+        """Arrange moves that wait for each other by stopping one task first, if its service allows that.
+
+        The others use its room. Its new task starts once they have left the target. If its service is down until then,
+        no other one may be.
+        """
+        # If the task waited in vain, the rest of the plan would be left, and a term might stay broken.
+        is_tied = any(move.service in done.dependents for move in waiting)
+        for move in waiting:
+            if self._detours == DETOURS or move.order != STOP_FIRST or is_tied or find_broken_rule(done, move):
+                continue
+            self._detours += 1
+            reason = f"{move.reason}; it stops first, since no node has room to wait"
+            first = replace(move, round=number, releases=True, reason=reason, outcome="waits", why="")
+            others = [replace(each, outcome="waits", why="") for each in waiting if each is not move]
+            # The target counts the task from now on, so that no other move takes its place.
+            found = self._arrange(others, done.after(Moves(moves=(first,))), number + 1, budget)
+            down = [takes_service_down(each, self._context.snapshot) for each in (first, *found.moves)]
+            # Further moves of its service wait for this one, so they cannot make its room.
+            last = min((each.round for each in found.moves if each.service == move.service), default=math.inf)
+            sooner = tuple(each for each in found.moves if each.round <= last and each.service != move.service)
+            ends = (each.without_tasks((move.task,)) for each in (done.after(Moves(moves=sooner)), found.view))
+            if not (down[0] and any(down[1:])) and not any(find_lack(end, move) for end in ends):
+                return found._replace(moves=(first, *found.moves))
+        sources = {move.source for move in waiting}
+        circle = {move.task for move in waiting if move.to in sources and api.to_reason(move.why).code == "room"}
+        left = tuple(replace(move, why=CIRCLE) if move.task in circle else move for move in waiting)
+        return _Arrangement((), done, left)
+
+    def _undone_by_placement(self, found: _Arrangement) -> dict[api.TaskId, api.Reason]:
+        """Return {task: reason} of the moves that the placement strategy would undo.
+
+        For each service, it places the moved tasks as if they were new, after all other moves. It must not put them
+        back on the nodes that they come from. A strategy that spreads tasks has no aim for the only one of a service.
+        """
+        undone: dict[api.TaskId, api.Reason] = {}
+        if self._placing is None:
+            return undone
+        for service in sorted({move.service for move in found.moves}):
+            if self._placing.aim == "spread" and self._view.services[service].replicas < 2:
+                continue
+            own = [move for move in found.moves if move.service == service]
+            branch = found.view.without_tasks(move.task for move in own)
+            plan = self._host.would_place([branch.group_of(service, len(own))], branch)
+            if plan is not None:
+                undone |= _disputed(own, self._view, plan.placements, self._placing.name)
+        return undone
+
+
+def _disputed(
+    moves: Sequence[Move], view: SchedulerView, placements: Iterable[Placement], strategy: str
+) -> dict[api.TaskId, api.Reason]:
+    """Return {task: reason} of the moves of one service that the placement strategy would not make."""
+    nodes = view.nodes
+    there = np.zeros(len(nodes), np.int64)
+    for placement in placements:
+        there[placement.nodes] += placement.counts
+    planned = np.zeros(len(nodes), np.int64)
+    sources = np.zeros(len(nodes), np.bool_)
+    for move in moves:
+        planned[index_of(view, move.to)] += 1
+        sources[index_of(view, move.source)] = True
+    back = np.where(sources, np.maximum(there - planned, 0), 0)
+    excess = int(back.sum()) + len(moves) - int(there.sum())
+    found: dict[api.TaskId, api.Reason] = {}
+    for move in reversed(moves):
+        if not excess:
+            break
+        at = index_of(view, move.to)
+        if there[at] < planned[at]:
+            planned[at] -= 1
+            excess -= 1
+            kept = int(np.flatnonzero(back)[0]) if back.any() else None
+            where = f"put it on {nodes.hostnames[kept]}" if kept is not None else "not place it at all"
+            found[move.task] = api.Reason("placement", "{}, which places tasks, would {} itself", (strategy, where))
+    return found
+
+
+def _single_placement(view: SchedulerView, move: Move) -> Placement:
+    group, at = view.group_of(move.service), index_of(view, move.to)
+    return Placement(group.id, np.array([at], np.int64), np.array([1], np.int64))

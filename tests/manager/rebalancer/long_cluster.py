@@ -1,0 +1,92 @@
+"""A simulated cluster in which a week takes a second: its agents are silent while nothing happens."""
+
+from collections import Counter
+
+import pytest
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.agent import agent
+from swarmlab.manager import controlapi
+from swarmlab.manager.rebalancer import configure, load_state
+from swarmlab.sim.checkers import running_by_node
+from swarmlab.sim.cluster import SimCluster, SimClusterConfig
+from swarmlab.sim.scenarios.expectations import find_service
+from swarmlab.sim.scenarios.scenario import NodeEntry, ServiceEntry
+
+DAY = 24 * api.HOUR
+
+
+@pytest.fixture(autouse=True)
+def silent_agents(monkeypatch):
+    monkeypatch.setattr(agent, "DESCRIBE_PERIOD", DAY)
+
+
+class LongCluster(SimCluster):
+    def __init__(self, host, seed=0):
+        super().__init__(SimClusterConfig(seed=seed, heartbeat=DAY, history=1), host)
+        self.entries = {}
+
+    def wait(self, minutes):
+        self.run_for(round(minutes * api.MINUTE))
+
+    def join(self, name="", **fields):
+        name = name or f"w{len(self.workers) + 1}"
+        self.add_worker(name, NodeEntry(**fields).description(name))
+        self.run_for(100 * api.MILLISECOND)
+        return name
+
+    def stop(self, name):
+        """Cut the power, and do what the dispatcher does after missing heartbeats."""
+        self.kill_worker(name)
+        self._change_node(name, lambda node: replace(node, status=replace(node.status, state=api.NodeState.DOWN)))
+
+    def set_availability(self, name, availability):
+        self._change_node(name, lambda node: replace(node, spec=replace(node.spec, availability=availability)))
+
+    def _change_node(self, name, change):
+        key = self.worker(name).node_id
+        self.request_with_retry(lambda view, *_: (api.Changes.atomic(api.Update(change(view.node(key)))), None))
+
+    def deploy(self, name, **fields):
+        """Create the service, or change these fields of its `ServiceEntry`."""
+        is_new = name not in self.entries
+        self.entries[name] = replace(self.entries.get(name, ServiceEntry()), **fields)
+        spec = self.entries[name].spec(name)
+
+        def request(view, ids, now):
+            if is_new:
+                return controlapi.create_service(view, spec, ids, now)
+            old = find_service(view, name)
+            return controlapi.update_service(view, old.id, old.meta.version.index, spec, api.Rollback.NONE, now)
+
+        self.request_with_retry(request)
+
+    def crash(self, name, task):
+        """Let a running task exit with code 1."""
+        executor = self.worker(name).executor
+        executor._tasks[task].exit(self.events.now, 1)
+        waiting, end = executor._operations.get(task, (None, None))
+        if waiting is not None and end is None:
+            executor._wait(waiting)
+
+    def elect(self):
+        self.managers.crash_leader()
+        self.run_for(2 * api.SECOND)
+        self.managers.start_all()
+
+    def set(self, **settings):
+        given = {key.replace("_", "-"): str(value) for key, value in settings.items()}
+        self.request_with_retry(lambda view, *_: configure(view, given))
+
+    @property
+    def state(self):
+        return load_state(self.view)
+
+    def counts(self, service):
+        """Return the running tasks of the service on each worker, by name."""
+        found = Counter(running_by_node(self.view)[service])
+        return [found[worker.name] for worker in self.workers]
+
+    def records(self, event):
+        return [line.fields for line in self.log if line.event == event]
