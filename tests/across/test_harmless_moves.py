@@ -173,7 +173,7 @@ def test_the_delay_of_a_service_lies_between_its_moves(swarm):
 
 
 def test_a_task_that_dies_within_the_monitor_fails_its_move(swarm):
-    """Its replica returns, the other move is left, and neither is repeated until the operator says so."""
+    """Its replica returns, the other move is left, and within an hour only the operator can repeat them."""
     cluster = crowded(swarm, "--update-monitor 60s --update-order start-first --restart-delay 5m")
     cluster.model("web", "nginx", exit_code=1, run="12s")
     counts = []
@@ -182,7 +182,7 @@ def test_a_task_that_dies_within_the_monitor_fails_its_move(swarm):
         if "w2" in cluster.running("web"):
             cluster.model("web", "nginx")
     assert (min(counts), cluster.running("web")) == (3, STAYED)
-    cluster.pass_time("2h")
+    cluster.pass_time("50m")
     assert cluster.running("web") == STAYED
     assert "within the monitor of 1m" in cluster.type("rebalance status")
     assert "a move of web to w2 failed" in cluster.run("doctor").out

@@ -126,7 +126,7 @@ def test_the_soft_spread_of_another_pod_counts() -> None:
     plan = running(
         {"a1": 1, "a2": 1, "b1": 2}, UNSPREAD, *zones("a1", "a2", "a3", "b1"), db("a1", **soft_spread(ZONE))
     ).plan()
-    assert not plan.moves
+    assert moves_of(plan) == [("a1", "a3")]  # No pod enters the zone of db.
     assert "the soft spread of pods with app=web" in plan.kept[0].reason
 
 

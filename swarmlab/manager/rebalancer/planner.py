@@ -181,7 +181,7 @@ class _PlanDraft:
         has_budget = MoveBudget(context.state.made, context.state.settings, context.now).moves_left > len(moved)
         # `plan_room` needs all moves or none, and plans again by itself.
         for _ in range(MOST_CALLS - 1 if has_budget and not (first.again or context.trigger.waiting) else 0):
-            if self.accepted != earlier or not rules.add_refusals(refused):
+            if self.accepted != earlier or not rules.add_refusals(refused, proposer.aim):
                 break
             # A plugin process keeps what it has read from a view.
             refused = self._add(host.rebalance(view.after(Moves()), context.trigger, proposer).moves, placing)

@@ -64,14 +64,19 @@ class ProposerRules(SlotRules):
         targets[[at for at in closed if at is not None]] = False
         return targets
 
-    def add_refusals(self, refused: Iterable[Move]) -> bool:
-        """Hide these moves from the proposer. Return whether that changes anything that it has read."""
+    def add_refusals(self, refused: Iterable[Move], aim: str) -> bool:
+        """Hide these moves from the proposer. Return whether that changes anything that it has read.
+
+        If it reads no targets, the tasks are hidden. For a move that is only postponed, that needs the aim "spread":
+        a proposer that empties nodes would take the remaining tasks for all, and move them in vain.
+        """
         is_changed = False
         for move in {(move.service, move.source, move.to): move for move in refused}.values():
-            key = move.service, move.source
+            key, why = (move.service, move.source), api.to_reason(move.why)
+            hides_tasks = aim == "spread" or why.code not in ("recent", "budget")
             if key in self._read_targets and move.to not in self._refused.setdefault(key, []):
                 self._refused[key].append(move.to)
                 is_changed = True
-            elif move.task in self._read_tasks and key not in self._staying:
-                self._staying[key], is_changed = api.to_reason(move.why), True
+            elif hides_tasks and move.task in self._read_tasks and key not in self._staying:
+                self._staying[key], is_changed = why, True
         return is_changed

@@ -244,6 +244,7 @@ class SlotRules(MoveRules):
         if why := self.promise_of(service.id).staying_tasks.get(task.id):
             return api.Reason("policy", "{}", (why,))
         if view.run_time < SERVER_AGE and _may_be_job(owner, task) and not self.allows(service, JOBS):
+            self._postpone(api.Instant(self._now + SERVER_AGE - view.run_time))
             text = "it may be a job: it is restarted only after a failure, and has no port or health check; {}"
             return api.Reason("policy", text, (_JOB_WAY_OUT,))
         if not self.allows(service, NODE_ADDRESS) and (address := _find_node_address(owner, task)):

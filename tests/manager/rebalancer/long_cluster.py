@@ -39,6 +39,8 @@ class LongCluster(SimCluster):
     def stop(self, name):
         """Cut the power, and do what the dispatcher does after missing heartbeats."""
         self.kill_worker(name)
+        self.network.break_connection(self.worker(name).node_id)
+        self.run_for(16 * api.SECOND)
         self._change_node(name, lambda node: replace(node, status=replace(node.status, state=api.NodeState.DOWN)))
 
     def set_availability(self, name, availability):

@@ -84,6 +84,7 @@ class RandomWeek:
             self.cluster.stop(name)
         self.cluster.wait(minutes or self.rng.choice([1, 30, 300]))
         for name in names:
+            assert self.cluster.view.node(self.cluster.worker(name).node_id).status.state == api.NodeState.DOWN
             self.cluster.start_worker(name)
 
     def flap(self):
