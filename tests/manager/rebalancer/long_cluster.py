@@ -37,18 +37,25 @@ class LongCluster(SimCluster):
         return name
 
     def stop(self, name):
-        """Cut the power, and do what the dispatcher does after missing heartbeats."""
-        self.kill_worker(name)
+        """Cut the power, and wait until the node is down. For that, its last session has the usual heartbeat."""
+        self._set_heartbeat(5 * api.SECOND)
         self.network.break_connection(self.worker(name).node_id)
-        self.run_for(16 * api.SECOND)
-        self._change_node(name, lambda node: replace(node, status=replace(node.status, state=api.NodeState.DOWN)))
+        self.run_for(10 * api.SECOND)
+        self.kill_worker(name)
+        self.run_for(20 * api.SECOND)
+        self._set_heartbeat(DAY)
+
+    def _set_heartbeat(self, period):
+        self._change_spec(lambda view: view.cluster(), dispatcher=api.DispatcherConfig(heartbeat_period=period))
 
     def set_availability(self, name, availability):
-        self._change_node(name, lambda node: replace(node, spec=replace(node.spec, availability=availability)))
+        self._change_spec(lambda view: view.node(self.worker(name).node_id), availability=availability)
 
-    def _change_node(self, name, change):
-        key = self.worker(name).node_id
-        self.request_with_retry(lambda view, *_: (api.Changes.atomic(api.Update(change(view.node(key)))), None))
+    def _change_spec(self, find, **fields):
+        def request(view, *_):
+            return api.Changes.atomic(api.Update(replace(find(view), spec=replace(find(view).spec, **fields)))), None
+
+        self.request_with_retry(request)
 
     def deploy(self, name, **fields):
         """Create the service, or change these fields of its `ServiceEntry`."""
