@@ -162,7 +162,7 @@ class NewTaskFailed(Event, frozen=True):
 
 
 class PlanOutdated(Event, frozen=True):
-    """A move has failed because the cluster has changed, as by a rollout. Another plan may succeed."""
+    """Another plan may succeed: a rollout has made a move fail, or plugins were reloaded."""
 
 
 class TaskDisturbed(Event, frozen=True):

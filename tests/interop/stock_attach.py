@@ -1,7 +1,8 @@
 """`swarmlab attach` beside a stock Docker Swarm, and what its owner does meanwhile."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import partial
 
 from interop.hosts import until
 from interop.stock_image import REPOSITORY, build_image
@@ -75,6 +76,36 @@ def attached_process_moves_the_surplus(stage: Stage) -> None:
         stage.check_surplus_moved(before)
         until(lambda: "5 of 5 moves made" in swarmlab("rebalance", "status"), what="the plan ends")
         stage.steps.checked(swarmlab.moved() == 5, "5 moves in all")
+
+
+def rolling_restarts_need_no_operator(stage: Stage) -> None:
+    """Two rolling restarts, first with drains, and one more outage: each time, all four services get level again."""
+    swarm, sizes = stage.swarm, {"large": (3, "512m"), "many": (6, "64m"), "small": (4, "16m"), "pair": (2, "128m")}
+
+    def is_level(workers: Sequence[str]) -> bool:
+        counts = [[[*swarm.placement(name).values()].count(worker) for worker in workers] for name in sizes]
+        return [*map(sum, counts)] == [count for count, _ in sizes.values()] and all(
+            max(c) - min(c) < 2 for c in counts
+        )
+
+    for name, (replicas, memory) in sizes.items():
+        words = ("--name", name, "--replicas", str(replicas), "--reserve-memory", memory)
+        stage.docker("service", "create", *words, *QUICK, IMAGE, "sleep", "10000")
+    with attached(swarm.manager, "restarts", "--auto") as swarmlab:
+        until(lambda: is_level(swarm.workers), what="all tasks run")
+        for number, worker in enumerate([*swarm.workers, *swarm.workers, swarm.workers[0]]):
+            stage.steps.step(f"{worker} restarts")
+            if number < len(swarm.workers):
+                swarm.docker("node", "update", "--availability", "drain", worker)
+            swarm.cut_power(worker)
+            others = [each for each in swarm.workers if each != worker]
+            until(partial(is_level, others), seconds=300, what="the other workers have all tasks")
+            swarm.return_power(worker)
+            swarm.docker("node", "update", "--availability", "active", worker)
+            until(lambda: is_level(swarm.workers), seconds=300, what=f"{worker} has tasks again")
+            until(lambda: "under way" not in swarmlab("rebalance", "status"), what="the plan has ended")
+        stage.steps.checked(not swarmlab.events("rebalance-halted"), f"{swarmlab.moved()} moves, and no halt")
+    swarm.docker("service", "rm", *sizes)
 
 
 def a_plugin_moves_alone(stage: Stage) -> None:
@@ -218,6 +249,7 @@ CHAPTERS: tuple[Callable[[Stage], None], ...] = (
     node_changes_during_a_move,
     attached_process_moves_the_surplus,
     a_plugin_moves_alone,
+    rolling_restarts_need_no_operator,
     two_attached_processes_agree,
     owner_scales_during_a_move,
     owner_rolls_back_during_a_move,
