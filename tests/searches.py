@@ -1,8 +1,8 @@
 """Random searches: tests that examine a random case for each seed.
 
 A test with the marker `search(count)` gets that many seeds as its argument `seed`. A test with `@given` gets one seed,
-from which Hypothesis draws its examples. The seeds follow from the commit: each commit examines new cases, and all who
-repeat its tests examine the same ones. Without git, they are always the same. `make soak` draws new ones.
+from which Hypothesis draws its examples. The seeds are the same at each commit, so that a change fails only for its own
+faults. `make soak` draws new ones.
 
 A seed that fails is added to failed_seeds.txt. Those are examined at every commit.
 
@@ -12,7 +12,6 @@ A seed that fails is added to failed_seeds.txt. Those are examined at every comm
 import math
 import random
 import re
-import subprocess
 import time
 from collections import Counter, defaultdict
 from pathlib import Path
@@ -22,7 +21,6 @@ import pytest
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 from hypothesis.internal.conjecture import providers
 
-ROOT = Path(__file__).resolve().parent.parent
 #: Lines with a test and a seed that once failed.
 FAILED_SEEDS = Path(__file__).with_name("failed_seeds.txt")
 #: If more searches fail in one run, the product is broken altogether, and their seeds are not kept.
@@ -45,23 +43,13 @@ providers._get_local_constants = lambda: providers._local_constants
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("random searches")
     group.addoption("--seed", type=int, help="examine only this seed")
-    group.addoption("--draw", default="", help="text that determines the seeds (default: the id of the commit)")
+    group.addoption("--draw", default="swarmlab", help="text that determines the seeds")
     group.addoption("--times", type=int, default=1, help="examine this many times as many seeds")
     group.addoption("--seconds", type=float, help="skip the tests that would start later than this after the first")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Determine the commit once; the workers get the options of the main process."""
     config.addinivalue_line("markers", "search(count): examines that many random cases; see tests/searches.py")
-    config.option.draw = config.option.draw or _commit()
-
-
-def _commit() -> str:
-    """Return the id of the current commit. Return a constant if these files do not belong to a git repository."""
-    if not (ROOT / ".git").exists():
-        return "no commit"
-    command = ["git", "-C", str(ROOT), "rev-parse", "HEAD"]
-    return subprocess.run(command, capture_output=True, text=True, check=True).stdout.strip()
 
 
 def _failed_seeds() -> dict[str, list[int]]:

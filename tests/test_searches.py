@@ -1,4 +1,4 @@
-"""Seeds of random searches: equal for a commit, and kept once they failed."""
+"""Seeds of random searches: equal in each run, and kept once they failed."""
 
 import importlib
 import re
@@ -47,7 +47,7 @@ def test_a_seed_that_failed_runs_always(tmp_path: Path) -> None:
         test, seed = line.split()
         assert f"make test TESTS='{test} --seed {seed}'" in output
         assert run(tmp_path, "--seed", seed, "-k", test.partition("::")[2])[0] == [f"{test}[seed={seed}]"]
-    others, _ = run(tmp_path, "--draw", "another commit")
+    others, _ = run(tmp_path, "--draw", "other seeds")
     assert set(others) & set(cases) == {"{}[seed={}]".format(*line.split()) for line in lines}
     first, rest = (run(tmp_path, "-m", marker)[0] for marker in ("not live", "live"))
     assert (len(first), sorted(first + rest)) == (4, cases)
