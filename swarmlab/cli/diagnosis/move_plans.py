@@ -60,9 +60,10 @@ def plan_text(plan: RecordedMovePlan) -> str:
     lines = [
         f"{format_instant(plan.at)[:19]}Z strategy {plan.strategy}, trigger {plan.trigger}, version {plan.version}: "
         f"{count_text(len(plan.moves), 'move')}",
-        f"  imbalance {plan.before:g} -> {plan.after:g}; restarted tasks: {len(plan.moves)}, "
-        f"at least {plan.bound} needed",
     ]
+    if plan.before or not plan.moves:
+        restarts = f"restarted tasks: {len(plan.moves)}, at least {plan.bound} needed"
+        lines.append(f"  imbalance {plan.before:g} -> {plan.after:g}; {restarts}")
     for move in plan.moves:
         more = "".join(f", {key} {value}" for key, value in move.items() if key not in _MOVE)
         lines.append(f"  {move['service']} {move['from']} -> {move['to']}: {move['reason']}{more}")

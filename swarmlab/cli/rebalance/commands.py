@@ -441,12 +441,11 @@ def show_plan(
         output,
     ):
         return
-    imbalance = f"imbalance {found.imbalance_before:.3g} before, {found.imbalance_after:.3g} after"
-    print_line(
-        summary
-        or f"strategy {found.strategy}, check index {found.check_index}: {count_text(len(found.moves), 'move')}, "
-        f"lower bound {found.lower_bound}, {imbalance}"
-    )
+    parts = [count_text(len(found.moves), "move")]
+    if found.imbalance_before or not found.moves:  # A proposer need not report these.
+        imbalance = f"imbalance {found.imbalance_before:.3g} before, {found.imbalance_after:.3g} after"
+        parts += (f"lower bound {found.lower_bound}", imbalance)
+    print_line(summary or f"strategy {found.strategy}, check index {found.check_index}: {', '.join(parts)}")
     if found.moves:
         print()
         show(found.moves, _move_columns(names), output=output, name=lambda move: move.task)

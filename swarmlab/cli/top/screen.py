@@ -283,10 +283,10 @@ def _plan(plan: api.RebalancePlan, view: Snapshot, room: int) -> RenderableType:
     names = _names(view)
     head = f"strategy {plan.strategy}: nothing to move"
     if plan.moves:
-        head = (
-            f"strategy {plan.strategy}: {len(plan.moves)} moves, lower bound {plan.lower_bound}, "
-            f"imbalance {plan.imbalance_before:.3g} → {plan.imbalance_after:.3g}"
-        )
+        head = f"strategy {plan.strategy}: {len(plan.moves)} moves"
+        if plan.imbalance_before:
+            head += f", lower bound {plan.lower_bound}"
+            head += f", imbalance {plan.imbalance_before:.3g} → {plan.imbalance_after:.3g}"
     lines = [f"{names[move.task]}  {names[move.source]} → {names[move.target]}  {move.reason}" for move in plan.moves]
     lines += [f"not moved: {names[one.task] if one.task else names[one.service]}: {one.reason}" for one in plan.kept]
     if len(lines) > room - 1:
