@@ -21,6 +21,7 @@ import pytest
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 from hypothesis.internal.conjecture import providers
 
+ROOT = Path(__file__).resolve().parent.parent
 #: Lines with a test and a seed that once failed.
 FAILED_SEEDS = Path(__file__).with_name("failed_seeds.txt")
 #: If more searches fail in one run, the product is broken altogether, and their seeds are not kept.

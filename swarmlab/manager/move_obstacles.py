@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from msgspec import field
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.api.quantities import format_duration
@@ -30,6 +31,11 @@ class MoveObstacles(api.Value, frozen=True, kw_only=True):
     refused: Mapping[str, int] = field(default_factory=dict)
     #: Whether the run ended while moves were under way, or waited for a budget.
     is_cut_off: bool = False
+    #: Moves that failed; and those of them that are still not tried again at the end.
+    failed: int = 0
+    closed: int = 0
+    #: The settings `hours` and `return-wait`, as "KEY=VALUE", if they are set. They refuse no move, but delay plans.
+    waits: tuple[str, ...] = ()
 
     def describe_halt(self) -> str:
         """Return a clause that lacks its subject; empty without a halt."""
@@ -51,6 +57,10 @@ class MoveObstacles(api.Value, frozen=True, kw_only=True):
         yield from (f"The rebalancer {clause}" for clause in (self.describe_halt(), self.describe_budgets()) if clause)
         if self.is_cut_off:
             yield "The run ended before all moves were made; --horizon, or `until` in a scenario, sets a later end"
+        if self.failed:
+            yield f"Failed moves: {self.failed:,}; targets that are closed to a service at the end: {self.closed:,}"
+        if self.waits:
+            yield f"Automatic moves had to wait for {' and '.join(self.waits)}"
         if self.refused:
             counts = ", ".join(f"{code} {count:,}" for code, count in self.refused.items())
             yield f"Refused moves, by reason: {counts}"
@@ -68,11 +78,14 @@ class ObstacleCounter:
         #: Time of the last plan, if a budget held back one of its moves.
         self._postponed_at: api.Duration | None = None
         self._has_plans = False
+        self._failed = 0
 
     def on_record(self, at: api.Duration, event: str, fields: Mapping[str, Any]) -> None:
         """Count an event of the log."""
         if event == "rebalance-halted" and not self._halt[0]:
             self._halt = str(fields["reason"]), at / api.SECOND
+        elif event == "rebalance-move":
+            self._failed += at >= self._warmup and fields["outcome"] == "failed"
         elif event == "rebalance-plan":
             self._has_plans = True
             self._postponed_at = at if "budget" in fields else None
@@ -84,19 +97,27 @@ class ObstacleCounter:
 
     def finish(self, view: Snapshot, elapsed: api.Duration) -> MoveObstacles:
         """Return the obstacles of a run that ends with this state at this time."""
-        return MoveObstacles(
+        found = MoveObstacles(
             halt=self._halt[0],
             halt_seconds=self._halt[1],
             budgets=dict(sorted(self._budgets.items())),
             refused=dict(Counter(sorted(code for code, _ in self._refused)).most_common()),
-            is_cut_off=self._has_plans and self._has_open_moves(view, elapsed),
+            failed=self._failed,
         )
-
-    def _has_open_moves(self, view: Snapshot, elapsed: api.Duration) -> bool:
+        if not self._has_plans and not view.by_name(api.Extension, "swarmlab.rebalancer"):
+            return found
         # Most runs can save these imports.
         from swarmlab.manager.rebalancer.plan_execution import UNDER_WAY
         from swarmlab.manager.rebalancer.state import load_state
 
         state = load_state(view)
         waits = self._postponed_at is not None and elapsed - self._postponed_at <= state.settings.window
-        return not state.blocking_reason and (waits or any(plan.state == UNDER_WAY for plan in state.plans[-1:]))
+        is_open = waits or any(plan.state == UNDER_WAY for plan in state.plans[-1:])
+        wait = state.settings.return_wait
+        delays = {"hours": state.settings.hours, "return-wait": format_duration(wait) if wait else ""}
+        return replace(
+            found,
+            is_cut_off=is_open and not state.blocking_reason,
+            closed=len(state.failures),
+            waits=tuple(f"{key}={text}" for key, text in delays.items() if text),
+        )

@@ -190,3 +190,15 @@ def test_a_halt_that_no_setting_lifts_names_none():
         "services:count=1", "2x8cpu/32GiB", horizon="20m", plugins=["./restless.py"], parameters=settings
     )
     assert result.notes[0].endswith("no setting allows that)")
+
+
+@pytest.mark.parametrize("setting", ["hours=22:00-23:00", "return-wait=9h"])
+def test_a_run_names_a_setting_that_delays_its_plans(setting):
+    assert f"wait for {setting}" in output(f"sim run --scenario back.yml --plugin level.py --set rebalancer.{setting}")
+
+
+def test_a_run_counts_its_failed_moves():
+    Path("back.yml").write_text(
+        FILES["back.yml"].replace("replicas: 15", "replicas: 15, tasks: {run: 30s, exit-code: 1}")
+    )
+    assert "closed to a service at the end: 1" in output("sim run --scenario back.yml --strategy rebalance")

@@ -289,7 +289,7 @@ class Trial:
         for arm in self.plan.arms:
             for seed, run in list(self.outcomes(arm.name).items())[:1]:
                 # The first sentence has the halts and budgets of all seeds.
-                caveats = set(replace(run.held_back, refused={}, is_cut_off=False).to_notes())
+                caveats = set(replace(run.held_back, refused={}, is_cut_off=False, failed=0, waits=()).to_notes())
                 for note in (note for note in run.notes if note not in caveats):
                     found.setdefault(f"at seed {seed}: {note}", []).append(arm.name)
         if is_about_site(self.plan.arms):  # There are many notes, and the names are long.

@@ -22,6 +22,7 @@ from swarmlab.manager.rebalancer.planner import (
     PlanScope,
     VettedPlan,
     create_view,
+    list_parted,
     with_task,
 )
 from swarmlab.manager.rebalancer.rules import VettingContext
@@ -71,6 +72,7 @@ def plan_emptying(context: VettingContext, host: Host, scope: PlanScope) -> Vett
         version=snapshot.version,
         moves=vetting.moves,
         bound=len(vetting.moves),
+        parted=list_parted(view, context, vetting.moves),
         faults=host.caller.pop_faults(),
         scope=scope,
         notes=tuple(notes),

@@ -4,16 +4,15 @@ The rules of the moving task are those of a new task: room, constraints, its ter
 plugins. The rules of other tasks are their terms about it, and the rules of pods.
 
 All of them hold after each move, with one exception. Tasks that a term keeps together move one after the other, so such
-a term has to hold only after the whole plan. If the plan ends in between, the next one finishes it.
+a term has to hold only after the whole plan. If the plan ends in between, the next ones join them again.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.scheduler.pod_violations import find_pod_violations
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import (
@@ -21,6 +20,9 @@ from swarmlab.plugin import (
     Move,
     Moves,
 )
+
+#: Most nodes of partners that are tried for a task that has lost its own.
+MOST_PARTNERS = 4
 
 
 def index_of(view: SchedulerView, node: api.NodeId) -> int:
@@ -107,22 +109,40 @@ def sort_together(view: SchedulerView, moves: Sequence[Move]) -> list[Move]:
     return [move for each in sets.values() for move in each]
 
 
-def find_following_moves(view: SchedulerView, context: VettingContext) -> list[Move]:
-    """Return moves that join tasks again which an unfinished plan has parted."""
-    made = [each for each in reversed(context.state.made) if each.service in view.dependents]
-    found: dict[api.TaskId, Move] = {}
-    for service in dict.fromkeys(each.service for each in made):
-        for key, broken in _find_violations(view, service).items():
-            partners = _find_partners(view, broken)
-            # If a move has failed, its task is on the source again.
-            ends = (node for each in made if each.service in partners for node in (each.target, each.source))
-            for node in dict.fromkeys(ends) if broken.task_id not in found else ():
-                move = Move(broken.task_id, node, f"follows a move, for {broken.term}", service=broken.service_id)
-                is_open = node != key[1] and api.node_takes_tasks(view.snapshot.node(node))
-                if is_open and not find_lack(view.with_replaced(move.task), move):
-                    found[move.task], view = move, view.after(Moves(moves=(move,)))
-                    break
-    return list(found.values())
+def find_parted(view: SchedulerView, services: Collection[api.ServiceId]) -> list[api.Violation]:
+    """Return the tasks of these services that lack those that they must be with."""
+    return [each for each in view.term_violations(services) if _find_partners(view, each)]
+
+
+def find_reunions(view: SchedulerView, broken: api.Violation) -> Iterator[list[Move]]:
+    """Yield sets of moves that end the violation: first the task goes to its partners, then one of them comes back."""
+    tasks = (task for service in sorted(_find_partners(view, broken)) for task in view.tasks_of(service))
+    partners: dict[api.NodeId, api.TaskId] = {}
+    for task in sorted(tasks, key=lambda task: (task.age, task.id)):
+        if task.active and task.node_id != broken.node_id and len(partners) < MOST_PARTNERS:
+            partners.setdefault(task.node_id, task.id)
+    own = [task.id for task in view.tasks_on(broken.node_id, broken.service_id) if task.active]
+    starts = [(own, node) for node in partners] + [([task], broken.node_id) for task in partners.values()]
+    for first, target in starts:
+        moves = _with_companions(view, first, target, f"joins tasks again, for {broken.term}")
+        if _key(broken) not in _find_violations(view.after(Moves(moves=tuple(moves))), broken.service_id):
+            yield moves
+
+
+def _with_companions(view: SchedulerView, tasks: Sequence[api.TaskId], target: api.NodeId, reason: str) -> list[Move]:
+    """Return moves of the tasks to the target, and of all that must be with them."""
+    moves: dict[api.TaskId, Move] = {}
+    while new := [task for task in map(view.task, tasks) if task and task.active and task.id not in moves]:
+        moves |= {task.id: Move(task.id, target, reason, service=task.service, source=task.node_id) for task in new}
+        after, tasks = view.after(Moves(moves=tuple(moves.values()))), []
+        for service in dict.fromkeys(task.service for task in new):
+            for broken in _find_new_violations(view, after, service):
+                partners = sorted(_find_partners(view, broken))
+                if own := moves.get(broken.task_id):
+                    tasks += (task.id for each in partners for task in view.tasks_on(own.source, each))
+                elif partners:
+                    tasks.append(broken.task_id)
+    return list(moves.values())
 
 
 def _find_partners(view: SchedulerView, broken: api.Violation) -> set[api.ServiceId]:

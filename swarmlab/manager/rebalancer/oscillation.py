@@ -8,7 +8,8 @@ Plans that improve any measure of the placement never lead to the same placement
 
 1. A plan would take back the whole plan that has just ended.
 2. `halt-after` plans lead to a placement that the chain has had.
-3. One slot moves again as soon as the guards allow it, `halt-after` times in a row.
+3. One slot moves again as soon as the guards allow it, `halt-after` times in a row. A busy cluster has no long chains.
+   There, `BUSY_FACTOR` times as many such moves are the sign.
 
 Plans that depend on the time or on measured usage may restore a placement for a reason. Only 3 applies to them.
 """
@@ -26,6 +27,7 @@ from swarmlab.store import Snapshot
 
 #: A move within this time after the end of a guard has only waited for that guard.
 AT_ONCE = api.MINUTE
+BUSY_FACTOR = 4
 #: Placements of a chain that are kept. Sign 3 finds longer circles.
 MOST_PLACEMENTS = 32
 
@@ -37,17 +39,18 @@ class OscillationDetector:
     """Follows the chain of automatic plans. Lives for one leader term."""
 
     def __init__(self) -> None:
-        self.reset()
+        #: {slot: its moves in a row that have only waited for a guard}; one within a chain counts `BUSY_FACTOR` times.
+        self._restless: Counter[tuple[api.ServiceId, int]] = Counter()
+        self._end_chain()
 
-    def reset(self) -> None:
-        """Begin a new chain."""
+    def _end_chain(self) -> None:
         #: What moves do not change, and the placement after the last plan; None before the first move.
         self._expected: tuple[object, _Counts] | None = None
         #: All moves of the chain as a change of its first placement, after each plan.
         self._changes = deque([_Counts()], MOST_PLACEMENTS)
         self._repeats = 0
-        #: {slot that the chain has moved: its moves in a row that have only waited for a guard}
-        self._restless: dict[tuple[api.ServiceId, int], int] = {}
+        #: The slots that the chain has moved.
+        self._moved: set[tuple[api.ServiceId, int]] = set()
         #: Whether the last plan had moves, and none was refused.
         self._was_whole = False
         self._is_timed = False
@@ -57,32 +60,35 @@ class OscillationDetector:
 
         `is_timed`: the plan depends on the time or on measured usage.
         """
-        if context.trigger.kind not in ("drift", "schedule"):
-            self.reset()
+        if context.trigger.kind not in ("drift", "schedule") or not (plan.moves or plan.refused or plan.next_movable):
+            self._end_chain()
         if plan.moves or (plan.refused and self._expected):
             found = _read_cluster(context.snapshot)
             if found != self._expected:
-                self.reset()
+                self._end_chain()
             self._expected = found
         self._is_timed |= is_timed or context.trigger.kind == "schedule"
         sign = "" if self._is_timed else self._find_repetition(plan, context.state.settings.halt_after)
         sign = sign or self._find_restless_slot(plan, context)
         self._was_whole = bool(plan.moves) and not plan.refused
-        return sign and f"oscillation: {plan.strategy} {sign}, although nothing else has changed"
+        return sign and f"oscillation: {plan.strategy} {sign}"
 
     def on_plan_ended(self, execution: PlanExecution) -> None:
         """Add the moves as they were made. A plan that did not succeed, or that others requested, ends the chain."""
         is_own = execution.record.trigger not in ("manual", "room")
         if self._expected is None or not is_own or execution.count(MOVED) < len(execution.moves):
-            self.reset()
+            self._end_chain()
+            for move in execution.moves:
+                del self._restless[move.service, move.slot]
             return
+        self._moved.update((move.service, move.slot) for move in execution.moves)
         self._expected = self._expected[0], _after(self._expected[1], execution.moves)
         self._changes.append(_after(self._changes[-1], execution.moves))
 
     def _find_repetition(self, plan: VettedPlan, halt_after: int) -> str:
         if self._was_whole and len(self._changes) > 1:
             proposed = (*plan.moves, *plan.refused)
-            back = sum((move.service, move.slot) in self._restless for move in proposed)
+            back = sum((move.service, move.slot) in self._moved for move in proposed)
             if back and _after(self._changes[-1], proposed) == self._changes[-2]:
                 return f"moves {'a slot' if back == 1 else f'{back} slots'} back right after its last plan"
         self._repeats += bool(plan.moves) and _after(self._changes[-1], plan.moves) in self._changes
@@ -91,9 +97,11 @@ class OscillationDetector:
     def _find_restless_slot(self, plan: VettedPlan, context: VettingContext) -> str:
         for move in plan.moves:
             slot = move.service, move.slot
-            is_restless = slot in self._restless and _has_only_waited(move, context)
-            count = self._restless[slot] = self._restless[slot] + 1 if is_restless else 0
-            if count >= context.state.settings.halt_after and (service := context.snapshot.service(move.service)):
+            count = self._restless.pop(slot, 0) + (BUSY_FACTOR if slot in self._moved else 1)
+            if not _has_only_waited(move, context):
+                continue
+            self._restless[slot], service = count, context.snapshot.service(move.service)
+            if count >= BUSY_FACTOR * context.state.settings.halt_after and service:
                 return f"moves {api.name_of(service)}.{move.slot} again as soon as cooldown and no-return allow it"
         return ""
 
@@ -105,7 +113,7 @@ def _has_only_waited(move: Move, context: VettingContext) -> bool:
     return any(
         context.now <= each.at + max(rest, settings.no_return * (each.source == move.to)) + AT_ONCE
         for each in context.state.made
-        if (each.service, each.slot) == (move.service, move.slot)
+        if (each.service, each.slot) == (move.service, move.slot) and not (each.undone or each.may_return)
     )
 
 

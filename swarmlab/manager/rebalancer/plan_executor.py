@@ -151,7 +151,7 @@ class PlanExecutor:
         picked = [each for each in {move.service for move in plan.moves} if load_promise(view, each).picks_task]
         tasks = {task.id for service in picked for task in view.tasks_of(service) if is_live(task)}
         self.execution = PlanExecution(record=record, scope=plan.scope, moves=list(plan.moves), planned_tasks=tasks)
-        self.state_writer.enqueue(lambda state: state.with_plan(record))
+        self.state_writer.enqueue(lambda state: replace(state.with_plan(record), parted=plan.parted))
         yield from self._release(context)
 
     def continue_plan(self, context: VettingContext) -> Iterator[Effect]:
@@ -188,7 +188,10 @@ class PlanExecutor:
         record = execution.to_record()
         self.state_writer.enqueue(lambda state: state.with_plan(record))
         if record.trigger not in MoveRules.ON_DEMAND:
-            self.state_writer.enqueue(lambda state: state.with_result(record, has_failed=execution.has_new_failure))
+            # One unreliable service does not halt the moves of others that succeed.
+            good, bad = ({move.service for move in execution.moves if move.outcome == each} for each in (MOVED, FAILED))
+            has_failed = execution.has_new_failure and good <= bad
+            self.state_writer.enqueue(lambda state: state.with_result(record, has_failed=has_failed))
 
     # --- which moves begin
 

@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.manager.node_losses import NodeLosses
 from swarmlab.manager.rebalancer.hard_rules import (
-    find_following_moves,
+    find_parted,
+    find_reunions,
 )
 from swarmlab.manager.rebalancer.move_checks import MoveChecks
 from swarmlab.manager.rebalancer.notes import write_notes, write_shared_note, write_usage_note
@@ -35,6 +36,8 @@ from swarmlab.store import Snapshot, apply
 
 #: Most calls of one proposer for a plan. It is called again if all its moves are refused.
 MOST_CALLS = 8
+#: Most groups of parted tasks that one plan tries to join again.
+MOST_REUNIONS = 16
 _MOVED_ALREADY = api.Reason("other", "the plan moves it already")
 
 
@@ -97,6 +100,8 @@ class VettedPlan(NamedTuple):
     notes: tuple[str, ...] = ()
     #: Of a plan that empties nodes, or finds spare ones.
     nodes: tuple[api.RebalanceNode, ...] = ()
+    #: `RebalancerState.parted` once the plan has begun.
+    parted: tuple[api.ServiceId, ...] = ()
 
 
 def plan_moves(
@@ -114,11 +119,13 @@ def plan_moves(
     snapshot, context = context.snapshot, scope.widen(context)
     draft = _PlanDraft(context, host, scope, excluded)
     if not context.trigger.waiting:
-        draft.finish_earlier_plan()
+        draft.add_reunions()
     answers = [draft.add_proposer(each) for each in proposers]
     first, moves, rules = answers[0], draft.moves, draft.checks.rules
     # Detours have no effect on the result.
     whole = not draft.refused and len(draft.accepted) == len(first.moves) == sum(len(each.moves) for each in answers)
+    # One that is still planning does not hold up the others.
+    has_final_moves = bool(moves) and any(answer.moves and not answer.again for answer in answers)
     kept = tuple(each for answer in answers for each in answer.kept)
     return VettedPlan(
         strategy=join_names(proposers),
@@ -131,7 +138,8 @@ def plan_moves(
         after=first.imbalance_after if whole else _imbalance_after(first, moves, context, host, proposers[0], scope),
         next_movable=min(filter(None, (*draft.movable_at, rules.next_movable)), default=None),
         faults=host.caller.pop_faults(),
-        again=max(answer.again for answer in answers),
+        again=api.Duration(0) if has_final_moves else max(answer.again for answer in answers),
+        parted=list_parted(draft.view, context, moves),
         scope=scope,
         notes=(
             *write_notes(moves, snapshot, rules, context.now),
@@ -139,6 +147,12 @@ def plan_moves(
             *write_usage_note(draft.view),
         ),
     )
+
+
+def list_parted(view: SchedulerView, context: VettingContext, moves: Iterable[Move]) -> tuple[api.ServiceId, ...]:
+    """Return the services whose tasks earlier plans have left without their partners, or these moves might."""
+    still = {each.service_id for each in find_parted(view, context.state.parted)}
+    return tuple(sorted(still.union(*(view.dependents.get(move.service, ()) for move in moves))))
 
 
 def join_names(proposers: Iterable[MoveProposer]) -> str:
@@ -161,9 +175,21 @@ class _PlanDraft:
         self.refused: dict[tuple[api.TaskId, api.NodeId], Move] = {}
         self.movable_at: list[api.Instant | None] = []
 
-    def finish_earlier_plan(self) -> None:
-        """Add the moves that join tasks again which must be together."""
-        self._add(find_following_moves(self._whole_view, self._context), None)
+    def add_reunions(self) -> None:
+        """Add moves that join the tasks again which an unfinished plan has parted: all of a set, or none."""
+        tried: set[tuple[api.ServiceId, api.NodeId]] = set()
+        while self._context.state.parted and len(tried) < MOST_REUNIONS:
+            view, moves, accepted = self._whole_view.after(Moves(moves=self.moves)), self.moves, self.accepted
+            parted = find_parted(view, self._context.state.parted)
+            broken = next((each for each in parted if (each.service_id, each.node_id) not in tried), None)
+            if broken is None:
+                return
+            tried.add((broken.service_id, broken.node_id))
+            for reunion in find_reunions(view, broken):
+                self._add(reunion, None)
+                if len(self.accepted) == len(accepted) + len(reunion):
+                    break
+                self.moves, self.accepted = moves, accepted
 
     def add_proposer(self, proposer: MoveProposer) -> Moves:
         """Add the moves of a proposer, and return its first answer."""
@@ -174,8 +200,8 @@ class _PlanDraft:
         view.set_move_rules(rules, rules.find_targets)
         # The placement cannot undo moves that make room: the waiting tasks take that room.
         aims = {proposer.aim, host.strategy.aim}
-        agrees = "none" in aims or aims in ({"spread"}, {"pack"}) or context.trigger.waiting
-        placing = None if agrees or earlier else host.strategy
+        agrees = "none" in aims or aims in ({"spread"}, {"pack"}) or not _chooses_nodes(type(host.strategy))
+        placing = None if agrees or earlier or context.trigger.waiting else host.strategy
         first = host.rebalance(view, context.trigger, proposer)
         refused = self._add(first.moves, placing)
         has_budget = MoveBudget(context.state.made, context.state.settings, context.now).moves_left > len(moved)
@@ -200,11 +226,16 @@ class _PlanDraft:
         vetting.vet([*self.accepted, *(move for move in moves if move.task not in moved)])
         twice = [replace(move, outcome="refused", why=_MOVED_ALREADY) for move in moves if move.task in moved]
         self.moves, self.accepted = vetting.moves, vetting.accepted
-        self.refused |= {(move.task, move.to): move for move in (*vetting.refused, *twice)}
+        for move in (*vetting.refused, *twice):
+            self.refused.setdefault((move.task, move.to), move)
         for move in self.moves:
             self.refused.pop((move.task, move.to), None)
         self.movable_at.append(vetting.next_movable)
         return vetting.refused
+
+
+def _chooses_nodes(strategy: type[Strategy]) -> bool:
+    return strategy.score is not Strategy.score or strategy.place is not Strategy.place
 
 
 def _find_unreplicated(

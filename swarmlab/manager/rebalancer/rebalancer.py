@@ -443,7 +443,7 @@ class Rebalancer:
         """Plan again with other proposers: these may see an imbalance where the old ones saw none."""
         before, self._proposers = self._proposers, self._host.registry.proposers
         if before != self._proposers:
-            self._oscillation.reset()
+            self._oscillation = OscillationDetector()
             yield from self._set_schedule_timer(now)
             yield from self._set_every_timer(now)
             yield from self._set_backoff_timer(now)
@@ -468,7 +468,7 @@ class Rebalancer:
             why = f"{'paused' if self.state.paused else 'halted'}: {self.state.blocking_reason}"
             yield from self._run_executor(self.plan_executor.stop(why), now)
         elif before.blocking_reason and not self.state.blocking_reason:
-            self._oscillation.reset()
+            self._oscillation = OscillationDetector()
             yield Record("rebalance-resumed", {})
             self._timing.needs_replan |= self.is_automatic
             yield from self._start_settle_timer(now)
@@ -625,6 +625,8 @@ class Rebalancer:
                 lambda state: state if state.blocking_reason else replace(state, halted=halted)
             )
             return
+        if not (plan.moves or plan.faults) and plan.parted != self.state.parted:
+            self.plan_executor.state_writer.enqueue(lambda state: replace(state, parted=plan.parted))
         if plan.next_movable is not None:
             yield self._timing.postpone(plan.next_movable, now)
         if begins:

@@ -96,6 +96,8 @@ class RebalancerState(api.Value, frozen=True, kw_only=True):
     from_flags: tuple[str, ...] = ()
     #: Earlier `failures` whose back-off is over, oldest first.
     retried: tuple[api.FailedMove, ...] = ()
+    #: Services whose tasks a plan may have left without those that they must be with.
+    parted: tuple[api.ServiceId, ...] = ()
 
     @property
     def blocking_reason(self) -> str:
@@ -389,9 +391,9 @@ def resume(view: Snapshot) -> tuple[api.Changes, None]:
     before = load_state(view)
     if not before.blocking_reason and not before.failures:
         raise api.Precondition("the rebalancer is neither paused nor halted, and no move has failed")
-    failures = before.failures if before.paused else ()
+    failures, retried = (before.failures, before.retried) if before.paused else ((), ())
     return state_changes(
-        view, lambda state: replace(state, paused="", halted="", failures=failures, failed_plans=0)
+        view, lambda state: replace(state, paused="", halted="", failures=failures, retried=retried, failed_plans=0)
     ), None
 
 

@@ -80,12 +80,14 @@ class MoveVetting:
     def vet(self, wanted: Sequence[Move]) -> None:
         """Set `moves` and `refused`. If a task must stay for now, an equal task of its node moves in its place."""
         wanted, dropped = sort_together(self._view, wanted), list[Move]()
+        postponed: dict[api.TaskId, Move] = {}
         for _ in range(BUDGET_PASSES):
             budget = MoveBudget(self._context.state.made, self._context.state.settings, self._context.now)
             waiting, refused = self._check_singly(wanted, budget)
             left = self._check_together(waiting, budget)
             over = [move for move in refused if api.to_reason(move.why).code == "budget"]
             self.refused = [*dropped, *refused, *left]
+            postponed |= {move.task: move for move in over if move.service in self._view.dependents}
             if over:
                 self.next_movable = budget.frees_at or api.after(self._context.now, self._context.state.settings.window)
             if not (over and left):
@@ -93,6 +95,8 @@ class MoveVetting:
             # Moves that are not made must not use up the budget in each plan.
             dropped = [move for move in self.refused if api.to_reason(move.why).code != "budget"]
             wanted = [*self.accepted, *(replace(move, outcome="waits", why="") for move in over)]
+        # Later passes have refused these for the lack of their partners, but the budget has parted them.
+        self.refused = [postponed.get(move.task, move) for move in self.refused]
         if any(map(self._host.caller.has_blocked_plugin, _RULE_HOOKS)):
             self.refused += (replace(move, outcome="later", why=_RULES_UNKNOWN) for move in self.accepted)
             self.moves, self.accepted = (), []

@@ -370,7 +370,7 @@ def validate_moves(given: object, view: ClusterView) -> Moves:
         if task is None or view.nodes.index(task.node_id) is None:
             raise InvalidResult(f"moves the task {move.task!r}, which is on no node")
         if view.nodes.index(move.to) is None:
-            raise InvalidResult(f"moves the task {move.task} to {move.to!r}, which is no node")
+            raise InvalidResult(f"moves the task {move.task} to {move.to!r}, which is no node, wanted: nodes.ids[at]")
         for name in ("gain", "cost"):
             if not _is_amount(getattr(move, name), _NUMBER):
                 amount = getattr(move, name)

@@ -261,7 +261,7 @@ class Expectation(ScenarioObject, frozen=True, kw_only=True):
     """Expected state of the cluster. Only the given fields are checked."""
 
     #: Strategies under which the expectation is checked. By default, it is checked under all. If strategies or plugins
-    #: move tasks, the list must name all of these instead of the one that places.
+    #: move tasks, the list must name one of these instead of the one that places.
     strategies: tuple[str, ...] = ()
     #: {service: {node: running tasks}}; other nodes must run no task of the service.
     tasks: Mapping[str, Mapping[str, int]] = field(default_factory=dict)

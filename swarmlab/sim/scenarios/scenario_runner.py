@@ -503,7 +503,7 @@ class _ScenarioRunner:
         return node is not None and is_schedulable(node)
 
     def _check_expectation(self, at: str, expected: Expectation) -> None:
-        if expected.strategies and not self._deciders.issubset(expected.strategies):
+        if expected.strategies and self._deciders.isdisjoint(expected.strategies):
             return
         when = format_duration(parse_duration(at))
         found = failed_expectations(

@@ -66,6 +66,7 @@ def test_a_budget_does_not_part_them():
     cluster.set(cluster_moves=3)
     cluster.join()
     assert result(cluster) == ([1, 0], [3, 0])
+    assert "3 of 3 moves" in cluster.records("rebalance-plan")[-1]["budget"]
     cluster.set(cluster_moves=4)
     assert result(cluster) == ([0, 1], [0, 3])
 
@@ -87,6 +88,16 @@ def test_the_next_plan_finishes_an_interrupted_one(event, labels):
         cluster.request(lambda view, *_: resume(view))
     cluster.wait(70)
     assert (cluster.current_view().violations(), cluster.state.halted) == ((), "")
+
+
+def test_the_first_task_comes_back_if_the_others_cannot_follow():
+    cluster = pair_on_w1(to_w2("db", "app"))
+    cluster.join()
+    cluster.run_for(1100 * api.MILLISECOND)
+    cluster.deploy("app", labels=term("service==db") | {"swarmlab.rebalance": "never"})
+    assert result(cluster) == ([0, 1], [3, 0])
+    cluster.wait(30)
+    assert (result(cluster), cluster.state.parted) == (([1, 0], [3, 0]), ())
 
 
 def test_a_node_with_such_tasks_can_be_emptied():
@@ -173,6 +184,18 @@ def test_careless_moves_break_no_hard_rule(seed):
         rules.cluster.wait(11)
         assert rules.find_broken() == []
         assert rules.cluster.moves - before == len(plan.moves)
+
+
+@pytest.mark.search(8)
+def test_no_rule_stays_broken_after_an_election(seed):
+    rules = RandomRules(seed, lambda view, nodes, trigger: move_carelessly(view, nodes) * (trigger.kind == "manual"))
+    for number in range(8):
+        rules.cluster.set(halt_after=10 + number, mode="auto")
+        rules.cluster.manager.rebalance_apply(api.RebalanceOrder())
+        rules.cluster.wait(rules.rng.uniform(0, 0.05))
+        rules.cluster.elect()
+        rules.cluster.wait(40)
+        assert rules.find_broken() == []
 
 
 @pytest.mark.search(4)

@@ -46,7 +46,7 @@ def test_a_replan_is_neither_delayed_nor_cancelled(timing):
     assert ([*timing.replan(109), *timing.on_triggers_gone()], timing.needs_replan) == ([], True)
 
 
-def test_the_end_of_a_plan_leads_to_the_next(timing):
+def test_a_replan_needs_no_trigger(timing):
     timing.needs_replan = True
     assert [*timing.settle(103, has_triggers=False)] == [SetTimer("settle", 104)]
 

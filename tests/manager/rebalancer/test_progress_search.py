@@ -29,7 +29,7 @@ class RandomWeek:
         self.rng, self.strategy = random.Random(seed), strategy
         self.cluster = LongCluster(Host.load(strategy, parameters=STRATEGIES[strategy], strict=True), seed)
         self.is_equal = self.rng.random() < 0.6
-        #: Crashes of each service. Nothing else is a reason for a move to fail.
+        #: Crashes of moved replicas, by service. Nothing else is a reason for a move to fail.
         self.crashes = Counter()
         for _ in range(self.rng.randint(3, 5)):
             self.join()
@@ -103,7 +103,8 @@ class RandomWeek:
         tasks = [(worker.name, task) for worker in cluster.workers for task in worker.executor.running]
         for name, task in self.rng.sample(tasks, min(1, len(tasks))):
             if stored := cluster.view.task(task):
-                self.crashes[stored.service_id] += 1
+                recent = {(each.service, each.slot) for each in cluster.state.made}
+                self.crashes[stored.service_id] += (stored.service_id, stored.slot) in recent
                 cluster.crash(name, task)
 
     def check_quiet_time(self):

@@ -7,7 +7,7 @@ import pytest
 from long_cluster import DAY, LongCluster, silent_agents  # noqa: F401
 
 from swarmlab import api
-from swarmlab.plugin import Host, Move, Refusals, hookimpl
+from swarmlab.plugin import Host, Move, Moves, Refusals, Strategy, hookimpl
 
 
 def cluster_with(*proposers, strategy="spread", every=0, nodes=2, replicas=7, strict=True, **hooks):
@@ -58,6 +58,31 @@ def test_moves_back_and_forth_halt(propose, every, nodes, guard):
     cluster.wait(200)
     assert cluster.state.halted.startswith("oscillation: p0 ")
     assert cluster.moves <= 3 * 7
+
+
+def test_moves_back_and_forth_halt_in_a_busy_cluster():
+    cluster = cluster_with(rotate, nodes=3)
+    for number in range(60):
+        cluster.deploy("other", replicas=number % 7, labels={"swarmlab.rebalance": "never"})
+        cluster.wait(7)
+    assert cluster.state.halted.startswith("oscillation: p0 moves web.")
+
+
+def test_a_strategy_that_only_moves_vetoes_nothing():
+    class OnlyMoves(Strategy):
+        name = "only-moves"
+
+        def rebalance(self, view, trigger):
+            return to_emptiest(view, view.nodes)
+
+    assert cluster_with(strategy=OnlyMoves, replicas=4).counts("web") == [2, 2]
+
+
+def test_a_proposer_that_never_finishes_holds_up_no_other():
+    cluster = cluster_with(lambda: Moves(again=api.MINUTE), strategy="rebalance", nodes=1, replicas=4)
+    cluster.join()
+    cluster.wait(2)
+    assert cluster.counts("web") == [2, 2]
 
 
 @pytest.mark.parametrize("strategy", ["spread", "binpack", "rebalance"])
