@@ -199,6 +199,6 @@ def test_a_run_names_a_setting_that_delays_its_plans(setting):
 
 def test_a_run_counts_its_failed_moves():
     Path("back.yml").write_text(
-        FILES["back.yml"].replace("replicas: 15", "replicas: 15, tasks: {run: 30s, exit-code: 1}")
+        FILES["back.yml"].replace("replicas: 15", "replicas: 15, tasks: {run: 100s, exit-code: 1}")
     )
     assert "closed to a service at the end: 1" in output("sim run --scenario back.yml --strategy rebalance")
