@@ -66,6 +66,23 @@ def node_is_lost(node: api.Node | None) -> bool:
     return node is None or node.status.state == api.NodeState.DOWN
 
 
+def may_be_running(view: Snapshot, task: api.Task | None) -> bool:
+    """Return whether the task has a node, has not ended, and was not given up with that node."""
+    if task is None or not api.TaskState.ASSIGNED <= task.status.state <= _RUNNING:
+        return False
+    return not node_is_lost(view.node(task.node_id))
+
+
+def tasks_holding(view: Snapshot, network_id: api.NetworkId) -> list[api.Task]:
+    """Return the tasks that may be running on a network. While there is one, it is neither moved nor deleted."""
+    return [
+        task
+        for task in view.tasks()
+        for one in task.networks
+        if one.network is not None and one.network.id == network_id and may_be_running(view, task)
+    ]
+
+
 def newest_task(tasks: Sequence[api.Task]) -> api.Task | None:
     """Return the task that was created last, or None."""
     return max(tasks, key=age_key, default=None)

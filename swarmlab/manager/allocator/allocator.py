@@ -20,6 +20,7 @@ from swarmlab.manager.allocator.networks import (
     is_ingress,
     new_ingress_network,
 )
+from swarmlab.manager.task_states import is_live, may_be_running, tasks_holding
 from swarmlab.store import EMPTY, BecameLeader, Committed, ReferencesNetwork, Snapshot
 
 _NETWORK = "network"
@@ -69,6 +70,10 @@ class Allocator:
         self._without_address: dict[api.NetworkId, dict[Owner, None]] = {}
         #: Networks to delete once they are unused.
         self._to_delete: dict[api.NetworkId, None] = {}
+        #: {network that is to be moved or deleted: one of the tasks for whose end that waits}
+        self._held: dict[api.NetworkId, api.TaskId] = {}
+        #: {network of one machine: the driver with which its tasks run, if it has another one}
+        self._misplaced: dict[api.NetworkId, str] = {}
         #: {service: its NEW tasks}. The empty id stands for tasks without a service.
         self._waiting: dict[api.ServiceId, dict[api.TaskId, None]] = {}
         self._proposals.reset()
@@ -81,6 +86,8 @@ class Allocator:
                 self._view = view
                 for change in changes:
                     self._apply_change(change)
+                if self._held:
+                    self._release_networks()
             case Proposed():
                 settled = self._proposals.on_proposal_result(event, now)
                 self._requeue(settled.again)
@@ -95,6 +102,7 @@ class Allocator:
         """Load all existing allocations before the first new one."""
         self._reset(view)
         self._ingress = ingress_network(view.networks())
+        self._misplaced = _find_misplaced(view)
         for network in view.networks():
             self._subnets.register(network)
             self._addresses.add_network(network)
@@ -171,6 +179,18 @@ class Allocator:
             self._without_subnet.pop(network.id, None)
             if connects_tasks(network):
                 self._networks[network.id] = None
+
+    def _hold_network(self, network_id: api.NetworkId) -> bool:
+        """Return whether a task holds the network. If so, the network is processed again when that task has ended."""
+        if network_id not in self._held and (tasks := tasks_holding(self._view, network_id)):
+            self._held[network_id] = tasks[-1].id
+        return network_id in self._held
+
+    def _release_networks(self) -> None:
+        for network_id, task_id in list(self._held.items()):
+            if not may_be_running(self._view, self._view.task(task_id)):
+                del self._held[network_id]
+                self._networks[network_id] = None
 
     def _requeue_services(self) -> None:
         """Process the services that need other addresses now."""
@@ -298,7 +318,10 @@ class Allocator:
                 continue
             driver = present = driver_state_name(network)
             if connects_tasks(network):
-                driver = self._carriers.choose(network, "" if network_id in self._undecided else present)
+                current = "" if network_id in self._undecided else self._misplaced.pop(network_id, present)
+                driver = self._carriers.choose(network, current)
+                if current.startswith(api.LOCAL_DRIVER) and driver != current and self._hold_network(network_id):
+                    driver = current
                 if self._carriers:
                     self._undecided.discard(network_id)
                 elif network.driver_state is None:
@@ -445,6 +468,20 @@ class Allocator:
         if isinstance(error, NoAddress):
             self._without_address.setdefault(error.network_id, {})[owner] = None
         return str(error)
+
+
+def _find_misplaced(view: Snapshot) -> dict[api.NetworkId, str]:
+    """Return {network of one machine: the driver of all its tasks}, for those that have another driver.
+
+    A leader of version 0.4 or earlier moves a network as soon as its node disconnects, as it does for its upgrade.
+    """
+    local = {one.id: name for one in view.networks() if (name := driver_state_name(one)).startswith(api.LOCAL_DRIVER)}
+    used: dict[api.NetworkId, set[str]] = {}
+    for task in view.tasks() if local else ():
+        for one in task.networks:
+            if one.network is not None and one.network.id in local and is_live(task) and may_be_running(view, task):
+                used.setdefault(one.network.id, set()).add(driver_state_name(one.network))
+    return {key: min(drivers) for key, drivers in used.items() if local[key] not in drivers}
 
 
 def _pending(

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from swarmlab import api
 from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
 from swarmlab.manager.allocator.networks import OVERLAY, VXLAN_IDS, vxlan_ids
+from swarmlab.manager.task_states import node_is_lost
 
 #: Option of a network that chooses its kind of node, and {its values: the driver}.
 NODES_OPTION = "swarmlab.nodes"
@@ -21,7 +22,7 @@ class NetworkCarriers:
     """Chooses the driver of a network by the nodes that can carry it. An index of the nodes."""
 
     def __init__(self, nodes: Iterable[api.Node] = ()) -> None:
-        #: {driver: nodes}. That of one machine counts while its nodes host tasks: a network leaves a lost machine.
+        #: {driver: nodes}. That of one machine counts while its nodes keep tasks: a network leaves a lost machine.
         self._nodes: Counter[str] = Counter()
         #: Number of stock Engines.
         self.engines = 0
@@ -129,15 +130,20 @@ def is_stock_engine(node: api.Node | None) -> bool:
 
 
 def carrier_of(node: api.Node | None) -> str:
-    """Return Docker's overlay driver if the node has it, else the driver of its machine while it hosts tasks, or ""."""
+    """Return Docker's overlay driver if the node has it, else the driver of its machine while it keeps tasks, or ""."""
     local_driver = ""
     for plugin in _plugins(node):
         if plugin.type == "Network":
             if plugin.name == OVERLAY:
                 return OVERLAY
-            if plugin.name.startswith(LOCAL_DRIVER) and api.hosts_tasks(node):
+            if plugin.name.startswith(LOCAL_DRIVER) and _keeps_tasks(node):
                 local_driver = plugin.name
     return local_driver
+
+
+def _keeps_tasks(node: api.Node | None) -> bool:
+    """Return whether the tasks of the node stay there. Those of a disconnected one do: its process may restart."""
+    return node is not None and not node_is_lost(node) and node.spec.availability is not api.Availability.DRAIN
 
 
 def _drivers_of(node: api.Node | None) -> list[str]:
@@ -145,7 +151,7 @@ def _drivers_of(node: api.Node | None) -> list[str]:
     if node is None or not (plugins := _plugins(node)):
         return []
     drivers = [one.name for one in plugins if one.name in (api.OWN_OVERLAY, api.ENCRYPTED_OVERLAY)]
-    if drivers and api.hosts_tasks(node):
+    if drivers and _keeps_tasks(node):
         drivers += [_ACTIVE, _MACHINE + api.node_network(node).machine]
     is_manager = node.role is api.NodeRole.MANAGER and api.RAFT_PLUGIN in plugins
     if is_manager and node.description is not None and node.description.network is None:
