@@ -164,6 +164,9 @@ class SimTaskRuntime:
     def configure(self, effect: Configure) -> None:
         """Do nothing: modelled tasks need no networks."""
 
+    def remove_files(self, task_id: api.TaskId) -> None:
+        """Do nothing: modelled tasks have no files."""
+
     async def adopt(self, tasks: Collection[api.TaskId]) -> None:
         """Do nothing: modelled tasks end with their process."""
 

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.agent.exec import Configure, Described, Execute, LeaveRequested, Persist
+from swarmlab.agent.exec import Configure, Described, Execute, LeaveRequested, Persist, TaskRecord
 from swarmlab.component import Event
 from swarmlab.daemon.executors import ExecutorFactory, RuntimeContext
 from swarmlab.daemon.process_context import ProcessContext
@@ -215,6 +215,8 @@ class WorkerRunner(StackedContext):
             async with self._runtime:
                 records = self.task_records()
                 await self._runtime.adopt([record.task.id for record in records])
+                for record in records:
+                    self._release_files(record)
                 self._agent.start(records)
                 started.set_result(None)
                 await self._close_requested.wait()
@@ -288,6 +290,11 @@ class WorkerRunner(StackedContext):
     def _persist(self, effect: Persist) -> None:
         if not self._is_frozen and self._records.put(effect):
             asyncio.get_running_loop().call_soon(self._write_soon)
+        self._release_files(effect.kept)
+
+    def _release_files(self, record: TaskRecord | None) -> None:
+        if record is not None and api.is_dead(record.status.state):
+            self._runtime.remove_files(record.task.id)
 
     def _retire(self) -> None:
         self._records.write()

@@ -119,7 +119,7 @@ class EventStreams:
                 async for message in self._client.watch(entries, include_old=True):
                     self._has_failed = False  # The first message is empty.
                     self._is_settled.set()
-                    for event in message.events:
+                    for event in filter(None, map(_visible_event, message.events)):
                         self._publish(to_docker(event))
             self._has_failed = True
             self._is_settled.set()
@@ -152,6 +152,15 @@ class EventStreams:
                 queue.put_nowait(None)
             else:
                 queue.put_nowait(event)
+
+
+def _visible_event(event: api.WatchEvent) -> api.WatchEvent | None:
+    """Return the event for clients, to whom a network is removed as soon as the store marks it for deletion."""
+    if not isinstance(event.object, api.Network) or not event.object.pending_delete:
+        return event
+    if event.action is api.WatchActionKind.WATCH_ACTION_REMOVE or event.old_object is None:
+        return None
+    return api.WatchEvent(action=api.WatchActionKind.WATCH_ACTION_REMOVE, object=event.old_object)
 
 
 def to_docker(event: api.WatchEvent, at: api.Instant | None = None) -> Event:

@@ -23,6 +23,7 @@ from swarmlab.agent.exec import (
     TaskLogLine,
 )
 from swarmlab.component import Event
+from swarmlab.executors.task_files import TaskFiles
 
 _log = logging.getLogger(__name__)
 
@@ -36,6 +37,8 @@ ADOPT_RETRY_SECONDS = 1.0
 
 class NodeExecutor(Executor, Protocol):
     """An executor whose node can die."""
+
+    files: TaskFiles
 
     async def kill_all(self) -> None: ...
 
@@ -104,6 +107,13 @@ class ControllerDriver:
 
     async def kill_all(self) -> None:
         await self._executor.kill_all()
+
+    def remove_files(self, task_id: api.TaskId) -> None:
+        """Delete the secrets and configs of a task that has ended. Its logs stay."""
+        try:
+            self._executor.files.remove(task_id)
+        except OSError as error:
+            _log.warning("task_files_left task=%s error=%s", task_id, error)
 
     async def adopt(self, tasks: Collection[api.TaskId]) -> None:
         """Find the containers or processes that an earlier process left for `tasks`, and remove all others.

@@ -4,11 +4,8 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from swarmlab import api
-from swarmlab.manager.allocator.networks import find_network, find_overlap, requested_networks, vxlan_ids
-from swarmlab.manager.network_troubles import held_addresses
+from swarmlab.manager.allocator.networks import find_network, requested_networks, with_former_name
 from swarmlab.store import Snapshot
 
 OverlayRecord = api.OverlayNode | api.Network | api.OverlayService | api.OverlayTask
@@ -30,15 +27,11 @@ class OverlayTable:
     """A record for each overlay, for each service and task on one, and for each node that carries them.
 
     A commit costs its own changes. Without an overlay there are no records, and a commit costs nothing.
-
-    A removed overlay stays, as `pending_delete`, while its last tasks stop: they need its tunnels and its isolation.
-    Until then, or until the leader changes, each commit searches the tasks.
     """
 
     def __init__(self, view: Snapshot) -> None:
         self._view = view
         self._records = all_records(view)
-        self._removed: list[api.Network] = []
 
     def changes(self, ids: Iterable[str] | None = None) -> api.OverlayChanges:
         """Return the records with these ids, sorted, or all."""
@@ -58,14 +51,8 @@ class OverlayTable:
         """Update the records after a commit, and return what changed."""
         before, self._view = self._view, view
         records: dict[str, OverlayRecord | None] = {}
-        removed, has_other_networks = self._removed, view.table(api.Network) is not before.table(api.Network)
-        if has_other_networks:
-            removed = [
-                one for one in self._records.values() if isinstance(one, api.Network) and not view.network(one.id)
-            ]
-        self._removed = [replace(one, pending_delete=True) for one in removed if _is_still_needed(view, one)]
-        if has_other_networks or len(removed) != len(self._removed):
-            records = dict.fromkeys(self._records) | all_records(view, self._removed)
+        if view.table(api.Network) is not before.table(api.Network):
+            records = dict.fromkeys(self._records) | all_records(view)
         elif self._records:
             for change in changes:
                 obj = change.object
@@ -96,23 +83,9 @@ class OverlayTable:
         return changed
 
 
-def _is_still_needed(view: Snapshot, removed: api.Network) -> bool:
-    """Return whether a task runs on a removed overlay, and no new one has taken its subnet or its VXLAN id."""
-    subnets = [config.subnet for config in (removed.ipam.configs if removed.ipam is not None else ())]
-    for other in filter(api.is_own_overlay, view.networks()):
-        has_same_id = not set(vxlan_ids(other.driver_state)).isdisjoint(vxlan_ids(removed.driver_state))
-        if has_same_id or any(find_overlap(other, subnet) for subnet in subnets):
-            return False
-    return any(
-        task.status.state >= api.TaskState.STARTING and not _may_be_silent(view.node(task.node_id))
-        for task in view.tasks()
-        if removed.id in held_addresses(task)
-    )
-
-
-def all_records(view: Snapshot, removed: Iterable[api.Network] = ()) -> dict[str, OverlayRecord]:
-    """Return {id: record} of the whole store, and of these removed overlays."""
-    networks = [*filter(api.is_own_overlay, view.networks()), *removed]
+def all_records(view: Snapshot) -> dict[str, OverlayRecord]:
+    """Return {id: record} of the whole store."""
+    networks = [with_former_name(network) for network in view.networks() if api.is_own_overlay(network)]
     if not networks:
         return {}
     records = (

@@ -14,7 +14,7 @@ from overlay_builders import overlay, own_node, service_on, task_on
 from swarmlab import api
 from swarmlab.cli.diagnosis.doctor_checks import CHECKS, ClusterFacts, run_checks
 from swarmlab.component import DELAY_TIMER, PostEvent, Received, Send, TimerFired
-from swarmlab.manager.controlapi import create_network
+from swarmlab.manager.controlapi import create_network, remove_network
 from swarmlab.manager.dispatcher.assignments import NodeStatusUpdate, _with_update
 from swarmlab.manager.dispatcher.dispatcher import _reached_at
 from swarmlab.manager.overlay_table import OverlayTable, all_records
@@ -156,31 +156,19 @@ def test_the_changes_add_up_to_the_records_of_the_whole_store(seed):
         machine = own_node(number, state=rng.choice(list(api.NodeState)), lacks=rng.choice(("", "", "no root")))
         machine = with_report(machine, outage=rng.choice(("", "", "silent")))
         put(rng.choice((BACK, service, machine, task, task, task)), remove=rng.random() < 0.3)
-        removed = [one for one in received.networks.values() if one.pending_delete]
-        assert received.nodes | received.networks | received.services | received.tasks == all_records(
-            store.view, removed
-        )
+        assert received.nodes | received.networks | received.services | received.tasks == all_records(store.view)
 
 
-@pytest.mark.parametrize(
-    "end",
-    [
-        task_on(BACK, WEB, 5, "n1", state=api.TaskState.SHUTDOWN),
-        own_node(1, state=api.NodeState.DOWN),
-        overlay("same-id", "10.71.0.0/24"),
-        overlay("same-subnet", **{api.VXLAN_LIST: "4097"}),
-    ],
-)
-def test_a_removed_overlay_stays_while_its_last_task_stops(end):
-    store, put = new_store(lambda commit: table.apply_commit(commit.view, commit.changes))
-    table = OverlayTable(store.view)
-    for one in (own_node(1), BACK, WEB, task_on(BACK, WEB, 5, "n1")):
+def test_a_removed_overlay_keeps_its_records_and_its_name_under_any_leader():
+    store, put = new_store()
+    for one in (own_node(1), BACK, task_on(BACK, WEB, 5, "n1")):
         put(one)
-    put(WEB, remove=True)
-    put(BACK, remove=True)
-    assert table.changes(["back", "t5", "n1"]).removed == ()
-    put(end)
-    assert table.changes(["back"]).removed == ("back",)
+    store.propose(remove_network(store.view, BACK.id)[0], lambda result: None)
+    changes = OverlayTable(store.view).changes(["back", "t5", "n1"])
+    assert (changes.removed, [(api.name_of(one), one.pending_delete) for one in changes.networks]) == (
+        (),
+        [("back", True)],
+    )
 
 
 def with_report(node, **fields):

@@ -237,7 +237,7 @@ def names_of(cluster: "EmbeddedCluster") -> dict[str, list[str]]:
         "service": view.services(),
         "secret": view.secrets(),
         "config": view.configs(),
-        "network": view.networks(),
+        "network": [network for network in view.networks() if not network.pending_delete],
     }
     found = {kind: sorted({api.name_of(one) for one in objects} - {""}) for kind, objects in kinds.items()}
     stacks = {service.spec.annotations.labels.get(STACK_LABEL, "") for service in view.services()}

@@ -72,7 +72,7 @@ READS: Mapping[str, ReadMethod] = {
     "GetService": lambda view, r: controlapi.get_service(view, r.service_id, r.insert_defaults),
     "ListServices": lambda view, r: controlapi.list_services(view, filters_of(r)),
     "ListServiceStatuses": lambda view, r: controlapi.list_service_statuses(view, tuple(r.services)),
-    "GetNetwork": lambda view, r: controlapi.get_object(view, api.Network, network_id(view, r)),
+    "GetNetwork": lambda view, r: controlapi.get_network(view, network_id(view, r)),
     "ListNetworks": lambda view, r: controlapi.list_networks(view, filters_of(r)),
     "GetCluster": lambda view, r: controlapi.get_cluster(view, r.cluster_id),
     "ListClusters": lambda view, r: controlapi.list_clusters(view, filters_of(r)),

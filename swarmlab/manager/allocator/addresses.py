@@ -84,10 +84,6 @@ class AddressAllocator:
     def has_addresses(self, owner: Owner) -> bool:
         return owner in self._addresses
 
-    def has_owners(self, network_id: api.NetworkId, kind: str) -> bool:
-        """Return whether an owner of that kind has an address on the network."""
-        return any(owner[0] == kind for owner in self._taken.get(network_id, {}).values())
-
     def set_addresses(self, owner: Owner, addresses: Iterable[NetworkAddress]) -> set[api.NetworkId]:
         """Replace the addresses of the owner, except those of others. Return the networks on which it released one."""
         wanted = tuple(addresses)

@@ -152,7 +152,7 @@ class Allocator:
 
     def _apply_network(self, network: api.Network, *, removed: bool) -> None:
         if removed:
-            if self._subnets.release(network.id):
+            if self._subnets.release(network.id) or network.pending_delete:
                 self._networks.update(dict.fromkeys(self._without_subnet))
             self._addresses.remove_network(network.id)
             self._without_subnet.pop(network.id, None)
@@ -449,7 +449,7 @@ class Allocator:
             network_id
             for network_id in self._to_delete
             if self._view.network(network_id) is not None
-            and not self._addresses.has_owners(network_id, TASK)
+            and not self._hold_network(network_id)
             and not self._view.find(api.Service, ReferencesNetwork(network_id))
         ]
 

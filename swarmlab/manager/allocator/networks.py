@@ -85,6 +85,20 @@ def find_network(view: Snapshot, target: str) -> api.Network | None:
     return view.network(api.NetworkId(target)) or view.by_name(api.Network, target)
 
 
+def to_removed(network: api.Network) -> api.Network:
+    """Return the network as the store has it between its removal and the end of its tasks. Its name is free then."""
+    return _with_name(replace(network, pending_delete=True), f"{api.name_of(network)}.{network.id}")
+
+
+def with_former_name(network: api.Network) -> api.Network:
+    """Return the network with the name that it had before `to_removed`."""
+    return _with_name(network, api.name_of(network).removesuffix(f".{network.id}"))
+
+
+def _with_name(network: api.Network, name: str) -> api.Network:
+    return replace(network, spec=replace(network.spec, annotations=replace(network.spec.annotations, name=name)))
+
+
 def predefined_network(name: str) -> api.Network:
     """Return the predefined network of that name, for the attachments of tasks. It is not in the store."""
     driver = api.Driver(PREDEFINED[name])
@@ -208,8 +222,13 @@ class SubnetAllocator:
         request, they get one pool; for an overlay of swarmlab's own nodes, one to which no node has a route.
 
         Raises:
-            NoSubnet: Another network has a requested subnet or id, or none is left.
+            NoSubnet: Another network has a requested subnet or id, or none is left. Or a removed network of this name
+                still has tasks, which may write to the volumes of their successors.
         """
+        if any(
+            one.pending_delete and api.name_of(with_former_name(one)) == api.name_of(network) for one in view.networks()
+        ):
+            raise NoSubnet("it waits for the last tasks of the removed network of this name to stop")
         options = network.spec.driver_config.options if network.spec.driver_config is not None else {}
         if _has_local_driver(network) or driver.startswith(LOCAL_DRIVER):
             return replace(network, driver_state=api.Driver(driver or driver_of(network), options), ipam=None)

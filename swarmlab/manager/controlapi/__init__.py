@@ -16,7 +16,7 @@ then.
 
 from swarmlab.manager.controlapi.clusters import choose_strategy, get_cluster, list_clusters, update_cluster
 from swarmlab.manager.controlapi.lookup import get_object
-from swarmlab.manager.controlapi.networks import create_network, list_networks, remove_network
+from swarmlab.manager.controlapi.networks import create_network, get_network, list_networks, remove_network
 from swarmlab.manager.controlapi.nodes import get_node, list_nodes, remove_node, update_node
 from swarmlab.manager.controlapi.payloads import (
     create_config,
@@ -62,6 +62,7 @@ __all__ = [
     "create_volume",
     "detach_network",
     "get_cluster",
+    "get_network",
     "get_node",
     "get_object",
     "get_secret",

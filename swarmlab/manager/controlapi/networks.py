@@ -21,7 +21,9 @@ from swarmlab.manager.allocator.carriers import (
     runs_containers,
     why_no_overlay,
 )
+from swarmlab.manager.allocator.networks import to_removed
 from swarmlab.manager.controlapi.lookup import EVERYTHING, filter_objects, get_object, require_free_name, require_unused
+from swarmlab.manager.task_states import tasks_holding
 from swarmlab.store import ReferencesNetwork, Snapshot
 
 #: Supported drivers; empty is overlay.
@@ -72,18 +74,28 @@ def create_network(view: Snapshot, spec: api.NetworkSpec, ids: random.Random) ->
     return api.Changes.atomic(api.Create(network)), network
 
 
+def get_network(view: Snapshot, network_id: api.NetworkId) -> api.Network:
+    """Return a network that was not removed. Raises the errors of `get_object`."""
+    network = get_object(view, api.Network, network_id)
+    if network.pending_delete:
+        raise api.NotFound(f"network {network_id} not found")
+    return network
+
+
 def list_networks(view: Snapshot, filters: api.Filters = EVERYTHING) -> tuple[api.Network, ...]:
-    """Return the matching networks, sorted by id."""
-    return filter_objects(view.networks(), filters)
+    """Return the matching networks, sorted by id, without removed ones."""
+    return filter_objects(view.networks(), filters, also=lambda network: not network.pending_delete)
 
 
 def remove_network(view: Snapshot, network_id: api.NetworkId) -> tuple[api.Changes, None]:
-    """Delete the network.
+    """Remove the network. While its last tasks stop, it stays in the store, and the allocator deletes it afterwards.
+
+    Clients no longer see it: `docker stack deploy` would not create a network that is listed.
 
     Raises:
         Precondition: It is predefined, or a service, its rollback or a task needs it.
     """
-    network = get_object(view, api.Network, network_id)
+    network = get_network(view, network_id)
     name = network.spec.annotations.name
     if PREDEFINED_LABEL in network.spec.annotations.labels:
         raise api.Precondition(f"network {name} ({network_id}) is predefined and can't be removed")
@@ -97,13 +109,15 @@ def remove_network(view: Snapshot, network_id: api.NetworkId) -> tuple[api.Chang
                     f"ingress network cannot be removed because service {service.id} "
                     f"({service.spec.annotations.name}) depends on it"
                 )
+    elif tasks_holding(view, network_id):
+        return api.Changes.atomic(api.Update(to_removed(network))), None
     return api.Changes.atomic(api.Delete(api.Network, network_id)), None
 
 
 def _check_overlap(view: Snapshot, spec: api.NetworkSpec) -> None:
     """Check that the requested subnets are free. The allocator resolves conflicts of simultaneous requests."""
     for config in spec.ipam.configs if spec.ipam is not None else ():
-        for other in view.networks() if config.subnet else ():
+        for other in list_networks(view) if config.subnet else ():
             subnet = find_overlap(other, config.subnet)
             if subnet is not None:
                 whose = f"{other.spec.annotations.name} ({other.id})"

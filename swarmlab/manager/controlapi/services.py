@@ -313,7 +313,7 @@ def _check_network(view: Snapshot, target: str) -> None:
     if target in PREDEFINED:
         return
     network = find_network(view, target)
-    if network is None:
+    if network is None or network.pending_delete:
         raise api.NotFound(f"network {target} not found")
     if is_ingress(network):
         raise api.InvalidSpec(

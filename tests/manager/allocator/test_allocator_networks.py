@@ -389,6 +389,7 @@ def test_a_network_waits_for_the_first_node_that_carries_it(harness: AllocatorHa
 
 
 def test_a_network_to_be_deleted_is_deleted_after_its_last_user(harness: AllocatorHarness) -> None:
+    harness.put(node("n1", "overlay"))
     harness.put(network("a"), service("web"), task("t1", "web", TaskState.RUNNING, "a"))
     move(harness, "t1", TaskState.RUNNING)
     harness.change(replace(net(harness, "a"), pending_delete=True))

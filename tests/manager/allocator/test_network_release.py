@@ -1,10 +1,13 @@
 """A network leaves its machine, or the store, when its tasks have ended: neither sooner nor later."""
 
+import random
+
 import pytest
 from allocator_harness import AllocatorHarness, network, node, service, task
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.manager.controlapi import create_network, get_network, list_networks, remove_network
 
 
 def set_task(harness, name, state):
@@ -59,3 +62,32 @@ def test_a_network_that_an_earlier_leader_has_moved_returns_to_its_tasks():
     harness.change(replace(harness.view.network("back"), driver_state=api.Driver("local@m2")))
     harness.become_leader()
     assert machine(harness) == "m1"
+
+
+@pytest.mark.parametrize("end", ["stopped", "down", "removed"])
+@pytest.mark.parametrize(("driver", "name"), [("local@m1", "back"), ("overlay", "back"), ("overlay", "same-subnet")])
+def test_the_successor_of_a_removed_network_waits_for_its_tasks(driver, name, end):
+    harness = running(driver)
+    spec = api.NetworkSpec(annotations=api.Annotations(name), ipam=harness.view.network("back").ipam)
+    harness.drop(service("db"))
+    harness.commit(remove_network(harness.view, "back")[0])
+    assert list_networks(harness.view) == ()
+    for request in (get_network, remove_network):
+        with pytest.raises(api.NotFound):
+            request(harness.view, "back")
+    changes, successor = create_network(harness.view, spec, random.Random(1))
+    assert not harness.commit(changes)
+    harness.put(service("db2"), task("t3", "db2", api.TaskState.RUNNING, successor.id))
+    set_task(harness, "t2", api.TaskState.SHUTDOWN)
+    set_node(harness, api.NodeState.DISCONNECTED)
+    harness.become_leader()
+    state, reason = harness.state("t3")
+    assert state is api.TaskState.NEW
+    assert ("the removed network" if name == "back" else "overlaps") in reason
+    if end == "stopped":
+        set_task(harness, "t1", api.TaskState.SHUTDOWN)
+    elif end == "down":
+        set_node(harness, api.NodeState.DOWN)
+    else:
+        harness.drop(harness.view.node("n1"))
+    assert (harness.view.network("back"), harness.state("t3")) == (None, (api.TaskState.PENDING, ""))
