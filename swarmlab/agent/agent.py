@@ -13,6 +13,7 @@ from swarmlab.agent.exec import (
     ControllerOperation,
     Describe,
     Described,
+    EngineChanged,
     Execute,
     Executed,
     Interrupt,
@@ -32,7 +33,11 @@ DESCRIBE_PERIOD = api.Duration(20 * api.SECOND)
 DESCRIBE_RETRY = api.Duration(1 * api.SECOND)
 
 
-_DESCRIBE = "describe"
+#: Time for the executor to find the containers that have ended, before a node whose Engine is back reports again.
+ENGINE_DELAY = api.Duration(1 * api.SECOND)
+
+
+_DESCRIBE, _ENGINE = "describe", "engine"
 
 
 _TASK_RETRY = "retry/"
@@ -58,6 +63,9 @@ class AgentSession:
 
     Assignments form a chain. A message that does not follow the last one is not applied: the agent opens a new session,
     and the manager sends a complete message.
+
+    Without its Engine, the node says so in a last heartbeat. Then it sends nothing and opens no session, so any manager
+    takes it for DOWN after the usual time.
     """
 
     def __init__(
@@ -89,6 +97,7 @@ class AgentSession:
         #: Last error. A repeated one is recorded only once.
         self._failure = ""
         self._closed = False
+        self._has_engine = True
         #: Number of open sessions that failed.
         self.losses = 0
 
@@ -104,6 +113,15 @@ class AgentSession:
             return self._open(now)
         return []
 
+    def set_engine(self, now: api.Instant, *, answers: bool) -> list[Effect]:
+        """Fall silent, or resume with the statuses that have changed meanwhile."""
+        if answers == self._has_engine or self._closed:
+            return []
+        self._has_engine = answers
+        if self.is_open:
+            return [*self.send_reports(now), *self._send_heartbeat(now)]
+        return self._open(now) if answers and self._description is not None else []
+
     def close(self) -> list[Effect]:
         """End the session for good, since the worker leaves."""
         self._closed = True
@@ -115,7 +133,7 @@ class AgentSession:
         if timer == RETRY:
             return self._open(now)
         if timer == HEARTBEAT:
-            return self._call("heartbeat", api.HeartbeatRequest(self._id, now), now)
+            return self._send_heartbeat(now) if self._has_engine else []
         timed_out = next((kind for kind, name in LATE.items() if name == timer), None)
         if timed_out is None or timed_out not in self._calls.values():
             return []
@@ -164,13 +182,18 @@ class AgentSession:
 
     def send_reports(self, now: api.Instant) -> list[Effect]:
         """Send queued statuses, if the session is open and no report is pending."""
-        if not self.is_open:
+        if not (self.is_open and self._has_engine):
             return []
         updates = self._reporter.next_call()
         return self._call("report", api.UpdateTaskStatusRequest(self._id, updates), now) if updates else []
 
+    def _send_heartbeat(self, now: api.Instant) -> list[Effect]:
+        return self._call("heartbeat", api.HeartbeatRequest(self._id, now, lacks_engine=not self._has_engine), now)
+
     def _open(self, now: api.Instant) -> list[Effect]:
         effects = self._drop()
+        if not self._has_engine:
+            return effects
         return effects + self._call("session", api.SessionRequest(self._description, self._id), now)
 
     def _drop(self) -> list[Effect]:
@@ -199,7 +222,7 @@ class AgentSession:
         self._reporter.requeue_all(self._worker.statuses())
         effects.append(CancelTimer(LATE["session"]))
         effects.append(Record("session-opened", {"node": self._node_id, "session": self._id}))
-        effects += self._call("heartbeat", api.HeartbeatRequest(self._id, now), now)
+        effects += self._send_heartbeat(now)
         effects += self._call("assignments", api.AssignmentsRequest(self._id), now)
         return effects
 
@@ -238,8 +261,8 @@ class Agent:
     opened. Without a manager, the tasks continue. After `LeaveRequested` every task is removed from the node, then
     `Retire` follows.
 
-    Takes from the executor: `RecordsRestored`, `Described`, `Executed`, `AddressesFound`, `LeaveRequested`. The
-    manager's address is `manager`.
+    Takes from the executor: `RecordsRestored`, `Described`, `Executed`, `AddressesFound`, `EngineChanged`,
+    `LeaveRequested`. The manager's address is `manager`.
     """
 
     name = "agent"
@@ -294,6 +317,10 @@ class Agent:
                 return self._worker.on_executed(event, now)
             case AddressesFound():
                 return self._worker.on_addresses_found(event, now)
+            case EngineChanged(answers=True):
+                return [SetTimer(_ENGINE, api.after(now, ENGINE_DELAY))]
+            case EngineChanged():
+                return [CancelTimer(_ENGINE), *self._session.set_engine(now, answers=False)]
             case Received(sender, message, call) if sender == self._manager:
                 return self._session.on_message(message, call, now)
             case Disconnected(peer) if peer == self._manager:
@@ -308,6 +335,8 @@ class Agent:
     def _fired(self, timer: str, now: api.Instant) -> list[Effect]:
         if timer == _DESCRIBE:
             return [] if self._retired else [Describe()]
+        if timer == _ENGINE:
+            return self._session.set_engine(now, answers=True)
         if timer.startswith(_TASK_RETRY):
             return self._worker.retry(api.TaskId(timer.removeprefix(_TASK_RETRY)), now)
         return self._session.on_timer(timer, now)

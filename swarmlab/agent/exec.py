@@ -2,7 +2,7 @@
 
 Duty: define the effects and events that the agent and an executor exchange.
 Takes: `Execute`, `Interrupt`, `Describe`, `Persist`, `Configure`, `Retire`.
-Gives: `Executed`, `Described`, `RecordsRestored`, `LeaveRequested`.
+Gives: `Executed`, `Described`, `EngineChanged`, `RecordsRestored`, `LeaveRequested`.
 Never: runs anything itself; executors are edges or simulated.
 """
 
@@ -127,6 +127,12 @@ class Described(Event, frozen=True, gc=True):
 
     description: api.NodeDescription | None = None
     error: api.ExecutorError | None = None
+
+
+class EngineChanged(Event, frozen=True):
+    """The Docker Engine of the node has stopped answering, or answers again."""
+
+    answers: bool
 
 
 class RecordsRestored(Event, frozen=True):

@@ -7,6 +7,9 @@ from swarmlab.api.objects import Config, Node, Secret, Task
 from swarmlab.api.value import Duration, Instant, TaskId, Value
 from swarmlab.api.volumes import VolumeAssignment
 
+#: Messages of a DISCONNECTED node whose heartbeats say why it takes no tasks.
+NO_ENGINE, RESTARTING = "its Docker Engine does not answer", "its node process has stopped, and may restart"
+
 
 class SessionRequest(Value, frozen=True):
     """Request of a worker to open a session."""
@@ -37,6 +40,10 @@ class HeartbeatRequest(Value, frozen=True):
     session_id: str = ""
     #: Time by the worker's clock; None from a stock Engine.
     sent_at: Instant | None = None
+    #: The node's Docker Engine does not answer. This heartbeat does not count, and no other follows until it answers.
+    lacks_engine: bool = False
+    #: The node process has stopped in an orderly way, and its containers go on. The session may have ended.
+    is_restarting: bool = False
 
 
 class HeartbeatResponse(Value, frozen=True):

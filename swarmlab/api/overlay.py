@@ -72,7 +72,7 @@ class OverlayTask(Value, frozen=True, kw_only=True):
     addresses: tuple[OverlayAddress, ...] = ()
     #: It runs, and should: it gets new connections.
     is_serving: bool = False
-    #: It ran when its node went down, or reported an outage.
+    #: It ran when its node went down, lost its Engine, or began to leave.
     is_lost: bool = False
     #: Other servers resolve the names outside the cluster for it.
     has_own_dns: bool = False

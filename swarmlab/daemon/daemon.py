@@ -33,6 +33,7 @@ from swarmlab.edges.http import MetricsServer, MetricsSource, process_metrics
 from swarmlab.edges.loop_driver import FailureSignal, LiveClock, new_seed
 from swarmlab.edges.network_address import Address, parse_address
 from swarmlab.edges.plugins.plugin_process import PluginProcess
+from swarmlab.edges.restart_heartbeats import start_heartbeats
 from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.edges.tls.ca_client import request_certificate
 from swarmlab.edges.tls.credentials import CertificateDirectory, Credentials
@@ -213,6 +214,12 @@ class Daemon(StackedContext):
         """
         if self.member is not None:
             await self.member.kill()
+
+    def prepare_restart(self) -> None:
+        """Before an orderly stop, start the process that keeps the node's containers from being replaced."""
+        worker = self.member.worker if self.member is not None and self.executor.name == "docker" else None
+        if worker is not None and (node := worker.to_stopped_node()) is not None:
+            start_heartbeats(node, self.directory.worker / "restart.log")
 
     # Requests
 

@@ -59,7 +59,6 @@ class OverlayRunner:
         self.drivers: tuple[str, ...] = ()
         #: Version of the last message with records.
         self._version = 0
-        self._outage_end: asyncio.TimerHandle | None = None
         self._workers: list[ChangeAttachment] = []
         self._changed = asyncio.Event()
 
@@ -122,7 +121,8 @@ class OverlayRunner:
         state = self._process.state
         own = [node.id for node in state.nodes.values() if node.machine == self._facts.machine and not node.is_down]
         if len(own) == 1 < len(state.nodes) and any(task.node_id in own for task in state.tasks.values()):
-            self.report_outage("it is leaving the cluster")
+            self._facts = replace(self._facts, outage="it is leaving the cluster")
+            self._notify()
             await asyncio.sleep(api.WITHDRAWAL_SECONDS)
 
     def set_address(self, address: str) -> None:
@@ -165,21 +165,6 @@ class OverlayRunner:
         self._on_change()
 
     # The executor
-
-    def report_outage(self, why: str) -> None:
-        """Report why the containers of this machine may not answer; empty: they do again."""
-        if self._outage_end is not None:
-            self._outage_end.cancel()
-        if why:
-            self._set_outage(why)
-        elif self._facts.outage:
-            # The ends of the containers that have not outlived it must reach the managers first.
-            self._outage_end = asyncio.get_running_loop().call_later(api.WITHDRAWAL_SECONDS, self._set_outage, "")
-
-    def _set_outage(self, why: str) -> None:
-        if why != self._facts.outage:
-            self._facts = replace(self._facts, outage=why)
-            self._notify()
 
     async def resolve(self, task: api.Task) -> api.Task:
         """Wait for the records of a task. Return it with the present MTU in the options of its overlays.

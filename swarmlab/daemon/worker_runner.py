@@ -12,7 +12,8 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.agent.exec import Configure, Described, Execute, LeaveRequested, Persist, TaskRecord
+from swarmlab.agent.exec import Configure, Described, EngineChanged, Execute, LeaveRequested, Persist, TaskRecord
+from swarmlab.api.dispatcher import NO_ENGINE
 from swarmlab.component import Event
 from swarmlab.daemon.executors import ExecutorFactory, RuntimeContext
 from swarmlab.daemon.process_context import ProcessContext
@@ -21,6 +22,7 @@ from swarmlab.edges.disk import WorkerStorage
 from swarmlab.edges.grpc.dispatcher_client import DispatcherClient
 from swarmlab.edges.grpc.remotes import WEIGHT, Remotes
 from swarmlab.edges.loop_driver import LoopTimers, cancel_and_wait
+from swarmlab.edges.restart_heartbeats import StoppedNode
 from swarmlab.edges.stacked_context import StackedContext
 from swarmlab.edges.tls.security_config import SecurityConfig
 from swarmlab.executors.node_facts import NodeFacts
@@ -138,6 +140,8 @@ class WorkerRunner(StackedContext):
         self._probe_task: asyncio.Task[bool] | None = None
         #: Time of the last answer of a manager; None before the first.
         self._answered_at: api.Instant | None = None
+        self._session_id = ""
+        self._has_engine = True
         self._started_at = context.clock()
         # What publishes the log lines of the tasks reads their records.
         self.task_records = self._records.task_records
@@ -168,6 +172,8 @@ class WorkerRunner(StackedContext):
     @property
     def session_error(self) -> str:
         """Error if it has no session with a manager, with the time of the last answer; empty if it has one."""
+        if not self._has_engine:
+            return f"this node takes no tasks: {NO_ENGINE}"
         if self.connected:
             return ""
         if self._answered_at is None:
@@ -179,6 +185,13 @@ class WorkerRunner(StackedContext):
     def silence(self) -> api.Duration:
         """Time since the last answer of a manager, or since the start."""
         return api.between(self._answered_at or self._started_at, self._context.clock())
+
+    def to_stopped_node(self) -> StoppedNode | None:
+        """Return what the heartbeats of a restart need; None if there is no task to keep, or no other manager."""
+        managers = tuple(peer.addr for peer in self.managers if peer.node_id != self._facts.node_id)
+        if not managers or all(api.is_dead(record.status.state) for record in self.task_records()):
+            return None
+        return StoppedNode(self._security.credentials, managers, self._session_id)
 
     async def leave(self) -> None:
         """Stop and remove all tasks without a report to the managers. Those that do not stop in time are killed."""
@@ -306,6 +319,8 @@ class WorkerRunner(StackedContext):
             return
         if isinstance(event, Described) and event.description is not None:
             event = replace(event, description=self._complete_description(event.description))
+        elif isinstance(event, EngineChanged):
+            self._has_engine = event.answers
         self._agent.post(event)
 
     def _complete_description(self, description: api.NodeDescription) -> api.NodeDescription:
@@ -331,6 +346,8 @@ class WorkerRunner(StackedContext):
     def _receive(self, message: Any, call: int) -> None:
         if isinstance(message, api.Forbidden) and _REMOVED in str(message):
             self._removed()
+        if isinstance(message, api.SessionMessage):
+            self._session_id = message.session_id
         if not isinstance(message, Exception):
             self._answered_at = self._context.clock()
         if not self._is_frozen:

@@ -134,10 +134,15 @@ def unreached_nodes(network: api.Network, nodes: Sequence[api.Node], tasks: Iter
 def _pairs(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[_BrokenPair]:
     """Yield the ready nodes between which the packets of the network do not pass.
 
-    Both must report it: the probes to a machine that has died fail too, before its node is down.
+    Both must report it: the probes to a machine that has died fail too, before its node is down. So do those of a
+    node that cannot set up its part, which has a trouble of its own.
     """
     is_encrypted = api.is_encrypted(network)
-    reporting = [node for node in nodes if api.node_network(node).failed_probes and _is_ready(node)]
+    reporting = [
+        node
+        for node in nodes
+        if api.node_network(node).failed_probes and _is_ready(node) and not _setup_error(node, network)
+    ]
     if not reporting:
         return
     mtu = api.overlay_mtu(network, api.smallest_mtu(api.node_network(node).mtu for node in nodes))
@@ -192,14 +197,16 @@ def _node_troubles(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[
         if has_tunnels and not api.is_tunnel_address(node.status.addr):
             text = f"no tunnel can lead to {name} at {node.status.addr or 'an unknown address'}"
             troubles.append(("failed", text, "restart its node process with --advertise-addr and an IPv4 address"))
-        if error := report.errors.get(network.id) or report.errors.get(""):
+        if error := _setup_error(node, network):
             remedy = "remove the cause; the node tries again every few seconds"
             troubles.append(("failed", f"{name} cannot set up its part: {error}", remedy))
-        if report.outage:
-            text = f"the tasks on {name} get connections only if their service has no others: {report.outage}"
-            troubles.append(("failed", text, f"end that, or replace them: 'swarmlab node drain {name}'"))
         for cause, text, remedy in troubles:
             yield node, NetworkTrouble(cause=cause, nodes=(name,), text=text, remedy=remedy)
+
+
+def _setup_error(node: api.Node, network: api.Network) -> str:
+    errors = api.node_network(node).errors
+    return errors.get(network.id) or errors.get("", "")
 
 
 def _usable_addresses(config: api.IPAMConfig) -> int:

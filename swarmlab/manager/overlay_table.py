@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from swarmlab import api
+from swarmlab.api.dispatcher import NO_ENGINE
 from swarmlab.manager.allocator.networks import find_network, requested_networks, with_former_name
 from swarmlab.store import Snapshot
 
@@ -103,7 +104,9 @@ def should_serve(task: api.Task) -> bool:
 
 
 def _may_be_silent(node: api.Node | None) -> bool:
-    return node is None or node.status.state is api.NodeState.DOWN or bool(api.node_network(node).outage)
+    if node is None or node.status.state is api.NodeState.DOWN:
+        return True
+    return node.status.message == NO_ENGINE or bool(api.node_network(node).outage)
 
 
 def _node_record(node: api.Node | None) -> api.OverlayNode | None:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from overlay_builders import overlay, own_node, service_on, task_on
 
 from swarmlab import api
+from swarmlab.api.dispatcher import NO_ENGINE
 from swarmlab.cli.diagnosis.doctor_checks import CHECKS, ClusterFacts, run_checks
 from swarmlab.component import DELAY_TIMER, PostEvent, Received, Send, TimerFired
 from swarmlab.manager.controlapi import create_network, remove_network
@@ -186,7 +187,7 @@ def test_key_and_troubles_outlast_a_restart_of_the_node_process(machine, stays):
 
 def test_tasks_of_a_silent_engine_serve_only_if_no_other_does():
     store, put = new_store()
-    nodes = own_node(1), with_report(own_node(2), outage="its Docker Engine does not answer")
+    nodes = own_node(1), replace(own_node(2), status=api.NodeStatus(api.NodeState.DISCONNECTED, NO_ENGINE, "10.0.0.2"))
 
     def serving(*objects):
         for one in objects:
@@ -200,7 +201,9 @@ def test_tasks_of_a_silent_engine_serve_only_if_no_other_does():
     assert serving(other) == ["10.70.0.5"]
     unhealthy = api.ContainerStatus(networks=(api.ContainerNetwork("back", is_unhealthy=True),))
     assert serving(replace(other, status=replace(other.status, container=unhealthy))) == ["10.70.0.6"]
-    assert ([level for level, _ in findings(*nodes)], placed_on(*nodes)) == (["ERROR"], ["n1"])
+    assert placed_on(*nodes) == ["n1"]
+    [finding] = run_checks(ClusterFacts(now=0, nodes=nodes), {"nodes": CHECKS["nodes"]})
+    assert finding.remedy.startswith(f"on n2, {NO_ENGINE}")
 
 
 def test_a_task_stops_when_all_nodes_have_dropped_it_and_its_name_has_expired():
@@ -302,6 +305,12 @@ def test_a_machine_that_has_died_is_not_taken_for_a_blocked_port():
     nodes = own_node(1, failed={2: 0}), own_node(2)
     assert findings(*nodes) == [("OK", "1 overlay on 2 machines; no probe fails")]
     assert placed_on(*nodes) == ["n1", "n2"]
+
+
+@pytest.mark.parametrize("key", ["", "back"])
+def test_no_port_is_blamed_for_a_node_that_has_reported_an_error(key):
+    [(_, text)] = findings(own_node(1, failed={2: 0}), own_node(2, failed={1: 0}, errors={key: "nft failed"}))
+    assert text == "network back: n2 cannot set up its part: nft failed"
 
 
 def test_each_trouble_names_its_nodes_and_its_cause():

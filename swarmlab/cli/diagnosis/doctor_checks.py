@@ -7,6 +7,7 @@ from msgspec import field
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.dispatcher import NO_ENGINE
 from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
 from swarmlab.cli.node.certificate_validity import RENEWAL, WARN_LEFT, certificate_validity
 from swarmlab.cli.output.formats import count_text, format_age, format_flapping, format_instant, some_names
@@ -110,7 +111,10 @@ def _nodes(facts: ClusterFacts) -> CheckResult:
         return f"all {len(facts.nodes)} nodes are ready"
     stopped = [name for name in down if name in facts.stopped]
     remedies = [_restart_hint(stopped)] if stopped else []
-    if len(stopped) < len(down):
+    engineless = [api.name_of(node) for node in facts.nodes if node.status.message == NO_ENGINE]
+    if engineless:
+        remedies.append(f"on {some_names(engineless)}, {NO_ENGINE}: run 'systemctl restart docker' there")
+    if len(stopped) + len(engineless) < len(down):
         program = "Docker" if facts.is_attached else "the node process"
         remedies.append(f"check that {program} runs there and can connect to port 2377 of a manager")
     remedies.append("'swarmlab node rm NODE' removes a node that will not return")

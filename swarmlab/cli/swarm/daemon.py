@@ -37,6 +37,7 @@ async def daemon(options: argparse.Namespace) -> int:
         if process.metrics is not None:
             print(f"swarmlab: metrics {process.metrics.url}/metrics", flush=True)
         await stop.wait()
+        process.prepare_restart()
     print("swarmlab: stopped", flush=True)
     return Exit.OK
 

@@ -185,6 +185,20 @@ class Engine:
             found: dict[str, Any] = msgspec.json.decode(await content.read())
         return found
 
+    async def ping(self) -> None:
+        """Check that the engine answers on a new connection. Raises `EngineUnavailableError`.
+
+        An engine that shuts down closes its socket first. It may serve open connections while it stops its containers.
+        """
+        try:
+            async with asyncio.timeout(CONNECT_SECONDS):
+                reader, writer = await self.dial()
+                with contextlib.closing(writer):
+                    writer.write(b"GET /_ping HTTP/1.0\r\nHost: engine\r\n\r\n")
+                    await reader.readuntil(b"\n")
+        except (OSError, EOFError, asyncio.LimitOverrunError) as error:
+            raise connection_error(self.url, error) from error
+
     async def api_version(self) -> tuple[int, int]:
         """Return the version of the API that its requests use."""
         if not self._prefix:

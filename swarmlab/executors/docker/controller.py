@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.agent.exec import Dependencies, LogOptions, RuntimeStatus, TaskLogLine
 from swarmlab.api.objects import task_name
+from swarmlab.docker_json import parse_time
 from swarmlab.docker_json.tasks import image_facts_from_json
 from swarmlab.edges.docker.address import EngineAddress
 from swarmlab.edges.docker.engine import Engine
@@ -51,6 +52,21 @@ class ContainerEngine(Engine):
         super().__init__(address)
         self.events = EngineEvents(self)
         self.networks = EngineNetworks(self)
+
+    async def has_restarted_since(self, instant: api.Instant) -> bool:
+        """Return whether the engine has started after an instant. Raises a temporary error while it shuts down.
+
+        An engine creates its default bridge at each start, after it has stopped the containers of a killed predecessor.
+        Without that network, all that is known is that it has run since the event stream was opened.
+        """
+        await self.ping()
+        try:
+            started = parse_time((await self.get_json("/networks/bridge"))["Created"])
+        except EngineApiError as error:
+            if error.temporary:
+                raise
+            started = self.events.connected_at if self.events.connected else None
+        return started is None or started > instant
 
     async def close(self) -> None:
         """Close all connections to the engine. A second call does nothing."""
@@ -140,12 +156,15 @@ class DockerController:
         await self._wait_healthy()
 
     async def wait(self) -> None:
-        """Wait for the end of the container. A restart of the engine does not end the wait."""
+        """Wait for the end of the container. While the engine is silent, the wait goes on."""
         unavailable = False
         while True:
             version = self._watch.version
             try:
                 inspected = await self._inspect()
+                if inspected is not None and not _is_running(inspected):
+                    await self._check_exit(inspected)
+                    return
             except api.ExecutorError as error:
                 if not error.temporary:
                     raise
@@ -157,9 +176,6 @@ class DockerController:
             unavailable = False
             if inspected is None:
                 raise api.ExecutorError(f"no such container: {self._name}")
-            if not _is_running(inspected):
-                self._check_exit((await self._with_reason(inspected))["State"])
-                return
             if overlays_of(self._task):
                 await self._report_health(inspected)
             await self._check_health(inspected)
@@ -298,12 +314,20 @@ class DockerController:
                 break
         return inspected
 
-    def _check_exit(self, state: dict[str, Any]) -> None:
-        """Raise the error that the end of the container means, if any."""
+    async def _check_exit(self, inspected: dict[str, Any]) -> None:
+        """Raise the error that the end of the container means, if any.
+
+        Many servers exit with 0 when their engine stops them. So only an end that the engine has outlived is a success.
+        """
+        state = inspected["State"]
         if state["Status"] == "created":
             raise api.ExecutorError("the container was never started on this node")
         code = state.get("ExitCode") or 0
+        ended = parse_time(state["FinishedAt"]) if "FinishedAt" in state else None
+        if ended is not None and await self._engine.has_restarted_since(ended):
+            raise api.ExecutorError(f"task: ended with its Docker Engine (exit code {code})", exit_code=code)
         if code != 0:
+            state = (await self._with_reason(inspected))["State"]
             why = ": out of memory" if state.get("OOMKilled") else f": {state['Error']}" if state.get("Error") else ""
             raise api.ExecutorError(f"task: non-zero exit ({code}){why}", exit_code=code)
 

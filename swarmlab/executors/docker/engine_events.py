@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import logging
+import time
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
@@ -19,6 +20,8 @@ TASK_LABEL = "swarmlab.task"
 _ACTIONS = ("die", "oom", "destroy", "health_status")
 #: Pause before the stream is opened again.
 RETRY_SECONDS = 0.5
+#: Pause between two checks that the engine answers. The stream of one that hangs or shuts down stays open.
+PING_SECONDS = 1.0
 
 
 class ContainerWatch:
@@ -62,8 +65,12 @@ class EngineEvents:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
         self.connected = False
-        #: Gets the reason while the stream is broken, and "" when it is open.
-        self.on_outage: Callable[[str], None] = lambda _: None
+        #: When the stream was last opened.
+        self.connected_at = api.Instant(0)
+        #: Whether the engine answered its last ping. A stream may also end for other reasons, as behind a proxy.
+        self.answers = True
+        #: They are called when `answers` changes.
+        self.subscribers: list[Callable[[], None]] = []
         self._watches: dict[str, list[ContainerWatch]] = {}
         self._listener: asyncio.Task[None] | None = None
         self._first_attempt = asyncio.Event()
@@ -96,31 +103,50 @@ class EngineEvents:
         while True:
             try:
                 await self._read()
-            except api.ExecutorError as error:
+            except* api.ExecutorError as errors:
                 if self.connected or not self._first_attempt.is_set():
-                    _log.warning("engine_silent error=%s", error)
-            except (msgspec.DecodeError, KeyError, TypeError):
+                    _log.warning("engine_silent error=%s", errors.exceptions[0])
+            except* (msgspec.DecodeError, KeyError, TypeError):
                 _log.exception("events_unreadable url=%s", self._engine.url)
-            self.connected = False
-            self._first_attempt.set()
-            self._notify_all()
+            self._set_connected(False)
             await asyncio.sleep(RETRY_SECONDS)
 
     async def _read(self) -> None:
         filters = {"type": ["container"], "event": _ACTIONS, "label": [TASK_LABEL]}
-        async with self._engine.follow_events(filters) as events:
-            self.connected = True
-            self._first_attempt.set()
-            self._notify_all()
-            async for event in events:
-                self._deliver(event)
+        await self._ping()
+        async with asyncio.TaskGroup() as group:
+            pinging = group.create_task(self._keep_pinging(), name="engine pings")
+            async with self._engine.follow_events(filters) as events:
+                self.connected_at = api.Instant(time.time_ns())
+                self._set_connected(True)
+                async for event in events:
+                    self._deliver(event)
+            pinging.cancel()
+
+    async def _keep_pinging(self) -> None:
+        while True:
+            await asyncio.sleep(PING_SECONDS)
+            await self._ping()
+
+    async def _ping(self) -> None:
+        before = self.answers
+        try:
+            await self._engine.ping()
+            self.answers = True
+        except api.ExecutorError:
+            self.answers = False
+            raise
+        finally:
+            for notify in self.subscribers if self.answers != before else ():
+                notify()
 
     def _deliver(self, event: Mapping[str, Any]) -> None:
         for watch in self._watches.get(event["Actor"]["Attributes"].get(TASK_LABEL, ""), ()):
             watch.notify()
 
-    def _notify_all(self) -> None:
-        self.on_outage("" if self.connected else "its Docker Engine does not answer")
+    def _set_connected(self, connected: bool) -> None:
+        self.connected = connected
+        self._first_attempt.set()
         for watches in self._watches.values():
             for watch in watches:
                 watch.notify()

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.agent.exec import AddressesFound, Controller, Dependencies
+from swarmlab.agent.exec import AddressesFound, Controller, Dependencies, EngineChanged
 from swarmlab.docker_json import description_from_info
 from swarmlab.edges.docker import EngineApiError
 from swarmlab.executors.container_spec import container_of
@@ -35,7 +35,8 @@ class DockerExecutor:
 
     The containers carry the label of the node. They outlive this object; `adopt` of a later one finds them. The creator
     of `engine` closes it. `pull` is the pull policy for tasks without the label `swarmlab.pull`.
-    `overlays` is None on a node that carries none. `post` receives the addresses of attached containers.
+    `overlays` is None on a node that carries none. `post` receives the addresses of attached containers, and
+    whether the engine answers.
     """
 
     def __init__(
@@ -45,15 +46,14 @@ class DockerExecutor:
         pull: str | None = None,
         *,
         overlays: TaskOverlays | None = None,
-        post: Callable[[AddressesFound], None] = lambda _: None,
+        post: Callable[[AddressesFound | EngineChanged], None] = lambda _: None,
     ) -> None:
         self.engine = engine
         self.files = TaskFiles(private_directory("docker", facts.cluster, facts.node_id))
         self._facts = facts
         self._pulls = ImagePuller(engine)
         self._present: set[api.TaskId] = set()
-        if overlays is not None:
-            engine.events.on_outage = overlays.report_outage
+        self._post = post
         policy = pull_policy({}, pull or os.environ.get(PULL_VARIABLE, "missing"))
         self._context = ContainerContext(
             engine,
@@ -93,12 +93,17 @@ class DockerExecutor:
 
     async def adopt(self, tasks: Collection[api.TaskId]) -> None:
         """Find the containers of `tasks` that an earlier process left, and remove the node's other ones."""
-        await self.engine.events.open()
+        events = self.engine.events
+        await events.open()
         found = await containers(self.engine, self._facts.cluster, self._facts.node_id)
         await _remove(self.engine, [container for container, task in found if task not in tasks])
         self._present.clear()
         self._present.update(task for _, task in found if task in tasks)
         self.files.remove_others(tasks)
+        events.subscribers.append(self._on_engine_changed)
+
+    def _on_engine_changed(self) -> None:
+        self._post(EngineChanged(self.engine.events.answers))
 
     def controller(self, task: api.Task, dependencies: Dependencies) -> Controller:
         """Return the controller of a task. One that is no container and no attachment is a final `ExecutorError`."""
@@ -112,6 +117,8 @@ class DockerExecutor:
 
     async def close(self) -> None:
         """Cancel the pulls. Containers go on."""
+        if self._on_engine_changed in self.engine.events.subscribers:
+            self.engine.events.subscribers.remove(self._on_engine_changed)
         await self._pulls.close()
 
     def uses_host_network(self, task: api.Task) -> bool:

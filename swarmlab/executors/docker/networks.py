@@ -40,9 +40,6 @@ class TaskOverlays(Protocol):
     def networks(self) -> tuple[api.Network, ...]:
         """All overlays of the cluster."""
 
-    def report_outage(self, why: str) -> None:
-        """Report why the containers of this machine may not answer; empty: they do again."""
-
     async def resolve(self, task: api.Task) -> api.Task:
         """Return the task with the MTU of its overlays in their options. Raises `ExecutorError`."""
 

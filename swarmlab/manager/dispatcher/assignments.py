@@ -11,6 +11,9 @@ from swarmlab import api
 from swarmlab.component import Effect, ProposalItem, ProposalQueue, Proposed, Record
 from swarmlab.store import Snapshot
 
+#: Message of a DISCONNECTED node that has given no reason.
+CONNECTION_LOST = "connection lost"
+
 #: Registrations of a known node that are accepted in a row.
 RATE_LIMIT = 3
 
@@ -260,11 +263,13 @@ class NodeSession:
         "_last_sent",
         "_registered_at",
         "_registrations",
+        "absence",
         "call",
         "heartbeat_deadline",
         "id",
         "is_established",
         "node_id",
+        "port_failures",
         "recheck_pending",
         "stalled_before",
         "stream",
@@ -277,6 +282,10 @@ class NodeSession:
         self.call = 0
         #: Whether the first message was sent on `call`.
         self.is_established = False
+        #: Why the node takes no tasks, by its last heartbeat: `NO_ENGINE`, `RESTARTING` or nothing.
+        self.absence = ""
+        #: The last report of its relay, as the message of a READY node.
+        self.port_failures = ""
         self.stream: AssignmentStream | None = None
         #: The node is DOWN if no heartbeat arrives by this time.
         self.heartbeat_deadline = api.Instant(0)
@@ -307,8 +316,15 @@ class NodeSession:
     def connect(self, call: int) -> tuple[int, ...]:
         """Set the session call. Return the calls that it replaces."""
         ended = self.disconnect()
-        self.call = call
+        self.call, self.absence, self.port_failures = call, "", ""
         return ended
+
+    @property
+    def status(self) -> "NodeStatusUpdate":
+        """The status of the node, until its heartbeat is overdue."""
+        if self.call and not self.absence:
+            return NodeStatusUpdate(api.NodeState.READY, self.port_failures)
+        return NodeStatusUpdate(api.NodeState.DISCONNECTED, self.absence or CONNECTION_LOST)
 
     def disconnect(self) -> tuple[int, ...]:
         """Clear the connection. Return the calls that were open."""

@@ -7,6 +7,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.dispatcher import NO_ENGINE, RESTARTING
 from swarmlab.component import (
     DELAY_TIMER,
     RETRY_TIMER,
@@ -46,8 +47,6 @@ FLUSH_PERIOD = api.Duration(100 * api.MILLISECOND)
 FLUSH_SIZE = 10_000
 #: Tasks of a node that is DOWN for this long become ORPHANED.
 ORPHAN_AFTER = api.Duration(24 * api.HOUR)
-#: Message of a DISCONNECTED node.
-CONNECTION_LOST = "connection lost"
 
 #: What may be due, for a node; a flush is for all of them.
 _HEARTBEAT, _ASSIGN, _ORPHAN = "heartbeat", "assign", "orphan"
@@ -73,6 +72,9 @@ class Dispatcher:
     periods without a heartbeat. A disconnected node keeps its tasks and gets no new ones. The tasks of a node that is
     DOWN for `orphan_after` become ORPHANED. That time starts with the commit of the state, and continues after a change
     of leader.
+
+    A node is also DISCONNECTED while its heartbeats report an absence. Those of a restarting node process keep it from
+    going DOWN, and those of a node without its Engine do not.
 
     A new `SessionRequest` of a node replaces its earlier session and all calls of it. `Disconnected(peer)` refers to
     the newest connection of the peer. If it arrives late, the peer has to connect again.
@@ -157,8 +159,8 @@ class Dispatcher:
             case TasksWithdrawn(tasks) if self._view is not None:
                 return self._send_stops(self._view, tasks, now)
             case RelayReported(node_id, failures, network) if (session := self._sessions.get(node_id)) and session.call:
-                status = NodeStatusUpdate(api.NodeState.READY, api.format_port_failures(failures), network=network)
-                self._batch.queue_node_status(node_id, status)
+                session.port_failures = api.format_port_failures(failures)
+                self._batch.queue_node_status(node_id, replace(session.status, network=network))
         return []
 
     # Leadership
@@ -208,14 +210,14 @@ class Dispatcher:
         match message:
             case api.SessionRequest():
                 return self._open(view, sender, message, call, now)
-            case api.HeartbeatRequest(session_id):
-                session = self._session(sender, session_id)
-                period = with_jitter(api.heartbeat_period(self._cluster), self._rng)
-                self._extend_deadline(session, api.after(now, GRACE * period))
-                return [Send(sender, api.HeartbeatResponse(period), call)]
+            case api.HeartbeatRequest():
+                return [Send(sender, self._on_heartbeat(sender, message, now), call)]
             case api.UpdateTaskStatusRequest(session_id):
-                self._session(sender, session_id)
+                session = self._session(sender, session_id)
                 self._report(view, sender, message)
+                if session.absence == NO_ENGINE:
+                    # Reports resume with the Engine. One commit ends the tasks and lets the node take their successors.
+                    self._set_absence(session, "")
                 return [Send(sender, api.UpdateTaskStatusResponse(), call)]
             case api.AssignmentsRequest(session_id):
                 session = self._session(sender, session_id)
@@ -292,7 +294,7 @@ class Dispatcher:
             return []
         self._delayed.schedule((_ASSIGN, node_id), None)
         session.disconnect()
-        self._batch.queue_node_status(node_id, NodeStatusUpdate(api.NodeState.DISCONNECTED, CONNECTION_LOST))
+        self._batch.queue_node_status(node_id, session.status)
         return []
 
     def _end(self, session: NodeSession, error: api.SwarmlabError) -> list[Effect]:
@@ -300,6 +302,24 @@ class Dispatcher:
         return [Send(session.node_id, error, call) for call in session.disconnect()]
 
     # Heartbeats
+
+    def _on_heartbeat(
+        self, sender: api.NodeId, request: api.HeartbeatRequest, now: api.Instant
+    ) -> api.HeartbeatResponse:
+        """Process a heartbeat. That of a restarting node needs no connection, and counts until its next session."""
+        session = self._sessions.get(sender)
+        if session is None or not (request.is_restarting and session.id in ("", request.session_id)):
+            session = self._session(sender, request.session_id)
+        self._set_absence(session, NO_ENGINE if request.lacks_engine else RESTARTING if request.is_restarting else "")
+        period = with_jitter(api.heartbeat_period(self._cluster), self._rng)
+        if not request.lacks_engine:
+            self._extend_deadline(session, api.after(now, GRACE * period))
+        return api.HeartbeatResponse(period)
+
+    def _set_absence(self, session: NodeSession, absence: str) -> None:
+        if absence != session.absence:
+            session.absence = absence
+            self._batch.queue_node_status(session.node_id, session.status)
 
     def _extend_deadline(self, session: NodeSession, due: api.Instant) -> None:
         """Set the time until which the node must send a heartbeat.
@@ -327,14 +347,15 @@ class Dispatcher:
         if now < due:
             self._extend_deadline(session, due)
             return []
-        if session.call and not session.recheck_pending and now < due + self._connected_grace:
+        if session.call and not (session.recheck_pending or session.absence) and now < due + self._connected_grace:
             # The deadline stays, and counts as soon as the connection is closed.
             self._delayed.schedule((_HEARTBEAT, node_id), api.after(now, api.heartbeat_period(self._cluster)))
             return []
         if self._extend_after_pause(session, now):
             return []
         del self._sessions[node_id]
-        self._batch.queue_node_status(node_id, NodeStatusUpdate(api.NodeState.DOWN, "heartbeat failure"))
+        message = NO_ENGINE if session.absence == NO_ENGINE else "heartbeat failure"
+        self._batch.queue_node_status(node_id, NodeStatusUpdate(api.NodeState.DOWN, message))
         return self._end(session, api.NotFound(f"node {node_id} sent no heartbeat in time and is no longer registered"))
 
     def _extend_after_pause(self, session: NodeSession, now: api.Instant) -> bool:
@@ -451,10 +472,8 @@ class Dispatcher:
         session = self._sessions.get(node.id)
         if session is None or not session.id or self._batch.has_node_status(node.id):
             return
-        if session.call and node.status.state is not api.NodeState.READY:
-            self._batch.queue_node_status(node.id, NodeStatusUpdate(api.NodeState.READY))
-        elif not session.call and node.status.state is not api.NodeState.DISCONNECTED:
-            self._batch.queue_node_status(node.id, NodeStatusUpdate(api.NodeState.DISCONNECTED, CONNECTION_LOST))
+        if node.status.state is not session.status.state:
+            self._batch.queue_node_status(node.id, session.status)
 
     def _node_removed(self, node_id: api.NodeId) -> list[Effect]:
         self._batch.remove_node(node_id)

@@ -35,6 +35,8 @@ class MockEngine:
     def __init__(self, *, api: str = "1.43", min_api: str = "1.12") -> None:
         self.api = api
         self.min_api = min_api
+        #: When it created its default bridge; empty: it has none.
+        self.started = ""
         #: Name of the server.
         self.platform = "Docker Engine - Community"
         #: {image with its tag: digests}
@@ -92,6 +94,8 @@ class MockEngine:
 
     async def _answer(self, http: web.Request) -> web.StreamResponse:
         path, version = http.path, ""
+        if path == "/_ping" and http.version.minor == 0:  # Executors send these all the time.
+            return web.Response(text="OK")
         if path.startswith("/v1."):
             version, _, rest = path[2:].partition("/")
             if _number(version) < _number(self.min_api):
@@ -130,6 +134,8 @@ class MockEngine:
                 return web.json_response({"Id": f"id of {request.body['Name']}", "Warning": ""}, status=201)
             case ["networks", "prune"]:
                 return web.json_response({"NetworksDeleted": self.pruned})
+            case ["networks", "bridge"] if self.started:
+                return web.json_response({"Created": self.started})
             case ["networks", name, *_]:
                 return web.Response() if name in self.networks else _refused(404, f"network {name} not found")
             case ["containers", "json"]:

@@ -256,7 +256,7 @@ async def test_an_engine_that_crashes_and_comes_back(own_engine: OwnEngine) -> N
         async with asyncio.timeout(PATIENCE_SECONDS):
             answer = await waiting
         # Without live restore, an engine ends the containers of its previous process.
-        assert refused(answer) in ("task: non-zero exit (3)", "task: non-zero exit (137)")
+        assert refused(answer) in [f"task: ended with its Docker Engine (exit code {code})" for code in (3, 137)]
         again = node.task("exit 0")
         await node.run(again)
         assert (await node.do(WAIT, again)).error is None

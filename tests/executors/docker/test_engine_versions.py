@@ -332,3 +332,38 @@ async def test_the_default_socket_counts_if_docker_host_names_a_swarmlab_cluster
         await check_engine(engine.url)
     async with MockEngine().on_socket(tmp_path / "default.sock") as url:
         assert (await check_engine()).url == url
+
+
+# The life of the Engine
+
+
+@pytest.mark.parametrize(
+    ("started", "ended", "has_failed"),
+    [
+        ("2020-01-01T10:00:00+02:00", "2020-01-01T09:00:00Z", False),
+        ("2020-01-01T09:00:00.5Z", "2020-01-01T09:00:00.25Z", True),
+        ("", "2020-01-01T09:00:00Z", True),
+        ("", "2200-01-01T09:00:00Z", False),
+    ],
+)
+async def test_exit_code_0_is_a_success_if_the_engine_has_outlived_it(
+    node: LiveExecutorHarness, mock: MockEngine, started: str, ended: str, has_failed: bool
+) -> None:
+    task = node.bare_task(image=IMAGE)
+    assert (await node.do(PREPARE, task)).error is None
+    [container] = mock.containers.values()
+    mock.started, container["State"] = started, {"Status": "exited", "ExitCode": 0, "FinishedAt": ended}
+    error = (await node.do(ControllerOperation.WAIT, task)).error
+    assert str(error or "") == ("task: ended with its Docker Engine (exit code 0)" if has_failed else "")
+
+
+async def test_an_engine_that_serves_only_its_open_connections_is_silent(
+    engine: ContainerEngine, tmp_path: Path
+) -> None:
+    answers: asyncio.Queue[bool] = asyncio.Queue()
+    engine.events.subscribers.append(lambda: answers.put_nowait(engine.events.answers))
+    await engine.events.open()
+    closed = (tmp_path / "engine.sock").rename(tmp_path / "closed")
+    assert not await answers.get()
+    closed.rename(tmp_path / "engine.sock")
+    assert await answers.get()

@@ -1,0 +1,95 @@
+"""A cluster with containers is upgraded as the manual says. Then its node processes restart slowly."""
+
+import time
+
+import pytest
+from interop.hosts import engine_programs
+
+from fleet.earlier_release import unpack_release
+from swarmlab.bench.engine_cluster import EngineCluster, wait_until
+from swarmlab.bench.engine_hosts import EngineHosts, missing_for_engines
+from swarmlab.bench.ports.hosts import read_text
+
+MISSING = missing_for_engines("nft", "redis-server", "redis-cli")
+pytestmark = [pytest.mark.long, pytest.mark.skipif(bool(MISSING), reason=f"needs {MISSING}"), pytest.mark.timeout(900)]
+
+NODES = ("n1", "n2", "n3")
+FLAGS = ("--strategy", "rebalance")
+RESTART_SECONDS = 45
+STACK = """
+services:
+  db: {image: redis, command: [redis-server, --dir, /data, --appendonly, "yes", --protected-mode, "no"],
+       volumes: ["rows:/data"], networks: [back]}
+  app: {image: redis, stop_grace_period: 0s, command: [sleep, "9999"], networks: [back], deploy: {replicas: 2}}
+  web: {image: redis, stop_grace_period: 0s, command: [httpd, -f, -h, /etc], deploy: {mode: global}}
+networks:
+  back: {driver_opts: {swarmlab.nodes: one-machine}}
+volumes: {rows: {}}
+"""
+
+
+@pytest.mark.parametrize(("commit", "managers"), [("e66017d7", 1), ("65868993", 3)])
+def test_an_upgrade_and_a_slow_restart_replace_no_task(tmp_path, commit, managers):
+    (stack := tmp_path / "stack.yml").write_text(STACK)
+    with EngineHosts(*NODES, programs=engine_programs()) as hosts:
+        hosts.start_engines(*NODES)
+        for host in hosts:
+            host.import_busybox("redis", programs=("redis-server", "redis-cli"))
+        earlier = EngineCluster(hosts, managers, FLAGS, env={"PYTHONPATH": str(unpack_release(commit, tmp_path))})
+        earlier.create()
+        for name in ("n1", "n3"):
+            earlier.docker("node", "update", "--availability", "drain", name)
+        earlier.cli("stack", "deploy", "--wait", "-c", str(stack), "s")
+        for name in ("n1", "n3"):
+            earlier.docker("node", "update", "--availability", "active", name)
+        # In 0.3, each network is on one machine.
+        servers = earlier.wait_tasks("s_web", 1 if commit == "e66017d7" else 3)
+        earlier.exec(earlier.tasks("s_app")[0], "redis-cli", "-h", "db", "set", "row", "kept")
+        cluster = EngineCluster(hosts, managers, FLAGS)
+
+        def tasks():
+            listed = cluster.docker("stack", "ps", "--format", "{{.ID}} {{.DesiredState}} {{.CurrentState}}", "s")
+            running = sorted(row.split()[:2] for row in listed.splitlines() if row.split()[2] == "Running")
+            return running, [sorted(host.docker("ps", "-q").split()) for host in hosts]
+
+        def check_names_and_rows(apps):
+            for app in cluster.wait_tasks("s_app", apps):
+                assert cluster.exec(app, "redis-cli", "-h", "db", "get", "row") == "kept"
+            for server in servers:
+                assert cluster.exec(server, "wget", "-qO-", "http://web/hostname")
+
+        before = tasks()
+        earlier.cli("swarm", "update", "--dispatcher-heartbeat", "30s")
+        time.sleep(6)
+        # With three managers, the machine of the database restarts under a leader of the earlier version.
+        for name in NODES if managers == 1 else ("n2", "n3", "n1"):
+            earlier.stop(name)
+            cluster.start(name)
+            cluster.wait_nodes("Ready", *NODES)
+        cluster.cli("swarm", "update", "--dispatcher-heartbeat", "5s")
+        usual_period_at = time.monotonic() + 35
+        check_names_and_rows(2)
+        assert tasks() == before
+
+        cluster.cli("service", "update", "--wait", "--force", "s_db")
+        cluster.cli("service", "scale", "--wait", "s_app=3")
+        check_names_and_rows(3)
+
+        before = tasks()
+        time.sleep(max(0, usual_period_at - time.monotonic()))
+        name = "n2" if managers == 1 else cluster.leader()
+        cluster.stop(name)
+        time.sleep(RESTART_SECONDS)
+        assert cluster.node_states()[name] == "Disconnected"
+        cluster.start(name)
+        cluster.wait_nodes("Ready", *NODES)
+        check_names_and_rows(3)
+        assert tasks() == before
+        host = hosts[name]
+        wait_until(
+            lambda: (
+                not any("restart_heartbeats" in read_text(host.home / f"/proc/{pid}/cmdline") for pid in host.pids())
+            ),
+            "the heartbeats of the restart have ended",
+        )
+        assert host.tail("state/worker/restart.log") == ""
