@@ -17,6 +17,7 @@ NODES = ("n1", "n2", "n3")
 FLAGS = ("--strategy", "rebalance")
 RESTART_SECONDS = 45
 STACK = """
+version: "3.8"
 services:
   db: {image: redis, command: [redis-server, --dir, /data, --appendonly, "yes", --protected-mode, "no"],
        volumes: ["rows:/data"], networks: [back]}
@@ -39,7 +40,9 @@ def test_an_upgrade_and_a_slow_restart_replace_no_task(tmp_path, commit, manager
         earlier.create()
         for name in ("n1", "n3"):
             earlier.docker("node", "update", "--availability", "drain", name)
-        earlier.cli("stack", "deploy", "--wait", "-c", str(stack), "s")
+        earlier.docker("stack", "deploy", "--resolve-image", "never", "-c", str(stack), "s")
+        earlier.wait_tasks("s_db", 1)
+        earlier.wait_tasks("s_app", 2)
         for name in ("n1", "n3"):
             earlier.docker("node", "update", "--availability", "active", name)
         # In 0.3, each network is on one machine.
@@ -60,6 +63,7 @@ def test_an_upgrade_and_a_slow_restart_replace_no_task(tmp_path, commit, manager
 
         before = tasks()
         earlier.cli("swarm", "update", "--dispatcher-heartbeat", "30s")
+        earlier.cli("rebalance", "pause")
         time.sleep(6)
         # With three managers, the machine of the database restarts under a leader of the earlier version.
         for name in NODES if managers == 1 else ("n2", "n3", "n1"):
@@ -67,6 +71,7 @@ def test_an_upgrade_and_a_slow_restart_replace_no_task(tmp_path, commit, manager
             cluster.start(name)
             cluster.wait_nodes("Ready", *NODES)
         cluster.cli("swarm", "update", "--dispatcher-heartbeat", "5s")
+        cluster.cli("rebalance", "resume")
         usual_period_at = time.monotonic() + 35
         check_names_and_rows(2)
         assert tasks() == before

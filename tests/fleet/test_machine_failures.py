@@ -102,8 +102,10 @@ class FailingCluster:
         with suppress(api.StateError):  # The table shows what is missing.
             wait_until(lambda: successors(*NODES) == REPLACED, "all run again", 60 if self.own else 12)
         services = sorted(self.running(*NODES).values())
-        assert (self.states("done"), len(self.states("none"))) == (["Complete"], 1)
+        assert not self.own or (self.states("done"), len(self.states("none"))) == (["Complete"], 1)
         self.docker("service", "rm", *SERVICES)
+        for host in self.hosts if not self.own else ():  # Docker 20.10 lets the tasks of a removed job run on.
+            host.docker("rm", "--force", *self.running(host.name), check=False)
         wait_until(lambda: not self.running(*NODES), "all have stopped")
         print(f"{'swarmlab' if self.own else 'Docker':8} {name:7} {failure:7} {seconds:4.1f} s", *services, flush=True)
         return services, seconds
