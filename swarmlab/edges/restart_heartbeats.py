@@ -73,7 +73,7 @@ async def _lacks_engine() -> bool:
     from swarmlab.edges.docker import check_engine  # A slow import.
 
     try:
-        await check_engine(seconds=2 * _CALL_SECONDS)
+        await check_engine()  # One that hangs holds back the heartbeat.
     except api.ExecutorError:
         return True
     return False
