@@ -16,6 +16,10 @@ pytestmark = [pytest.mark.long, pytest.mark.skipif(bool(MISSING), reason=f"needs
 NODES = ("n1", "n2", "n3")
 FLAGS = ("--strategy", "rebalance")
 RESTART_SECONDS = 45
+#: Engine 20.10 has its id in /etc/docker, so the hosts would count as one machine. Each Engine has its own mounts.
+DOCKERD = """#!/bin/sh
+mount -t tmpfs none /etc/docker && PATH=${PATH#*:} exec dockerd "$@"
+"""
 STACK = """
 version: "3.8"
 services:
@@ -32,8 +36,11 @@ volumes: {rows: {}}
 @pytest.mark.parametrize(("commit", "managers"), [("e66017d7", 1), ("65868993", 3)])
 def test_an_upgrade_and_a_slow_restart_replace_no_task(tmp_path, commit, managers):
     (stack := tmp_path / "stack.yml").write_text(STACK)
-    with EngineHosts(*NODES, programs=engine_programs()) as hosts:
+    (tmp_path / "dockerd").write_text(DOCKERD)
+    (tmp_path / "dockerd").chmod(0o755)
+    with EngineHosts(*NODES, programs=(tmp_path, *engine_programs())) as hosts:
         hosts.start_engines(*NODES)
+        assert len({host.docker("info", "--format", "{{.ID}}") for host in hosts}) == len(NODES)
         for host in hosts:
             host.import_busybox("redis", programs=("redis-server", "redis-cli"))
         earlier = EngineCluster(hosts, managers, FLAGS, env={"PYTHONPATH": str(unpack_release(commit, tmp_path))})

@@ -101,10 +101,11 @@ class EngineEvents:
 
     async def _listen(self) -> None:
         while True:
+            before = self.connected_at
             try:
                 await self._read()
             except* api.ExecutorError as errors:
-                if self.connected or not self._first_attempt.is_set():
+                if self.connected_at != before or not self._first_attempt.is_set():
                     _log.warning("engine_silent error=%s", errors.exceptions[0])
             except* (msgspec.DecodeError, KeyError, TypeError):
                 _log.exception("events_unreadable url=%s", self._engine.url)
@@ -119,8 +120,11 @@ class EngineEvents:
             async with self._engine.follow_events(filters) as events:
                 self.connected_at = api.Instant(time.time_ns())
                 self._set_connected(True)
-                async for event in events:
-                    self._deliver(event)
+                try:
+                    async for event in events:
+                        self._deliver(event)
+                finally:
+                    self.connected = False  # At once: the group needs some turns of the loop to end.
             pinging.cancel()
 
     async def _keep_pinging(self) -> None:
