@@ -28,6 +28,7 @@ PORT_REASONS = (
     Reason("held", "held by {}"),
     Reason("not-allowed", "only root may open it"),
     Reason("restarts", "the relay ends again and again, last error: {}"),
+    Reason("no-relay", "ports in mode ingress need Linux"),
     Reason("other", "cannot listen: {}"),
 )
 

@@ -77,6 +77,7 @@ PortCode = Literal[
     "held",
     "not-allowed",
     "restarts",
+    "no-relay",
     "other",
 ]
 #: Causes of the troubles of networks; `swarmlab.manager.network_troubles` has their texts.

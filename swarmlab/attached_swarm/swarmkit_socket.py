@@ -3,6 +3,7 @@
 import os
 import socket
 import struct
+import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from pathlib import Path
@@ -69,7 +70,7 @@ async def open_swarmkit_socket(path: Path) -> AsyncIterator[SwarmKitSocket]:
 def find_swarmkit_socket(engine: EngineAddress) -> Path | None:
     """Return the control socket of this Engine; None if it has none that this user can open, or is behind a proxy."""
     address = engine.parse()
-    if address.scheme != "http+unix":
+    if address.scheme != "http+unix" or sys.platform != "linux":  # Elsewhere the Engine is in a virtual machine.
         return None
     with suppress(OSError), socket.socket(socket.AF_UNIX) as connection:
         connection.connect(address.path)

@@ -14,6 +14,7 @@ from swarmlab import api
 from swarmlab.process.message_socket import connect_owner
 from swarmlab.process.message_stream import MessageStream, RunningProgram
 from swarmlab.process.owned_process import Program
+from swarmlab.process.resources import read_peak_memory
 
 #: Executes a command with its arguments, and returns plain values.
 Command = Callable[..., Awaitable[Mapping[str, Any]]]
@@ -52,9 +53,9 @@ async def serve_commands(*commands: Command) -> None:
 
 
 async def usage() -> Mapping[str, Any]:
-    """Return the CPU time and peak memory of this process. Linux reports memory in KiB."""
+    """Return the CPU time and peak memory of this process."""
     used = resource.getrusage(resource.RUSAGE_SELF)
-    return {"cpu_seconds": used.ru_utime + used.ru_stime, "peak_rss_bytes": used.ru_maxrss * 1024}
+    return {"cpu_seconds": used.ru_utime + used.ru_stime, "peak_rss_bytes": read_peak_memory()}
 
 
 class BenchProcess:

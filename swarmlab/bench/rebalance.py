@@ -1,6 +1,5 @@
 """Benchmark of rebalancing: time to plan moves when empty nodes join a full cluster."""
 
-import resource
 import time
 from collections.abc import Sequence
 from typing import Any
@@ -12,6 +11,7 @@ from swarmlab.bench.scheduler import NOW, BenchScheduler, SyntheticCluster
 from swarmlab.component import GarbageCollectionPaused, derived_rng
 from swarmlab.manager.scheduler import SchedulerColumns
 from swarmlab.plugin import Host, Trigger, with_default_plugins
+from swarmlab.process.resources import read_peak_memory
 
 
 def rebalance_bench(
@@ -83,5 +83,5 @@ def rebalance_bench(
         "kept": len(moves.kept),
         "imbalance_before": moves.imbalance_before,
         "imbalance_after": moves.imbalance_after,
-        "peak_rss_bytes": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024,
+        "peak_rss_bytes": read_peak_memory(),
     }

@@ -1,7 +1,6 @@
 """Benchmark of the scheduler: time to place all tasks of a cluster at once."""
 
 import random
-import resource
 import time
 from collections.abc import Sequence
 from contextlib import closing
@@ -27,6 +26,7 @@ from swarmlab.manager.rebalancer import Rebalancer
 from swarmlab.manager.scheduler import Scheduler
 from swarmlab.plugin import Host, with_default_plugins
 from swarmlab.plugin.hosting.loading import load_installed
+from swarmlab.process.resources import read_peak_memory
 from swarmlab.store import BecameLeader, ImmediateProposer, ProposalResult, Store
 
 #: Fixed time of the cluster. Durations are measured with the real clock.
@@ -101,7 +101,7 @@ def scheduler_bench(
         "seconds_cpu": round(busy, 4),
         "placed": placed,
         "groups": run.groups,
-        "peak_rss_bytes": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024,
+        "peak_rss_bytes": read_peak_memory(),
     }
 
 

@@ -19,12 +19,15 @@ from swarmlab.edges.disk import make_directory
 from swarmlab.executors.controller_driver import ControllerDriver, TaskPorts
 from swarmlab.executors.node_facts import NodeFacts
 from swarmlab.overlay.host import find_obstacle
+from swarmlab.process.system_calls import has_pidfd
 
 if TYPE_CHECKING:
     from swarmlab.executors.docker.networks import TaskOverlays
 
 #: Names of the executors.
 EXECUTORS = ("auto", "docker", "process", "sim")
+#: Why a system without `has_pidfd` lacks the executor process.
+NO_PROCESSES = "tasks can be processes only on Linux 5.3 or later"
 #: File in a state directory whose tasks are containers.
 _CONTAINERS = "containers"
 
@@ -61,12 +64,13 @@ class ExecutorFactory(NamedTuple):
 
 
 async def choose_executor(
-    name: str, stack: AsyncExitStack, state_dir: Path | None = None, sim_gpus: int = 0
+    name: str, stack: AsyncExitStack, state_dir: Path | None = None, sim_gpus: int = 0, *, may_simulate: bool = False
 ) -> ExecutorFactory:
     """Return the executor of that name; "auto" is docker, or process on a machine without an Engine.
 
     "auto" never replaces the containers of an earlier run in `state_dir` with processes of the host. Shared resources
-    are released with `stack`. `sim_gpus`: as for `SimTaskRuntime`.
+    are released with `stack`. `sim_gpus`: as for `SimTaskRuntime`. `may_simulate`: "auto" is sim where tasks cannot be
+    processes either. That suits a local cluster; a node of a real one would only pretend to run its tasks.
 
     Raises:
         InvalidSpec: There is no such executor, or the switch of overlays has an unknown value.
@@ -75,6 +79,8 @@ async def choose_executor(
     """
     if name not in EXECUTORS:
         raise api.InvalidSpec(f"executor {name!r}: wanted one of {', '.join(EXECUTORS)}")
+    if name == "process" and not has_pidfd():
+        raise api.ExecutorError(f"executor process: {NO_PROCESSES}; use --executor docker or --executor sim")
     if name in ("sim", "process"):
         _mark_containers(state_dir, exist=False)
         return ExecutorFactory(name, partial(SimTaskRuntime, gpus=sim_gpus) if name == "sim" else _process)
@@ -86,7 +92,7 @@ async def choose_executor(
     except EngineAbsentError as error:
         had_containers = state_dir is not None and (state_dir / _CONTAINERS).exists()
         if name == "auto" and not had_containers:
-            return ExecutorFactory("process", _process)
+            return await choose_executor("sim" if may_simulate and not has_pidfd() else "process", stack)
         raise api.ExecutorError(
             f"executor {name}: no Engine answers at {engine_url()}"
             + (f", and the tasks in {state_dir} are containers" if had_containers else "")

@@ -15,6 +15,7 @@ from swarmlab.docker_api.requests import DockerRequest, HandlerTable
 from swarmlab.docker_json import LOCAL_STATES, cluster_to_json
 from swarmlab.docker_json.versions import PLATFORM, format_version
 from swarmlab.edges.grpc.client import Client
+from swarmlab.process.resources import count_processors
 
 _TWO_MANAGERS = "the swarm has two managers, so it stops working if one of them fails: add a third one, or demote one"
 
@@ -126,7 +127,7 @@ def _machine() -> dict[str, Any]:
         "Architecture": platform.machine(),
         "IndexServerAddress": "",
         "RegistryConfig": {"InsecureRegistryCIDRs": [], "IndexConfigs": {}, "Mirrors": []},
-        "NCPU": os.cpu_count() or 1,
+        "NCPU": count_processors(),
         "MemTotal": os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"),
         "GenericResources": None,
         "DockerRootDir": "",

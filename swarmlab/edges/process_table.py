@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterator
 from pathlib import Path
 
 from swarmlab import api
-from swarmlab.process.system_calls import pidfd_open, pidfd_send_signal
+from swarmlab.process.system_calls import has_pidfd, pidfd_open, pidfd_send_signal
 
 PROC = Path("/proc")
 #: Environment variable of every task process: the task's directory, followed after a colon by those of the tasks in
@@ -71,6 +71,8 @@ def kill_all_of(directories: Collection[Path], sessions: Collection[ProcessSessi
     Return their number. A session counts only while its leader exists, alive or as a zombie. Blocks until all are gone,
     but two seconds at most; zombies count as gone.
     """
+    if not has_pidfd():  # No task can be a process here.
+        return 0
     marks = tuple(os.fsencode(directory) for directory in directories)
     held = frozenset(session.leader for session in sessions if start_time(session.leader) == session.started)
     killed: set[int] = set()

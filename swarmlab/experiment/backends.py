@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 from swarmlab import api
 from swarmlab.experiment.runs import EndlessPreemption, FailedRun, Run, RunResult
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
+from swarmlab.process.resources import count_processors
 
 if TYPE_CHECKING:
     from multiprocessing.sharedctypes import Synchronized
@@ -278,7 +279,7 @@ def create_backend(name: str, jobs: int | None) -> Backend[RunResult]:
     """Create the backend "local" or "ray". `jobs` is its number of processes; None: one per processor."""
     if name == "ray":
         return RayBackend(jobs)
-    count = jobs or os.cpu_count() or 1
+    count = jobs or count_processors()
     if count > 1:
         return ProcessPoolBackend(_run_in_pool, count, advice="; try fewer --jobs")
     backend: Backend[RunResult] = SerialBackend(lambda job: run_job(job, progress=backend.on_progress))

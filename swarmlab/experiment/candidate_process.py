@@ -14,6 +14,7 @@ from pathlib import Path
 import msgspec
 
 from swarmlab import api
+from swarmlab.edges.plugins.confinement import check_confinement
 from swarmlab.edges.plugins.plugin_process import PLUGIN_SERVER, CallLimits, PluginProcess
 from swarmlab.edges.plugins.plugin_wire import LARGEST_REQUEST, ForkRequest, WaitRequest
 from swarmlab.experiment.runs import CandidateLimits
@@ -94,9 +95,9 @@ def open_catalog(specs: Sequence[str], limits: CandidateLimits) -> Iterator[Cata
         yield load_installed()
         return
     if limits.confined:
-        from swarmlab.edges.plugins.confinement import check_confinement
-
         check_confinement()
+    if limits.memory and sys.platform != "linux":
+        raise api.Unsupported(f"a limit on the memory of a strategy needs Linux; this is {sys.platform}")
     files = tuple(str(Path(split_spec(spec)[0]).absolute()) for spec in specs if is_file(spec))
     request = ForkRequest(directory=str(Path.cwd()), memory=limits.memory, files=files if limits.confined else None)
     process = PluginProcess(
@@ -114,9 +115,13 @@ def fork_server(*, confined: bool) -> ForkServer:
     """Return the server for the present environment, of which a confined process gets a small part.
 
     The first call starts it in the background. An early call saves the time that it needs for its imports.
+
+    Raises:
+        Unsupported: This system cannot confine a process.
     """
     environment = dict(os.environ)
     if confined:
+        check_confinement()
         environment = {name: environment[name] for name in CONFINED_ENVIRONMENT if name in environment}
     known = _servers.get(confined)
     if known is None or known[0] != environment:

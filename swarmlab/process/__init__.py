@@ -7,4 +7,6 @@ Never: interprets a message, or runs the programs of users' tasks (`executors/pr
 
 The program gets a socket as its standard input: messages of its owner come from there, and its own go there. It ends
 when that connection ends, so it does not outlive an owner that is killed.
+
+`resources`, `connection_settings` and `system_calls` hide the differences between systems from all such programs.
 """

@@ -7,6 +7,7 @@ build. They raise `OSError` as Python's own do, and programs that are started la
 import ctypes
 import errno
 import os
+import sys
 
 #: Numbers of the system calls; they are the same on all architectures that got them with Linux 5.
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN, _PIDFD_GETFD = 424, 434, 438
@@ -20,6 +21,15 @@ def memfd_create(name: str) -> int:
     if not hasattr(_LIBC, "memfd_create"):
         raise OSError(errno.ENOSYS, "the C library lacks memfd_create; wanted: glibc 2.27, musl 1.1.20, or newer")
     return _check_result(_LIBC.memfd_create(os.fsencode(name), _MFD_CLOEXEC))
+
+
+def has_pidfd() -> bool:
+    """Return whether processes have descriptors, as from Linux 5.3 on. A container may forbid them."""
+    try:
+        os.close(pidfd_open(os.getpid()))
+    except OSError as error:
+        return error.errno not in (errno.ENOSYS, errno.EPERM)
+    return True
 
 
 def pidfd_open(pid: int) -> int:
@@ -38,6 +48,8 @@ def pidfd_getfd(pidfd: int, descriptor: int) -> int:
 
 
 def _call(*arguments: int) -> int:
+    if sys.platform != "linux":  # The numbers are those of other calls there.
+        raise OSError(errno.ENOSYS, os.strerror(errno.ENOSYS))
     return _check_result(_LIBC.syscall(*map(ctypes.c_long, arguments)))
 
 

@@ -10,6 +10,7 @@ from contextlib import suppress
 from typing import Any
 
 from swarmlab import api
+from swarmlab.relay.listeners import IP_PKTINFO
 from swarmlab.relay.poller import Poller
 from swarmlab.relay.stream import StreamEnd
 
@@ -26,8 +27,6 @@ _MAX_BYTES = 65536
 #: Bytes for datagrams that the kernel keeps while the relay waits for a processor. It counts about a kilobyte for each.
 #: Only root may exceed the limit of the machine, with an option that Python does not name.
 _KERNEL_BYTES, _SO_RCVBUFFORCE = 4 << 20, 33
-#: Option of Linux that shows and sets the local address of a datagram; Python has only that of IPv6.
-_IP_PKTINFO = 8
 #: The index of an interface, the local address, and the address of the datagram.
 _IPV4_INFO = struct.Struct("=I4s4s")
 
@@ -228,7 +227,7 @@ class DatagramListener:
         self._level, self._option = (
             (socket.IPPROTO_IPV6, socket.IPV6_PKTINFO)
             if listener.family == socket.AF_INET6
-            else (socket.IPPROTO_IP, _IP_PKTINFO)
+            else (socket.IPPROTO_IP, IP_PKTINFO)
         )
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _KERNEL_BYTES)
         with suppress(PermissionError):
@@ -288,11 +287,3 @@ class DatagramListener:
 
         flow = DatagramFlow(send, self._on_refused, on_closed)
         return flow
-
-
-def request_local_address(listener: socket.socket) -> None:
-    """Let the kernel add the local address to each datagram."""
-    if listener.family == socket.AF_INET6:
-        listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
-    else:
-        listener.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)

@@ -7,16 +7,15 @@ import socket
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
 
 from swarmlab import api
-from swarmlab.relay.datagrams import request_local_address
+from swarmlab.process.connection_settings import enable_keepalive
 from swarmlab.relay.port_holder import NAME_PREFIX, PortKey, describe_holder, listening_ports, scan_ports, used_ports
 
 #: Length of the kernel's queue of new connections: clients wait there while a relay restarts.
 BACKLOG = 4096
 #: Addresses of IPv6 that belong to one of IPv4: `localhost` may stand for either.
 _TWINS = {"127.0.0.1": "::1", "0.0.0.0": "::"}  # noqa: S104 - only if the caller listens there
-#: TCP keepalive: seconds before the first probe, between two, and their number. Accepted connections inherit it, so
-#: idle ones stay until the client's machine is gone.
-_KEEPALIVE = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 15, socket.TCP_KEEPCNT: 4}
+#: Option of Linux that shows and sets the local address of a datagram; Python has only that of IPv6.
+IP_PKTINFO = 8
 _TYPES = {api.PortProtocol.TCP: socket.SOCK_STREAM, api.PortProtocol.UDP: socket.SOCK_DGRAM}
 #: Time for the first process of a service to start, and then to open a port: the published one, or its own.
 _NEW_SECONDS, _START_SECONDS = 1.0, 5.0
@@ -275,12 +274,12 @@ def _open_socket(address: str, protocol: api.PortProtocol, port: int) -> socket.
         if protocol is api.PortProtocol.TCP:
             # Closed connections of an earlier listener do not hold the port. Datagram sockets would share it.
             found.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            found.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
             found.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            for option, value in _KEEPALIVE.items():
-                found.setsockopt(socket.IPPROTO_TCP, option, value)
+            enable_keepalive(found)
+        elif family == socket.AF_INET6:  # An answer must come from the address that its request was sent to.
+            found.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
         else:
-            request_local_address(found)
+            found.setsockopt(socket.IPPROTO_IP, IP_PKTINFO, 1)
         found.bind((address, port))
         if protocol is api.PortProtocol.TCP:
             found.listen(BACKLOG)

@@ -7,6 +7,7 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 
+from swarmlab.process.connection_settings import enable_keepalive
 from swarmlab.relay.legacy_link import LegacyLink
 from swarmlab.relay.link import LinkStream, RelayLink, TaskAddress
 from swarmlab.relay.poller import Poller
@@ -243,10 +244,7 @@ def begin_connection(address: str) -> socket.socket:
 def set_link_options(connection: socket.socket) -> None:
     """Send frames at once, and notice a machine that has lost its power or its network."""
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 2)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, 1)
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, _SILENT_SECONDS - 2)
+    enable_keepalive(connection, idle_seconds=2, pause_seconds=1, probes=_SILENT_SECONDS - 2)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 1000 * _SILENT_SECONDS)
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import select
 import socket
 import time
 from collections import Counter, deque
@@ -31,6 +32,8 @@ from swarmlab.relay.port_holder import PortKey, relay_name
 
 _log = logging.getLogger(__name__)
 
+#: Without it, no relay starts, and each port is reported as not open.
+_HAS_EPOLL = hasattr(select, "epoll")
 #: Pauses before a relay that ended is started again.
 _BACKOFF = Backoff(0.05, 10.0)
 #: Time for a relay to end by itself, and for one that has outlived its daemon to answer.
@@ -124,7 +127,7 @@ class RelayProcess:
 
         `has_proxy`: Docker's proxy is in front of tasks at 127.0.0.1.
         """
-        if not self._tasks:
+        if not self._tasks and _HAS_EPOLL:
             self._settings = replace(self._settings, has_proxy=has_proxy)
             self._listeners.has_processes = not has_proxy
             restarts = keep_running(self._run, _BACKOFF, self._on_failure)
@@ -163,6 +166,9 @@ class RelayProcess:
         self._version = message.version
         if self._is_ready:
             self._listeners.apply(routes.values())
+        elif not _HAS_EPOLL:
+            self._confirmed, self._failures = self._version, dict.fromkeys(self._routes, api.port_reason("no-relay"))
+            self._send_report()
         self._changed.set()
 
     def _ended_routes(self) -> dict[PortKey, api.Route]:

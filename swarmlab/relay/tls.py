@@ -1,11 +1,10 @@
 """TLS of the connections between relays. Both ends need a certificate of the cluster."""
 
-import os
 import socket
 import ssl
 from collections.abc import Callable
 
-from swarmlab.process.system_calls import memfd_create
+from swarmlab.process.connection_settings import load_certificate
 from swarmlab.relay.control import RelayCredentials
 from swarmlab.relay.poller import READ, WRITE, Poller
 
@@ -35,12 +34,7 @@ def _context(protocol: int, credentials: RelayCredentials) -> ssl.SSLContext:
     context.verify_mode = ssl.CERT_REQUIRED
     context.load_verify_locations(cadata=credentials.roots.decode("ascii"))
     context.set_alpn_protocols([STREAMS_PROTOCOL])
-    file = memfd_create("credentials")  # The library reads only files.
-    try:
-        os.write(file, credentials.key + credentials.certificate)
-        context.load_cert_chain(f"/proc/self/fd/{file}")
-    finally:
-        os.close(file)
+    load_certificate(context, credentials.certificate, credentials.key)
     return context
 
 

@@ -2,11 +2,15 @@
 
 import subprocess
 import sys
+from importlib.util import find_spec
 from pathlib import Path
+
+import pytest
 
 from swarmlab.api.proto.generate import ROOT
 
 
+@pytest.mark.skipif(find_spec("grpc_tools") is None, reason="grpcio-tools has no wheel for this Python")
 def test_generated_code_is_up_to_date(tmp_path: Path) -> None:
     """`python -m swarmlab.api.proto.generate` would change nothing.
 

@@ -10,6 +10,7 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -26,6 +27,8 @@ _SEARCH = f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin"
 
 def missing_tools(*names: str) -> str:
     """Return what this machine lacks for separate hosts and these programs; empty if nothing."""
+    if sys.platform != "linux":
+        return "Linux"
     if os.geteuid() != 0:
         return "root"
     return ", ".join(name for name in ("ip", "nsenter", *names) if not find_tool(name))

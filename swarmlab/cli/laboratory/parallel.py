@@ -1,7 +1,6 @@
 """Chooses the parts of an experiment, and runs them on several processors."""
 
 import argparse
-import os
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import nullcontext
 from typing import TypeVar
@@ -9,6 +8,7 @@ from typing import TypeVar
 from swarmlab.cli.exit_codes import UsageError, suggest_names
 from swarmlab.cli.output.formats import progress_bar
 from swarmlab.experiment.backends import ProcessPool
+from swarmlab.process.resources import count_processors
 
 A = TypeVar("A")
 R = TypeVar("R")
@@ -29,7 +29,7 @@ def run_parallel(function: Callable[[A], R], work: Sequence[A], options: argpars
 
     A single job runs in this process. `what` is the text of the progress bar, which -q hides.
     """
-    jobs = min(options.jobs or os.cpu_count() or 1, len(work))
+    jobs = min(options.jobs or count_processors(), len(work))
     found: dict[A, R] = {}
     with (
         progress_bar(what, quiet=bool(options.quiet)) as progress,

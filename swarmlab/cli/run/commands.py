@@ -114,6 +114,8 @@ def page_address(cluster: "EmbeddedCluster") -> list[str]:
 
 def hints(cluster: "EmbeddedCluster") -> list[str]:
     """Return commands to type in a second terminal."""
+    from swarmlab.daemon.executors import NO_PROCESSES
+
     socket = _socket_of(cluster)
     export = []
     if socket != runtime_directory() / socket.name or os.environ.get("SWARMLAB_SOCKET"):
@@ -124,7 +126,9 @@ def hints(cluster: "EmbeddedCluster") -> list[str]:
     if cluster.docker_api is not None:
         export.append(f"  export DOCKER_HOST={cluster.docker_api.address}  # for the docker command")
     lacks = next(filter(None, (daemon.executor.lacks for daemon in cluster.daemons.values())), "")
+    is_last_resort = (cluster.config.executor, cluster.executor) == ("auto", "sim")
     return [
+        *([f"Tasks are simulated: no Docker Engine answers, and {NO_PROCESSES}."] if is_last_resort else []),
         *([f"Services have no virtual addresses, so their names stand for their tasks: {lacks}."] if lacks else []),
         "In a second terminal:",
         *export,

@@ -9,7 +9,7 @@ from swarmlab.cli.output.formats import some_names
 
 #: {code of a reason: what one port does, and several do}, unless they do not answer.
 _STATES = {
-    **dict.fromkeys(("held", "not-allowed", "other"), ("is not open", "are not open")),
+    **dict.fromkeys(("held", "not-allowed", "no-relay", "other"), ("is not open", "are not open")),
     **dict.fromkeys(("files", "slow", "restarts"), ("delays clients", "delay clients")),
     "other-relay": ("does not reach all tasks", "do not reach all tasks"),
 }
@@ -25,6 +25,7 @@ _REMEDIES = {
     "held": _FREE_PORT,
     "not-allowed": "publish the service at a port from 1024 on, or run the node process as root",
     "restarts": "look at relay/relay.log in the state directory of the node; each end breaks the open connections",
+    "no-relay": "run the tasks as containers, and publish the port with mode=host",
     "other": _FREE_PORT,
 }
 

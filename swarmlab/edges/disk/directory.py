@@ -65,7 +65,10 @@ def check_space(directory: Path, size: int) -> None:
     try:
         file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
-            os.posix_fallocate(file, 0, size)
+            if hasattr(os, "posix_fallocate"):
+                os.posix_fallocate(file, 0, size)
+            else:
+                path.write_bytes(bytes(size))
             os.fsync(file)
         finally:
             os.close(file)

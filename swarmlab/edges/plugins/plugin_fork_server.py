@@ -24,11 +24,12 @@ import msgspec
 import numpy as np
 
 from swarmlab.edges.plugins.confinement import confine, keep_apart, prepare_confinement
-from swarmlab.edges.plugins.plugin_server import PluginServer, default_memory
+from swarmlab.edges.plugins.plugin_server import PluginServer
 from swarmlab.edges.plugins.plugin_wire import LARGEST_REQUEST, ForkRequest, WaitRequest, members_of, types_of
 from swarmlab.plugin import Group, Placement, Strategy
 from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.process.message_socket import connect_owner
+from swarmlab.process.resources import limit_memory
 
 
 def main() -> None:
@@ -101,12 +102,10 @@ def _serve(request: ForkRequest, connection: int) -> None:
     try:
         os.setsid()
         os.chdir(request.directory)
-        allocated = int(Path("/proc/self/statm").read_text().split()[5]) * os.sysconf("SC_PAGE_SIZE")
-        resource.setrlimit(resource.RLIMIT_DATA, (allocated + (request.memory or default_memory()),) * 2)
+        limit_memory(request.memory)
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
         if "numpy.random" in sys.modules:  # Else its import seeds it.
             np.random.seed()  # All forks would draw the same numbers.
-        Path("/proc/self/oom_score_adj").write_text("1000")
         server = PluginServer(socket.socket(fileno=connection))
         if request.files is None:
             os.dup2(2, 1)  # What a strategy prints is no output of the command.

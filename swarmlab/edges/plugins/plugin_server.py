@@ -6,15 +6,12 @@
 import inspect
 import os
 import random
-import resource
 import signal
 import socket
 import sys
 import time
 from collections.abc import Callable, Mapping
-from contextlib import suppress
 from functools import cache, cached_property
-from pathlib import Path
 from typing import Any, get_args
 
 import msgspec
@@ -75,9 +72,8 @@ from swarmlab.plugin.hosting.registry import create_strategy
 from swarmlab.plugin.hosting.shortcuts import is_stateless, is_stateless_plugin, places_in_order, queue_needs_room
 from swarmlab.plugin.hosting.validation import check_type, constructor_parameters, to_moves
 from swarmlab.process.message_socket import MessageSocket, connect_owner
+from swarmlab.process.resources import limit_memory
 
-#: Most memory that the process may use: this share of the machine's.
-MEMORY_SHARE = 0.5
 #: {name: class} of the manager's exceptions that a plugin may catch.
 _ERRORS: Mapping[str, type[Exception]] = {
     cls.__name__: cls
@@ -447,18 +443,9 @@ class RemotePlacer(_PlacerMembers):  # type: ignore[misc]
         self._server, self._number = server, number
 
 
-def default_memory() -> int:
-    """Return the bytes that a process may use without a limit of its own."""
-    return int(os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") * MEMORY_SHARE)
-
-
 def main() -> None:
     """Serve the manager that started this process."""
-    memory = default_memory()
-    hard = resource.getrlimit(resource.RLIMIT_DATA)[1]
-    resource.setrlimit(resource.RLIMIT_DATA, (memory if hard == resource.RLIM_INFINITY else min(memory, hard), hard))
-    with suppress(OSError):  # Where there is none, the kernel chooses by size.
-        Path("/proc/self/oom_score_adj").write_text("1000")
+    limit_memory()
     PluginServer(connect_owner()).run()
 
 

@@ -11,6 +11,7 @@ from typing import NamedTuple, cast
 
 from swarmlab import api
 from swarmlab.ca import ConnectionPeer, Identity
+from swarmlab.process.connection_settings import enable_keepalive
 
 _log = logging.getLogger(__name__)
 
@@ -18,8 +19,6 @@ _log = logging.getLogger(__name__)
 READ_BYTES = 64 * 1024
 #: Buffered bytes for a slow reader, before reading from the other side pauses.
 BUFFER_BYTES = 256 * 1024
-#: TCP keepalive: seconds before the first probe, between two, and their number.
-KEEPALIVE = {socket.TCP_KEEPIDLE: 60, socket.TCP_KEEPINTVL: 15, socket.TCP_KEEPCNT: 4}
 #: Time for a closed connection to send its last bytes.
 LINGER_SECONDS = 5.0
 
@@ -80,7 +79,8 @@ class TlsConnection(asyncio.Protocol):
             self.abort()
             return
         self._accepted = True
-        _enable_keepalive(transport.get_extra_info("socket"))
+        if self.address:  # A unix socket always reports the end of its peer.
+            enable_keepalive(transport.get_extra_info("socket"))
         self._transport.set_write_buffer_limits(high=BUFFER_BYTES)
         self._timer = self._loop.call_later(self._handshake_seconds, self._on_handshake_timeout)
 
@@ -268,13 +268,5 @@ class PlainConnection(asyncio.Protocol):
 def _has_ended(client: socket.socket) -> bool:
     """Return whether the client has closed its side, even if its bytes are unread."""
     poller = select.poll()
-    poller.register(client, select.POLLRDHUP)
+    poller.register(client, getattr(select, "POLLRDHUP", select.POLLHUP))  # macOS has only the second.
     return bool(poller.poll(0))
-
-
-def _enable_keepalive(client: socket.socket) -> None:
-    if client.family == socket.AF_UNIX:
-        return  # a unix socket always reports the end of its peer
-    client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for option, value in KEEPALIVE.items():
-        client.setsockopt(socket.IPPROTO_TCP, option, value)

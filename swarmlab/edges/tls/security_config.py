@@ -1,6 +1,5 @@
 """The credentials that a running node uses: TLS contexts for its servers, channels for its clients."""
 
-import os
 import ssl
 from collections.abc import Sequence
 
@@ -12,7 +11,7 @@ from swarmlab.ca import Identity
 from swarmlab.edges.tls.compatibility import probe_manager
 from swarmlab.edges.tls.credentials import Credentials
 from swarmlab.edges.tls.tunnel import TlsTunnel
-from swarmlab.process.system_calls import memfd_create
+from swarmlab.process.connection_settings import load_certificate
 
 #: Names in the certificates of managers. Clients verify them in place of the host name.
 MANAGER_NAME, CA_NAME = "swarm-manager", "swarm-ca"
@@ -195,13 +194,7 @@ def trust(context: ssl.SSLContext, roots: bytes) -> None:
 
 
 def _load_chain(context: ssl.SSLContext, credentials: Credentials) -> None:
-    """Load certificate and key. The library reads only files; this one is in memory and has no name."""
-    file = memfd_create("credentials")
     try:
-        with os.fdopen(file, "wb", closefd=False) as stream:
-            stream.write(credentials.key + credentials.certificate)
-        context.load_cert_chain(f"/proc/self/fd/{file}")
+        load_certificate(context, credentials.certificate, credentials.key)
     except ssl.SSLError as error:
         raise api.InvalidSpec(f"certificate and key of the node: {error}") from error
-    finally:
-        os.close(file)

@@ -21,6 +21,7 @@ from swarmlab.executors.process.controller import ProcessController
 from swarmlab.executors.process.launch_spec import host_platform
 from swarmlab.executors.process.task_process import TaskProcesses
 from swarmlab.executors.task_files import TaskFiles, private_directory
+from swarmlab.process.resources import count_processors
 
 _log = logging.getLogger(__name__)
 
@@ -53,7 +54,7 @@ class ProcessExecutor:
             platform=host_platform(),
             resources=declared_resources(
                 self._facts,
-                len(os.sched_getaffinity(0)) * 1_000_000_000,
+                count_processors() * 1_000_000_000,
                 os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES"),
             ),
             engine=api.EngineDescription(

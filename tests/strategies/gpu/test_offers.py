@@ -5,7 +5,6 @@ import random
 
 import numpy as np
 import pytest
-from ortools.linear_solver import pywraplp
 from swarmlab_strategies.gpu.offers import OffersStrategy
 from swarmlab_strategies.gpu.share_prices import LEVELS, price_room
 from swarmlab_strategies.gpu.typical_tasks import SizedTask, parse_typical_tasks
@@ -52,6 +51,7 @@ def place(harness, name="t", **needs):
 
 def fewest_devices(shares):
     """Solve the linear program with every content of a device as a column."""
+    pywraplp = pytest.importorskip("ortools.linear_solver.pywraplp")
     solver = pywraplp.Solver.CreateSolver("GLOP")
     counts = itertools.product(*(range(1000 // share + 1) for share in shares))
     contents = [each for each in counts if np.dot(each, list(shares)) <= 1000]

@@ -1,7 +1,6 @@
 """The benchmarks: each prints a JSON object with parameters, `seconds_total` and its parts, and `peak_rss_bytes`."""
 
 import argparse
-import resource
 import shutil
 import sys
 from collections.abc import Callable, Mapping
@@ -13,6 +12,7 @@ from swarmlab.cli.exit_codes import CommandError, UsageError
 from swarmlab.cli.output.formats import show_data
 from swarmlab.cli.parser import call_with_flags
 from swarmlab.cli.run.arguments import shadow_names
+from swarmlab.process.resources import read_peak_memory
 
 R = TypeVar("R")
 
@@ -176,7 +176,7 @@ def show_result(result: Mapping[str, Any], output: str) -> None:
     """Print a result; add `peak_rss_bytes` of this process if it is missing."""
     found = dict(result)
     # Linux reports it in KiB.
-    found.setdefault("peak_rss_bytes", resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024)
+    found.setdefault("peak_rss_bytes", read_peak_memory())
     if not show_data(found, found, output):
         width = max(map(len, found))
         for name, value in found.items():

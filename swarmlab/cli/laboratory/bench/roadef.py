@@ -1,7 +1,6 @@
 """`bench roadef`: solves instances of the machine reassignment challenge."""
 
 import argparse
-import os
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -15,6 +14,7 @@ from swarmlab.cli.laboratory.data_folder import find_data
 from swarmlab.cli.output.formats import report_failures, show, show_data
 from swarmlab.cli.output.table import Column
 from swarmlab.cli.parser import call_with_flags
+from swarmlab.process.resources import count_processors
 
 if TYPE_CHECKING:
     from swarmlab.reproduce.roadef_runs import SolverJob, SolverResult
@@ -111,7 +111,7 @@ def _scaling(options: argparse.Namespace) -> Exit:
 
 def _seeds(options: argparse.Namespace) -> int:
     """Return the number of seeds: two, one for each core of the challenge; one with --iterations."""
-    return 1 if options.iterations is not None else min(2, os.cpu_count() or 1)
+    return 1 if options.iterations is not None else min(2, count_processors())
 
 
 def _job(options: argparse.Namespace, instance: Path, initial: Path, output: Path | None) -> "SolverJob":

@@ -2,7 +2,6 @@
 
 import argparse
 import json
-import os
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -13,6 +12,7 @@ from swarmlab.cli.laboratory.evolve.arguments import API_BASE, MODEL
 from swarmlab.cli.laboratory.evolve.evaluate import task_of
 from swarmlab.cli.output.formats import progress_bar, show_names
 from swarmlab.experiment.runs import Arm
+from swarmlab.process.resources import count_processors
 from swarmlab.strategy_search.evaluation import evaluate
 
 #: Files with words such as `@task@`, which are replaced.
@@ -31,7 +31,7 @@ def new(options: argparse.Namespace) -> int:
     task = task_of(options, default_queue=options.queue)
     with progress_bar("evaluating the first strategy") as progress:
         first = Arm(strategy=str(SEED), queue=options.queue or "")
-        seed = evaluate(task, first, jobs=os.cpu_count() or 1, progress=progress)
+        seed = evaluate(task, first, jobs=count_processors(), progress=progress)
     if seed.score is None:
         raise api.InvalidSpec(
             f"the first strategy has no score with this task: {seed.status}: {' '.join(seed.feedback)}"

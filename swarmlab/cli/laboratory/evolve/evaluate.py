@@ -1,7 +1,6 @@
 """`evaluate`: scores a strategy or a queue against a baseline."""
 
 import argparse
-import os
 
 from swarmlab import api
 from swarmlab.cli.exit_codes import Exit
@@ -11,6 +10,7 @@ from swarmlab.cli.parser import labels
 from swarmlab.experiment.measures import parse_measures
 from swarmlab.experiment.reports.report_text import format_number
 from swarmlab.experiment.runs import JOB_CLUSTER, JOB_WORKLOAD, NO_COST, Arm, CandidateLimits
+from swarmlab.process.resources import count_processors
 from swarmlab.strategy_search.evaluation import ALL, Evaluation, EvaluationTask
 from swarmlab.strategy_search.evaluation import evaluate as evaluate_candidate
 from swarmlab.strategy_search.scoring import EQUAL, ScorePart
@@ -36,7 +36,7 @@ def evaluate(options: argparse.Namespace) -> int:
             candidate,
             last=int(options.stage or ALL),
             held_out=bool(options.held_out),
-            jobs=options.jobs or os.cpu_count() or 1,
+            jobs=options.jobs or count_processors(),
             progress=progress,
         )
     name = found.status if found.score is None else f"{found.score.combined:.6f}"
