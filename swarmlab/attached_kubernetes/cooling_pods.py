@@ -8,7 +8,7 @@ failure, and the ReplicaSet never replaces the pod.
 | state | ends when | then |
 |---|---|---|
 | cooling | the cool-down is over, or the pod is deleted | the move has held |
-| cooling | the pod restarts a container or turns unready | failed |
+| cooling | the pod restarts a container or has been unready for `UNREADY_TIME` in all | failed |
 | cooling | the pod ends, as when its kubelet evicts it | reported; its ReplicaSet replaces it |
 | failed | the pod is gone, or after `MOST_RETURNS` moves or `RETURN_TIME` | nothing more |
 
@@ -33,6 +33,8 @@ from swarmlab.store import Snapshot
 RETURN_BACKOFF, RETURN_TIME = api.Duration(10 * api.SECOND), api.Duration(10 * api.MINUTE)
 #: Most of these attempts that create a pod.
 MOST_RETURNS = 3
+#: A kubelet that restarts reports its pods as unready until their next probe, which by default comes within 10 s.
+UNREADY_TIME = api.Duration(15 * api.SECOND)
 
 
 class CoolingPod(Struct):
@@ -47,6 +49,18 @@ class CoolingPod(Struct):
     returns: int = 0
     #: The pod, if it has ended.
     ended: PodFacts | None = None
+    #: The rest of `UNREADY_TIME`; and while it is unready, when that is used up.
+    tolerance: api.Duration = UNREADY_TIME
+    fails_at: api.Instant | None = None
+
+    def find_fault(self, pod: PodFacts, now: api.Instant) -> str:
+        """Count the time for which the pod is unready, and return why it has failed; empty if it has not."""
+        if pod.has_ended or pod.has_restarted:
+            return pod.fault
+        if self.fails_at is not None:
+            self.tolerance = api.Duration(self.fails_at - now)
+        self.fails_at = None if pod.is_ready else api.after(now, self.tolerance)
+        return pod.fault if self.tolerance <= 0 else ""
 
 
 class CoolingPods:
@@ -82,12 +96,17 @@ class CoolingPods:
         """Yield (pod, its move, why) once for each pod that has failed. `moving`: pods that are part of a move."""
         for uid, cooling in list(self._cooling.items()):
             pod = self._pods.get(uid) or (None if cooling.failure else cooling.ended)
-            if pod is None or pod.is_stopping or now >= cooling.until:
+            if pod is None or pod.is_stopping or (now >= cooling.until and cooling.fails_at is None):
                 del self._cooling[uid]
-            elif cooling.failure is None and uid not in moving and (fault := pod.fault):
+            elif cooling.failure is None and uid not in moving and (fault := cooling.find_fault(pod, now)):
                 cooling.failure = api.Reason("other", "the new pod {} {} before its cool-down ended", (pod.name, fault))
-                cooling.until = api.after(now, RETURN_TIME)
+                cooling.until, cooling.fails_at = api.after(now, RETURN_TIME), None
                 yield pod, cooling.move, cooling.failure
+
+    @property
+    def deadlines(self) -> list[api.Instant]:
+        """When the pods that are unready now will have failed."""
+        return [each.fails_at for each in self._cooling.values() if each.fails_at is not None]
 
     @property
     def failed(self) -> list[tuple[PodFacts, CoolingPod]]:

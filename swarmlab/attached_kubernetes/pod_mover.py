@@ -462,6 +462,7 @@ class PodMover:
             yield move_record(MOVE_FAILED, move, self._view.task(new), None, **{"from": move.source}, why=str(why))
             yield from self._reporter.create_event(pod.owner, move, str(why), now)
             self._reporter.add(NewTaskFailed(move, new, why))
+        self._due += self._cooling.deadlines
 
     def _return_failed_pods(self, now: api.Instant) -> Iterator[Effect]:
         """Begin to move the pods back that have failed in their cool-down."""

@@ -1,5 +1,7 @@
 """A new pod that fails before its cool-down ends is a failed move, and its replica comes back."""
 
+from copy import deepcopy
+
 import pytest
 from attached_kubernetes.kubernetes_model import to_unready_status
 from attached_kubernetes.move_cases import (
@@ -35,7 +37,7 @@ def moved(*more, **options):
 def test_the_replica_comes_back_and_the_target_is_avoided(seconds, seed):
     harness = moving(budget(minAvailable=3), seed=seed)
     harness.model.crashing["n3"] = api.seconds(seconds)
-    harness.run(seconds + 15)
+    harness.run(seconds + (15 if seconds < 5 else 30))
     assert (harness.model.serving(), failures(harness)) == (BEFORE, ["n3"])
     assert seconds >= 5 or not harness.model.evicted
     harness.run(2 * LONG)
@@ -45,6 +47,21 @@ def test_the_replica_comes_back_and_the_target_is_avoided(seconds, seed):
     assert not harness.plan().moves
     [plan] = harness.process.core.rebalance_status().plans
     assert (plan.state, plan.moved, plan.failed) == ("stopped", 0, 1)
+
+
+@pytest.mark.parametrize(("spells", "closed"), [([3], []), ([11, 2], []), ([16], ["n3"]), ([6, 6, 6], ["n3"])])
+def test_a_few_unready_seconds_are_no_failure(spells, closed):
+    harness = moved()
+    model = harness.model
+    name = replacement(model)
+    ready = deepcopy(model.objects["Pod"][name]["status"])
+    for seconds in spells:
+        model.patch("Pod", name, {"status": to_unready_status(model.objects["Pod"][name])})
+        harness.run(seconds)
+        if not failures(harness):
+            model.patch("Pod", name, {"status": ready})
+        harness.run(60)
+    assert (model.serving(), failures(harness)) == (BEFORE if closed else AFTER, closed)
 
 
 def test_a_restart_counts_although_the_pod_is_ready_again():
