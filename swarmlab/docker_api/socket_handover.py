@@ -49,6 +49,7 @@ class SocketHandover:
         self._next_path = self._path.with_name(HANDOVER_SOCKET)
         #: It is open from now on, so the next process can wait for the end of this one.
         self._next = bind_unix(self._next_path)
+        self._next_inode = self._next_path.lstat().st_ino
 
     async def wait(self, seconds: float) -> None:
         """Wait until the next process has taken the socket. Remove the socket if none comes within this time."""
@@ -60,8 +61,8 @@ class SocketHandover:
         except TimeoutError:
             sockets.remove(self._path, self._inode)
         finally:
+            sockets.remove(self._next_path, self._next_inode)  # The state directory may have been replaced.
             self._next.close()
-            self._next_path.unlink(missing_ok=True)
 
 
 def take_socket(path: Path) -> socket.socket | None:
