@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from contextlib import AsyncExitStack, asynccontextmanager, closing
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, closing
 from functools import partial
 from pathlib import Path
 from typing import Any, Self, TypeVar
@@ -275,10 +275,18 @@ class EmbeddedCluster(StackedContext):
             folder = stack.enter_context(socket_directory())
             self.relay = RelayRunner([config.publish_addr], ["127.0.0.1:0"], folder, self._group)
             stack.push_async_callback(self.relay.close)
+        after_stop = stack.enter_context(ExitStack())
         stack.push_async_callback(self._stop)
         if config.socket is not None:
             self._server = SocketServer(config.socket, (_ClusterServices(self),))
         await self._start_managers(stack)
+        if self.executor == "docker":
+            from swarmlab.local_cluster.killed_clusters import mark_temporary, remove_killed_clusters  # slow to import
+
+            await remove_killed_clusters(self.event_log)
+            if config.state_dir is None:
+                first, *_ = self.daemons.values()
+                after_stop.enter_context(mark_temporary(first.status().cluster_id))
         await self._start_nodes([node for node in self._nodes.values() if node.daemon is None])
         if not await self._wait_ready():
             self.event_log.record("embedded", "nodes-not-ready", {"seconds": READY_SECONDS})
