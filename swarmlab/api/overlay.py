@@ -20,6 +20,10 @@ VXLAN_LIST = "com.docker.network.driver.overlay.vxlanid_list"
 DATA_PATH_PORT = 4789
 #: Those that a cluster may choose, as in Docker.
 DATA_PATH_PORTS = range(1024, 49152)
+#: Port of the resolver at each gateway. Queries to port 53 are redirected, which leaves that port to published ones.
+RESOLVER_PORT = 7353
+#: With the id of an overlay, a key of `NodeNetwork.errors`: the overlay works there, but its names do not.
+NAMES_ERROR = "names/"
 #: Bytes that VXLAN adds to a packet, and those that WireGuard adds to that.
 VXLAN_BYTES, WIREGUARD_BYTES = 50, 80
 #: Seconds for which a client may keep the address of a name. A withdrawn task goes on for as long.
@@ -29,6 +33,8 @@ WITHDRAWAL_SECONDS = NAME_TTL + 1
 #: Part of the error about a network that has a container of a user. It passes soon after that has gone.
 HAS_CONTAINER = "is in use by a container"
 _MTUS = range(576, 65536)
+#: Most addresses of a route that stands for one network of machines.
+_LARGEST_LAN = 1 << 16
 
 
 class OverlayNode(Value, frozen=True, kw_only=True):
@@ -157,11 +163,14 @@ def tunnel_bytes(*, is_encrypted: bool) -> int:
 
 
 def overlapping_route(routes: Iterable[HostRoute], subnet: str) -> HostRoute | None:
-    """Return the first route that overlaps with the subnet, or None."""
+    """Return the first route that conflicts with the subnet, or None.
+
+    A route to a whole range around the subnet, as a VPN adds, does not: the subnet's own route is more specific.
+    """
     first, end = _bounds(subnet)
     for route in routes:
         own_first, own_end = _bounds(route.subnet)
-        if own_first < end and first < own_end:
+        if own_first < end and first < own_end and own_end - own_first <= max(_LARGEST_LAN, end - first):
             return route
     return None
 

@@ -12,7 +12,7 @@ from swarmlab.bench.latency import latencies
 from swarmlab.bench.ports.request_bench import CLIENTS, KEPT, request_service, send_requests, wait_for_port
 from swarmlab.bench.processes import LOWEST, BenchProcess, BenchProcesses
 from swarmlab.component import derived_rng
-from swarmlab.docker_api.process import DOCKER_SOCKET
+from swarmlab.edges.grpc.sockets import DOCKER_SOCKET
 from swarmlab.edges.scratch import scratch_directory
 from swarmlab.executors.task_ports import free_port
 

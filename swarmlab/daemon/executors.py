@@ -109,7 +109,7 @@ async def choose_executor(
         return ControllerDriver(executor, context.post, context.find_task, context.ports)
 
     address = engine.address.parse()
-    return ExecutorFactory("docker", create, find_obstacle(address.path if address.scheme == "http+unix" else ""))
+    return ExecutorFactory("docker", create, await find_obstacle(address.path if address.scheme == "http+unix" else ""))
 
 
 def _mark_containers(state_dir: Path | None, *, exist: bool) -> None:

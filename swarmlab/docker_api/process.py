@@ -17,12 +17,11 @@ import msgspec
 from swarmlab import api
 from swarmlab.docker_api.socket_handover import bind_unix, take_socket
 from swarmlab.edges.grpc import sockets
+from swarmlab.edges.grpc.sockets import DOCKER_SOCKET
 from swarmlab.edges.tls.https_context import https_context
 from swarmlab.process.message_stream import Backoff, RunningProgram, keep_running
 from swarmlab.process.owned_process import Program
 
-#: Name of the socket, beside the control socket.
-DOCKER_SOCKET = "docker.sock"
 #: Delays after a failure of the process, until the next connection starts another one.
 BACKOFF = Backoff(1.0, 60.0)
 #: Time for the answers that are under way at a stop.

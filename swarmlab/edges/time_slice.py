@@ -4,6 +4,7 @@ import ctypes
 import os
 import platform
 import struct
+import sys
 
 #: Number of the system call `sched_setattr`, for which Python has no function.
 _SCHED_SETATTR = {"x86_64": 314, "aarch64": 274}
@@ -22,7 +23,7 @@ def shorten_time_slice() -> None:
     """
     call = _SCHED_SETATTR.get(platform.machine())
     # An administrator may have chosen another policy.
-    if platform.system() != "Linux" or call is None or os.sched_getscheduler(0) != os.SCHED_OTHER:
+    if sys.platform != "linux" or call is None or os.sched_getscheduler(0) != os.SCHED_OTHER:
         return
     nice = os.getpriority(os.PRIO_PROCESS, 0)
     attributes = _ATTRIBUTES.pack(_ATTRIBUTES.size, os.SCHED_OTHER, _RESET_ON_FORK, nice, 0, _SLICE_NS, 0, 0)

@@ -122,7 +122,7 @@ def find_shared_writes(spec: api.TaskSpec) -> MountedData | None:
     return next(shared, None)
 
 
-def mounts_engine_socket(spec: api.TaskSpec) -> bool:
-    """Return whether the task has the socket of its node's Docker Engine."""
+def find_engine_socket(spec: api.TaskSpec) -> api.Mount | None:
+    """Return the mount that gives the task the socket of its node's Docker Engine."""
     mounts = spec.container.mounts if spec.container is not None else ()
-    return any(is_below(mount.source, _ENGINE_SOCKETS) for mount in mounts)
+    return next((mount for mount in mounts if is_below(mount.source, _ENGINE_SOCKETS)), None)

@@ -62,7 +62,8 @@ def find_node_troubles(
             _pair_trouble(pair, network, port or api.DATA_PATH_PORT)
             for pair in islice(_pairs(network, nodes), MOST_PAIRS)
         )
-        for trouble in (*pairs, *(trouble for _, trouble in _node_troubles(network, nodes))):
+        own = (trouble for _, trouble in _node_troubles(network, nodes))
+        for trouble in (*pairs, *own, *_name_troubles(network, nodes)):
             affected.setdefault(trouble, []).append(api.name_of(network))
     return [replace(trouble, networks=tuple(names)) for trouble, names in affected.items()]
 
@@ -180,6 +181,19 @@ def _pair_trouble(pair: _BrokenPair, network: api.Network, port: int) -> Network
         remedy = f"set the MTU of one of the two machines to {path} ('ip link set DEVICE mtu {path}'), or {remedy}"
     text = f"packets are too large {between}: {pair.mtu} bytes do not pass, {pair.passed} do"
     return NetworkTrouble(cause="too-large", nodes=names, text=text, remedy=remedy)
+
+
+def _name_troubles(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[NetworkTrouble]:
+    """Yield the nodes on which names do not resolve. They still get tasks, of which many need no names."""
+    for node in filter(_is_ready, nodes):
+        errors, name = api.node_network(node).errors, _name(node)
+        if (error := errors.get(api.NAMES_ERROR + network.id)) and network.id not in errors:
+            remedy = (
+                f"on {name}, run 'ufw allow in on swo+ to any port {api.RESOLVER_PORT}'; in another firewall, open "
+                "that port for UDP and TCP on the interfaces whose names begin with swo"
+            )
+            text = f"the tasks on {name} resolve no names: {error}"
+            yield NetworkTrouble(cause="blocked", nodes=(name,), text=text, remedy=remedy)
 
 
 def _node_troubles(network: api.Network, nodes: Sequence[api.Node]) -> Iterator[tuple[api.Node, NetworkTrouble]]:

@@ -5,8 +5,8 @@ A VXLAN device joins the bridges. It has a static entry for each container elsew
 nftables turns the virtual address of a service into that of a task.
 
 `state`, `wanted`, `ruleset` and `names` are pure: they compute what the machine must have. `links`, `firewall`, `flows`
-and `wireguard` write it to the kernel, `events` notices other writers, `resolver` and `probes` answer packets, and
-`main` runs them all.
+and `wireguard` write it to the kernel, `events` notices other writers, `resolver` and `probes` answer packets,
+`name_probes` tries the resolver, and `main` runs them all.
 
 Duty: tunnels, virtual addresses, isolation, names, and probes of the other machines.
 Takes: the records of the managers, from the node processes of the machine.

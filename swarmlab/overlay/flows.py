@@ -21,8 +21,8 @@ from pyroute2.netlink.nfnetlink.nfctsocket import (
     nfct_msg,
 )
 
+from swarmlab.api import RESOLVER_PORT
 from swarmlab.overlay.netlink import attributes, dump
-from swarmlab.overlay.ruleset import RESOLVER_PORT
 
 #: Attributes of a connection, and the bytes before them.
 _ORIGINAL, _REPLY, _NFGENMSG = 1, 2, 4

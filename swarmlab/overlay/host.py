@@ -6,6 +6,7 @@ import os
 import socket
 import struct
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network
@@ -16,7 +17,8 @@ import msgspec
 
 from swarmlab import api
 from swarmlab.edges.interface_address import interface_address
-from swarmlab.overlay.programs import find_program
+from swarmlab.overlay.programs import find_program, run_program
+from swarmlab.overlay.ruleset import trial_commands
 from swarmlab.overlay.state import OverlaySite
 
 #: With the value `off`, a node carries no overlays.
@@ -37,7 +39,7 @@ def machine_id() -> str:
     return hashlib.sha256(f"{boot}{Path('/proc/self/ns/net').stat().st_ino}".encode()).hexdigest()[:16]
 
 
-def find_obstacle(engine_socket: str) -> str:
+async def find_obstacle(engine_socket: str) -> str:
     """Return why this process cannot carry overlays; empty if it can.
 
     `engine_socket` is the path of the Engine's socket; empty if it has another kind of address.
@@ -50,6 +52,8 @@ def find_obstacle(engine_socket: str) -> str:
         raise api.InvalidSpec(f"{OVERLAY_VARIABLE}: {switch!r}, wanted: on or off")
     if switch == "off":
         return f"{OVERLAY_VARIABLE} is off"
+    if sys.platform != "linux":
+        return "overlays need Linux"
     if os.geteuid() != 0:
         return "the node does not run as root"
     if not _has_capabilities(_CAP_NET_ADMIN, _CAP_NET_RAW):
@@ -58,8 +62,12 @@ def find_obstacle(engine_socket: str) -> str:
         return "the Docker Engine is rootless, or in another network namespace than the node"
     if not find_program("nft"):
         return "nft is not installed (apt install nftables)"
-    if not Path("/proc/sys/net/bridge").exists() and not _modprobe("br_netfilter"):
+    if not _load_bridge_filter():
         return "the kernel module br_netfilter cannot be loaded"
+    try:
+        await run_program("nft", "--check", "-f", "-", text=trial_commands())
+    except api.StateError as error:
+        return f"the rules do not load, wanted: nft 1.0.2 or later, and a kernel with its modules ({error})"
     return ""
 
 
@@ -71,18 +79,21 @@ def has_wireguard() -> bool:
 
 def read_routes(site: OverlaySite) -> tuple[api.HostRoute, ...]:
     """Return the subnets that the machine uses, without those of the cluster's overlays; the widest first."""
+    table = [(subnet, device, gateway) for subnet, device, gateway in _routes() if not site.owns(device)]
     routes = {
-        (subnet, device)
-        for subnet, device, has_gateway in _routes()
-        if not site.owns(device) and subnet.prefixlen > (_AGGREGATE_PREFIX if has_gateway else 1)
+        api.HostRoute(str(subnet), device)
+        for subnet, device, gateway in table
+        if subnet.prefixlen > (_AGGREGATE_PREFIX if gateway else 1)
     }
+    # An overlay may lie within a wide route, but must never hide the machine's own address or its router.
+    needed = {gateway: device for _, device, gateway in table if gateway} | _addresses(site)
     routes |= {
-        (IPv4Network(address), device)
-        for address, device in _addresses(site).items()
-        if not api.is_loopback(address) and not any(IPv4Address(address) in subnet for subnet, _ in routes)
+        api.HostRoute(f"{address}/32", device)
+        for address, device in needed.items()
+        if not api.is_loopback(address) and api.overlapping_route(routes, address) is None
     }
-    widest = sorted(routes, key=lambda route: (route[0].prefixlen, route))[:MOST_ROUTES]
-    return tuple(api.HostRoute(str(subnet), device) for subnet, device in widest)
+    widest = sorted(routes, key=lambda one: ((subnet := IPv4Network(one.subnet)).prefixlen, subnet, one.device))
+    return tuple(widest[:MOST_ROUTES])
 
 
 def read_mtu(site: OverlaySite, address: str) -> int:
@@ -136,12 +147,13 @@ def _read_resolv_conf(path: Path) -> ResolverConfig:
     )
 
 
-def _routes() -> Iterator[tuple[IPv4Network, str, bool]]:
-    """Yield subnet, device, and whether it has a gateway, for each route of the main table."""
+def _routes() -> Iterator[tuple[IPv4Network, str, str]]:
+    """Yield subnet, device, and the gateway or "", for each route of the main table."""
     for line in Path("/proc/net/route").read_text(errors="replace").splitlines()[1:]:
-        device, destination, _, flags, _, _, _, mask, *_ = line.split()
+        device, destination, gateway, flags, _, _, _, mask, *_ = line.split()
         subnet = IPv4Network((socket.ntohl(int(destination, 16)), int(mask, 16).bit_count()), strict=False)
-        yield subnet, device, bool(int(flags, 16) & _RTF_GATEWAY)
+        has_gateway = int(flags, 16) & _RTF_GATEWAY
+        yield subnet, device, str(IPv4Address(socket.ntohl(int(gateway, 16)))) if has_gateway else ""
 
 
 def _addresses(site: OverlaySite) -> dict[str, str]:
@@ -162,6 +174,10 @@ def _shares_network(path: str) -> bool:
         pid, user, _ = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
         return user == 0 and Path(f"/proc/{pid}/ns/net").samefile("/proc/self/ns/net")
     return False
+
+
+def _load_bridge_filter() -> bool:
+    return Path("/proc/sys/net/bridge").exists() or _modprobe("br_netfilter")
 
 
 def _modprobe(*words: str) -> bool:

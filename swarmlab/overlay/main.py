@@ -37,6 +37,7 @@ from swarmlab.overlay.firewall import has_timeouts
 from swarmlab.overlay.host import has_wireguard, machine_id
 from swarmlab.overlay.kernel import OverlayKernel
 from swarmlab.overlay.links import has_address
+from swarmlab.overlay.name_probes import NameProber
 from swarmlab.overlay.names import NameTable
 from swarmlab.overlay.netlink import list_devices
 from swarmlab.overlay.probes import Prober
@@ -74,12 +75,13 @@ class _NodeConnection:
 class OverlayProgram:
     """Keeps the kernel, the names and the probes of one cluster as the newest records of any node process say."""
 
-    def __init__(self, site: OverlaySite, kernel: OverlayKernel, prober: Prober, group: asyncio.TaskGroup) -> None:
+    def __init__(self, site: OverlaySite, route: AsyncIPRoute, prober: Prober, group: asyncio.TaskGroup) -> None:
         self._site = site
-        self._kernel = kernel
+        self._kernel = OverlayKernel(site, route)
         self._prober = prober
         self._group = group
-        self._resolver = Resolver(group)
+        self._name_prober = NameProber(route)
+        self._resolver = Resolver(group, self._name_prober.on_probe)
         self._program = program_version()
         self._nodes: list[_NodeConnection] = []
         #: The records in use. They stay when their node process ends.
@@ -164,7 +166,8 @@ class OverlayProgram:
         nodes = self._state.nodes.values() if self._state is not None else ()
         up = {node.address for node in nodes if not node.is_down}
         failures = tuple(one for one in self._prober.history.failures() if one.address in up)[:_MOST_FAILURES]
-        report = OverlayReport(public_key=self._kernel.public_key, failed_probes=failures, errors=self._errors)
+        errors = self._errors | self._name_prober.errors()
+        report = OverlayReport(public_key=self._kernel.public_key, failed_probes=failures, errors=errors)
         for node in self._nodes:
             own = replace(report, number=numbers.get(node, node.report.number))
             if own != node.report:
@@ -254,13 +257,15 @@ class OverlayProgram:
                 self._changed.set()
             self._report({})
             await self._prober.send_round()
+            # Without the rules, no firewall is to blame.
+            await self._name_prober.send_round(NOTHING if "" in self._errors else self._wanted)
 
 
 async def _main(cluster: str) -> None:
     site = OverlaySite(cluster, machine_id())
     async with AsyncIPRoute() as route, asyncio.TaskGroup() as group:
         with closing(Prober(site)) as prober:
-            await OverlayProgram(site, OverlayKernel(site, route), prober, group).run(connect_owner())
+            await OverlayProgram(site, route, prober, group).run(connect_owner())
             os._exit(0)  # Ends all connections at once.
 
 

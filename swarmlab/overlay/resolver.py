@@ -4,7 +4,7 @@ import asyncio
 import random
 import socket
 import time
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from functools import partial
 
@@ -18,12 +18,14 @@ import dns.rrset
 
 from swarmlab import api
 from swarmlab.overlay.host import ResolverConfig, read_resolver_config
+from swarmlab.overlay.name_probes import PROBE
 from swarmlab.overlay.names import NameAnswer, NameScope, NameTable, NoAnswer
-from swarmlab.overlay.ruleset import RESOLVER_PORT
 from swarmlab.overlay.state import OverlayState
 
-#: Time for one outside name server. An Engine waits for 4 s.
-_FORWARD_SECONDS = 1.8
+#: Time for all outside name servers, since an Engine waits for 4 s; and that after which the next one is queried too.
+_FORWARD_SECONDS, _NEXT_SERVER_SECONDS = 3.9, 1.8
+#: An Engine answers these types for the names of its containers, and forwards the others.
+_OWN_TYPES = (dns.rdatatype.A, dns.rdatatype.AAAA, dns.rdatatype.MX, dns.rdatatype.PTR)
 #: Time that a TCP client has for its next query.
 _IDLE_SECONDS = 10.0
 #: Most queries that wait for outside servers, most TCP clients, and most answers in the cache.
@@ -47,7 +49,10 @@ def build_answer(query: bytes, names: NameTable, scope: NameScope, *, is_stream:
         response.set_rcode(dns.rcode.NOTIMP)
         return response.to_wire(), False
     question = request.question[0]
-    answer = names.look_up(question.name.to_text(omit_final_dot=True), scope)
+    name = question.name.to_text(omit_final_dot=True)
+    answer = names.look_up(name, scope._replace(networks=()))
+    if question.rdtype in _OWN_TYPES or answer is NoAnswer.UNKNOWN:
+        answer = names.look_up(name, scope)
     texts: list[str] = []
     if answer is NoAnswer.FORWARD:
         return None, False
@@ -74,7 +79,9 @@ def build_answer(query: bytes, names: NameTable, scope: NameScope, *, is_stream:
 class Resolver:
     """Answers queries over UDP and TCP. Its sockets may share their addresses with those of its successor."""
 
-    def __init__(self, group: asyncio.TaskGroup) -> None:
+    def __init__(self, group: asyncio.TaskGroup, on_probe: Callable[[str], None]) -> None:
+        #: Receives the network of each probe that arrives.
+        self._on_probe = on_probe
         self._group = group
         self._names = NameTable(OverlayState())
         #: {(network, gateway): what closes its sockets}
@@ -98,7 +105,7 @@ class Resolver:
             try:
                 self._listeners[network_id, gateway] = await self._open(network_id, gateway)
             except OSError as error:
-                errors[network_id] = f"the name server cannot listen on {gateway}:{RESOLVER_PORT}: {error.strerror}"
+                errors[network_id] = f"the name server cannot listen on {gateway}:{api.RESOLVER_PORT}: {error.strerror}"
         return errors
 
     async def _open(self, network_id: str, gateway: str) -> ExitStack:
@@ -108,9 +115,9 @@ class Resolver:
             datagrams.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
             datagrams.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 20)
             datagrams.setblocking(False)
-            datagrams.bind((gateway, RESOLVER_PORT))
+            datagrams.bind((gateway, api.RESOLVER_PORT))
             server = await asyncio.start_server(
-                partial(self._serve, network_id), gateway, RESOLVER_PORT, reuse_port=True
+                partial(self._serve, network_id), gateway, api.RESOLVER_PORT, reuse_port=True
             )
             stack.callback(server.close)
             loop.add_reader(datagrams, self._receive, network_id, datagrams)
@@ -138,6 +145,9 @@ class Resolver:
         # Other bytes than a query get no answer. Neither does a client that has gone.
         with suppress(OSError, dns.exception.DNSException):
             query, client = datagrams.recvfrom(4096)
+            if query == PROBE:
+                self._on_probe(network_id)
+                return
             answer = self._answer(query, client[0], network_id, is_stream=False)
             if answer is not None:
                 datagrams.sendto(answer, client)
@@ -174,14 +184,34 @@ class Resolver:
         """Return the answer of the first name server of this machine that has one."""
         if time.monotonic() > self._config[0]:
             self._config = time.monotonic() + api.NAME_TTL, read_resolver_config()
-        answer = b""
-        for server in self._config[1].nameservers[:3] or ("127.0.0.1",):
-            with suppress(OSError, EOFError):
-                async with asyncio.timeout(_FORWARD_SECONDS):
-                    answer = await (_query_tcp if is_stream else _query_udp)(server, query)
-                if len(answer) > 3 and answer[3] & 0xF not in _RETRIED:
-                    break
-        return answer or _failure(query)
+        servers = self._config[1].nameservers[:3] or ("127.0.0.1",)
+        return await query_servers(servers, query, _query_tcp if is_stream else _query_udp)
+
+
+async def query_servers(servers: Sequence[str], query: bytes, send: Callable[[str, bytes], Awaitable[bytes]]) -> bytes:
+    """Return the first good answer. A slow server can still give it after the next one has got the query."""
+    answers: asyncio.Queue[bytes] = asyncio.Queue()
+
+    async def query_server(server: str) -> None:
+        try:
+            answers.put_nowait(await send(server, query))
+        except (OSError, EOFError):
+            answers.put_nowait(b"")
+
+    answer, unanswered = b"", len(servers)
+    tasks: list[asyncio.Task[None]] = []
+    with suppress(TimeoutError):
+        async with asyncio.timeout(_FORWARD_SECONDS), asyncio.TaskGroup() as group:
+            while unanswered and (len(answer) < 4 or answer[3] & 0xF in _RETRIED):
+                if len(tasks) < len(servers):
+                    tasks.append(group.create_task(query_server(servers[len(tasks)])))
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_NEXT_SERVER_SECONDS):
+                        answer = await answers.get() or answer
+                        unanswered -= 1
+            for task in tasks:
+                task.cancel()
+    return answer or _failure(query)
 
 
 async def _query_udp(server: str, query: bytes) -> bytes:

@@ -8,6 +8,7 @@ Only addresses, numbers and the names of our own devices appear in them, never a
 | `guard`, `frames_in` | all that arrive | admit VXLAN frames only from peers, encrypted ones only through WireGuard |
 | `balance` | the first of a connection | lead a query to the resolver, and a virtual address to `pick_N` |
 | `pick_N` | to a service with N tasks | choose a task at random |
+| `unmark` | the first of a connection | clear the mark that `pick_N` has used, since other software may read it |
 | `inbound` | to this machine | refuse a service without tasks, and close the gateways to other networks |
 | `transit` | forwarded or bridged | isolate the networks, and fit TCP segments to the MTU |
 | `source` | from a task to itself | change the source, so that the answer is translated back |
@@ -17,10 +18,9 @@ Only addresses, numbers and the names of our own devices appear in them, never a
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from swarmlab import api
 from swarmlab.overlay.state import OverlaySite
 
-#: Port of the resolver at each gateway. Queries to port 53 are redirected, which leaves that port to published ones.
-RESOLVER_PORT = 7353
 #: Bytes of the headers of IP and TCP.
 _HEADERS = 40
 #: The VXLAN id of a UDP packet.
@@ -29,7 +29,7 @@ _VXLAN_ID = "@th,96,24"
 #: {name: declaration}. One map for all services loads much faster than one for each.
 _SETS = {
     "services": "map services { type ifname . ipv4_addr : verdict; }",
-    "backends": "map backends { typeof ip daddr . numgen random mod 65535 : ip daddr; }",
+    "backends": "map backends { type ipv4_addr . mark : ipv4_addr; }",
     "virtual": "set virtual { type ifname . ipv4_addr; }",
     "hairpin": "set hairpin { type ipv4_addr . ipv4_addr; }",
     "peers": "set peers { type ipv4_addr; }",
@@ -37,10 +37,11 @@ _SETS = {
 #: The Engine deletes the connections of a container that has ended, one by one. That hits a new connection which has
 #: taken the port of a closed one meanwhile. So closed ones must be forgotten before their task stops.
 TIMEOUTS = "ct timeout closed { protocol tcp; l3proto ip; policy = { time_wait: 1, close: 1 }; }"
-#: {chain: its hook}. Each comes before those of the Engine.
+#: {chain: its hook}. Each comes before those of the Engine, but `unmark` follows all translations.
 _HOOKS = {
     "guard": "type filter hook prerouting priority -300;",
     "balance": "type nat hook prerouting priority -105;",
+    "unmark": "type filter hook prerouting priority -99;",
     "inbound": "type filter hook input priority -5;",
     "transit": "type filter hook forward priority -5;",
     "outbound": "type filter hook output priority -300;",
@@ -104,8 +105,10 @@ def build_ruleset(
         chains.setdefault(chain, []).append(rule)
     for count in sorted({len(tasks) for tasks in virtual.values() if tasks}):
         # A packet may have been led here just before a change removed its element. Then the first task gets it.
+        # The mark carries the number, since nft 1.0.2 refuses `numgen` as part of a key.
         chains[f"pick_{count}"] = [
-            f"dnat ip to ip daddr . numgen random mod {number} map @backends" for number in (count, 1)
+            f"ct mark set {place} dnat ip to ip daddr . ct mark map @backends"
+            for place in (f"numgen random mod {count}", 0)
         ]
     elements = {
         "services": {
@@ -121,6 +124,15 @@ def build_ruleset(
         "peers": dict.fromkeys(tunnels.peers, ""),
     }
     return Ruleset(chains, elements, (TIMEOUTS,) if has_timeouts else ())
+
+
+def trial_commands() -> str:
+    """Return a transaction with each kind of rule that overlays need, for `nft --check`."""
+    site = OverlaySite("trial", "trial")
+    bridge = BridgeRules(site.bridge("trial"), "192.0.2.0/24", "192.0.2.1", is_internal=True, mtu=1450)
+    tasks, tunnels = ("192.0.2.3", "192.0.2.4"), TunnelRules(api.DATA_PATH_PORT, ("198.51.100.1",), (2, 4), (3, 5))
+    ruleset = build_ruleset(site, (bridge,), {(bridge.name, "192.0.2.2"): tasks}, tasks, tunnels, has_timeouts=False)
+    return nft_commands(site.table, None, ruleset) + "\n"
 
 
 def _tunnel_rules(site: OverlaySite, tunnels: TunnelRules) -> Iterator[tuple[str, str]]:
@@ -150,12 +162,14 @@ def _bridge_rules(site: OverlaySite, bridges: Sequence[BridgeRules]) -> Iterator
     ours = f'"{site.bridge_prefix}*"'
     gateway = "iifname . ip daddr " + _format_set(f'"{one.name}" . {one.gateway}' for one in bridges)
     internal = _format_set(f'"{one.name}"' for one in bridges if one.is_internal)
+    subnets = _format_set(one.subnet for one in bridges)
     ports = "meta l4proto { tcp, udp }"
 
-    yield "balance", f"{gateway} {ports} th dport 53 redirect to :{RESOLVER_PORT}"
+    yield "balance", f"{gateway} {ports} th dport 53 redirect to :{api.RESOLVER_PORT}"
     yield "balance", "meta l4proto { tcp, udp, sctp } iifname . ip daddr vmap @services"
     # Without a task it stays as it is. The Engine would take it for an address of a port in mode host.
     yield "balance", "iifname . ip daddr @virtual dnat ip to ip daddr"
+    yield "unmark", f"ct state new ct status dnat ct original ip daddr {subnets} ct mark set 0"
     # A task that was chosen for its own request would answer itself, past the translation.
     yield "source", "ct status dnat ip saddr . ip daddr @hairpin masquerade"
 
@@ -164,11 +178,11 @@ def _bridge_rules(site: OverlaySite, bridges: Sequence[BridgeRules]) -> Iterator
     yield "inbound", "iifname . ip daddr @virtual ip protocol icmp accept"
     yield "inbound", "iifname . ip daddr @virtual meta l4proto tcp reject with tcp reset"
     yield "inbound", "iifname . ip daddr @virtual reject"
-    yield "inbound", f"{gateway} {ports} th dport {RESOLVER_PORT} accept"
+    yield "inbound", f"{gateway} {ports} th dport {api.RESOLVER_PORT} accept"
     if internal:
         yield "inbound", f"iifname {internal} drop"
     yield "inbound", f"{gateway} accept"
-    yield "inbound", f'iifname != "lo" ip daddr {_format_set(one.subnet for one in bridges)} drop'
+    yield "inbound", f'iifname != "lo" ip daddr {subnets} drop'
 
     # Containers keep the MTU of their start, and a node with a smaller one may have joined since.
     for mtu in sorted({one.mtu for one in bridges}):

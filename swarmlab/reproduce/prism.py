@@ -19,6 +19,7 @@ from fractions import Fraction
 import numpy as np
 
 from swarmlab import api
+from swarmlab.reproduce.machine_bound import require_solver
 
 #: Memory of a GPU in GB.
 GPU_MEMORY = 80
@@ -148,6 +149,7 @@ def solve_instance(instance: PrismInstance) -> PrismOptimum:
 
 def _place_below(instance: PrismInstance, limit: Fraction) -> tuple[GpuChoice | None, bool]:
     """Return a placement with a pressure below `limit`, or None and whether it is proven that there is none."""
+    require_solver()
     from ortools.sat.python import cp_model
 
     model = cp_model.CpModel()

@@ -221,7 +221,7 @@ def lab_handler(control: ControlPlane, lab: LabService) -> grpc.GenericRpcHandle
         "SetStrategy": set_strategy,
         "ListPlugins": lambda _: lab.plugins(),
         "CheckService": lambda r: lab_pb2.CheckServiceResponse(
-            warnings=service_warnings(control.view, decode(api.ServiceSpec, r.spec))
+            warnings=service_warnings(control.view, decode(api.ServiceSpec, r.spec), r.docker_socket)
         ),
         "PlanRebalance": lambda r: lab.rebalance_plan(decode(api.RebalanceOrder, r.order)),
         "ApplyRebalance": lambda r: lab.rebalance_apply(decode(api.RebalanceOrder, r.order)),

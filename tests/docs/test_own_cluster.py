@@ -4,12 +4,16 @@ The hosts have the names and addresses of the pages, and the nodes have the flag
 """
 
 import asyncio
+import json
+import re
 import shutil
+import sys
 from functools import partial
 from pathlib import Path
 
 import pytest
 from certificates import make_certificates
+from docs.manual import ROOT
 from docs.manual_cluster import (
     create_cluster,
     deploy_web,
@@ -25,7 +29,7 @@ from docs.manual_cluster import (
 )
 from docs.manual_section import EXAMPLE_TOKEN, FOLDER, ManualSection, find_typed_commands, read_marked_commands
 from fleet.manual_machine import OWN_ADDRESS, UNIT_FILE, ManualMachine, moved_exec_start
-from interop.hosts import missing
+from interop.hosts import missing, unpack_package
 
 from swarmlab import api
 
@@ -95,6 +99,47 @@ async def test_install_join_and_remove_a_node() -> None:
         await until_containers([m1, w1], 3)
         await until_web_answers(w2, [m1, w1])
         assert containers[1] <= await list_containers(w1), "containers keep running while the node process restarts"
+
+
+async def enable_ufw(machine: ManualMachine, package: Path) -> None:
+    """Install Debian's ufw in the machine's own directories, and switch it on."""
+    await machine.type(
+        f"cp -r {package}/etc/ufw {package}/etc/default /etc/ && cp {package}/usr/sbin/ufw /usr/local/bin/ && "
+        f"cp {package}/usr/share/ufw/ufw.conf {package}/usr/share/ufw/iptables/*.rules /etc/ufw/ && "
+        f"mount -t overlay -o lowerdir={package}/lib:{package}/usr/lib:/usr/lib overlay /usr/lib"
+    )
+    assert "Firewall is active" in await machine.type("ufw --force enable")
+
+
+@on_hosts
+async def test_dockercoins_behind_ufw(tmp_path: Path) -> None:
+    package, coins = unpack_package("ufw", tmp_path / "ufw"), ROOT / "examples/dockercoins"
+    async with manual_machines("m1", "w1", "w2") as machines:
+        m1, w1, w2 = machines
+        for machine in machines:
+            await enable_ufw(machine, package)
+            with ManualSection("several-machines.md", "Open the firewall") as section:
+                await section.type_all(machine)
+            await machine.type(f"PYTHON={sys.executable} sh {coins}/build.sh")
+        await create_cluster([m1], [w1, w2])
+        await m1.type(f"swarmlab stack deploy --wait -c {coins}/stack.yml coins")
+
+        async def has_coins(client: ManualMachine, entry: ManualMachine) -> bool:
+            page = await client.attempt(f"busybox timeout 5 busybox wget -qO- http://{entry.host.address}:8000/json")
+            return page.code == 0 and json.loads(page.out)["coins"] > 0
+
+        async def read_remedies() -> list[tuple[str, str]]:
+            return re.findall(r"on (\w+), run '(.*?)'", (await m1.attempt("swarmlab doctor -o json")).out)
+
+        for client, entry in ((m1, w1), (w1, w2), (w2, m1)):
+            assert await entry.type("docker ps --quiet"), "the stack spans the machines"
+            await until_equal(partial(has_coins, client, entry), True)
+        remedy = section.find("ufw allow in").text
+        await w1.type(remedy.replace("ufw", "ufw delete"))
+        await until_equal(read_remedies, [("w1", remedy)])
+        await w1.type(remedy)
+        await until_equal(read_remedies, [])
+        assert "no probe fails" in await m1.type("swarmlab doctor")
 
 
 @on_hosts
@@ -336,3 +381,34 @@ async def test_networks() -> None:
         with ManualSection("networks.md", "Encryption") as section:
             await section.type_all(m1)
         await until_containers([m1, w1, w2], 3, "vault")
+
+
+# containers-and-processes.md
+
+
+@on_hosts
+async def test_the_next_local_cluster_removes_what_a_killed_one_has_left() -> None:
+    async with manual_machines("m1") as (m1,):
+        await m1.install(service=False)
+        await m1.type("mkdir /run/tmp")
+        await m1.type("export TMPDIR=/run/tmp")
+
+        async def start() -> None:
+            async def count_ready() -> int:
+                return (await m1.attempt("swarmlab node ls")).out.count("Ready")
+
+            m1.type_in_second_terminal("swarmlab --workers 1")
+            await until_equal(count_ready, 1)
+
+        async def find_remains() -> list[bool]:
+            lines = ("docker ps -aq", "ip link | grep swo", "nft list tables | grep swarmlab", "grep -r word /dev/shm")
+            return [bool((await m1.attempt(line)).out) for line in lines]
+
+        await start()
+        await m1.type("swarmlab network create back && echo word | swarmlab secret create key -")
+        await m1.type("swarmlab service create --wait --name web --network back --secret key busybox sleep 1000")
+        m1.kill()
+        assert await find_remains() == [True] * 4
+        await start()
+        await until_equal(find_remains, [False] * 4)
+        assert "killed-cluster-removed" in m1.log.read_text()

@@ -73,6 +73,12 @@ def test_a_network_belongs_to_one_kind_of_node(nodes, wanted, driver):
     assert harness.view.network(created.id).driver_state.name == driver
 
 
+def test_a_node_without_names_is_named_and_still_gets_tasks():
+    nodes = own_node(1), own_node(2, errors={api.NAMES_ERROR + "back": "dropped"})
+    text = "network back: the tasks on n2 resolve no names: dropped"
+    assert (findings(*nodes), placed_on(*nodes)) == ([("ERROR", text)], ["n1", "n2"])
+
+
 def test_a_network_of_an_earlier_release_stays_on_its_machine():
     earlier = replace(network("old"), driver_state=api.Driver("local@m1"))
     assert allocated(own_node(1), own_node(2), earlier).view.network("old").driver_state.name == "local@m1"

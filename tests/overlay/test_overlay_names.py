@@ -1,5 +1,8 @@
 """The answers of the name server, and what the probes conclude. Neither needs a kernel."""
 
+import asyncio
+from ipaddress import IPv4Network
+
 import dns.flags
 import dns.message
 import dns.rcode
@@ -9,10 +12,11 @@ from overlay_builders import overlay
 
 from swarmlab import api
 from swarmlab.executors.docker.networks import overlay_dns
+from swarmlab.overlay import host
 from swarmlab.overlay.host import ResolverConfig, read_resolver_config
 from swarmlab.overlay.names import NameTable
 from swarmlab.overlay.probes import ProbeHistory
-from swarmlab.overlay.resolver import build_answer
+from swarmlab.overlay.resolver import build_answer, query_servers
 from swarmlab.overlay.state import OverlaySite, OverlayState
 from swarmlab.overlay.wanted import MachineFacts, wanted_state
 
@@ -78,6 +82,12 @@ WEB, APP, DB, OWN = "10.70.1.3", "10.70.1.4", "10.70.0.3", "10.70.1.5"
         (WEB, "s_db.2.d2", "10.70.0.4"),
         (WEB, "db AAAA", "NOERROR"),
         (WEB, "3.0.70.10.in-addr.arpa PTR", "s_db.1.d1.Back."),
+        (WEB, "db MX", "NOERROR"),
+        (WEB, "db TXT", "forwarded"),
+        (WEB, "cache SRV", "forwarded"),
+        (WEB, "db.swarmlab.internal TXT", "NOERROR"),
+        (DB, "db TXT", "NOERROR"),
+        (OWN, "web TXT", "REFUSED"),
         (WEB, "cache", "NXDOMAIN"),
         (WEB, "example.org.swarmlab.internal", "NXDOMAIN"),
         (WEB, "db.example.org", "forwarded"),
@@ -174,3 +184,57 @@ def test_the_name_servers_of_the_engine_come_before_those_of_the_machine(tmp_pat
     (tmp_path / "docker").mkdir()
     (tmp_path / "docker" / "daemon.json").write_text('{"dns": ["127.0.0.2"], "dns-opts": ["ndots:2"], "debug": true}')
     assert read_resolver_config(tmp_path) == ResolverConfig(("127.0.0.2",), ("lan",), ("ndots:2",))
+
+
+@pytest.mark.parametrize(
+    ("servers", "answer"),
+    [
+        (["late", "silent"], "NOERROR"),
+        (["late", "REFUSED"], "NOERROR"),
+        (["silent", "closed", "NXDOMAIN"], "NXDOMAIN"),
+        (["SERVFAIL", "NOERROR"], "NOERROR"),
+        (["REFUSED", "closed"], "REFUSED"),
+        (["closed"], "SERVFAIL"),
+        (["silent"], "SERVFAIL"),
+    ],
+)
+async def test_an_outside_server_may_answer_after_the_next_one_was_queried(servers, answer, monkeypatch):
+    monkeypatch.setattr("swarmlab.overlay.resolver._NEXT_SERVER_SECONDS", 0.001)
+    monkeypatch.setattr("swarmlab.overlay.resolver._FORWARD_SECONDS", 0.01 if servers == ["silent"] else None)
+    query, last_queried = dns.message.make_query("example.org", "A"), asyncio.Event()
+
+    async def send(server, _):
+        if server == servers[-1]:
+            last_queried.set()
+        if server == "closed":
+            raise ConnectionRefusedError
+        if server in ("late", "silent"):
+            await (last_queried if server == "late" else asyncio.Event()).wait()
+        response = dns.message.make_response(query)
+        response.set_rcode(dns.rcode.from_text(server.replace("late", "NOERROR")))
+        return response.to_wire()
+
+    assert texts(dns.message.from_wire(await query_servers(servers, query.to_wire(), send))) == answer
+
+
+@pytest.mark.parametrize("wide", ["10.0.0.0/8", "10.0.0.0/9", "10.64.0.0/10"])
+def test_an_overlay_may_lie_within_a_wide_route_but_not_over_the_machine_or_its_router(wide, monkeypatch):
+    table = [(IPv4Network(wide), "tun0", ""), (IPv4Network("0.0.0.0/0"), "tun0", "10.70.2.1")]
+    monkeypatch.setattr(host, "_routes", lambda: table)
+    monkeypatch.setattr(host, "_addresses", lambda _: {"10.70.1.5": "tun0"})
+    routes = host.read_routes(OverlaySite("c", "m1"))
+    found = (api.overlapping_route(routes, one) for one in ("10.70.0.0/24", "10.70.1.0/24", "10.70.2.0/24", wide))
+    assert [route and route.subnet for route in found] == [None, "10.70.1.5/32", "10.70.2.1/32", wide]
+
+
+@pytest.mark.parametrize("code", [0, 1])
+async def test_a_node_whose_rules_do_not_load_claims_no_overlays(code, tmp_path, monkeypatch):
+    (tmp_path / "nft").write_text(f"#!/bin/sh\necho 'Error: no fib' >&2\nexit {code}\n")
+    (tmp_path / "nft").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setenv(host.OVERLAY_VARIABLE, "on")
+    monkeypatch.setattr("os.geteuid", lambda: 0)
+    for name in ("_has_capabilities", "_shares_network", "_load_bridge_filter"):
+        monkeypatch.setattr(host, name, lambda *_: True)
+    obstacle = await host.find_obstacle("")
+    assert obstacle.endswith("(nft: Error: no fib)") if code else obstacle == ""

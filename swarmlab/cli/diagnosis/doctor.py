@@ -94,6 +94,7 @@ async def _examined(client: Client, status: api.LabStatus) -> ClusterFacts:
         rebalance=await client.rebalance_status(),
         disk_free=free,
         state_dir=status.state_dir,
+        docker_socket=str(client.docker_socket),
         clocks=await _clocks(client),
         metrics=await _metrics(status, nodes),
         engine_ports=await _engine_ports(services, tasks, nodes),
@@ -169,9 +170,9 @@ async def _engine(control: Path) -> Finding:
 
     The process there has found its Engine by its own environment, which may not be that of this command.
     """
-    from swarmlab.docker_api.process import DOCKER_SOCKET
     from swarmlab.edges.docker import Engine
     from swarmlab.edges.docker.errors import EngineApiError
+    from swarmlab.edges.grpc.sockets import DOCKER_SOCKET
 
     engine = Engine(f"unix://{control.with_name(DOCKER_SOCKET)}")
     try:

@@ -21,6 +21,7 @@ from swarmlab.manager.allocator.carriers import (
     why_no_overlay,
 )
 from swarmlab.manager.allocator.networks import driver_state_name
+from swarmlab.manager.controlapi.warnings import find_wrong_socket
 from swarmlab.manager.job_labels import NOT_QUEUED, QUEUED
 from swarmlab.manager.network_troubles import find_full_subnets, find_node_troubles, held_addresses
 from swarmlab.manager.service_health import find_problems, slot_name
@@ -78,6 +79,8 @@ class ClusterFacts(api.Value, frozen=True, kw_only=True, gc=True):
     #: Free bytes at the state directory; None: there is none, or it is on another machine.
     disk_free: int | None = None
     state_dir: str = ""
+    #: Path of the cluster's Docker API.
+    docker_socket: str = ""
     #: {host:port of a metrics endpoint: whether it answers}
     metrics: Mapping[str, bool] = field(default_factory=dict)
     #: {"SERVICE at HOST:PORT" of a stock Engine that runs a task of the service: whether it answers}
@@ -376,6 +379,11 @@ def _services(facts: ClusterFacts) -> CheckResult:
     ] or "none has lost tasks, and no update has failed"
 
 
+def _mounts(facts: ClusterFacts) -> CheckResult:
+    found = (find_wrong_socket(service.spec, facts.nodes, facts.docker_socket) for service in facts.services)
+    return [problem(*wrong) for wrong in found if wrong is not None]
+
+
 def _ports(facts: ClusterFacts) -> CheckResult:
     """Show the published ports that refuse or delay clients, as the relays of the nodes have reported them."""
     found = [problem(str(trouble), trouble.remedy) for trouble in find_port_troubles(facts.nodes)]
@@ -423,6 +431,7 @@ CHECKS: Mapping[str, Check] = {
     "rebalancer": _rebalancer,
     "services": _services,
     "tasks": _waiting,
+    "mounts": _mounts,
     "ports": _ports,
     "disk": _state,
     "metrics": _metrics,

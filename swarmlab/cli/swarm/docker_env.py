@@ -11,7 +11,7 @@ from swarmlab.cli.exit_codes import Unreachable
 
 def docker_env(options: argparse.Namespace) -> None:
     """Print the line for a shell."""
-    from swarmlab.docker_api.process import DOCKER_SOCKET
+    from swarmlab.edges.grpc.sockets import DOCKER_SOCKET
 
     control = socket_path(options.socket)
     path = control.with_name(DOCKER_SOCKET)

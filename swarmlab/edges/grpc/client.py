@@ -13,6 +13,7 @@ from swarmlab import api
 from swarmlab.api.proto import ca_pb2, control_pb2, daemon_pb2, health_pb2, lab_pb2, logbroker_pb2, watch_pb2
 from swarmlab.api.wire import decode, encode, fill
 from swarmlab.edges.grpc.rpc_client import RpcClient
+from swarmlab.edges.grpc.sockets import DOCKER_SOCKET
 
 V = TypeVar("V", bound=api.Value)
 P = ParamSpec("P")
@@ -62,6 +63,11 @@ class Client:
     def __init__(self, path: Path, timeout: float = 30.0) -> None:
         self.path = path
         self._rpc = RpcClient(path, timeout)
+
+    @property
+    def docker_socket(self) -> Path:
+        """The socket of the same process's Docker API."""
+        return self.path.absolute().with_name(DOCKER_SOCKET)
 
     async def __aenter__(self) -> Self:
         self._rpc.open()
@@ -344,7 +350,7 @@ class Client:
 
     async def service_warnings(self, spec: api.ServiceSpec) -> tuple[str, ...]:
         """Return warnings about a valid spec, such as a constraint that no node satisfies."""
-        return tuple((await self._call("CheckService", spec=spec)).warnings)
+        return tuple((await self._call("CheckService", spec=spec, docker_socket=str(self.docker_socket))).warnings)
 
     async def stop_worker(self, name: str) -> api.WorkerInfo:
         return await self._get(api.WorkerInfo, "StopWorker", name=name)

@@ -11,6 +11,8 @@ from swarmlab.edges.directories import create_directory
 
 #: Longest path in bytes in `sockaddr_un` on Linux, without the final NUL.
 MAX_PATH_BYTES = 107
+#: Name of the socket, beside the control socket.
+DOCKER_SOCKET = "docker.sock"
 
 
 def address(path: Path) -> str:

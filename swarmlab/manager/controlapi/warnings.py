@@ -11,8 +11,15 @@ from swarmlab import api
 from swarmlab.api.networks import LOCAL_DRIVER, PROCESS_NETWORK
 from swarmlab.api.nodes import PROCESS_ENGINE
 from swarmlab.api.quantities import format_bytes, format_cpus
-from swarmlab.manager.allocator.carriers import NODES_OPTION, NetworkCarriers, carrier_of, why_no_overlay
-from swarmlab.manager.allocator.networks import connects_tasks, driver_state_name, find_network
+from swarmlab.manager.allocator.carriers import (
+    NODES_OPTION,
+    NetworkCarriers,
+    carrier_of,
+    has_driver,
+    runs_containers,
+    why_no_overlay,
+)
+from swarmlab.manager.allocator.networks import OVERLAY, connects_tasks, driver_state_name, find_network
 from swarmlab.manager.constraint import (
     ATTRIBUTES,
     ENGINE_LABELS,
@@ -23,6 +30,7 @@ from swarmlab.manager.constraint import (
     node_attribute,
 )
 from swarmlab.manager.controlapi.nodes import engine_labels
+from swarmlab.manager.mounts import find_engine_socket
 from swarmlab.manager.scheduler.columns.demand import generic_supplies, held_units
 from swarmlab.plugin import OWN, WHOLE, Term, affinity_terms, families, format_term
 from swarmlab.settings import SERVICE_SETTINGS
@@ -30,18 +38,20 @@ from swarmlab.store import Snapshot
 
 #: Directory of secrets in containers.
 _SECRETS = PurePosixPath("/run/secrets")
+#: The Docker API of a node process with the default state directory.
+_DOCKER_SOCKET = "/var/lib/swarmlab/docker.sock"
 #: Values of a setting that change nothing. Docker clients send them, too.
 _EMPTY: Sequence[object] = (0, -1, "", (), {}, None, api.Privileges())
 
 
-def service_warnings(view: Snapshot, spec: api.ServiceSpec) -> tuple[str, ...]:
+def service_warnings(view: Snapshot, spec: api.ServiceSpec, docker_socket: str = "") -> tuple[str, ...]:
     """Return warnings about a valid spec. They do not prevent the request.
 
     Nodes may still join or get labels, so these are no errors: a constraint that no node meets, with the most similar
     key or value that exists; a preference for a label that no node has; a reservation that exceeds every node; an order
     of updates that host ports prevent; a missing command, or a path that only containers have, where all tasks are
     processes; a network that does not connect the whole cluster; an affinity term that refers to a missing object.
-    Constraints and terms must be valid.
+    Constraints and terms must be valid. `docker_socket` is as for `find_wrong_socket`.
     """
     nodes = view.nodes()
     placement = spec.task.placement
@@ -57,10 +67,29 @@ def service_warnings(view: Snapshot, spec: api.ServiceSpec) -> tuple[str, ...]:
     found += _order_warnings(spec, nodes)
     found += _process_warnings(spec, nodes)
     found += _network_warnings(spec, view)
+    if wrong := find_wrong_socket(spec, nodes, docker_socket):
+        found.append("; ".join(wrong))
     for term in affinity_terms(spec.annotations.labels).values():
         for choice in (term, *term.otherwise):
             found += _term_warnings(choice, spec, view)
     return tuple(dict.fromkeys(found))
+
+
+def find_wrong_socket(spec: api.ServiceSpec, nodes: Sequence[api.Node], docker_socket: str) -> tuple[str, str] | None:
+    """Return text and remedy if the service mounts the socket of an Engine that is not part of the cluster.
+
+    The mount is not replaced: the Engine's socket admits the group `docker`, and outlives the node process.
+    `docker_socket` is the path of the cluster's Docker API; empty: the usual one.
+    """
+    mount = find_engine_socket(spec.task)
+    if mount is None or not any(runs_containers(node) and carrier_of(node) != OVERLAY for node in nodes):
+        return None
+    rest = f":{mount.target}{':ro' * mount.readonly}"
+    return (
+        f"service {spec.annotations.name}: {mount.source} shows one Engine's containers, but no services or nodes",
+        f"if the program needs those, as Traefik does, change the mount '{mount.source}{rest}' to "
+        f"'{docker_socket or _DOCKER_SOCKET}{rest}', and run it on a manager",
+    )
 
 
 def _process_warnings(spec: api.ServiceSpec, nodes: Sequence[api.Node]) -> Iterator[str]:
@@ -113,6 +142,10 @@ _OVERLAY_OPTIONS = (
 
 def _network_warnings(spec: api.ServiceSpec, view: Snapshot) -> Iterator[str]:
     found = [find_network(view, one.target) for one in spec.task.networks]
+    for network in filter(None, found):
+        driver = network.spec.driver_config.name if network.spec.driver_config is not None else ""
+        if driver in ("macvlan", "ipvlan") and not any(has_driver(node, driver) for node in view.nodes()):
+            yield f"network {api.name_of(network)}: its tasks will wait, since only stock Docker Engines have {driver}"
     networks = [network for network in found if network is not None and connects_tasks(network)]
     if not networks:
         return

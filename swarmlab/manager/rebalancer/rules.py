@@ -36,7 +36,7 @@ from swarmlab.manager.bystanders import (
     has_siblings,
     needs_mark,
 )
-from swarmlab.manager.mounts import find_shared_writes, mounts_engine_socket
+from swarmlab.manager.mounts import find_engine_socket, find_shared_writes
 from swarmlab.manager.moves import (
     MAX_UNAVAILABLE,
     ORDER,
@@ -250,7 +250,7 @@ class SlotRules(MoveRules):
         if not self.allows(service, NODE_ADDRESS) and (address := _find_node_address(owner, task)):
             text = "its address belongs to its node: {}; {}={} moves it to another address"
             return api.Reason("policy", text, (address, self.ALLOW, NODE_ADDRESS))
-        if node.role == api.NodeRole.MANAGER and mounts_engine_socket(task.spec) and not _has_role_constraint(owner):
+        if node.role == api.NodeRole.MANAGER and find_engine_socket(task.spec) and not _has_role_constraint(owner):
             text = "it has the Docker socket of a manager; with a constraint on node.role, it may move"
             return api.Reason("policy", text)
         if self.waits_for_image(task, service):
