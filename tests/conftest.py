@@ -3,10 +3,12 @@
 import fcntl
 import gc
 import os
+import re
 import signal
 import sys
 from collections.abc import Generator, Iterator
 from importlib import import_module
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -61,6 +63,16 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, o
         return (yield)
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """On a Python for which OR-Tools does not exist, skip the tests whose error says that they need it."""
+    report = yield
+    is_excused = report.failed and find_spec("ortools") is None
+    if is_excused and re.search("needs OR-Tools|No module named 'ortools", report.longreprtext + report.capstderr):
+        report.outcome, report.longrepr = "skipped", (str(item.path), 0, "OR-Tools is not installed")
+    return report
+
+
 @pytest.fixture(scope="module", autouse=True)
 def _no_solver_waits() -> Iterator[None]:
     """Stop the solver process, which waits for the next problem. Other files check for remaining processes."""
@@ -68,3 +80,10 @@ def _no_solver_waits() -> Iterator[None]:
     solver = sys.modules.get("swarmlab_strategies.optimal.solver_process")
     if solver is not None:
         solver.stop_idle_solvers()
+
+
+@pytest.fixture
+def needs_solver() -> None:
+    """Skip a test that without OR-Tools would only get another result."""
+    if find_spec("ortools") is None:
+        pytest.skip("OR-Tools is not installed")

@@ -34,6 +34,7 @@ PREFIXES = (
     "integration/",
     "local_cluster/",
     "relay/",
+    "systems/",
     "strategies/optimal/test_optimal_live.py",
     # Processes of swarmlab: clusters, commands and candidates.
     "attached_swarm/test_commands.py",

@@ -11,16 +11,39 @@ jobs:
   run:
     runs-on: ubuntu-latest
     timeout-minutes: 90
-    # `make live` installs Debian packages, and starts Docker Engines in network namespaces.
-    container:
-      image: python:3.11-bookworm
-      options: --privileged --init --volume /tmp
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # tests start earlier releases
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
       - uses: mamba-org/setup-micromamba@v2 # for Kubernetes
         with:
           init-shell: none
-      - run: .ci/run
+      - run: sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      # `make live` loads kernel modules and starts Docker Engines, which need the machine's control groups.
+      - run: sudo .ci/engine install
+      - run: sudo env "PATH=$PATH" .ci/run
+
+  readme:
+    name: README (${{ matrix.os }}, Python ${{ matrix.python }}, ${{ matrix.libraries }} libraries)
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 20
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - { os: macos-latest, python: "3.13", libraries: highest }
+          - { os: ubuntu-latest, python: "3.x", libraries: highest }
+          - { os: ubuntu-latest, python: "3.11", libraries: lowest-direct }
+    steps:
+      - uses: actions/checkout@v6
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+          check-latest: true
+      - run: python -m pip install --constraint .ci/constraints.txt uv
+      - run: uv pip install --system --resolution ${{ matrix.libraries }} --editable .
+      - run: uv pip install --system 'pytest<9' pytest-asyncio pytest-timeout # a later one would replace the lowest pluggy
+      - run: python -m pytest --noconftest -o pythonpath=tests tests/systems -k native

@@ -13,7 +13,7 @@ jobs:
   compare:
     runs-on: ubuntu-latest
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # the baseline is the target branch
       - uses: OWNER/swarmlab/.github/actions/swarmlab-ab@main

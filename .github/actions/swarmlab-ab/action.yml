@@ -50,7 +50,7 @@ outputs:
 runs:
   using: composite
   steps:
-    - uses: actions/setup-python@v5
+    - uses: actions/setup-python@v6
       id: python
       with:
         python-version: "3.12"
@@ -81,7 +81,7 @@ runs:
     - name: Keep the reports
       if: always() && steps.compare.outputs.folder != ''
       continue-on-error: true # the verdict alone decides whether the job fails
-      uses: actions/upload-artifact@v4
+      uses: actions/upload-artifact@v6
       with:
         name: ${{ steps.compare.outputs.artifact }}
         path: ${{ steps.compare.outputs.folder }}

@@ -37,6 +37,7 @@ def test_for_people(capsys: pytest.CaptureFixture[str]) -> None:
     assert lines[-1] == "web:           w1=1 w2=1 w3=1 w4=1"
 
 
+@pytest.mark.usefixtures("needs_solver")
 def test_regret_does_not_change_the_run(capsys: pytest.CaptureFixture[str]) -> None:
     """Random placement costs 8 more than the best plans; --regret does not change the log."""
     words = ["sim", "run", "--scenario", SCENARIO, "--strategy", "random", "--seed", "1", "-o", "json"]

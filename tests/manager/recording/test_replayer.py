@@ -160,6 +160,7 @@ def test_a_recording_that_was_cut_off_in_its_snapshot_is_refused() -> None:
             use(frames[: end - 1])
 
 
+@pytest.mark.usefixtures("needs_solver")
 def test_a_shadow_changes_nothing_and_records_the_difference() -> None:
     """The store of a cluster with shadow strategies has the same bytes as one without."""
     alone = record_scenario("rejoin", "spread")
@@ -212,6 +213,7 @@ def test_recordings_keep_the_default_parameters_of_their_time(defaults: int, ste
         assert listed.parameters["steps"] == steps
 
 
+@pytest.mark.usefixtures("needs_solver")
 def test_a_shadow_that_fails_has_no_figures(tmp_path: Path) -> None:
     """Another strategy decides in its place; its figures would be taken for those of the failed one."""
     file = tmp_path / "broken.py"

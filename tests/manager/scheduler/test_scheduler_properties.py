@@ -6,6 +6,7 @@ The reference checks objects one by one. It shares only the parser of constraint
 import random
 from collections import Counter
 from collections.abc import Sequence
+from importlib.util import find_spec
 
 import numpy as np
 import pytest
@@ -27,7 +28,7 @@ NAMES = (
     "least-allocated",
     "balanced",
     "dotproduct",
-    "optimal",
+    *["optimal"] * (find_spec("ortools") is not None),
     "usage-aware",
 )
 HOSTS = {name: Host.load(name, strict=True) for name in NAMES}

@@ -102,6 +102,7 @@ def test_its_own_search_works_without_a_solver(monkeypatch):
     test_free_gpus_on_different_nodes((7, 6, 7), 1, 2)
 
 
+@pytest.mark.usefixtures("needs_solver")
 def test_the_solver_finds_room_that_its_own_search_misses():
     """Making room for one task after the other leaves the second one waiting."""
     running = [RunningService((1, 0, 0)), RunningService((0, 1, 0), "gpu=2"), RunningService((0, 0, 1), "gpu=3")]

@@ -194,6 +194,7 @@ def test_without_or_tools_choosing_it_is_a_clear_error(monkeypatch: pytest.Monke
         require_solver()
 
 
+@pytest.mark.usefixtures("needs_solver")
 def test_or_tools_is_never_imported_here() -> None:
     """The solver is a separate process, whether the strategy is in use or not."""
     code = (

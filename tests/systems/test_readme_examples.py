@@ -1,0 +1,108 @@
+"""README's examples, each command in a process of its own: on this machine, and as on macOS."""
+
+import json
+import os
+import re
+import shlex
+import signal
+import subprocess
+import sys
+import tempfile
+from contextlib import contextmanager
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+from docs.manual import ROOT, DocFile, read_page
+from waiting import PATIENCE_SECONDS, wait_until
+
+README = ROOT / "README.md"
+on_both = pytest.mark.parametrize("system", [pytest.param("native", marks=pytest.mark.long), "macos"], indirect=True)
+on_macos = pytest.mark.parametrize("system", ["macos"], indirect=True)
+
+
+@pytest.fixture
+def system(request, monkeypatch):
+    # The folders of pytest are too long for sockets on macOS.
+    with tempfile.TemporaryDirectory() as folder:
+        monkeypatch.chdir(folder)
+        monkeypatch.setenv("HOME", folder)
+        monkeypatch.setenv("SWARMLAB_SOCKET", f"{folder}/s")
+        monkeypatch.setenv("DOCKER_HOST", f"unix://{folder}/no-engine")
+        if request.param == "macos":
+            monkeypatch.setenv("PYTHONPATH", str(Path(__file__).with_name("macos")), prepend=os.pathsep)
+        for step in read_page(README):
+            if isinstance(step, DocFile):
+                Path(step.name).write_text(step.text)
+        yield request.param
+
+
+def run(line, *, fails=False):
+    done = subprocess.run([sys.executable, "-m", *shlex.split(line)], capture_output=True, text=True)
+    assert (done.returncode != 0, "Traceback" in done.stderr) == (fails, False), done.stdout + done.stderr
+    return done.stdout + done.stderr
+
+
+def type_section(heading):
+    steps = [step for step in read_page(README) if step.heading == heading and not isinstance(step, DocFile)]
+    return [run(step.text) for step in steps if not step.reason]
+
+
+@contextmanager
+def local_cluster():
+    log = Path("log")
+    with log.open("w") as file:
+        cluster = subprocess.Popen([sys.executable, "-m", "swarmlab", "--strategy=rebalance"], stdout=file, stderr=file)
+    try:
+        wait_until(lambda: "Ctrl-C" in log.read_text() or cluster.poll() is not None, log.read_text, 0.1)
+        yield log.read_text()
+    finally:
+        cluster.send_signal(signal.SIGTERM)
+        assert (cluster.wait(PATIENCE_SECONDS), "Traceback" in log.read_text()) == (0, False), log.read_text()
+
+
+@on_both
+def test_a_node_returns(system):
+    def list_nodes():
+        tasks = json.loads(run("swarmlab service ps web -o json"))
+        return sorted(task["node"] for task in tasks if task["status"]["state"] == task["desired_state"] == "running")
+
+    with local_cluster() as greeting:
+        type_section("See a node return")
+        wait_until(lambda: list_nodes() == ["w1", "w2", "w3", "w4"], Path("log").read_text, 1)
+        for path in ("/", "/metrics"):
+            with urlopen(re.search(r"http://[\d.:]+", greeting)[0] + path) as answer:
+                assert b"swarmlab" in answer.read()
+        if system == "macos":
+            assert "Tasks are simulated" in greeting
+            run("swarmlab service create --wait --name open --publish 8080:80 alpine sleep 1000")
+            wait_until(lambda: "ports in mode ingress need Linux" in run("swarmlab doctor"), Path("log").read_text, 1)
+
+
+@pytest.mark.long
+@on_both
+def test_the_laboratory(system):
+    run("swarmlab demo examples")
+    assert "verdict: better" in type_section("The laboratory")[-1].lower()
+    [program] = re.findall(r"```python\n(.*?)```", README.read_text(), re.DOTALL)
+    Path("program.py").write_text(program)
+    assert run("program").split()[-1] != "0", "tasks have moved"
+
+
+@on_macos
+def test_a_strategy_file_runs(system):
+    run("swarmlab plugin check ./roomiest.py:Roomiest --cases 2")
+
+
+@on_macos
+@pytest.mark.parametrize(
+    "words",
+    [
+        "--executor process --metrics off",
+        "daemon --state-dir state",
+        "evaluate roomiest.py",
+        "sim run --strategy ./roomiest.py:Roomiest --workload poisson:rate=1/s,span=5s --memory-limit 1G",
+    ],
+)
+def test_what_needs_linux_is_refused(system, words):
+    assert re.search(r"^Error: .*Linux", run(f"swarmlab {words}", fails=True), re.MULTILINE)
