@@ -53,11 +53,14 @@ class ContainerEngine(Engine):
         self.events = EngineEvents(self)
         self.networks = EngineNetworks(self)
 
-    async def has_restarted_since(self, instant: api.Instant) -> bool:
+    async def has_restarted_since(self, instant: api.Instant, stream: api.Instant | None) -> bool:
         """Return whether the engine has started after an instant. Raises a temporary error while it shuts down.
 
         An engine creates its default bridge at each start, after it has stopped the containers of a killed predecessor.
         Without that network, all that is known is that it has run since the event stream was opened.
+
+        `stream` is `connected_at` of an event stream from before the instant. If it is still open, no time counts,
+        since the clock may have been set back after the engine's start.
         """
         await self.ping()
         try:
@@ -66,6 +69,8 @@ class ContainerEngine(Engine):
             if error.temporary:
                 raise
             started = self.events.connected_at if self.events.connected else None
+        if self.events.connected and self.events.connected_at == stream:
+            return False
         return started is None or started > instant
 
     async def close(self) -> None:
@@ -114,6 +119,8 @@ class DockerController:
         self._is_new = False
         #: This object sent a signal to the container, which explains its exit.
         self._signalled = False
+        #: `connected_at` of the last event stream that is known to be older than the container's end.
+        self._stream: api.Instant | None = None
 
     async def prepare(self) -> None:
         """Pull the image, write the files, create the container."""
@@ -145,6 +152,7 @@ class DockerController:
             async with networks.created(task, cluster):
                 pass
             await self._node.require_overlays().set_up(task)
+        self._stream = self._engine.events.connected_at
         try:
             await self._engine.request("POST", f"{self._path}/start")
         except EngineApiError as error:
@@ -159,7 +167,7 @@ class DockerController:
         """Wait for the end of the container. While the engine is silent, the wait goes on."""
         unavailable = False
         while True:
-            version = self._watch.version
+            version, stream = self._watch.version, self._engine.events.connected_at
             try:
                 inspected = await self._inspect()
                 if inspected is not None and not _is_running(inspected):
@@ -173,7 +181,7 @@ class DockerController:
                 unavailable = True
                 await self._watch.wait_changed(version, INSPECT_SECONDS[False])
                 continue
-            unavailable = False
+            unavailable, self._stream = False, stream
             if inspected is None:
                 raise api.ExecutorError(f"no such container: {self._name}")
             if overlays_of(self._task):
@@ -324,7 +332,7 @@ class DockerController:
             raise api.ExecutorError("the container was never started on this node")
         code = state.get("ExitCode") or 0
         ended = parse_time(state["FinishedAt"]) if "FinishedAt" in state else None
-        if ended is not None and await self._engine.has_restarted_since(ended):
+        if ended is not None and await self._engine.has_restarted_since(ended, self._stream):
             raise api.ExecutorError(f"task: ended with its Docker Engine (exit code {code})", exit_code=code)
         if code != 0:
             state = (await self._with_reason(inspected))["State"]

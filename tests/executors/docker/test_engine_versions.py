@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +11,7 @@ from certificates import make_certificates
 from executor_harness import LiveExecutorHarness, a_secret, secret_reference
 from mock_engine import MockEngine
 
-from swarmlab.agent.exec import ControllerOperation, TaskLogLine
+from swarmlab.agent.exec import ControllerOperation, Dependencies, TaskLogLine
 from swarmlab.api import (
     Driver,
     ExecutorError,
@@ -367,3 +367,23 @@ async def test_an_engine_that_serves_only_its_open_connections_is_silent(
     assert not await answers.get()
     closed.rename(tmp_path / "engine.sock")
     assert await answers.get()
+
+
+@pytest.mark.parametrize("has_new_stream", [False, True])
+async def test_a_clock_that_was_set_back_fails_no_job(
+    node: LiveExecutorHarness, engine: ContainerEngine, mock: MockEngine, has_new_stream: bool
+) -> None:
+    task = node.bare_task(image=IMAGE)
+    controller = node.executor.controller(task, Dependencies())
+    await controller.prepare()
+    await controller.start()
+    if has_new_stream:
+        await engine.events.close()
+        await engine.events.open()
+    [container] = mock.containers.values()
+    mock.started = "2020-01-01T11:00:00Z"
+    container["State"] = {"Status": "exited", "ExitCode": 0, "FinishedAt": "2020-01-01T09:00:00Z"}
+    engine.events._deliver({"Actor": {"Attributes": container["Config"]["Labels"]}})
+    with pytest.raises(ExecutorError, match="ended with its Docker Engine") if has_new_stream else nullcontext():
+        await controller.wait()
+    await controller.close()
