@@ -15,7 +15,7 @@ from swarmlab.agent.exec import LogOptions
 from swarmlab.docker_json import versions
 from swarmlab.edges.docker import address as addresses
 from swarmlab.edges.docker.address import EngineAddress, find_engine
-from swarmlab.edges.docker.errors import EngineAbsentError, connection_error, rejection
+from swarmlab.edges.docker.errors import EngineAbsentError, EngineUnavailableError, connection_error, rejection
 from swarmlab.edges.docker.ssh import SshConnector, SshDialer
 from swarmlab.edges.docker.streams import json_objects, log_messages
 from swarmlab.edges.loop_driver import cancel_and_wait
@@ -195,9 +195,11 @@ class Engine:
                 reader, writer = await self.dial()
                 with contextlib.closing(writer):
                     writer.write(b"GET /_ping HTTP/1.0\r\nHost: engine\r\n\r\n")
-                    await reader.readuntil(b"\n")
+                    status = (await reader.readuntil(b"\n")).partition(b" ")[2][:3]
         except (OSError, EOFError, asyncio.LimitOverrunError) as error:
             raise connection_error(self.url, error) from error
+        if status in (b"502", b"503", b"504"):
+            raise EngineUnavailableError(self.url, f"its proxy answers with HTTP status {status.decode()}")
 
     async def api_version(self) -> tuple[int, int]:
         """Return the version of the API that its requests use."""

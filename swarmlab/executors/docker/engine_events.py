@@ -114,7 +114,7 @@ class EngineEvents:
 
     async def _read(self) -> None:
         filters = {"type": ["container"], "event": _ACTIONS, "label": [TASK_LABEL]}
-        await self._ping()
+        await self.ping()
         async with asyncio.TaskGroup() as group:
             pinging = group.create_task(self._keep_pinging(), name="engine pings")
             async with self._engine.follow_events(filters) as events:
@@ -130,9 +130,10 @@ class EngineEvents:
     async def _keep_pinging(self) -> None:
         while True:
             await asyncio.sleep(PING_SECONDS)
-            await self._ping()
+            await self.ping()
 
-    async def _ping(self) -> None:
+    async def ping(self) -> None:
+        """Update `answers`. Raises `EngineUnavailableError`."""
         before = self.answers
         try:
             await self._engine.ping()

@@ -100,6 +100,8 @@ class DockerExecutor:
         self._present.clear()
         self._present.update(task for _, task in found if task in tasks)
         self.files.remove_others(tasks)
+        if not events.answers:  # The agent begins with an Engine, and gets only changes.
+            await events.ping()
         events.subscribers.append(self._on_engine_changed)
 
     def _on_engine_changed(self) -> None:

@@ -95,7 +95,7 @@ class MockEngine:
     async def _answer(self, http: web.Request) -> web.StreamResponse:
         path, version = http.path, ""
         if path == "/_ping" and http.version.minor == 0:  # Executors send these all the time.
-            return web.Response(text="OK")
+            return _refused(*self.refusals[path]) if path in self.refusals else web.Response(text="OK")
         if path.startswith("/v1."):
             version, _, rest = path[2:].partition("/")
             if _number(version) < _number(self.min_api):

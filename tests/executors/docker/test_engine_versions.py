@@ -387,3 +387,23 @@ async def test_a_clock_that_was_set_back_fails_no_job(
     with pytest.raises(ExecutorError, match="ended with its Docker Engine") if has_new_stream else nullcontext():
         await controller.wait()
     await controller.close()
+
+
+@pytest.mark.parametrize(("status", "answers"), [(403, True), (502, False), (503, False)])
+async def test_a_proxy_without_its_engine_is_silent(
+    engine: ContainerEngine, mock: MockEngine, status: int, answers: bool
+) -> None:
+    mock.refusals["/_ping"] = status, "from the proxy"
+    await engine.events.open()
+    assert engine.events.answers == answers
+
+
+async def test_no_node_starts_beside_an_engine_that_shuts_down(engine: ContainerEngine, tmp_path: Path) -> None:
+    await engine.info()
+    closed = (tmp_path / "engine.sock").rename(tmp_path / "closed")
+    executor = DockerExecutor(engine, LiveExecutorHarness(lambda facts: DockerExecutor(engine, facts)).facts)
+    with pytest.raises(EngineAbsentError):
+        await executor.adopt([])
+    closed.rename(tmp_path / "engine.sock")
+    await executor.adopt([])
+    await executor.close()
