@@ -14,6 +14,7 @@ from swarmlab import api
 from swarmlab.agent.exec import LogOptions
 from swarmlab.docker_json import versions
 from swarmlab.edges.docker import address as addresses
+from swarmlab.edges.docker import ssh
 from swarmlab.edges.docker.address import EngineAddress, find_engine
 from swarmlab.edges.docker.errors import EngineAbsentError, EngineUnavailableError, connection_error, rejection
 from swarmlab.edges.docker.ssh import SshConnector, SshDialer
@@ -74,6 +75,11 @@ class Engine:
         #: Version of the API in paths, such as "/v1.41"; empty: not known yet.
         self._prefix = ""
         self._platform: api.Platform | None = None
+
+    @property
+    def uses_ssh(self) -> bool:
+        """Whether each new connection is a login."""
+        return self.address.parse().scheme == "ssh"
 
     async def request(
         self, method: str, path: str, query: Mapping[str, str] | None = None, body: bytes | None = None
@@ -191,7 +197,7 @@ class Engine:
         An engine that shuts down closes its socket first. It may serve open connections while it stops its containers.
         """
         try:
-            async with asyncio.timeout(CONNECT_SECONDS):
+            async with asyncio.timeout(ssh.CONNECT_SECONDS if self.uses_ssh else CONNECT_SECONDS):
                 reader, writer = await self.dial()
                 with contextlib.closing(writer):
                     writer.write(b"GET /_ping HTTP/1.0\r\nHost: engine\r\n\r\n")

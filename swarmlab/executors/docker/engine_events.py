@@ -22,6 +22,8 @@ _ACTIONS = ("die", "oom", "destroy", "health_status")
 RETRY_SECONDS = 0.5
 #: Pause between two checks that the engine answers. The stream of one that hangs or shuts down stays open.
 PING_SECONDS = 1.0
+#: Through ssh, each check is a login, and firewalls limit their rate.
+SSH_PING_SECONDS = 30.0
 
 
 class ContainerWatch:
@@ -129,7 +131,7 @@ class EngineEvents:
 
     async def _keep_pinging(self) -> None:
         while True:
-            await asyncio.sleep(PING_SECONDS)
+            await asyncio.sleep(SSH_PING_SECONDS if self._engine.uses_ssh else PING_SECONDS)
             await self.ping()
 
     async def ping(self) -> None:

@@ -407,3 +407,14 @@ async def test_no_node_starts_beside_an_engine_that_shuts_down(engine: Container
     closed.rename(tmp_path / "engine.sock")
     await executor.adopt([])
     await executor.close()
+
+
+async def test_a_ping_waits_for_a_login(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "ssh").write_text("#!/bin/sh\nread request\necho HTTP/1.0 200 OK\nwhile read rest; do :; done\n")
+    (tmp_path / "ssh").chmod(0o700)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr("swarmlab.edges.docker.engine.CONNECT_SECONDS", 0)
+    async with AsyncExitStack() as stack:
+        engine = ContainerEngine("ssh://far")
+        stack.push_async_callback(engine.close)
+        await engine.ping()
