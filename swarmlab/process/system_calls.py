@@ -7,6 +7,7 @@ build. They raise `OSError` as Python's own do, and programs that are started la
 import ctypes
 import errno
 import os
+import select
 import sys
 
 #: Numbers of the system calls; they are the same on all architectures that got them with Linux 5.
@@ -21,6 +22,11 @@ def memfd_create(name: str) -> int:
     if not hasattr(_LIBC, "memfd_create"):
         raise OSError(errno.ENOSYS, "the C library lacks memfd_create; wanted: glibc 2.27, musl 1.1.20, or newer")
     return _check_result(_LIBC.memfd_create(os.fsencode(name), _MFD_CLOEXEC))
+
+
+def has_epoll() -> bool:
+    """Return whether the system has what the relay of published ports needs."""
+    return hasattr(select, "epoll")
 
 
 def has_pidfd() -> bool:

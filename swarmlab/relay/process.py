@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import select
 import socket
 import time
 from collections import Counter, deque
@@ -17,6 +16,7 @@ from swarmlab import api
 from swarmlab.metrics.registry import Distribution, MetricsSnapshot
 from swarmlab.process.message_stream import Backoff, MessageStream, keep_running
 from swarmlab.process.owned_process import OwnedProcess, Program
+from swarmlab.process.system_calls import has_epoll
 from swarmlab.relay.control import (
     RelayCommand,
     RelayCredentials,
@@ -32,8 +32,6 @@ from swarmlab.relay.port_holder import PortKey, relay_name
 
 _log = logging.getLogger(__name__)
 
-#: Without it, no relay starts, and each port is reported as not open.
-_HAS_EPOLL = hasattr(select, "epoll")
 #: Pauses before a relay that ended is started again.
 _BACKOFF = Backoff(0.05, 10.0)
 #: Time for a relay to end by itself, and for one that has outlived its daemon to answer.
@@ -127,7 +125,7 @@ class RelayProcess:
 
         `has_proxy`: Docker's proxy is in front of tasks at 127.0.0.1.
         """
-        if not self._tasks and _HAS_EPOLL:
+        if not self._tasks and has_epoll():
             self._settings = replace(self._settings, has_proxy=has_proxy)
             self._listeners.has_processes = not has_proxy
             restarts = keep_running(self._run, _BACKOFF, self._on_failure)
@@ -166,7 +164,7 @@ class RelayProcess:
         self._version = message.version
         if self._is_ready:
             self._listeners.apply(routes.values())
-        elif not _HAS_EPOLL:
+        elif not has_epoll():  # A leader on Linux has accepted the ports.
             self._confirmed, self._failures = self._version, dict.fromkeys(self._routes, api.port_reason("no-relay"))
             self._send_report()
         self._changed.set()

@@ -75,8 +75,9 @@ def test_a_node_returns(system):
                 assert b"swarmlab" in answer.read()
         if system == "macos":
             assert "Tasks are simulated" in greeting
-            run("swarmlab service create --wait --name open --publish 8080:80 alpine sleep 1000")
-            wait_until(lambda: "ports in mode ingress need Linux" in run("swarmlab doctor"), Path("log").read_text, 1)
+            for words in ("create --name open --publish 8080:80 alpine sleep 1", "update --publish-add 8080:80 web"):
+                assert "ports in mode ingress need Linux" in run(f"swarmlab service {words}", fails=True)
+            run("swarmlab service create --name open --publish mode=host,target=80 alpine sleep 1")
 
 
 @pytest.mark.long

@@ -12,6 +12,7 @@ from swarmlab.api.wire import decode
 from swarmlab.edges.grpc.control_plane import ControlPlane
 from swarmlab.edges.grpc.handlers import Answer, Methods
 from swarmlab.manager import controlapi
+from swarmlab.process.system_calls import has_epoll
 from swarmlab.store import Snapshot
 
 SERVICE = DESCRIPTOR.services_by_name["Control"]
@@ -90,7 +91,7 @@ READS: Mapping[str, ReadMethod] = {
 WRITES: Mapping[str, WriteMethod] = {
     "RemoveTask": WriteMethod(lambda c: controlapi.remove_task(c.view, c.request.task_id)),
     "CreateService": WriteMethod(
-        lambda c: controlapi.create_service(c.view, spec(api.ServiceSpec, c.request), c.ids, c.now),
+        lambda c: controlapi.create_service(c.view, _service_spec(c.request), c.ids, c.now),
         controlapi.get_service,
     ),
     "UpdateService": WriteMethod(
@@ -98,7 +99,7 @@ WRITES: Mapping[str, WriteMethod] = {
             c.view,
             c.request.service_id,
             version(c.request, "service"),
-            decode(api.ServiceSpec, c.request.spec) if c.request.HasField("spec") else None,
+            _service_spec(c.request, c.view.service(c.request.service_id)) if c.request.HasField("spec") else None,
             api.Rollback(c.request.rollback),
             c.now,
         ),
@@ -209,6 +210,19 @@ def spec(cls: type[V], request: Any) -> V:
     if not request.HasField("spec"):
         raise api.InvalidSpec(f"spec: none, wanted: a {cls.__name__}")
     return decode(cls, request.spec)
+
+
+def _service_spec(request: Any, stored: api.Service | None = None) -> api.ServiceSpec:
+    """Return the spec of a service. Raises `Unsupported` if it has a new port that this system cannot open."""
+    wanted = spec(api.ServiceSpec, request)
+    present = stored.spec.endpoint.ports if stored is not None and stored.spec.endpoint is not None else ()
+    for port in wanted.endpoint.ports if wanted.endpoint is not None and not has_epoll() else ():
+        if port.publish_mode == api.PublishMode.INGRESS and port not in present:
+            raise api.Unsupported(
+                f"service {wanted.annotations.name}: {api.port_reason('no-relay')}, so publish port "
+                f"{port.target_port} with mode=host or not at all"
+            )
+    return wanted
 
 
 def version(request: Any, word: str) -> int:
