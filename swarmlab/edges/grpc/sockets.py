@@ -11,7 +11,7 @@ from swarmlab.edges.directories import create_directory
 
 #: Longest path in bytes in `sockaddr_un` on Linux, without the final NUL.
 MAX_PATH_BYTES = 107
-#: Name of the socket, beside the control socket.
+#: Name of the Docker API's socket, beside the control socket.
 DOCKER_SOCKET = "docker.sock"
 
 

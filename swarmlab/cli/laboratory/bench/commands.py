@@ -175,7 +175,6 @@ def progress_printer(options: argparse.Namespace) -> Callable[[str], None]:
 def show_result(result: Mapping[str, Any], output: str) -> None:
     """Print a result; add `peak_rss_bytes` of this process if it is missing."""
     found = dict(result)
-    # Linux reports it in KiB.
     found.setdefault("peak_rss_bytes", read_peak_memory())
     if not show_data(found, found, output):
         width = max(map(len, found))
