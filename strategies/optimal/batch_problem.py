@@ -45,7 +45,7 @@ class BatchProblem:
         self._of = [self.groups[row.at] for row in self.rows]
         self._affinity = AffinityModel(groups, self.rows, view)
         room = [
-            np.where(allowed_nodes(row, view, len(self._nodes)), view.capacity_without_affinity(group), 0)
+            np.where(allowed_nodes(row, view, len(self._nodes)), view.node_capacity(group), 0)
             for row, group in zip(self.rows, self._of, strict=True)
         ]
         self._room = np.array(room, np.int64).reshape(len(room), -1)
@@ -69,6 +69,7 @@ class BatchProblem:
             for group, replaced in zip(groups, self._affinity.scores, strict=True)
         ]
         self._load = self._loads() if objective == "load" else []
+        self._domain_limits = [(at, *limit) for at, group in enumerate(groups) for limit in view.domain_limits(group)]
         self._select_places()
         #: Number of variables: one for each row and place with room.
         self.cells = int(np.count_nonzero(self._room[:, self.places])) if len(groups) else 0
@@ -175,7 +176,7 @@ class BatchProblem:
             "need": [[self._needs[row.at].get(kind, 0) for kind in self._kinds] for row in self.rows],
             "free": free.reshape(len(self._kinds), len(self.places)).T.tolist(),
             "limits": [(among, room[self.places].tolist()) for among, room in self._limits()],
-            "rules": list(self._affinity.requests(self.places, self._cells)),
+            "rules": [*self._affinity.requests(self.places, self._cells), *self._limit_rules()],
             "chains": [chain.tolist() for chain in self.chains if len(chain) > 1],
             "goals": goals,
             "start": start,
@@ -207,6 +208,7 @@ class BatchProblem:
         features += [self._free(kind) for kind in self._kinds]
         features += [codes for group in self.groups for codes in spread_branches(group, self._nodes)]
         features += self._affinity.node_features()
+        features += [domains for _, domains, _ in self._domain_limits]
         features += [column for _, total, used in self._load for column in (total, used)]
         table = np.array([feature[usable].astype(np.int64) for feature in features])
         code = np.unique(table, axis=1, return_inverse=True)[1].reshape(-1) if len(usable) else usable
@@ -255,6 +257,13 @@ class BatchProblem:
                 yield among, np.full(self._room.shape[1], min(self._of[at].max_replicas for at in among), np.int64)
         for among in rows_by_port(self._of):
             yield among, np.ones(self._room.shape[1], np.int64)
+
+    def _limit_rules(self) -> Iterator[dict[str, Any]]:
+        """Yield a rule for each domain of each limit of a plugin."""
+        for at, domains, room in self._domain_limits:
+            for code in np.unique(domains[self.places]).tolist():
+                if cells := self._cells(self._rows_of(at), np.flatnonzero(domains[self.places] == code).tolist()):
+                    yield {"kind": "cap", "most": int(room[code]), "bound": cells, "owners": [], "counted": cells}
 
     def _cells(self, among: Sequence[int], columns_: Sequence[int], factor: int = 1) -> list[tuple[int, int, int]]:
         """Return (row, place, factor) of the variables that can be above 0."""

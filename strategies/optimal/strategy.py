@@ -68,6 +68,7 @@ class Optimal(Strategy):
 
     name = "optimal"
     is_stateless = True
+    plans_priorities = True
     # Enough for the default effort on a slow machine.
     deadline_seconds = 30.0
 

@@ -83,7 +83,8 @@ def swarmlab_limit(
 
     A filter refuses single nodes; a limit applies to several nodes together, even if many tasks are placed at once.
     Before the strategy runs, the room of a place is divided among its nodes: those with the fewest tasks of the service
-    get it first. All limits apply. Nodes of a full place are refused with the limit's reason.
+    get it first, or the fullest ones if the strategy packs. All limits apply.
+    Nodes of a full place are refused with the limit's reason.
 
     Do not call the `capacity`, `refusals` or scores of `view`: they call this hook.
     """

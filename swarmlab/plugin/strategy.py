@@ -67,6 +67,8 @@ class Strategy(RenamedMembers):
     #: `place` takes the groups one by one in their order, places all tasks that have room, and does nothing for a job
     #: without room, as the inherited method does. A simulation then omits such groups. Subclasses do not inherit it.
     places_in_order: ClassVar[bool] = False
+    #: `place` gets groups of several priorities together, and serves the higher ones first. Since plugin API 1.1.
+    plans_priorities: ClassVar[bool] = False
     #: Arguments of the constructor, for a new start after an interruption; None: unknown.
     _created_with: Mapping[str, Any] | None = None
 

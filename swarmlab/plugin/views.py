@@ -227,6 +227,14 @@ class ClusterView(RenamedMembers, ABC):
         """
         return self.capacity(group)
 
+    def node_capacity(self, group: Group) -> Ints:
+        """Return `capacity_without_affinity` for a caller that also keeps `domain_limits` itself. Provisional."""
+        return self.capacity_without_affinity(group)
+
+    def domain_limits(self, group: Group) -> tuple[tuple[Ints, Ints], ...]:  # noqa: ARG002
+        """Return `Limit.places` and `Limit.room`, at least 0, of each limit of a plugin. Provisional."""
+        return ()
+
     @abstractmethod
     def violations(self) -> tuple[api.Violation, ...]:
         """Return the active tasks whose node violates a constraint or hard term of their service, by service."""

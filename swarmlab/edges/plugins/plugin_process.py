@@ -505,7 +505,7 @@ def _strategy_class(loader: PluginProcess, spec: str, described: LoadedStrategy)
     keyword = inspect.Parameter.KEYWORD_ONLY
     members = {
         **{name: method(name) for name in described.methods},
-        **{name: getattr(described, name) for name in ("name", "aim", "api", "deadline_seconds")},
+        **{name: getattr(described, name) for name in ("name", "aim", "api", "deadline_seconds", "plans_priorities")},
         "is_stateless": described.is_stateless,
         "places_in_order": described.places_in_order,
         "__doc__": described.summary,

@@ -298,6 +298,7 @@ def _describe_strategy(cls: type[Strategy], origin: str, source: bytes = b"") ->
         deadline_seconds=cls.deadline_seconds,
         is_stateless=is_stateless(cls),
         places_in_order=places_in_order(cls),
+        plans_priorities=bool(cls.plans_priorities),
         parameters=constructor_parameters(cls, origin),
         methods=tuple(name for name in members_of(Strategy) if getattr(cls, name) is not getattr(Strategy, name)),
         origin=origin,

@@ -81,6 +81,7 @@ class LoadedStrategy(api.Value, frozen=True, kw_only=True):
     deadline_seconds: float
     is_stateless: bool = False
     places_in_order: bool = False
+    plans_priorities: bool = False
     #: {parameter of the constructor: default}
     parameters: Mapping[str, bool | int | float | str]
     #: The inherited methods that it overrides.

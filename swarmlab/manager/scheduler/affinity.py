@@ -307,10 +307,13 @@ def _rank(resolved: ResolvedTerm, group: Group, table: BranchNodeTable) -> Ints:
     return rank
 
 
-def cap_per_domain(room: Ints, spare: Ints, codes: Ints | Counts, group: Group, table: BranchNodeTable) -> Ints:
+def cap_per_domain(
+    room: Ints, spare: Ints, codes: Ints | Counts, group: Group, table: BranchNodeTable, *, packs: bool = False
+) -> Ints:
     """Return `room`, limited to the allowance of each domain. A domain that allows the whole group keeps all its room.
 
-    `spare`: allowance of each domain, >= 0. `codes`: domain of each node.
+    `spare`: allowance of each domain, >= 0. `codes`: domain of each node. `packs`: the nodes with the most tasks get
+    the allowance, not those with the fewest.
     """
     room = np.minimum(room, spare[codes])
     if len(spare) == len(room):
@@ -327,7 +330,8 @@ def cap_per_domain(room: Ints, spare: Ints, codes: Ints | Counts, group: Group, 
     # One entry for each task that a node could take, with the tasks of the service that the node has before it.
     node = np.repeat(at, room[at])
     step = np.arange(len(node)) - np.repeat(np.cumsum(room[at]) - room[at], room[at])
-    order = np.lexsort((node, table.tasks[node] - own[node], own[node] + step, codes[node]))
+    keys = (-room[node], -table.tasks[node]) if packs else (table.tasks[node] - own[node], own[node] + step)
+    order = np.lexsort((node, *keys, codes[node]))
     domain = codes[node[order]]
     first = np.searchsorted(domain, domain)
     taken = node[order][np.arange(len(order)) - first < spare[domain]]

@@ -394,7 +394,8 @@ class SchedulerView(ClusterView):
             room = affinity.limit_capacity(room, group, terms, table, preassigned=preassigned)
         for limit in self.limits(group):
             if (limit.room < group.count).any():
-                room = affinity.cap_per_domain(room, np.maximum(limit.room, 0), limit.places, group, table)
+                packs = self._root.host.registry.select(group).strategy.aim == "pack"
+                room = affinity.cap_per_domain(room, np.maximum(limit.room, 0), limit.places, group, table, packs=packs)
         return room
 
     def total_room(self, group: Group) -> int:
@@ -471,8 +472,12 @@ class SchedulerView(ClusterView):
         return cached.limits
 
     def capacity_without_affinity(self, group: Group) -> Ints:
-        if self.limits(group):
-            return self.capacity(group)
+        return self.capacity(group) if self.limits(group) else self.node_capacity(group)
+
+    def domain_limits(self, group: Group) -> tuple[tuple[Ints, Ints], ...]:
+        return tuple((limit.places.astype(np.int64), np.maximum(limit.room, 0)) for limit in self.limits(group))
+
+    def node_capacity(self, group: Group) -> Ints:
         refused = filters.refusals(group, self.table)
         refused += self._filter(group)
         room = self._limit_by_rules(filters.capacity(group, self.table, refused), group, with_spread=False)
@@ -573,9 +578,11 @@ class SchedulerView(ClusterView):
         """Return a node on which the placement, as a whole, puts more tasks than it can take; None if there is none."""
         counts = np.zeros(len(self.table), np.int64)
         counts[placement.nodes] = placement.counts
-        over = np.flatnonzero(counts > self._limit_by_rules(self.capacity_without_affinity(group), group))
-        if len(over):
-            return int(over[0])
+        over = counts > self._limit_by_rules(self.node_capacity(group), group)
+        for places, room in self.domain_limits(group):
+            over |= (counts > 0) & (np.bincount(places, counts, len(room)) > room)[places]
+        if over.any():
+            return int(over.argmax())
         return affinity.find_broken_node(counts, group, self.binding_terms(group), self.table)
 
     def _after_placement(self, placement: Placement) -> "SchedulerView":

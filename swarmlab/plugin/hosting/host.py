@@ -314,7 +314,13 @@ class Host(HookCalls):
         parts: dict[tuple[int, Strategy], list[Group]] = {}
         for group in groups:
             parts.setdefault((-group.priority, self.registry.select(group).strategy), []).append(group)
-        return [(strategy, own) for (_, strategy), own in sorted(parts.items(), key=lambda part: part[0][0])]
+        joined: list[tuple[Strategy, list[Group]]] = []
+        for (_, strategy), own in sorted(parts.items(), key=lambda part: part[0][0]):
+            if joined and joined[-1][0] is strategy and strategy.plans_priorities:
+                joined[-1][1].extend(own)
+            else:
+                joined.append((strategy, own))
+        return joined
 
     def place(
         self, groups: Sequence[Group], view: ClusterView, chosen: Strategy | None = None
