@@ -65,6 +65,8 @@ class ReplayResult(api.Value, frozen=True, kw_only=True):
     #: Number of starts and preemptions of the queue, and number of equal ones.
     job_decisions: int = 0
     same_job_decisions: int = 0
+    #: Version of swarmlab that made the recording; empty if it is unknown.
+    release: str = ""
 
     @property
     def identical(self) -> bool:
@@ -87,7 +89,7 @@ class _ReplayRun:
 
     def __init__(self) -> None:
         self._replayer = FrameReplayer(self._create_hosts, with_observed=False)
-        self._strategy = ""
+        self._strategy = self._release = ""
         self._first: api.Instant | None = None
         self._last = api.Instant(0)
         self._missed = self._unasked = self._moves = self._same_moves = 0
@@ -103,6 +105,7 @@ class _ReplayRun:
             self._first = frame.at if self._first is None else self._first
             self._last = max(self._last, frame.at)
             self._missed += frame.commits if isinstance(frame, Gap) else 0
+            self._release = frame.release if isinstance(frame, SnapshotStart) else self._release
             self._whole = isinstance(frame, RecordingEnd)
             for decision in self._replayer.replay_frame(frame):
                 if isinstance(decision, ReplayedCommit):
@@ -124,6 +127,7 @@ class _ReplayRun:
         same = sum(number for _, _, number in counts.values())
         return ReplayResult(
             strategy=self._strategy,
+            release=self._release,
             seconds=(self._last - (self._first or self._last)) / 1e9,
             placements=self._placed.total(),
             same=same,

@@ -149,10 +149,12 @@ def test_a_replay_with_another_strategy_reports_differences(
     with RecordingFile(forged) as file:
         for frame in frames_of(recording):
             if isinstance(frame, SnapshotStart):
-                frame = replace(frame, cast=replace(frame.cast, strategy="binpack"))
+                frame = replace(frame, cast=replace(frame.cast, strategy="binpack"), release="0.1.0")
             file.write(encode_frame(frame))
     assert main(["replay", str(forged)]) == 1
-    assert "RECORDED" in capsys.readouterr().out
+    shown = capsys.readouterr()
+    assert "RECORDED" in shown.out
+    assert "swarmlab 0.1.0 made the recording" in shown.err
 
 
 def test_no_secret_is_in_it(recording: Path) -> None:

@@ -2,6 +2,7 @@
 
 import argparse
 import time
+from importlib.metadata import version
 from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -130,6 +131,10 @@ def _show(found: "ReplayResult", output: str) -> None:
         moves += f", {found.same_job_decisions} of {found.job_decisions} starts and preemptions"
     print(f"{found.strategy}, {span}: {found.same} of {found.placements} placements{moves} are the same")
     notes = []
+    if found.differences and found.release not in ("", own := version("swarmlab")):
+        notes.append(
+            f"swarmlab {found.release} made the recording, and this is {own}: see the changelog for changed decisions"
+        )
     if found.unasked:
         notes.append(f"{found.unasked} other placements were decided before the recording, or in a gap of it")
     if found.missed:
