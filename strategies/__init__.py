@@ -57,7 +57,6 @@ _MOVED = {
     "room_problem": "optimal.room_problem",
     "room_search": "optimal.room_search",
     "share_prices": "gpu.share_prices",
-    "single_replicas": "rebalance.single_replicas",
     "solver_process": "optimal.solver_process",
     "solver_query": "optimal.solver_query",
     "typical_tasks": "gpu.typical_tasks",

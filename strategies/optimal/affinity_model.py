@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from swarmlab.plugin import ClusterView, Counts, Flags, Group, Ints, ResolvedTerm, ServiceId, format_term
+from swarmlab.plugin import ClusterView, Counts, Flags, Group, Ints, ResolvedTerm, ServiceId
 
 #: (row, place, factor), as in the solver's problem.
 Cells = list[tuple[int, int, int]]
@@ -81,15 +81,9 @@ class AffinityModel:
         self.hard_terms: list[AffinityRule] = []
         #: (rule, weight) of weighted terms.
         self.weighted_terms: list[tuple[AffinityRule, float]] = []
-        #: For each group, the names of the scores that these terms replace.
-        self.scores: list[set[str]] = []
         for at, group in enumerate(groups):
-            names = set()
             for resolved in view.binding_terms(group):
-                if self._add_term(at, group, resolved):
-                    by = f"{resolved.plugin}: {format_term(resolved.term)}"
-                    names.add(by if resolved.owner == group.service else f"{by} (of {resolved.owner})")
-            self.scores.append(names)
+                self._add_term(at, group, resolved)
 
     def node_features(self) -> Iterator[Ints]:
         """Return the columns by which nodes differ for the terms."""
@@ -147,8 +141,8 @@ class AffinityModel:
                 else:
                     yield round(weight * scale), "beside", (term.most or int(rule.own)) - there, bound, counted
 
-    def _add_term(self, at: int, group: Group, resolved: ResolvedTerm) -> bool:
-        """Add the rules of a term for a group. Return whether they replace the term's score."""
+    def _add_term(self, at: int, group: Group, resolved: ResolvedTerm) -> None:
+        """Add the rules of a term for a group."""
         term = resolved.term
         own = resolved.owner == group.service
         if resolved.choices:
@@ -157,16 +151,15 @@ class AffinityModel:
                     self.hard_terms.append(
                         self._create_rule(at, group, choice, self._rows_of_group(at, (resolved, number)))
                     )
-            return term.hard
+            return
         if not term.is_about_tasks:
-            return False
+            return
         if term.hard and (term.avoid or own):
             self.hard_terms.append(self._create_rule(at, group, resolved, self._rows_of_group(at)))
-            return False
+            return
         counted = resolved.aims if own or (term.avoid and term.most) else (resolved.owner,)
         rule = self._create_rule(at, group, resolved, self._rows_of_group(at), counted)
         self.weighted_terms.append((rule if term.avoid and term.most else rule._replace(owners=None), term.weight))
-        return True
 
     def _create_rule(
         self,

@@ -35,8 +35,8 @@ Goal = dict[str, Any]
 class BatchProblem:
     """A batch of groups on one view, as a problem for the solver."""
 
-    def __init__(self, groups: Sequence[Group], view: ClusterView, objective: str, strategy: str) -> None:
-        """`strategy` is the one whose own scores are ignored; those of score plugins count."""
+    def __init__(self, groups: Sequence[Group], view: ClusterView, objective: str, scores: Sequence[Floats]) -> None:
+        """`scores` are those of plugins for each group. Without an objective, only the earlier goals count."""
         self.groups = groups
         self._view = view
         self._nodes = view.nodes
@@ -64,16 +64,13 @@ class BatchProblem:
         }
         self._tasks = self._nodes.tasks.astype(np.int64)
         self._faulty = np.array([self._nodes.failures_of(group) >= FAILURES for group in groups])
-        self._scores = [
-            self._plugin_scores(group, strategy, replaced)
-            for group, replaced in zip(groups, self._affinity.scores, strict=True)
-        ]
+        self._scores = [np.round(each * SCORE).astype(np.int64) for each in scores]
         self._load = self._loads() if objective == "load" else []
         self._domain_limits = [(at, *limit) for at, group in enumerate(groups) for limit in view.domain_limits(group)]
         self._select_places()
         #: Number of variables: one for each row and place with room.
         self.cells = int(np.count_nonzero(self._room[:, self.places])) if len(groups) else 0
-        self.scale = SCORE if self._affinity.weighted_terms or any(scores.any() for scores in self._scores) else 1
+        self.scale = SCORE if objective and (self._affinity.weighted_terms or np.any(self._scores)) else 1
         self._objective = objective
 
     @cached_property
@@ -182,14 +179,6 @@ class BatchProblem:
             "start": start,
         }
 
-    def _plugin_scores(self, group: Group, strategy: str, replaced: set[str]) -> Ints:
-        """Return the scores of plugins, without the scores `replaced`, which the affinity model replaces."""
-        total: Floats = np.zeros(len(self._nodes))
-        for part in self._view.score_parts(group):
-            if part.plugin != strategy and part.plugin not in replaced:
-                total += part.weight * part.values
-        return np.round(total * SCORE).astype(np.int64)
-
     def _loads(self) -> list[tuple[str, Ints, Ints]]:
         """Return (kind, total, thousandths in use) of CPU and memory."""
         nodes, found = self._nodes, []
@@ -288,6 +277,8 @@ class BatchProblem:
         if worse:
             yield create_goal("second choices", least=0, linear=worse)
         yield from self._preferences()
+        if not objective:
+            return
         linear = []
         for at, col, _ in cells:
             score = int(self._scores[self.rows[at].at][self.places[col]])

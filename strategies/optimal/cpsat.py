@@ -7,135 +7,48 @@ other modules can use `value_of` without it.
 
 import itertools
 import math
-import random
-from collections.abc import Iterable, Mapping, Sequence
-from collections.abc import Set as AbstractSet
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 #: Up to this range a square is modelled by its tangents, which are exact at integers; beyond it by a product.
 TANGENTS = 64
-#: Fields of a rule that are lists of cells.
-CELLS = ("bound", "owners", "counted")
-#: For problems that are solved in parts: maximum share of the budget for one part; minimum share that a part counts
-#: for, because building its model takes time too; and the number of parts without improvement that ends the search.
-SHARE, LEAST_SHARE = 0.1, 0.04
-IDLE = 12
 
 
 def solve(problem: Mapping[str, Any]) -> dict[str, Any]:
     """Return the best numbers of tasks that were found. Goals are minimised in order, without harm to earlier ones.
 
     Args:
-        problem: Problem from `BatchProblem.request` or `MoveProblem.request`.
+        problem: Problem from `BatchProblem.request` or `RoomProblem.request`.
 
     Returns:
         {"counts": a row of numbers for each group, or None; "goals": [{"value", "bound", "proven"}]}. "counts" is None
             if no numbers satisfy all constraints, not even the start. Goals after the first unproven one are left out.
     """
-    every = [
-        (group, place)
-        for group, rooms in enumerate(problem["room"])
-        for place, room in enumerate(rooms)
-        if min(room, problem["count"][group]) > 0
-    ]
-    if len(every) <= problem["whole"]:
-        return _CpSatModel(problem, problem["start"], problem["effort"]).answer()
-    return _by_parts(problem, every)
-
-
-def _by_parts(problem: Mapping[str, Any], every: Sequence[tuple[int, int]]) -> dict[str, Any]:
-    """Solve a large problem in parts: a few places at a time, with all other numbers fixed.
-
-    No part makes the numbers worse, so the result is never worse than the start. A part proves nothing about the whole
-    problem; the only bounds are those of the request.
-    """
-    goals = problem["goals"]
-    counts: list[list[int]] = problem["start"]
-    values = [value_of(goal, counts) for goal in goals]
-    at: dict[int, list[tuple[int, int]]] = {}
-    for cell in every:
-        at.setdefault(cell[1], []).append(cell)
-    rng = random.Random(problem["seed"])
-    left: float = problem["effort"]
-    idle = 0
-    while left > 0 and idle < IDLE and not _is_least(goals, values):
-        free: set[tuple[int, int]] = set()
-        for place in _neighbours(sorted(at), counts, rng):
-            if free and len(free) + len(at[place]) > problem["part"]:
-                break
-            free.update(at[place])
-        search = _CpSatModel(problem, counts, min(left, problem["effort"] * SHARE), free)
-        answer = search.answer()
-        left -= max(search.spent, problem["effort"] * LEAST_SHARE)
-        if answer["counts"] is None:
-            return answer
-        found = [value_of(goal, answer["counts"]) for goal in goals]
-        assert found <= values, f"a part made {values} into {found}"
-        idle = 0 if found < values else idle + 1
-        counts, values = answer["counts"], found
-    answers = []
-    for goal, value in zip(goals, values, strict=True):
-        answers.append({"value": value, "bound": goal["least"], "proven": value == goal["least"]})
-        if value != goal["least"]:
-            break
-    return {"counts": counts, "goals": answers}
-
-
-def _is_least(goals: Sequence[Mapping[str, Any]], values: Sequence[int]) -> bool:
-    return all(goal["least"] == value for goal, value in zip(goals, values, strict=True))
-
-
-def _neighbours(places: Sequence[int], counts: Sequence[Sequence[int]], rng: random.Random) -> list[int]:
-    """Return the places in random order; half of the time the fullest and the emptiest alternate."""
-    order = rng.sample(places, len(places))
-    if rng.random() < 0.5:
-        return order
-    order.sort(key=lambda place: sum(row[place] for row in counts))
-    low, high = order[: len(order) // 2], order[len(order) // 2 :][::-1]
-    # Begin anywhere in the first quarter, so that the parts differ.
-    begin = rng.randrange(len(order) // 4 + 1)
-    return [place for pair in itertools.zip_longest(high[begin:], low[begin:]) for place in pair if place is not None]
+    return _CpSatModel(problem).answer()
 
 
 class _CpSatModel:
-    """CP-SAT model of a problem, and the state of its goals.
+    """CP-SAT model of a problem, and the state of its goals."""
 
-    `free` contains the cells to choose, if not all; the others keep their values from `counts`.
-    """
-
-    def __init__(
-        self,
-        problem: Mapping[str, Any],
-        counts: list[list[int]],
-        effort: float,
-        free: AbstractSet[tuple[int, int]] | None = None,
-    ) -> None:
+    def __init__(self, problem: Mapping[str, Any]) -> None:
         from ortools.sat.python import cp_model
 
         self._cp = cp_model
         self._problem = problem
-        self._counts = counts
-        self._left = self._effort = effort
-        self._free = free
+        self._counts: list[list[int]] = problem["start"]
+        self._left: float = problem["effort"]
         self._model: Any = self._cp.CpModel()
-        #: {(group, place): variable for the group's tasks there}; a plain number if it is fixed.
+        #: {(group, place): variable for the group's tasks there}
         self._cells: dict[tuple[int, int], Any] = {}
         #: {(group, place): maximum value}
         self._most: dict[tuple[int, int], int] = {}
         for group, rooms in enumerate(problem["room"]):
             for place, room in enumerate(rooms):
                 most = min(room, problem["count"][group])
-                if most > 0 and free is not None and (group, place) not in free:
-                    self._most[group, place] = self._cells[group, place] = counts[group][place]
-                elif most > 0:
+                if most > 0:
                     self._most[group, place] = most
                     self._cells[group, place] = self._model.new_int_var(0, most, f"x{group}.{place}")
         self._add_rules()
-
-    @property
-    def spent(self) -> float:
-        """Used budget, in deterministic seconds."""
-        return self._effort - self._left
 
     def answer(self) -> dict[str, Any]:
         """Solve one goal after the other, and return the answer."""
@@ -160,33 +73,22 @@ class _CpSatModel:
                 parts = [(problem["need"][group][kind] // unit, (group, place)) for group in groups]
                 parts = [(need, cell) for need, cell in parts if need and cell in cells]
                 free = problem["free"][place][kind] // unit
-                tight = sum(need * self._most[cell] for need, cell in parts) > free
-                if tight and self._chooses(cell for _, cell in parts):
+                if sum(need * self._most[cell] for need, cell in parts) > free:
                     model.add(sum(need * cells[cell] for need, cell in parts) <= free)
-        for leaving, coming in problem.get("even", ()):
-            model.add(self._in_all(leaving) == self._in_all(coming))
         for among, rooms in problem["limits"]:
             for place, room in enumerate(rooms):
                 there = [cells[group, place] for group in among if (group, place) in cells]
-                if len(there) > 1 and self._chooses((group, place) for group in among):
+                if len(there) > 1:
                     model.add(sum(there) <= room)
         for rule in problem.get("rules", ()):
             if rule["kind"] == "near":
                 self._near(rule)
-            elif self._chooses((group, place) for name in CELLS for group, place, _ in rule[name]):
+            else:
                 self._cap(rule)
-        # Equal places are interchangeable: order them by their number of tasks. Does not apply if some cells are fixed.
-        for chain in problem.get("chains", ()) if self._free is None else ():
+        # Equal places are interchangeable: order them by their number of tasks.
+        for chain in problem.get("chains", ()):
             for first, second in itertools.pairwise(chain):
                 model.add(self._on(first) >= self._on(second))
-
-    def _in_all(self, group: int) -> Any:
-        places = range(len(self._problem["free"]))
-        return sum(self._cells[group, place] for place in places if (group, place) in self._cells)
-
-    def _chooses(self, cells: Iterable[tuple[int, int]]) -> bool:
-        """Return whether any of the cells is variable."""
-        return self._free is None or not self._free.isdisjoint(cells)
 
     def _sum(self, cells: Sequence[tuple[int, int, int]]) -> Any:
         return sum(self._cells[group, place] for group, place, _ in cells)
@@ -240,8 +142,7 @@ class _CpSatModel:
         expression = self._expression(goal)
         self._model.minimize(expression)
         self._model.clear_hints()
-        chosen = {at: cell for at, cell in self._cells.items() if self._chooses([at])}
-        for (group, place), cell in chosen.items():
+        for (group, place), cell in self._cells.items():
             self._model.add_hint(cell, self._counts[group][place])
         solver = self._cp.CpSolver()
         solver.parameters.num_workers = 1
@@ -252,7 +153,7 @@ class _CpSatModel:
         self._left -= solver.response_proto.deterministic_time
         if status in (self._cp.OPTIMAL, self._cp.FEASIBLE):
             counts = [list(row) for row in self._counts]
-            for (group, place), cell in chosen.items():
+            for (group, place), cell in self._cells.items():
                 counts[group][place] = solver.value(cell)
             found = value_of(goal, counts)
             proven = status == self._cp.OPTIMAL
@@ -277,8 +178,6 @@ class _CpSatModel:
         self, kind: str, number: int, bound: Sequence[tuple[int, int, int]], counted: Sequence[tuple[int, int, int]]
     ) -> Any:
         """Return a variable with the lower bound `cost_of`, which it equals in a minimum."""
-        if not self._chooses((group, place) for group, place, _ in (*bound, *counted)):
-            return cost_of(kind, number, self._reach(bound), self._reach(counted))
         most = max(self._reach(bound), self._reach(counted) - number, 0)
         cost = self._model.new_int_var(0, most, "cost")
         if kind == "over":
@@ -292,8 +191,6 @@ class _CpSatModel:
 
     def _square(self, base: int, terms: Sequence[tuple[int, int, int]]) -> Any:
         """Return a variable with the lower bound (base + sum of factor x tasks)^2, which it equals in a minimum."""
-        if not self._chooses((group, place) for group, place, _ in terms):
-            return (base + sum(factor * self._most[group, place] for group, place, factor in terms)) ** 2
         reach = [factor * self._most[group, place] for group, place, factor in terms]
         least, most = base + sum(each for each in reach if each < 0), base + sum(each for each in reach if each > 0)
         total = base + sum(factor * self._cells[group, place] for group, place, factor in terms)
@@ -311,8 +208,6 @@ class _CpSatModel:
     def _used(self, place: int) -> Any:
         """Return whether any task is on the place."""
         there = [(group, place) for group in range(len(self._problem["count"])) if (group, place) in self._cells]
-        if not self._chooses(there):
-            return int(any(self._cells[cell] for cell in there))
         used = self._model.new_bool_var("used")
         for cell in there:
             self._model.add(self._cells[cell] <= self._most[cell] * used)

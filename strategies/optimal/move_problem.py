@@ -1,254 +1,187 @@
-"""Moves of running tasks as a problem for CP-SAT: how many tasks leave, and how many enter, each node.
+"""Moves of running tasks as a problem for the search: the batch of all these tasks, on the cluster without them."""
 
-It minimises the sum of: tasks^2 over the nodes; (tasks of the service)^2 over the services in play and the nodes, and
-over the branches of their spread preferences; and `price` for each move. All moves fit at the same time, while every
-old task still runs. So they can run in any order, and none waits for another.
-"""
-
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator
 from functools import partial
-from typing import Any, NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 
 from swarmlab.plugin import (
     ClusterView,
-    Duration,
+    Counts,
     Group,
-    Ints,
+    LocalSearch,
+    LocalSearchState,
     Move,
     Moves,
     Placement,
-    Proof,
-    ServiceView,
-    TaskView,
+    Plan,
+    SearchProblem,
     Trigger,
 )
 
-from ..rebalance.leveling import ServiceTasks, spread_branches
-from ..rebalance.node_load import free_resources
-from ..score_columns import resource_columns
-from .batch_problem import rows_by_port
-from .cpsat import create_goal
-
-#: Prices are integers in thousandths of a unit of unevenness.
-UNIT = 1000
-NEVER = Duration(0)
+from ..rebalance.level_counts import balancing_steps, count_levelling_moves
+from ..rebalance.leveling import ServiceTasks, capacity_for, keep_in_domains
+from .model_gaps import CHANGING_SCORES
+from .objectives import COST, SearchGoals, read_scores
+from .search_phases import PausedSearch, lower_cost
+from .solver_query import CHANGED, to_proof
 
 
-class MovableService(NamedTuple):
-    """A service whose tasks may be moved."""
-
-    service: ServiceView
-    group: Group
-    #: {index of a node: tasks that may leave it, the newest first}
-    movable: Mapping[int, Sequence[TaskView]]
-    #: Number of further tasks that each node accepts.
-    room: Ints
+def find_running_groups(view: ClusterView) -> list[Group]:
+    """Return the tasks of each replicated service as a group."""
+    services = (each.id for each in view.services.values() if each.mode == "replicated")
+    return [view.group_of(each, count) for each in services if (count := int(view.nodes.tasks_of(each).sum()))]
 
 
 class MoveProblem:
-    """The services in play on one view, and the value of their moves."""
+    """The running groups of one view, and a search for their moves.
 
-    def __init__(self, view: ClusterView, trigger: Trigger, price: float) -> None:
-        self._view = view
-        self._price = round(price * UNIT)
-        self.candidates = tuple(_movable_services(view, trigger))
-        used = np.zeros(len(view.nodes), np.bool_)
-        for candidate in self.candidates:
-            used |= candidate.room > 0
-            used[list(candidate.movable)] = True
-        self._places: Ints = np.flatnonzero(used)
-        #: Two rows for each service: tasks that leave, and tasks that enter.
-        self._room: list[list[int]] = []
-        for candidate in self.candidates:
-            leaving = [len(candidate.movable.get(place, ())) for place in self._places.tolist()]
-            self._room += [leaving, candidate.room[self._places].tolist()]
+    With `is_cautious`, tasks go only where they fit now, and those that others depend on stay. That is for rules which
+    the search has no model of. See `SearchGoals` and `LocalSearch` for the other arguments.
+    """
 
-    @property
-    def cells(self) -> int:
-        """Number of variables."""
-        return sum(bool(room) for row in self._room for room in row)
+    def __init__(
+        self,
+        groups: list[Group],
+        view: ClusterView,
+        trigger: Trigger,
+        objective: str,
+        price: float,
+        *,
+        levels_first: bool,
+        is_cautious: bool,
+    ) -> None:
+        self._groups, self._view, self._objective, self._price = groups, view, objective, price
+        home = self._home = np.array([view.nodes.tasks_of(group.service) for group in groups], np.int32).T
+        empty = view.after(self._to_plan(-home))
+        problem = self._problem = SearchProblem.of(groups, empty)
+        problem.groups = [replace(group, priority=0, preferences=view.spread_preferences(group)) for group in groups]
+        problem.home, problem.price = home, price
+        problem.free = np.maximum(problem.free, np.einsum("rg,ng->rn", problem.need, home))
+        #: What the search leaves out.
+        self._gaps = ["rules of plugins or pods"] * is_cautious
+        self._tasks, self._floor = list[ServiceTasks](), home.copy()
+        for at, group in enumerate(groups):
+            self._read_movable(at, trigger)
+            if is_cautious or view.pod_preferences(group) is not None:
+                self._keep_present_room(at)
+        problem.limit = np.maximum(problem.limit * ~view.nodes.on_hold[:, None], home)
+        scores = [read_scores(group, empty, "") for group in groups]
+        for at, group in enumerate(groups):
+            if (scores[at] != read_scores(group, view, "")).any():
+                scores[at] = np.zeros(len(home))
+                self._gaps.append(CHANGING_SCORES)
+        self._gaps += ["ranked choices, and affinity within a service"] * bool(problem.frozen.any())
+        self._goals = SearchGoals(problem, empty, objective, scores, levels_first=levels_first)
+        #: Equal for views on which a search can go on.
+        self.key = (
+            groups,
+            [(node.id, node.labels) for node in view.nodes],
+            *(each.tobytes() for each in (home, self._floor, problem.limit, problem.free)),
+        )
 
-    def request(self, start: Moves) -> dict[str, Any]:
-        """Return the problem for `cpsat.solve`. The search begins with the moves of `start` if they fit at once."""
-        counts = [sum(row) for row in self._room[::2] for _ in range(2)]
-        nodes = self._view.nodes
-        # A task that leaves frees no room before the others have arrived.
-        needs: list[dict[str, int]] = []
-        for candidate in self.candidates:
-            needs += [{}, {kind: need for kind, _, _, need in resource_columns(candidate.group, nodes) if need > 0}]
-        kinds = sorted({kind for own in needs for kind in own})
-        free = [np.maximum(free_resources(nodes, kind)[self._places], 0) for kind in kinds]
-        return {
-            "count": counts,
-            "totals": [([row], count) for row, count in enumerate(counts)],
-            "even": [(row, row + 1) for row in range(0, len(counts), 2)],
-            "room": self._room,
-            "need": [[own.get(kind, 0) for kind in kinds] for own in needs],
-            "free": np.array(free, np.int64).reshape(len(kinds), len(self._places)).T.tolist(),
-            "limits": [
-                ([2 * number + 1 for number in among], [1] * len(self._places))
-                for among in rows_by_port([candidate.group for candidate in self.candidates])
-            ],
-            "goals": [self.goal],
-            "start": self._start(start),
-        }
+    def _read_movable(self, at: int, trigger: Trigger) -> None:
+        view, rules = self._view, self._view.move_rules
+        service = view.services[self._groups[at].service]
+        self._tasks.append(tasks := ServiceTasks(service, view, partial(rules.task_exclusion, service=service)))
+        if not (rules.check_service(service, trigger) or tasks.pending or tasks.doubled):
+            for node in np.flatnonzero(view.nodes.ready & (self._home[:, at] > 0)).tolist():
+                self._floor[node, at] -= len(tasks.movable(view.nodes.ids[node]))
 
-    @property
-    def goal(self) -> dict[str, Any]:
-        """Goal: unevenness plus price, in thousandths."""
-        nodes, places = self._view.nodes, self._places.tolist()
-        squares: list[Any] = []
-        constant = 0
+    def _keep_present_room(self, at: int) -> None:
+        view, group, problem = self._view, self._groups[at], self._problem
+        domains = view.move_domains(group)
+        problem.limit[:, at] = self._home[:, at] + capacity_for(view, group, domains)
+        problem.rules += keep_in_domains(at, domains, self._home[:, at])
+        problem.frozen[at] |= group.service in view.depended_services
+        self._gaps.append("rules of plugins or pods")
 
-        def add(base: Ints, rows: Sequence[int], inside: Sequence[Sequence[int]]) -> None:
-            for number, cols in zip(base.tolist(), inside, strict=True):
-                terms = [(row, col, 1 if row % 2 else -1) for row in rows for col in cols if self._room[row][col]]
-                squares.append((UNIT, int(number), terms))
+    def begin(self, levelling: Moves, steps: float, seed: int) -> PausedSearch:
+        """Return a search that begins with the better of no moves and `levelling`."""
+        counts = self._home
+        if levelling.moves:
+            after = self._view.after(levelling).nodes
+            counts = np.array([after.tasks_of(group.service) for group in self._groups], np.int32).T
+            counts = counts if ((counts >= self._floor) & (counts <= self._problem.limit)).all() else self._home
+        search = min(
+            (LocalSearch(self._problem, each, steps, seed) for each in (self._home, counts)),
+            key=lambda each: each.values,
+        )
+        search.state.floor[:, :-1] = np.maximum(search.state.floor[:, :-1], self._floor)
+        return PausedSearch(search, lower_cost(search, self._objective))
 
-        each = [[col] for col in range(len(places))]
-        tasks = nodes.tasks.astype(np.int64)
-        add(tasks[self._places], range(len(self._room)), each)
-        outside = np.ones(len(nodes), np.bool_)
-        outside[self._places] = False
-        constant += int((tasks[outside] ** 2).sum())
-        for number, candidate in enumerate(self.candidates):
-            own = nodes.tasks_of(candidate.service.id).astype(np.int64)
-            rows = (2 * number, 2 * number + 1)
-            add(own[self._places], rows, each)
-            constant += int((own[outside] ** 2).sum())
-            for codes in spread_branches(candidate.group, nodes):
-                held = np.bincount(codes, own).astype(np.int64)
-                add(held, rows, [np.flatnonzero(codes[self._places] == code).tolist() for code in range(len(held))])
-        linear = [
-            (row, col, self._price)
-            for row in range(1, len(self._room), 2)
-            for col, room in enumerate(self._room[row])
-            if room
-        ]
-        return create_goal("unevenness and moves", constant=UNIT * constant, linear=linear, squares=squares)
+    def _to_plan(self, counts: Counts) -> Plan:
+        pairs = zip(self._groups, counts.T, strict=True)
+        return Plan(tuple(Placement.of(group.id, column) for group, column in pairs if column.any()))
 
-    def worth(self, moves: Moves) -> int:
-        """Return the unevenness after the moves plus their price, in thousandths; for moves of any services."""
-        return UNIT * self.unevenness(moves) + self._price * len(moves.moves)
+    def fits(self, counts: Counts, moves: Moves) -> bool:
+        """Return whether the host accepts the result of the moves."""
+        view = self._view
+        branch = view.after(self._to_plan(np.minimum(counts - self._home, 0)))
+        waiting = self._to_plan(np.maximum(counts - self._home, 0)).placements
+        while waiting:  # Tasks that must be with others fit only after these.
+            left = []
+            for placement in waiting:
+                if branch.why_infeasible(Plan((placement,))):
+                    left.append(placement)
+                else:
+                    branch = branch.after(placement)
+            if len(left) == len(waiting):
+                return False
+            waiting = tuple(left)
+        return {each.task_id for each in view.after(moves).violations()} <= {each.task_id for each in view.violations()}
 
-    def unevenness(self, moves: Moves) -> int:
-        """Return the unevenness after the moves."""
-        after = self._view.after(moves) if moves.moves else self._view
-        total = int((after.nodes.tasks.astype(np.int64) ** 2).sum())
-        for candidate in self.candidates:
-            own = after.nodes.tasks_of(candidate.service.id).astype(np.int64)
-            total += int((own**2).sum())
-            total += sum(
-                int((np.bincount(codes, own) ** 2).sum())
-                for codes in spread_branches(candidate.group, self._view.nodes)
-            )
-        return total
-
-    def moves_of(self, counts: Sequence[Sequence[int]]) -> Moves:
-        """Return the moves of an answer. The newest tasks leave a node; moves without room are left out."""
-        view, nodes = self._view, self._view.nodes
-        names, ids = nodes.hostnames, nodes.ids
-        branch = view
-        made: list[Move] = []
-        tasks = nodes.tasks.astype(np.int64)
-        whole = max(1, self.unevenness(Moves()))
-        for number, candidate in enumerate(self.candidates):
-            have = nodes.tasks_of(candidate.service.id).astype(np.int64)
-            # A task that enters and one that leaves the same node cancel out.
-            change = np.zeros(len(nodes), np.int64)
-            change[self._places] = np.array(counts[2 * number + 1]) - np.array(counts[2 * number])
-            sources = [
-                (task, at) for at in candidate.movable for task in candidate.movable[at][: max(0, -int(change[at]))]
-            ]
-            sources.sort(key=lambda pair: (-int(have[pair[1]]), pair[1]))
-            targets = np.repeat(np.arange(len(nodes)), np.maximum(change, 0)).tolist()
-            targets.sort(key=lambda at: (int(have[at]), at))
-            for (task, source), target in zip(sources, targets, strict=True):
-                if branch.capacity(candidate.group)[target] <= 0:
-                    continue
-                branch = branch.after(Placement(candidate.group.id, np.array([target]), np.array([1])))
-                held, there = int(have[source]), int(have[target])
-                reason = f"{names[source]} has {held} of {candidate.service.name}, {names[target]} has {there}"
-                gain = 2 * (held - there + int(tasks[source] - tasks[target]) - 2)
-                made.append(Move(task.id, ids[target], reason, max(gain, 0) / whole, self._price / UNIT / whole))
-                for column in (have, tasks):
-                    column[source] -= 1
-                    column[target] += 1
-        return Moves(moves=tuple(made))
-
-    def with_account(
-        self, moves: Moves, start: int, bound: int | None, *, proven: bool, why: str, again: Duration = NEVER
-    ) -> Moves:
-        """Return the moves with their values and proof.
-
-        `start` is the value without moves, `bound` a proven lower bound.
-        """
-        value = self.worth(moves)
-        if bound is not None and value < bound:
-            bound, why = None, "its moves make room for each other, of which nothing is proven"
-        done = proven and bound == value
+    def to_moves(self, counts: Counts, why: str) -> Moves:
+        """Return the moves that lead to `counts`, with their values. `why` is empty if they are proven best."""
+        state = LocalSearchState(self._problem, self._home)
+        before = self._read_values(state)
+        moves = tuple(self._make_moves(state, counts, abs(before[-1]) or 1.0))
+        after = self._read_values(state)
+        if moves and after >= before:  # The costs have changed during the search.
+            return self.to_moves(self._home, CHANGED)
+        why = f"the search leaves out {'; '.join(dict.fromkeys(self._gaps))}" if self._gaps else why
+        names = [self._goals.names[tier] for tier in state.tiers[:-2]]
+        names.append("cost and moves" if self._objective == COST else "unevenness and moves")
+        proof = to_proof(names, before, after, [] if why else after, why)
+        # The imbalance is the objective, unless an earlier goal was improved at its expense. It is never negative.
+        ends = before[-1], after[-1] - self._price * len(moves)
+        ends = ends if ends[1] <= ends[0] else (proof.start, proof.value)
         return Moves(
-            moves=moves.moves,
-            kept=moves.kept,
-            imbalance_before=float(self.unevenness(Moves())),
-            imbalance_after=float(self.unevenness(moves)),
-            bound=self._fewest(moves),
-            proof=Proof(
-                goal=self.goal["name"],
-                value=value / UNIT,
-                start=start / UNIT,
-                bound=None if bound is None else bound / UNIT,
-                outcome="optimal" if done else "better" if value < start else "greedy",
-                why="" if done else why,
+            moves=moves,
+            imbalance_before=round(ends[0] - min(0.0, *ends), 6),
+            imbalance_after=round(ends[1] - min(0.0, *ends), 6),
+            bound=sum(
+                count_levelling_moves(*pair)
+                for pair in zip(
+                    self._home.T[:, self._view.nodes.ready], counts.T[:, self._view.nodes.ready], strict=True
+                )
             ),
-            again=again,
+            proof=proof,
         )
 
-    def _fewest(self, moves: Moves) -> int:
-        """Return the minimum number of moves that has the same result."""
-        after = self._view.after(moves) if moves.moves else self._view
-        return sum(
-            int(np.maximum(self._view.nodes.tasks_of(one.service.id) - after.nodes.tasks_of(one.service.id), 0).sum())
-            for one in self.candidates
-        )
+    @staticmethod
+    def _read_values(state: LocalSearchState) -> list[float]:
+        values: list[float] = state.measure()[0, 1:-1].tolist()
+        return values
 
-    def _start(self, moves: Moves) -> list[list[int]]:
-        """Return the variables of the moves; all 0 if one of the moves is not possible in the model."""
-        at = {place: col for col, place in enumerate(self._places.tolist())}
-        row_of = {
-            task.id: 2 * number
-            for number, candidate in enumerate(self.candidates)
-            for tasks in candidate.movable.values()
-            for task in tasks
-        }
-        counts = [[0] * len(at) for _ in self._room]
-        for move in moves.moves:
-            task, target = self._view.task(move.task), self._view.nodes.index(move.to)
-            source = None if task is None else self._view.nodes.index(task.node_id)
-            row = row_of.get(move.task)
-            if row is None or source not in at or target not in at:
-                return [[0] * len(at) for _ in self._room]
-            counts[row][at[source]] += 1
-            counts[row + 1][at[target]] += 1
-        fits = (np.array(counts) <= np.array(self._room)).all()
-        return counts if fits else [[0] * len(at) for _ in self._room]
-
-
-def _movable_services(view: ClusterView, trigger: Trigger) -> Iterator[MovableService]:
-    """Return the services whose tasks may be moved now."""
-    nodes, rules = view.nodes, view.move_rules
-    for service in view.services.values():
-        if rules.check_service(service, trigger):
-            continue
-        tasks = ServiceTasks(service, view, partial(rules.task_exclusion, service=service))
-        if tasks.pending or tasks.doubled:
-            continue  # A task is being replaced, or has no node yet.
-        own = nodes.tasks_of(service.id)
-        places = np.flatnonzero(nodes.ready & (own > 0)).tolist()
-        movable = {at: found for at in places if (found := tasks.movable(nodes.ids[at]))}
-        if movable:
-            group = view.group_of(service.id, int(own.sum()))
-            room = np.where(nodes.ready & ~nodes.on_hold, view.capacity(group), 0).astype(np.int64)
-            yield MovableService(service, group, movable, room)
+    def _make_moves(self, state: LocalSearchState, counts: Counts, whole: float) -> Iterator[Move]:
+        """Yield the moves, and make them in `state`. The newest tasks leave a node."""
+        names, ids = self._view.nodes.hostnames, self._view.nodes.ids
+        for at in np.flatnonzero((counts != self._home).any(axis=0)).tolist():
+            group, home, now = self._groups[at], self._home[:, at].astype(np.int64), state.counts[:, at]
+            domains = self._view.move_domains(group) * len(ids) + self._view.ranks(group)
+            for domain in np.unique(domains[home > counts[:, at]]):
+                for source, target in balancing_steps(home, np.where(domains == domain, counts[:, at], home)):
+                    task = self._tasks[at].movable(ids[source])[home[source] - now[source]]
+                    reason = (
+                        f"{names[source]} has {now[source]} of {group.service_name}, {names[target]} has {now[target]}"
+                    )
+                    gain = self._price - state.move(at, source, target)
+                    if self._objective == COST:
+                        reason = (
+                            f"it lowers the cost by {gain:.3g}"
+                            if gain > 0
+                            else "it lowers the cost together with other moves"
+                        )
+                    yield Move(task.id, ids[target], reason, round(max(gain, 0.0), 9) / whole, self._price / whole)

@@ -1,56 +1,57 @@
 """Strategy `optimal-moves`: also moves running tasks if the gain is worth the price."""
 
-from collections.abc import Sequence
+import math
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from swarmlab.plugin import ClusterView, Duration, Move, Moves, PluginError, Trigger
+from swarmlab.plugin import (
+    MILLISECOND,
+    MINUTE,
+    NOT_SEARCHED,
+    ClusterView,
+    Duration,
+    Instant,
+    Moves,
+    PluginError,
+    Proof,
+    Trigger,
+)
 
 from ..rebalance.strategy import Rebalance
-from .move_problem import MoveProblem
-from .solver_query import RAN_OUT
-from .strategy import Optimal
+from .move_problem import MoveProblem, find_running_groups
+from .objectives import BALANCE, COST
+from .search_phases import MOST_PAIRS, PausedSearch, count_steps
+from .strategy import NO_GAIN, Optimal
+
+#: Steps of the search for each plan of a live cluster, and the time until the next plan.
+SLICE, AGAIN = 200, Duration(50 * MILLISECOND)
+#: So long a result is kept, so that a plan that was shown can be applied. Plugins may give other costs later.
+KEPT = MINUTE
+#: Least gain in (tasks of the service)^2 of a move that makes a service more level.
+LEVELLING_GAIN = 2
 
 
-class _SearchResult(NamedTuple):
-    """Result of one search for moves."""
-
-    problem: MoveProblem
-    moves: Moves
-    #: Value without moves.
-    none: int
-    #: Proven lower bound for moves that all fit at once.
-    bound: int | None = None
-    proven: bool = False
-    #: Why it is not proven.
-    why: str = ""
-    #: Whether to skip further searches.
-    final: bool = False
-    #: Time after which to call the strategy again.
-    again: Duration = Duration(0)
+class _LiveSearch(NamedTuple):
+    key: object
+    run: PausedSearch
+    since: Instant
 
 
 class OptimalMoves(Optimal):
-    """Places tasks as `optimal` does, and moves running tasks with OR-Tools CP-SAT if the gain is worth the price.
+    """Places tasks as `optimal` does, and moves running tasks if the gain is worth the price.
 
-    It minimises the sum of: tasks^2 over the nodes; (tasks of the service)^2 over the services and nodes, and over the
-    branches of their spread preferences; and `price` x moves. While `rebalance` levels each service separately with the
-    fewest moves, this strategy considers all services together, and omits moves that are not worth their price. Its
-    triggers, service labels and conditions for moves are those of `rebalance`.
-
-    The search begins with the better of no moves and the plan of `rebalance`, and is never worse by this measure. All
-    moves of one search fit at once, while every old task still runs. Further searches find the moves that have room
-    after them, until there is nothing to gain. So a second run moves nothing. The plan contains its value, and a lower
-    bound for all moves that fit at once.
+    Placing and moving have the same goals. The objective is the cost from plugins with `swarmlab_cost`. Without one, it
+    is `spread` of `optimal`, but tasks count by their sizes. Scores and weighted terms are added to it, and `price` for
+    each move. Triggers, service labels and conditions for moves are those of `rebalance`.
 
     Args:
-        effort: Budget of a batch or a plan, in deterministic seconds: each is about three seconds of a processor.
-        cells: Maximum number of variables; above 400 the search works in parts.
+        effort: Budget of a batch or a plan, as for `optimal`.
+        cells: Maximum number of variables of a batch for the solver.
         seed: Seed of the search.
-        wait: Maximum time in seconds that new tasks, and moves, of a live cluster wait for the solver; 0: do not wait.
-        price: Price of a move. If a node has two more tasks of a service than another one, a move gains 2, and as much
-            again if the nodes differ as much in all their tasks.
+        wait: Maximum time in seconds that new tasks, and moves, of a live cluster wait for the search; 0: do not wait.
+        price: Price of a move. Levelling a service gains at least 2. So below 2, services without costs, scores and
+            weighted terms are levelled first, whatever the loads of the nodes are.
     """
 
     name = "optimal-moves"
@@ -58,66 +59,60 @@ class OptimalMoves(Optimal):
     def __init__(
         self, effort: float = 0.1, cells: int = 2000, seed: int = 0, wait: float = 1.0, price: float = 1.0
     ) -> None:
-        if not price > 0:
+        if not 0 < price < math.inf:
             raise PluginError(self.name, "", f"price is {price:g}, wanted more than 0")
         super().__init__(effort=effort, cells=cells, seed=seed, wait=wait)
-        self._price = price
-        self._rebalance = Rebalance()
+        self._price, self._objective, self._levels_first = price, BALANCE, price < LEVELLING_GAIN
+        self._levelling = Rebalance(overall=0.0)
+        #: {whether it is cautious: the latest search of a live cluster}
+        self._live: dict[bool, _LiveSearch] = {}
+
+    def formula(self) -> str:
+        return f"{super().formula()} + {self._price:g} x moves"
 
     def rebalance(self, view: ClusterView, trigger: Trigger) -> Moves:
         """Return the moves that end violations, as `rebalance` does; without violations, the moves worth their price.
 
-        The result is never worse than the plan of `rebalance` by the same measure. In a live cluster it is that plan
-        while the solver works, with `again` set.
+        In a live cluster, each call continues the search, and sets `again` until it ends or `wait` is over.
         """
-        repairs = self._rebalance.rebalance(view, replace(trigger, kind="repair"))
-        if repairs.moves or trigger.kind == "repair":
+        repairs = self._levelling.rebalance(view, replace(trigger, kind="repair"))
+        if repairs.moves or trigger.kind == "repair" or not (groups := find_running_groups(view)):
             return repairs
-        result = further = self._search_moves(view, trigger)
-        moves = result.moves
-        while further.moves.moves and not further.final:
-            # Moved tasks make room. Without another search, the next run would find moves that this one did not.
-            branch = view.after(moves)
-            branch.move_rules = view.move_rules
-            further = self._search_moves(branch, trigger)
-            moves = replace(moves, moves=merge_plans(view, moves.moves, further.moves.moves))
-        return result.problem.with_account(
-            moves, result.none, result.bound, proven=result.proven, why=result.why, again=further.again
-        )
+        objective = self._choose_objective(view)
+        levelling = repairs if objective == COST else self._levelling.rebalance(view, trigger)
+        why = f"there are more than {MOST_PAIRS} pairs of a service and a node"
+        for is_cautious in (False, True) if len(groups) * len(view.nodes) <= MOST_PAIRS else ():
+            problem = MoveProblem(
+                groups, view, trigger, objective, self._price, levels_first=self._levels_first, is_cautious=is_cautious
+            )
+            # Even with little effort a descent must end, or the next plan would go on with it.
+            tasks = sum(group.count for group in groups)
+            run, again = (
+                problem.begin(levelling, count_steps(self._effort, tasks) + 100 + 5 * tasks, self._seed),
+                Duration(0),
+            )
+            if view.real_time:
+                run, again = self._continue(_LiveSearch(problem.key, run, view.now), is_cautious)
+            else:
+                run.advance()
+            counts = run.search.best
+            moves = problem.to_moves(
+                counts, "" if run.is_proven else NO_GAIN if run.is_done else "the search has not ended"
+            )
+            if not moves.moves or problem.fits(counts, moves):
+                return replace(moves, kept=levelling.kept, again=again)
+            why = "better moves would break a rule that the search has no model of"
+        return replace(levelling, proof=Proof(goal=NOT_SEARCHED, value=0, start=0, outcome="greedy", why=why))
 
-    def _search_moves(self, view: ClusterView, trigger: Trigger) -> _SearchResult:
-        """Return the moves that are worth their price and have room now."""
-        problem = MoveProblem(view, trigger, self._price)
-        none = problem.worth(Moves())
-        plain = self._rebalance.rebalance(view, trigger)
-        start = min((Moves(kept=plain.kept), plain), key=problem.worth)
-        initial = _SearchResult(problem, start, none)
-        if not problem.cells:
-            return initial._replace(why="there is nothing to choose", final=True)
-        if problem.cells > self._cells:
-            why = f"there are {problem.cells} numbers to choose, more than cells={self._cells}"
-            return initial._replace(why=why, final=True)
-        request = problem.request(start)
-        answer = self._solver.answer(request, view)
-        if answer is None:
-            again = self._solver.retry_after(view.now)
-            return initial._replace(why="the solver is still at work", final=True, again=again)
-        if answer["counts"] is None:
-            return initial._replace(why="it breaks a rule of the model")
-        [goal] = answer["goals"]
-        found = problem.moves_of(answer["counts"])
-        best = replace(found, kept=plain.kept) if problem.worth(found) <= problem.worth(start) else start
-        return initial._replace(moves=best, bound=goal["bound"], proven=goal["proven"], why=RAN_OUT)
-
-
-def merge_plans(view: ClusterView, first: Sequence[Move], further: Sequence[Move]) -> tuple[Move, ...]:
-    """Return both plans as one: `further` begins where `first` ends.
-
-    A task that would move twice moves directly to its last node, or stays if that is where it is.
-    """
-    last = {move.task: move for move in first}
-    for move in further:
-        before = last.pop(move.task, None)  # Removed first, to take the position of the later move.
-        last[move.task] = move if before is None else replace(move, gain=before.gain + move.gain)
-    nodes = {task: found.node_id for task in last if (found := view.task(task)) is not None}
-    return tuple(move for move in last.values() if nodes[move.task] != move.to)
+    def _continue(self, new: _LiveSearch, is_cautious: bool) -> tuple[PausedSearch, Duration]:
+        """Advance the search for this problem a little. Return it, and when to continue."""
+        live = self._live.get(is_cautious)
+        if live is None or live.key != new.key or new.since - live.since > self._wait + KEPT:
+            # Changes of the cluster must not put the moves off for ever.
+            is_waiting = live is not None and not live.run.is_done and new.since - live.since < 2 * self._wait
+            live = self._live[is_cautious] = new._replace(since=live.since) if live and is_waiting else new
+            live.run.advance(SLICE)
+        elif new.since - live.since < self._wait:
+            live.run.advance(SLICE)
+        live.run.keep_if_complete()
+        return live.run, AGAIN if not live.run.is_done and new.since - live.since < self._wait else Duration(0)

@@ -16,9 +16,6 @@ from typing import Any
 
 from swarmlab.plugin import MILLISECOND, ClusterView, Duration, FunctionProcess, Instant, PluginError
 
-#: Problems with more variables than WHOLE are solved in parts of about PART variables.
-WHOLE = 400
-PART = 120
 #: Interval at which an answer is requested again; each request reads the whole cluster.
 AGAIN = Duration(300 * MILLISECOND)
 #: Number of searches in the cache.
@@ -47,7 +44,7 @@ class Solver:
     """
 
     def __init__(self, name: str, effort: float, seed: int, wait: Duration) -> None:
-        if not effort > 0:
+        if not 0 < effort < float("inf"):
             raise PluginError(name, "", f"effort is {effort:g}, wanted more than 0")
         if not 0 <= seed < 2**31:
             raise PluginError(name, "", f"seed is {seed}, wanted 0 to {2**31 - 1}")
@@ -58,7 +55,7 @@ class Solver:
         #: Recent searches of `answer`, and when the last one began.
         self._searches: deque[tuple[Mapping[str, Any], Future[Any]]] = deque(maxlen=LOOKS)
         self._began = Instant(0)
-        self._settings = {"effort": effort, "seed": seed, "whole": WHOLE, "part": PART}
+        self._settings = {"effort": effort, "seed": seed}
         _IDLE.append(_acquire_process())
 
     def solve(self, problem: Mapping[str, Any]) -> Any:

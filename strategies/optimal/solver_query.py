@@ -2,16 +2,15 @@
 
 from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
+from itertools import zip_longest
 from typing import Any, NamedTuple
 
 import numpy as np
-from msgspec.structs import replace
 
 from swarmlab.plugin import (
     NOT_SEARCHED,
     ClusterView,
     Group,
-    Instant,
     NodeId,
     Placement,
     Plan,
@@ -35,7 +34,6 @@ class PendingSolve(NamedTuple):
     #: Nodes of the places in the request.
     nodes: tuple[NodeId, ...]
     search: Future[Any]
-    since: Instant
 
 
 class SolvedBatch(NamedTuple):
@@ -54,50 +52,66 @@ class SolverQuery:
         self._start = start
         self._view = view
         self._before = problem.values(request["start"])
-        self.request = request
+        self.request, self.cells = request, problem.cells
+
+    def request_from(self, plan: Plan) -> Mapping[str, Any]:
+        """Return the request with a better initial plan, if the model has that plan: each group once, in its order."""
+        given = [each.group for each in plan.placements]
+        if (
+            given != [group.id for group in self._problem.groups if group.id in given]
+            or self.measure(plan) >= self._before
+        ):
+            return self.request
+        return {**self.request, "start": self._problem.counts_of(plan)}
 
     def begin(self, solver: Solver) -> PendingSolve:
         """Start the search in the background."""
         groups = tuple(self._problem.groups[row.at].id for row in self._problem.rows)
         nodes = tuple(self._view.nodes.ids[place] for place in self._problem.places.tolist())
-        return PendingSolve(groups, self.request, nodes, solver.begin(self.request), self._view.now)
+        return PendingSolve(groups, self.request, nodes, solver.begin(self.request))
 
-    def initial_plan(self, why: str) -> Plan:
-        """Return the initial plan, with the reason why nothing is proven."""
-        return Plan(self._start.placements, replace(proof_of(self._problem, self._before, self._before, []), why=why))
+    def measure(self, plan: Plan) -> list[int]:
+        """Return the value of each goal for a plan."""
+        return self._problem.values(self._problem.counts_of(plan))
 
-    def plan_from_answer(self, answer: Mapping[str, Any]) -> Plan:
-        """Return the plan of the answer if it is better, else the initial plan."""
+    def choose_plan(
+        self,
+        plans: Sequence[Plan],
+        why: str,
+        bounds: Sequence[int | None] = (),
+        solved: tuple[Plan, list[int]] | None = None,
+    ) -> Plan:
+        """Return the best of the initial plan, the `solved` one with its values, and `plans`."""
+        best, values = solved or (self._start, self._before)
+        for plan in plans:
+            if plan.placements is not self._start.placements and (own := self.measure(plan)) < values:
+                best, values = plan, own
+        simple = [goal["least"] for goal in self.request["goals"]]
+        known = [max((each for each in pair if each is not None), default=None) for pair in zip_longest(simple, bounds)]
+        return Plan(best.placements, proof_of(self._problem, self._before, values, known, why))
+
+    def plan_from_answer(self, answer: Mapping[str, Any], others: Sequence[Plan] = ()) -> Plan:
+        """Return the best of the initial plan, that of the answer, and other ones that fit."""
         counts = answer["counts"]
         if counts is None:
-            return self.initial_plan("it breaks a rule of the model")
-        after = self._problem.values(counts)
-        bounds = [goal["bound"] for goal in answer["goals"]]
+            return self.choose_plan(others, "it breaks a rule of the model")
+        bounds, after = [goal["bound"] for goal in answer["goals"]], self._problem.values(counts)
         if not after < self._before:
-            return Plan(self._start.placements, proof_of(self._problem, self._before, self._before, bounds))
+            return self.choose_plan(others, RAN_OUT, bounds)
         plan = self._problem.plan_of(counts)
-        reason = self._view.why_infeasible(plan)
-        if reason is not None:
+        if reason := self._view.why_infeasible(plan):
             # The model does not contain the rules of plugins and volumes that change with each placement.
-            return self.initial_plan(f"a better one would not fit: {reason}")
-        return Plan(plan.placements, proof_of(self._problem, self._before, after, bounds))
+            return self.choose_plan(others, f"a better one would not fit: {reason}", bounds)
+        return self.choose_plan(others, RAN_OUT, bounds, (plan, after))
 
-    def plan_from_late_answer(self, pending: PendingSolve) -> Plan:
-        """Return the plan of an answer to an earlier query.
-
-        If the request has not changed, the answer is still valid. Else its plan is used if it fits the current cluster
-        and is better than the current greedy plan; then nothing is proven.
-        """
+    def plan_from_late_answer(self, pending: PendingSolve, others: Sequence[Plan]) -> Plan:
+        """Return the same for the answer to an earlier query. Its bounds hold only if the request has not changed."""
         answer = pending.search.result()
         if pending.request == self.request:
-            return self.plan_from_answer(answer)
+            return self.plan_from_answer(answer, others)
         plan = self._proposal(answer["counts"], pending)
-        if plan is None or self._view.why_infeasible(plan) is not None:
-            return self.initial_plan(CHANGED)
-        after = self._problem.values(self._problem.counts_of(plan))
-        if not after < self._before:
-            return self.initial_plan(CHANGED)
-        return Plan(plan.placements, replace(proof_of(self._problem, self._before, after, []), why=CHANGED))
+        fitting = [] if plan is None or self._view.why_infeasible(plan) else [plan]
+        return self.choose_plan([*fitting, *others], CHANGED)
 
     def _proposal(self, counts: Sequence[Sequence[int]] | None, pending: PendingSolve) -> Plan | None:
         """Return the numbers for the places of an earlier query as a plan for the current nodes."""
@@ -133,20 +147,36 @@ def unsolved_plan(start: Plan, why: str) -> Plan:
     return Plan(start.placements, Proof(goal=NOT_SEARCHED, value=0, start=0, outcome="greedy", why=why))
 
 
-def proof_of(problem: BatchProblem, before: Sequence[int], after: Sequence[int], bounds: Sequence[int | None]) -> Proof:
-    """Return the proof of the deciding goal: the first that was improved or is not proven, else the last one."""
-    known = [*bounds, *[None] * (len(after) - len(bounds))]
-    proven = all(bound == value for bound, value in zip(known, after, strict=True))
-    outcome = "optimal" if proven else "better" if list(after) < list(before) else "greedy"
+def proof_of(
+    problem: BatchProblem, before: Sequence[int], after: Sequence[int], bounds: Sequence[int | None], why: str = RAN_OUT
+) -> Proof:
+    """Return `to_proof` for the values of the solver."""
+    return to_proof([goal["name"] for goal in problem.goals], before, after, bounds, why, problem.scale)
+
+
+def to_proof(
+    names: Sequence[str],
+    before: Sequence[float],
+    after: Sequence[float],
+    bounds: Sequence[float | None],
+    why: str,
+    scale: int = 1,
+) -> Proof:
+    """Return the proof of the deciding goal: the first that was improved or misses its bound, else the last one.
+
+    The values of the last goal are divided by `scale`.
+    """
+    # A plan below a bound has used what the model lacks, so that bound is none.
+    known = [None if bound is None or bound > value else bound for bound, value in zip_longest(bounds, after)]
+    proven = known == list(after)
     last = len(after) - 1
-    at = next((at for at in range(last) if after[at] != before[at] or known[at] != after[at]), last)
-    scale = problem.scale if at == last else 1
-    bound = known[at]
+    at = next((at for at in range(last) if after[at] != before[at] or known[at] not in (None, after[at])), last)
+    scale, bound = scale if at == last else 1, known[at]
     return Proof(
-        goal=problem.goals[at]["name"],
+        goal=names[at],
         value=after[at] / scale,
         start=before[at] / scale,
         bound=None if bound is None else bound / scale,
-        outcome=outcome,
-        why="" if proven else RAN_OUT,
+        outcome="optimal" if proven else "better" if list(after) < list(before) else "greedy",
+        why="" if proven else why,
     )

@@ -1,8 +1,12 @@
-"""Strategy `optimal`: the best plan that a solver finds, with a bound on its distance from the optimum."""
+"""Strategy `optimal`: the best plan that a solver or a search finds, with a bound on its distance from the optimum."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from typing import Any
+from functools import partial
+from typing import Any, NamedTuple
+
+import numpy as np
+from msgspec.structs import replace
 
 from swarmlab.plugin import (
     MILLISECOND,
@@ -13,6 +17,7 @@ from swarmlab.plugin import (
     Duration,
     Floats,
     Group,
+    Instant,
     Ints,
     NodeTable,
     PendingEvaluation,
@@ -27,19 +32,54 @@ from ..binpack import BinPack
 from ..least_allocated import LeastAllocated
 from ..spread import Spread
 from .batch_problem import OBJECTIVES, BatchProblem
+from .batch_search import BatchSearch
+from .model_gaps import CHANGING_SCORES, find_model_gaps, has_changing_scores
+from .objectives import BALANCE, COST, read_scores
+from .search_phases import MOST_PAIRS, count_steps
+from .small_batches import solve_without_search
 from .solver_process import Solver
-from .solver_query import PendingSolve, SolvedBatch, SolverQuery, build_query, unsolved_plan
+from .solver_query import CHANGED, PendingSolve, SolvedBatch, SolverQuery, build_query, unsolved_plan
 
 #: Strategy that makes the initial plan for each objective.
 GREEDY: dict[str, type[Strategy]] = {"spread": Spread, "pack": BinPack, "load": LeastAllocated}
-#: Batches with more groups are not solved: building the problem would delay the control loop too long.
+#: Batches with more groups are not for the solver: building the problem would delay the control loop.
 GROUPS = 64
+#: Up to so many variables, the solver is faster than the search, and comes first.
+FEW_CELLS = 40
 #: Interval at which the state of a running search is checked.
 POLL = Duration(20 * MILLISECOND)
+#: Steps of the search in one round of a live cluster, and the pause after them.
+SLICE, PAUSE = 50, Duration(MILLISECOND)
+NO_GAIN = "the search found no better plan within its budget"
+_FORMULAS = {
+    **OBJECTIVES,
+    BALANCE: "sum over nodes of (mean over cpu and memory of (reserved / mean task)^2 x mean node / node + sum over "
+    "services of (tasks of it)^2)",
+}
+
+
+class _PreparedBatch(NamedTuple):
+    """A batch whose initial plan may not be the best one."""
+
+    #: None if it is too large for the solver.
+    query: SolverQuery | None
+    create_search: Callable[[], BatchSearch]
+    #: Whether the solver has all goals, and what both models leave out.
+    is_whole: bool
+    gaps: tuple[str, ...]
+
+
+class _WaitingBatch(NamedTuple):
+    """A batch of a live cluster that waits for its plan."""
+
+    groups: frozenset[str]
+    search: BatchSearch
+    solve: PendingSolve | None
+    since: Instant
 
 
 class Optimal(Strategy):
-    """Places the whole batch with OR-Tools CP-SAT, never worse than a greedy plan, and proves how good the plan is.
+    """Plans the whole batch together, never worse than a greedy plan, and proves how good the plan is.
 
     It minimises several goals in order, each without harm to earlier ones: unplaced tasks, from the highest priority
     down; tasks on nodes where their kind failed five times in five minutes; unevenness over the branches of spread
@@ -49,21 +89,20 @@ class Optimal(Strategy):
     * `pack`: the number of nodes in use;
     * `load`: sum over nodes of (used share of CPU)^2 + (used share of memory)^2, in thousandths: even load.
 
-    The search begins with the greedy plan of `spread`, `binpack` or `least-allocated`. Its budget is deterministic: the
-    same batch on the same view gives the same plan on any machine. If the search finds no improvement, the plan stays
-    greedy, and its proof has the reason. Two kinds of batches are placed at once, without a search: those whose greedy
-    plan reaches a simple lower bound, and those with more than `cells` variables.
+    The costs of plugins with the hook `swarmlab_cost` take the place of the objective.
 
-    The solver runs in its own process. In a simulation time stands still until it answers. In a live cluster only the
-    tasks of the batch wait: they stay pending for at most `wait`. Other work continues, and newer tasks are placed
-    greedily at once. The answer is used if it still fits and is still better.
+    It begins with the greedy plan of `spread`, `binpack` or `least-allocated`. OR-Tools CP-SAT solves small batches, in
+    its own process. A search by moves and swaps improves all that it does not prove. Both budgets count work, not time.
+
+    In a simulation time stands still meanwhile. In a live cluster only the tasks of the batch wait, for at most `wait`,
+    and then get the best plan so far. The search takes a few steps in each round. Newer tasks are placed greedily.
 
     Args:
         objective: "spread", "pack" or "load".
-        effort: Budget of a batch, in deterministic seconds: each is about three seconds of a processor.
-        cells: Maximum number of variables (pairs of group and candidate node); above 400 the search works in parts.
+        effort: Budget of a batch: deterministic seconds of the solver, and a factor of the steps of the search.
+        cells: Maximum number of variables (pairs of group and candidate node) for the solver.
         seed: Seed of the search.
-        wait: Maximum time in seconds that tasks of a live cluster wait for the solver; 0: place all greedily at once.
+        wait: Maximum time in seconds that tasks of a live cluster wait for a plan; 0: place all greedily at once.
     """
 
     name = "optimal"
@@ -86,13 +125,13 @@ class Optimal(Strategy):
             raise PluginError(self.name, "", f"wait is {wait:g}, wanted 0 or more")
         self._objective = objective
         self.aim = "pack" if objective == "pack" else "spread"
-        self._cells = cells
+        self._cells, self._effort, self._seed, self._levels_first = cells, effort, seed, False
         self._greedy = GREEDY[objective]()
         self._wait = Duration(round(wait * SECOND))
         self._solver = Solver(self.name, effort, seed, self._wait)
-        #: Last search, and the batch that waits for it, if any.
+        #: Last request to the solver, and the batch that waits, if any.
         self._search: Future[Any] | None = None
-        self._pending: PendingSolve | None = None
+        self._pending: _WaitingBatch | None = None
         #: Plan from `plan_in_background` that needs no search, until `place` gets the same batch.
         self._solved: SolvedBatch | None = None
 
@@ -108,11 +147,20 @@ class Optimal(Strategy):
     def formula(self) -> str:
         return (
             "least first: tasks without a node, tasks where they fail, unevenness over preferences, "
-            f"{OBJECTIVES[self._objective]} - sum of weight x score of the score plugins"
+            f"{'unevenness of services, ' * self._levels_first}{_FORMULAS[self._objective]} or the costs of plugins "
+            "- sum of weight x score of the score plugins"
         )
 
+    def describe_placement(self, group: Group, view: ClusterView) -> str:
+        if not (view.cost_plugins and len(view.nodes)):
+            return ""
+        costs, names = view.node_costs(view.node_contents()), view.nodes.hostnames
+        own = sorted(np.flatnonzero(view.nodes.tasks_of(group.service)).tolist(), key=lambda at: -abs(costs[at]))
+        parts = "".join(f", {names[at]} {costs[at]:g}" for at in own[:5])
+        return f"the cost by {' and '.join(view.cost_plugins)} is {costs.sum():g} in all{parts}"
+
     def plan_in_background(self, groups: Sequence[Group], view: ClusterView) -> DeferredGroups | None:
-        """Start the solver for the batch, which stays pending until there is an answer or `wait` is over.
+        """Begin or continue the search for the batch, which stays pending until that ends or `wait` is over.
 
         There is one search at a time. Groups that arrive during a search, and batches that need none, are placed at
         once.
@@ -124,8 +172,13 @@ class Optimal(Strategy):
         if pending is None:
             return self._begin(groups, view)
         waiting = tuple(group.id for group in groups if group.id in pending.groups)
-        if not pending.search.done() and view.now - pending.since < self._wait:
-            return DeferredGroups(waiting, POLL)
+        solve, run = pending.solve and pending.solve.search, pending.search.run
+        if view.now - pending.since < self._wait:
+            run.advance(SLICE)
+            if not run.is_done or (solve and not solve.done()):
+                return DeferredGroups(
+                    waiting, Duration(min(POLL if run.is_done else PAUSE, pending.since + self._wait - view.now))
+                )
         # The search is over: place its groups now, and newer ones in the next round.
         return DeferredGroups(tuple(group.id for group in groups if group.id not in pending.groups))
 
@@ -140,52 +193,136 @@ class Optimal(Strategy):
         pending, self._pending = self._pending, None
         if pending is not None and not {group.id for group in groups}.issubset(pending.groups):
             pending, self._pending = None, pending
-        query = self._create_query(greedy, groups, view, self.name)
-        if isinstance(query, Plan):
-            return query
+        batch = self._prepare(greedy, groups, view, self.name)
+        if isinstance(batch, Plan):
+            return batch
         if pending is None:
-            why = "the solver was busy with another batch" if self._wait else "wait=0"
-            return query.initial_plan(why)
-        if not pending.search.done():
-            return query.initial_plan(f"the search took longer than wait={self._wait / SECOND:g} s")
-        return query.plan_from_late_answer(pending)
+            return unsolved_plan(greedy, "the solver was busy with another batch" if self._wait else "wait=0")
+        late = f"the search took longer than wait={self._wait / SECOND:g} s"
+        why = (
+            late
+            if not pending.search.run.is_done
+            else NO_GAIN
+            if pending.search.view.version == view.version
+            else CHANGED
+        )
+        found = batch.create_search().to_plan(why, pending.search)
+        if batch.query is None or pending.solve is None:
+            return _with_gaps(found, batch.gaps)
+        if not pending.solve.search.done():
+            return _join_plans(batch, found, batch.query.choose_plan([found], late))
+        return _join_plans(batch, found, batch.query.plan_from_late_answer(pending.solve, [found]))
 
     def evaluate(self, plan: Plan, groups: Sequence[Group], view: ClusterView, by: str) -> Proof | None:
         """Return the proof of a search that begins with `plan`."""
         return self._improve(plan, groups, view, by).proof
 
     def begin_evaluation(self, plan: Plan, groups: Sequence[Group], view: ClusterView, by: str) -> PendingEvaluation:
-        """Start the same search in the solver's process."""
-        query = self._create_query(plan, groups, view, by)
-        if isinstance(query, Plan):
-            return PendingEvaluation(lambda: True, lambda: query.proof)
-        search = self._solver.begin(query.request)
-        return PendingEvaluation(search.done, lambda: query.plan_from_answer(search.result()).proof)
+        """Start the solver in its process. Batches that are not for the solver have no result."""
+        batch = self._prepare(plan, groups, view, by)
+        if isinstance(batch, Plan) or batch.query is None or not batch.is_whole:
+            known = batch if isinstance(batch, Plan) else unsolved_plan(plan, "the batch is not for the solver")
+            return PendingEvaluation(lambda: True, lambda: known.proof)
+        query, search = batch.query, self._solver.begin(batch.query.request)
+        return PendingEvaluation(
+            search.done, lambda: _with_gaps(query.plan_from_answer(search.result()), batch.gaps).proof
+        )
 
     def _begin(self, groups: Sequence[Group], view: ClusterView) -> DeferredGroups | None:
         if not groups or self._wait <= 0 or (self._search is not None and not self._search.done()):
             return None
-        query = self._create_query(self._greedy.place(groups, view), groups, view, self.name)
-        if isinstance(query, Plan):
-            self._solved = SolvedBatch(tuple(groups), view, query)
+        batch = self._prepare(self._greedy.place(groups, view), groups, view, self.name)
+        if isinstance(batch, Plan):
+            self._solved = SolvedBatch(tuple(groups), view, batch)
             return None
-        self._pending = query.begin(self._solver)
-        self._search = self._pending.search
-        return DeferredGroups(tuple(group.id for group in groups), POLL)
+        solve, waiting = batch.query.begin(self._solver) if batch.query else None, tuple(group.id for group in groups)
+        self._pending = _WaitingBatch(frozenset(waiting), batch.create_search(), solve, view.now)
+        self._search = solve.search if solve else None
+        return DeferredGroups(waiting, PAUSE)
 
     def _improve(self, start: Plan, groups: Sequence[Group], view: ClusterView, by: str) -> Plan:
-        query = self._create_query(start, groups, view, by)
-        return query if isinstance(query, Plan) else query.plan_from_answer(self._solver.solve(query.request))
+        batch = self._prepare(start, groups, view, by)
+        if isinstance(batch, Plan):
+            return batch
+        query, answer = batch.query, None
+        if query and batch.is_whole and query.cells <= FEW_CELLS:
+            answer = self._solver.solve(query.request)
+            if _is_proven(solved := query.plan_from_answer(answer)):
+                return _with_gaps(solved, batch.gaps)
+        search = batch.create_search()
+        search.run.advance()
+        found = search.to_plan(NO_GAIN)
+        if query is None or _is_proven(found):
+            return _with_gaps(found, batch.gaps)
+        answer = answer or self._solver.solve(query.request_from(found))
+        return _join_plans(batch, found, query.plan_from_answer(answer, [found]))
 
-    def _create_query(self, start: Plan, groups: Sequence[Group], view: ClusterView, by: str) -> SolverQuery | Plan:
-        """Return the query for the solver, or the plan if no search is needed."""
-        if not groups:
+    def _choose_objective(self, view: ClusterView) -> str:
+        return COST if view.cost_plugins else self._objective
+
+    def _prepare(self, start: Plan, groups: Sequence[Group], view: ClusterView, by: str) -> _PreparedBatch | Plan:
+        """Return the batch, or its plan if that needs no search."""
+        if not groups or not len(view.nodes):
             return start
-        if len(groups) > GROUPS:
-            return unsolved_plan(start, f"the batch has {len(groups)} groups, more than {GROUPS}")
-        problem = BatchProblem(groups, view, self._objective, by)
-        if problem.cells > self._cells:
-            return unsolved_plan(
-                start, f"the batch has {problem.cells} numbers to choose, more than cells={self._cells}"
-            )
-        return build_query(problem, start, view)
+        if len(groups) * len(view.nodes) > MOST_PAIRS:
+            return unsolved_plan(start, f"the batch has more than {MOST_PAIRS} pairs of a group and a node")
+        objective, gaps = self._choose_objective(view), tuple(find_model_gaps(start, groups, view))
+        if known := solve_without_search(start, groups, view, objective, by):
+            return _with_gaps(known, gaps)
+        if view.is_estimate and sum(each.total for each in start.placements) == sum(group.count for group in groups):
+            return start
+        scores = [read_scores(group, view, by) for group in groups]
+        changes = has_changing_scores(scores, start, groups, view, by)
+        # The greedy plan follows such scores better than a model that reads them once.
+        holds = view.is_estimate or (changes and objective not in ("pack", COST))
+        gaps += (CHANGING_SCORES,) * changes
+        is_whole, query = objective in OBJECTIVES and not holds, None
+        rooms = [view.node_capacity(group) for group in groups]
+        fewest_cells = sum(min(group.count, int((room > 0).sum())) for group, room in zip(groups, rooms, strict=True))
+        most_cells = min(self._cells, FEW_CELLS) if view.is_estimate else self._cells
+        if len(groups) <= GROUPS and fewest_cells <= most_cells:
+            problem = BatchProblem(groups, view, objective if is_whole else "", scores)
+            query = build_query(problem, start, view) if problem.cells <= most_cells else None
+        if isinstance(query, Plan) and is_whole:
+            return _with_gaps(query, gaps)
+        steps = count_steps(
+            self._effort, sum(min(group.count, int(room.sum())) for group, room in zip(groups, rooms, strict=True))
+        )
+        if view.is_estimate:  # An estimate makes some twenty plans.
+            steps = min(steps / 3, count_steps(self._effort, 60))
+        create = partial(
+            BatchSearch,
+            start,
+            groups,
+            view,
+            objective,
+            scores,
+            steps=steps,
+            seed=self._seed,
+            levels_first=self._levels_first,
+            holds_objective=holds,
+        )
+        return _PreparedBatch(None if isinstance(query, Plan) else query, create, is_whole, gaps)
+
+
+def _is_proven(plan: Plan) -> bool:
+    return plan.proof is not None and plan.proof.outcome == "optimal"
+
+
+def _join_plans(batch: _PreparedBatch, found: Plan, solved: Plan) -> Plan:
+    """Return the result from the plan of the search, and the best plan by the goals that the solver has."""
+    if batch.is_whole or batch.query is None:
+        return _with_gaps(found if _is_proven(found) and not _is_proven(solved) else solved, batch.gaps)
+    if batch.query.measure(found) <= batch.query.measure(solved):
+        return _with_gaps(found, batch.gaps)
+    return _with_gaps(solved, (*batch.gaps, "the objective"))
+
+
+def _with_gaps(plan: Plan, gaps: Sequence[str]) -> Plan:
+    """Return the plan with a proof that says what it leaves out, and so proves nothing."""
+    proof = plan.proof
+    if proof is None or not gaps:
+        return plan
+    outcome = "better" if proof.regret or proof.outcome == "better" else "greedy"
+    why = f"the search leaves out {'; '.join(gaps)}"
+    return replace(plan, proof=replace(proof, bound=None, outcome=outcome, why=why))

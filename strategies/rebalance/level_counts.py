@@ -16,7 +16,6 @@ those that save the most moves get `top`. This is exact, too: the choice for one
 another.
 """
 
-import heapq
 from typing import NamedTuple
 
 import numpy as np
@@ -126,21 +125,26 @@ def _with_remainder(numbers: Ints, top: int, undecided: Flags, order: Ints) -> I
 
 def balancing_steps(have: Ints, numbers: Ints) -> list[tuple[int, int]]:
     """Return steps of one task from the fullest node above its number to the emptiest below; lower indices win ties."""
-    sources = [(-int(have[at]), at) for at in np.flatnonzero(have > numbers).tolist()]
-    targets = [(int(have[at]), at) for at in np.flatnonzero(have < numbers).tolist()]
-    heapq.heapify(sources)
-    heapq.heapify(targets)
-    steps = []
-    while sources and targets:
-        most, source = sources[0]
-        least, target = targets[0]
-        steps.append((source, target))
-        if -most - 1 > numbers[source]:
-            heapq.heapreplace(sources, (most + 1, source))
-        else:
-            heapq.heappop(sources)
-        if least + 1 < numbers[target]:
-            heapq.heapreplace(targets, (least + 1, target))
-        else:
-            heapq.heappop(targets)
-    return steps
+    changed = (have != numbers).nonzero()[0]
+    nodes = list(zip(changed.tolist(), have[changed].tolist(), numbers[changed].tolist(), strict=True))
+    sources = sorted([(-height, at) for at, old, new in nodes for height in range(old, new, -1)])
+    targets = sorted([(height, at) for at, old, new in nodes for height in range(old, new)])
+    return [(source, target) for (_, source), (_, target) in zip(sources, targets, strict=False)]
+
+
+def count_levelling_moves(have: Ints | Counts, numbers: Ints | Counts) -> int:
+    """Return the fewest moves that make `have` as level as `numbers`, by the sum of squares, if all nodes had room."""
+    gain = int(have.astype(np.int64) @ have - numbers.astype(np.int64) @ numbers)
+    if gain <= 0:
+        return 0
+    # No move gains more than one from the fullest node to the emptiest.
+    nodes, moves = np.bincount(have).tolist(), 0
+    low, high = int(have.min()), len(nodes) - 1
+    while gain > 0 and high - low > 1:
+        count = min(nodes[low], nodes[high], -(-gain // (2 * (high - low - 1))))
+        gain, moves = gain - 2 * count * (high - low - 1), moves + count
+        for old, new in ((low, low + 1), (high, high - 1)):
+            nodes[old] -= count
+            nodes[new] += count
+        low, high = low + (not nodes[low]), high - (not nodes[high])
+    return moves

@@ -23,7 +23,7 @@ that is not ready, or is on hold after repeated losses, takes none. If a service
 rank (a tier) is levelled separately: no task changes its tier here.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
 
 import numpy as np
@@ -31,6 +31,7 @@ import numpy as np
 from swarmlab.plugin import (
     ClusterView,
     Counts,
+    DomainRule,
     Flags,
     Group,
     Ints,
@@ -41,7 +42,8 @@ from swarmlab.plugin import (
     spread_keys,
 )
 
-from .level_counts import ServiceDistribution, balancing_steps, level_counts, moves_between
+from .level_counts import ServiceDistribution, balancing_steps, count_levelling_moves, level_counts, moves_between
+from .node_load import free_resources
 from .refusal_texts import format_count, format_names, shortage
 from .skew import ServiceSkew, codes_of_pairs
 
@@ -104,6 +106,7 @@ class ServicePlan:
         state: View of the cluster at the start.
         all_tasks: Tasks of all services on each node; of two equal nodes, the one with fewer wins.
         least_gain: Minimum gain of a move, for a cluster of one task.
+        reserves: See `find_reserves`.
     """
 
     def __init__(
@@ -114,7 +117,9 @@ class ServicePlan:
         state: ClusterView,
         all_tasks: Counts,
         least_gain: float,
+        reserves: Mapping[str, Ints],
     ) -> None:
+        self._reserves = reserves
         self.service, self.group, self.tasks = service, group, tasks
         self._state, self._all_tasks, self._least_gain = state, all_tasks, least_gain
         #: Ranked choice that each node belongs to, or domain of hard spread. Each is levelled separately.
@@ -169,7 +174,7 @@ class ServicePlan:
 
     def may_leave(self, node: int, number: int) -> bool:
         """Return whether a task may leave the node if the plan has `number` there."""
-        leaving = int(self.start[node]) - number + 1
+        leaving = self.start.item(node) - number + 1
         return leaving <= 0 or leaving <= len(self.tasks.movable(self._state.nodes.ids[node]))
 
     def forbid(self, why: str) -> None:
@@ -186,7 +191,7 @@ class ServicePlan:
         """
         if self.forbidden or self._is_balanced(branch):
             return False
-        most = np.maximum(self.start, max_tasks(branch, self.group, self.tiers))
+        most = np.maximum(self.start, self._max_tasks(branch))
         numbers = self._balance(self._distribution._replace(high=most))
         changed = bool((numbers != self.numbers).any())
         self.numbers = numbers if changed else self.numbers
@@ -208,16 +213,42 @@ class ServicePlan:
         """Return the change of the excess if a task moves from `source` to `target`."""
         if self.is_flat and self.suited[source] and self.suited[target]:
             # (t + 1)² + (s - 1)² - t² - s², without the tree.
-            return 2 * int(numbers[target] - numbers[source] + 1)
+            return 2 * (numbers.item(target) - numbers.item(source) + 1)
         return self.skew.change(numbers, source, target)
+
+    def is_gain(self, numbers: Ints, source: int, target: int) -> bool:
+        """Return whether a move makes the service more level by enough, and not at the expense of a small node."""
+        gain = -self.change(numbers, source, target) * self.weight(1)
+        return gain > 0 and gain >= self._least_gain and not any(each[target] for each in self._reserves.values())
+
+    def count_fewest_moves(self) -> int:
+        """Return a lower bound on the moves of any plan that makes the service as level."""
+        if self.is_flat:
+            return count_levelling_moves(self.start[self.suited], self.numbers[self.suited])
+        if (left := self.skew.excess(self.numbers)) or self.tasks.pending:
+            return int(left < self.skew.excess(self.start))
+        low, high = (np.where(self.suited, each, self.start) for each in (0, self.start.sum()))
+        fewest = self._solve(self._distribution._replace(low=low, high=high))
+        return min(moves_between(self.start, fewest), moves_between(self.start, self.numbers))
+
+    def _max_tasks(self, branch: ClusterView) -> Ints:
+        """Return `max_tasks` without the reserves of small nodes."""
+        most, wanted = max_tasks(branch, self.group, self.tiers), self.group.reservation
+        for kind, reserve in self._reserves.items():
+            if need := wanted.nano_cpus if kind == "cpu" else wanted.memory_bytes:
+                room = np.maximum(free_resources(branch.nodes, kind) - reserve, 0) // need
+                most = np.minimum(most, branch.nodes.tasks_of(self.service.id) + room)
+        return most
 
     def _is_balanced(self, branch: ClusterView) -> bool:
         now = branch.nodes.tasks_of(self.service.id).astype(np.int64)
+        if self.is_flat and now.max(initial=0) <= 1:
+            return True
         suited = now[self.suited]
         if self.is_flat and (not len(suited) or np.ptp(suited) <= 1):
             return True
         low = np.minimum(self._distribution.low, now)
-        high = max_tasks(branch, self.group, self.tiers)
+        high = self._max_tasks(branch)
         distribution = self._distribution._replace(have=now, low=low, high=high)
         return not moves_between(now, self._drop_low_gains(now, self._solve(distribution)))
 
@@ -309,6 +340,11 @@ class ServicePlan:
         if held:
             were = "was" if len(held) == 1 else "were"
             texts.append(f"{format_names(nodes.hostnames[at] for at in held)} {were} lost several times lately")
+        spared = (
+            (self.numbers < room) & (self.numbers >= self._max_tasks(final)) & (self.numbers < self.numbers.max() - 1)
+        )
+        if names := [nodes.hostnames[at] for at in np.flatnonzero(spared).tolist()]:
+            texts.append(f"another task would make {format_names(names)} much fuller than the larger nodes")
         if self.tasks.pending:
             texts.append(f"{format_count(self.tasks.pending, 'task')} without a node yet")
         if not texts and self._least_gain:
@@ -333,6 +369,13 @@ def capacity_for(branch: ClusterView, group: Group, tiers: Ints) -> Ints:
     if tiers.any():
         room = np.where(branch.capacity(branch.group_of(group.service)) > 0, room, 0)
     return room
+
+
+def keep_in_domains(group: int, domains: Ints, tasks: Ints | Counts) -> list[DomainRule]:
+    """Return the rules of a search by which no task of a group changes its domain."""
+    if not domains.any():
+        return []
+    return [DomainRule("over", domains, [], [group], 1, -np.bincount(domains, tasks).astype(np.int64))]
 
 
 def max_tasks(branch: ClusterView, group: Group, tiers: Ints) -> Ints:

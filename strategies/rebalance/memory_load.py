@@ -13,7 +13,7 @@ UNKNOWN_SHARE = 0.01
 class MemoryLoad:
     """Memory of the nodes and of single tasks, in bytes: measured, else reserved, else the same for each task."""
 
-    def __init__(self, view: ClusterView) -> None:
+    def __init__(self, view: ClusterView, *, measures: bool = True) -> None:
         self._view = view
         total = view.nodes.memory_total.astype(np.float64)
         known = total[total > 0]
@@ -22,10 +22,10 @@ class MemoryLoad:
         self.size: Floats = np.where(total > 0, total, mean)
         self._unknown = mean * UNKNOWN_SHARE
         first = next(iter(view.services), None)
-        self._usage = view.usage(view.group_of(first)) if first is not None else None
+        self._usage = view.usage(view.group_of(first)) if measures and first is not None else None
         #: Whether a plugin has samples of any node.
         self.is_measured = self._usage is not None and bool(self._usage.known.any())
-        self._of_service: dict[ServiceId, float] = {}
+        self._of_group: dict[str, float] = {}
 
     @cached_property
     def used(self) -> Floats:
@@ -47,8 +47,8 @@ class MemoryLoad:
 
     def of_task(self, group: Group) -> float:
         """Return what one task of the group's service takes."""
-        found = self._of_service.get(group.service)
+        found = self._of_group.get(group.id)
         if found is None:
             found = self._view.usage(group).need_memory_bytes if self.is_measured else group.reservation.memory_bytes
-            found = self._of_service[group.service] = float(found or (0.0 if self.is_measured else self._unknown))
+            found = self._of_group[group.id] = float(found or (0.0 if self.is_measured else self._unknown))
         return found

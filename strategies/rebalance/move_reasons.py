@@ -1,49 +1,67 @@
 """The reasons that `rebalance` gives for its moves."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
-from swarmlab.plugin import ClusterView, Floats
+from swarmlab.plugin import NodeTable
 
 from .leveling import ServicePlan
 from .memory_load import MemoryLoad
-from .node_load import total_resources
+from .node_load import free_resources, total_resources
 from .refusal_texts import format_count
 
 
 class MoveReasons:
-    """Reasons of the moves of one service, in their order, on the view before them."""
+    """Reasons of the moves of a plan, service by service. The loads include the arrivals of earlier services."""
 
-    def __init__(self, plan: ServicePlan, view: ClusterView, names: Sequence[str], memory: MemoryLoad) -> None:
-        self._plan, self._nodes, self._names, self._memory = plan, view.nodes, names, memory
-        self._numbers = plan.start.copy()
-        self._usage: dict[str, Floats] = {}
+    def __init__(self, nodes: NodeTable, memory: MemoryLoad) -> None:
+        self._names, self._memory, self._tasks = nodes.hostnames, memory, nodes.tasks.tolist()
+        #: {kind: (total, free) of each node}
+        self._amounts = {
+            kind: (total_resources(nodes, kind).tolist(), free_resources(nodes, kind).tolist())
+            for kind in ("cpu", "memory", *nodes.generic_kinds)
+        }
 
-    def of(self, source: int, target: int) -> str:
-        """Return the reason of the next move."""
-        plan, nodes, numbers, names = self._plan, self._nodes, self._numbers, self._names
-        have, there = int(numbers[source]), int(numbers[target])
-        more_level = plan.change(numbers, source, target) < 0
-        numbers[source] -= 1
-        numbers[target] += 1
-        if more_level:
-            return (
-                f"{names[source]} has {format_count(have, 'task')} of {plan.service.name}, {names[target]} has {there}"
-            )
-        rest = f"; {plan.service.name} stays level" if plan.service.replicas > 1 else ""
-        memory = self._memory
+    def of(self, plan: ServicePlan, steps: Sequence[tuple[int, int]]) -> list[str]:
+        """Return the reason of each move of a service, from its source and target."""
+        numbers, names, name, wanted = plan.start.copy(), self._names, plan.service.name, plan.group.reservation
+        needs = {"cpu": wanted.nano_cpus, "memory": wanted.memory_bytes, **wanted.generic}
+        needs = {kind: need for kind, need in needs.items() if need and kind in self._amounts}
+        reasons, rest = [], f"; {name} stays level" if plan.service.replicas > 1 else ""
+        for source, target in steps:
+            have, there = numbers.item(source), numbers.item(target)
+            if have > there + 1 if plan.is_flat else plan.change(numbers, source, target) < 0:
+                reasons.append(
+                    f"{names[source]} has {format_count(have, 'task')} of {name}, {names[target]} has {there}"
+                )
+            else:
+                reasons.append(self._compare_loads(source, target, needs) + rest)
+            numbers[source], numbers[target] = have - 1, there + 1
+        for _, target in steps:
+            self._tasks[target] += 1
+            for kind, need in needs.items():
+                self._amounts[kind][1][target] -= need
+        return reasons
+
+    def _compare_loads(self, source: int, target: int, kinds: Collection[str]) -> str:
+        """Name the resource in which the source is fullest, compared with the target."""
+        memory, tasks, old, new = self._memory, self._tasks, self._names[source], self._names[target]
+        widest, text = 0, ""
         if memory.is_measured:
             high, low = (round(100 * memory.used[at] / memory.size[at]) for at in (source, target))
-            return f"{names[source]} uses {high} % of its memory, {names[target]} {low} %{rest}"
-        if plan.group.reservation.memory_bytes or nodes.tasks[source] < nodes.tasks[target] + 2:
-            usage = self._usage or {kind: nodes.usage(kind) for kind in ("cpu", "memory", *nodes.generic_kinds)}
-            self._usage = usage
-            kinds = [kind for kind in usage if total_resources(nodes, kind)[source] > 0]
-            if kinds:
-                kind = max(kinds, key=lambda kind: float(usage[kind][source]))
-                high, low = (round(100 * float(usage[kind][at])) for at in (source, target))
-                if high > low:
-                    return f"{names[source]} has {high} % of its {kind} reserved, {names[target]} {low} %{rest}"
-        has = f"{names[source]} has {format_count(int(nodes.tasks[source]), 'task')} in all"
+            widest, text = max(0, high - low), f"{old} uses {high} % of its memory, {new} {low} %" * (high >= low)
+        for kind in kinds:
+            total, free = self._amounts[kind]
+            if total[source] and total[target] and not (kind == "memory" and memory.is_measured):
+                high, low = (
+                    round(100 - 100 * free[source] / total[source]),
+                    round(100 - 100 * free[target] / total[target]),
+                )
+                if high - low > widest:
+                    widest, text = high - low, f"{old} has {high} % of its {kind} reserved, {new} {low} %"
+        if text:
+            return text
+        if tasks[source] * memory.size[target] < tasks[target] * memory.size[source]:
+            return "it evens out the loads together with other moves"
         sizes = [f" on {memory.size[at] / 2**30:.3g} GiB" for at in (source, target)]
         ours, theirs = sizes if sizes[0] != sizes[1] else ("", "")
-        return f"{has}{ours}, {names[target]} has {int(nodes.tasks[target])}{theirs}{rest}"
+        return f"{old} has {format_count(tasks[source], 'task')} in all{ours}, {new} has {tasks[target]}{theirs}"

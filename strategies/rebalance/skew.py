@@ -53,6 +53,11 @@ class ServiceSkew:
             parents = children
         self._levels.append(_siblings(np.arange(n, dtype=np.int64), parents, usable))
 
+    @property
+    def branches(self) -> list[Ints]:
+        """The branch of each node, for each level above the nodes."""
+        return [each.child for each in self._levels[:-1]]
+
     def excess(self, numbers: Ints) -> int:
         """Return the excess of `numbers`, one for each node; 0 if they are as level as possible."""
         total = 0

@@ -1,9 +1,8 @@
 """Strategy `rebalance`: places tasks as `spread` does, and restores the balance with the fewest moves."""
 
 import math
-from collections.abc import Iterator, Mapping
-from functools import cached_property, partial
-from itertools import chain, islice
+from collections.abc import Callable, Iterator, Sequence
+from functools import cache, cached_property, partial
 from typing import NamedTuple
 
 import numpy as np
@@ -14,7 +13,7 @@ from swarmlab.plugin import (
     ClusterView,
     Flags,
     Group,
-    Ints,
+    LocalSearch,
     Move,
     Moves,
     Placement,
@@ -26,21 +25,24 @@ from swarmlab.plugin import (
 )
 
 from ..spread import Spread
-from .level_counts import moves_between
-from .leveling import ServicePlan, capacity_for, unsuitable_nodes
+from .balance_search import BalanceSearch
+from .leveling import ServicePlan, unsuitable_nodes
 from .memory_load import MemoryLoad
 from .misplaced_tasks import RestoringPlan, find_returns, find_violations
 from .move_reasons import MoveReasons
-from .node_load import NOTHING, LoadRelief, NodeLoadModel
+from .node_load import LEAST_SCALE, NOTHING, NodeLoadModel, find_reserves
 from .refusal_texts import shortage
-from .single_replicas import MOST_NODES, MOST_TASKS, EvenSearch, SingleReplica
 
 #: Maximum number of passes over services that make room for each other.
 PASSES = 8
-#: Maximum number of steps of the search, and of exchanges that are tried in each.
+#: Maximum number of searches for one plan.
 TRIES = 32
-#: Number of the fullest, and of the emptiest, nodes of a service that are considered for an exchange.
-FEW = 4
+#: Least gain of a move in the excess of its two nodes, times the mean number of tasks on a node.
+LEAST_GAIN = 0.012
+#: Least gain with measured memory, which changes all the time: that of two nodes 3 % above and below their fair loads.
+MOVE_PRICE = 0.002
+#: Up to so many single replicas and nodes, these tasks are evened out beyond the slack, if most tasks are such.
+MOST_TASKS, MOST_NODES = 60, 16
 #: Shares are rounded to so many digits, which are equal on all machines.
 DIGITS = 6
 
@@ -68,8 +70,8 @@ class Rebalance(Spread):
     3. Tasks are levelled over the nodes that can run them, as `spread` would have placed them: first over domains if
        there are spread preferences, then over nodes, to a difference of at most one if there is room. If a node must
        keep one task more, it is one that saves a move, or else the one with the fewest tasks in all.
-    4. Nodes with a higher total load give tasks to nodes with a lower one, as long as every service stays as level as
-       it is. The load is the share of memory: measured, else reserved, else by the number of tasks. All tasks count,
+    4. Tasks move and swap until the nodes have equal shares of memory, CPU and each generic kind, as long as every
+       service stays as level as it is. Memory is measured, else reserved, else by the number of tasks. All tasks count,
        also those that may not move.
 
     A node that accepts no new tasks (paused, drained, down) keeps its tasks, except for 1. The newest tasks of a
@@ -114,7 +116,8 @@ class Rebalance(Spread):
             f"{super().formula()}; moves: least imbalance + {stop * price:g} x restarted share of the tasks, where "
             "imbalance = sum over services of (their share of the tasks) x n (sum of tasks^2 - least) / tasks^2 "
             f"+ {overall:g} x mean over nodes of (max(0, |share of memory / mean - 1| - {slack:g})^2 "
-            f"+ max(0, |dominant share - mean| - {slack:g})^2) + share of tasks out of place"
+            f"+ sum over other resources of max(0, |share - mean| / max({LEAST_SCALE:g}, all means) - {slack:g})^2), "
+            "now or once the services are level, whichever is more, + share of tasks out of place"
         )
 
     def rebalance(self, view: ClusterView, trigger: Trigger) -> Moves:
@@ -140,11 +143,14 @@ class _BalancePlan:
     def __init__(self, restored: RestoringPlan, rules: BalanceRules) -> None:
         self._restored, self._rules = restored, rules
         self._view = restored.view
+        self._group_of = cache(self._view.group_of)
+        self._latest_load: tuple[ClusterView, bool, NodeLoadModel] | None = None
         self._running = int(self._view.nodes.tasks.sum())
         #: Services in hard terms of others that placement does not enforce.
         self._constrained = constrained_services(self._view)
         self._plans: dict[ServiceId, ServicePlan] = {}
         self._memory = MemoryLoad(self._view)
+        self._reserves = find_reserves(self._view.nodes) if rules.overall else {}
         #: The cluster after the moves so far.
         self._result = restored.state
 
@@ -152,7 +158,7 @@ class _BalancePlan:
         """Level the services, and then the nodes. Each pass uses the room that the one before made."""
         state = branch = self._restored.state
         for service in self._view.services.values():
-            if service.mode == "replicated" and not _is_level(state, state.group_of(service.id)):
+            if service.mode == "replicated" and not _is_level(state, self._group_of(service.id)):
                 plan = self._plan_of(service, branch)
                 plan.update(branch)
                 if why := self._restored.objection(service):
@@ -172,9 +178,9 @@ class _BalancePlan:
                 self._restored.keep(plan.service, reason)
 
     def _improve(self, branch: ClusterView) -> ClusterView:
-        """Return the branch after all moves that relieve nodes, and all exchanges."""
+        """Return the branch after all moves that relieve nodes, and all swaps that level services."""
         for _ in range(TRIES):
-            found = self._relieve_nodes(branch) or self._exchange(branch)
+            found = self._swap_to_level(branch) or self._relieve_nodes(branch)
             if found is None:
                 break
             branch = self._update(found)
@@ -183,8 +189,9 @@ class _BalancePlan:
     def keep_loading_services(self) -> None:
         """Give the reason for each service that stays although a move of it would relieve a node."""
         load, nodes = self._load_of(self._result), self._result.nodes
-        heavy = (load.usable & (load.heights > NOTHING) & (nodes.tasks > 1)).nonzero()[0]
-        if not self._rules.overall or load.excess <= NOTHING or not len(heavy):
+        heights = load.heights(load.amounts)
+        heavy = (load.usable & (heights > NOTHING) & (nodes.tasks > 1)).nonzero()[0]
+        if not self._rules.overall or load.highest_excess <= 4 * self._least_gain or not len(heavy):
             return
         for service in self._view.services.values():
             if service.mode.startswith("global") or service.id in self._restored.unmoved:
@@ -192,27 +199,32 @@ class _BalancePlan:
             counts = nodes.tasks_of(service.id)
             source = int(heavy[counts[heavy].argmax()])
             better = load.usable & (counts < counts[source])
-            after = (load.taken[better] + self._memory.of_task(self._view.group_of(service.id))) / load.fair[better]
-            better[better] = after < load.taken[source] / load.fair[source] - NOTHING
+            better &= (
+                load.heights(load.amounts + load.need(self._group_of(service.id))[:, None]) < heights[source] - NOTHING
+            )
             if better.any() and (why := self._why_staying(service, source, better)):
                 self._restored.keep(service, why)
 
     def _why_staying(self, service: ServiceView, node: int, better: Flags) -> str:
         nodes = self._view.nodes
-        refusals = [each for each in self._result.refusals(self._view.group_of(service.id)) if each.mask[better].any()]
+        refusals = [each for each in self._result.refusals(self._group_of(service.id)) if each.mask[better].any()]
         if refusals and np.any([each.mask for each in refusals], axis=0)[better].all():
             return f"no emptier node takes it: {'; '.join(shortage(each, better, nodes) for each in refusals)}"
         return self._restored.why_staying(service, nodes.ids[node])
 
-    def _load_of(self, branch: ClusterView) -> NodeLoadModel:
+    def _load_of(self, branch: ClusterView, *, has_slack: bool = True) -> NodeLoadModel:
         """Return the loads of the nodes on a branch that has the moves of the plans."""
+        if self._latest_load and self._latest_load[:2] == (branch, has_slack):
+            return self._latest_load[2]
         view, taken = self._view, self._memory.used.copy()
         moved = (view.task(task) for task in self._restored.moved)
         for service in dict.fromkeys((*self._plans, *(task.service for task in moved if task is not None))):
-            change = branch.nodes.tasks_of(service) - view.nodes.tasks_of(service) if branch is not view else None
-            if change is not None and change.any():
-                taken += change * self._memory.of_task(view.group_of(service))
-        return NodeLoadModel(branch.nodes, self._open, self._rules.slack, self._memory, taken)
+            if branch is not view:
+                change = branch.nodes.tasks_of(service) - view.nodes.tasks_of(service)
+                taken += change * self._memory.of_task(self._group_of(service))
+        load = NodeLoadModel(branch.nodes, self._open, self._rules.slack * has_slack, self._memory, taken)
+        self._latest_load = branch, has_slack, load
+        return load
 
     def _even_single_replicas(self, levelled: ClusterView, branch: ClusterView) -> ClusterView | None:
         """Return the branch with the best nodes for single replicas; None if `branch` has them, or the swarm is large.
@@ -223,29 +235,19 @@ class _BalancePlan:
         services = [one for one in self._in_play if one.replicas == 1 and one.id not in self._constrained]
         if not (rules.overall and not rules.stop and 0 < len(services) <= MOST_TASKS and len(nodes) <= MOST_NODES):
             return None
+        if 2 * len(services) <= sum(one.replicas for one in self._in_play):
+            return None
         load, before = self._load_of(branch), self._load_of(levelled).excess
         plans = [self._plan_of(service, branch) for service in services] if before > NOTHING else []
         plans = [plan for plan in plans if plan.settles and not plan.tiers.any() and plan.start[nodes].sum() == 1]
         plans = [plan for plan in plans if plan.may_leave(int(plan.start.argmax()), 1)]
         if not plans:
             return None
-        now = [nodes.index(int(plan.numbers.argmax())) for plan in plans]
-        loads, free, tasks = load.taken[nodes], np.array([load.free(node) for node in nodes]), []
-        for plan, at in zip(plans, now, strict=True):
-            need, room = (
-                load.need(plan.group),
-                capacity_for(levelled, plan.group, plan.tiers) + plan.start + plan.numbers,
-            )
-            loads[at] -= need[0]
-            free[at] += need[1:]
-            home, allowed = int(plan.start[nodes].argmax()), room[nodes].nonzero()[0].tolist()
-            tasks.append(SingleReplica(float(need[0]), tuple(need[1:].tolist()), home, tuple(allowed)))
-        best = EvenSearch(tasks, loads.tolist(), load.fair[nodes].tolist(), free.tolist()).improve(now)
-        earlier = {plan: plan.numbers for plan, old, new in zip(plans, now, best, strict=True) if old != new}
-        places = np.arange(len(self._open))
-        wanted = {plan: (places == nodes[at]).astype(np.int64) for plan, at in zip(plans, best, strict=True)}
-        found = _with_exchange(branch, {plan: wanted[plan] for plan in earlier}) if earlier else None
-        if found is None or self._load_of(found).excess <= min(load.excess + NOTHING, before - load.least_gain):
+        earlier, even = {plan: plan.numbers for plan in plans}, self._load_of(branch, has_slack=False)
+        found = _search(plans, branch, lambda search: search.relieve_nodes(even, MOVE_PRICE, tries_all=True))
+        if found is None or self._load_of(found).excess <= min(
+            load.excess + NOTHING, before - self._least_gain / load.width
+        ):
             return found
         for plan, numbers in earlier.items():
             plan.numbers = numbers
@@ -256,7 +258,7 @@ class _BalancePlan:
         if found is None:
             group = self._view.group_of(service.id, max(1, int(self._view.nodes.tasks_of(service.id).sum())))
             tasks, least = self._restored.tasks_of(service), self._rules.stop * self._rules.price
-            found = ServicePlan(service, group, tasks, self._restored.state, branch.nodes.tasks, least)
+            found = ServicePlan(service, group, tasks, self._restored.state, branch.nodes.tasks, least, self._reserves)
             self._plans[service.id] = found
         return found
 
@@ -292,55 +294,37 @@ class _BalancePlan:
                 break
             if service.mode != "replicated":
                 continue
-            group = view.group_of(service.id)
+            group = self._group_of(service.id)
             here = view.nodes.tasks_of(service.id) > 0
             ranks = view.ranks(group)
             # Balancing does not move tasks from one choice to another.
             found |= usable & (here | (~unsuitable_nodes(view, group) & np.isin(ranks, ranks[here])))
         return found
 
+    @property
+    def _least_gain(self) -> float:
+        return max(MOVE_PRICE * self._memory.is_measured, LEAST_GAIN * int(self._open.sum()) / max(1, self._running))
+
+    def _movable_plans(self, branch: ClusterView) -> list[ServicePlan]:
+        plans = (self._plan_of(service, branch) for service in self._in_play if service.id not in self._constrained)
+        return [plan for plan in plans if plan.settles]
+
     def _relieve_nodes(self, branch: ClusterView) -> ClusterView | None:
-        """Return the branch after moves that relieve the most loaded nodes; None if there are none."""
+        """Return the branch after moves and swaps that even out the loads; None if there are none."""
         rules = self._rules
-        if not rules.overall or self._load_of(branch).excess <= NOTHING:
+        if not rules.overall or (load := self._load_of(branch)).excess <= NOTHING:
             return None
-        services = [service for service in self._in_play if service.id not in self._constrained]
-        plans = [plan for plan in (self._plan_of(service, branch) for service in services) if plan.settles]
-        least = rules.stop * rules.price / max(1, self._running)
-        for exact in (False, True):
-            load = self._load_of(branch)
-            relief = LoadRelief(plans, load, branch, rules.overall, least, self._running, exact=exact)
-            moved = relief.search()
-            if not moved:
-                return None
-            numbers = {plans[row]: relief.numbers[:, row].astype(np.int64) for row in moved}
-            found = _with_exchange(branch, numbers, exact=exact)
-            if found is not None:
-                return found
-        return None
+        price = max(self._least_gain, rules.stop * rules.price / max(1, self._running) * load.width / rules.overall)
+        if load.highest_excess <= (4 * price if len(branch.nodes) > LocalSearch.LARGE else price / 2):
+            return None
+        return _search(self._movable_plans(branch), branch, lambda search: search.relieve_nodes(load, price))
 
-    def _exchange(self, branch: ClusterView) -> ClusterView | None:
-        """Return the branch after tasks of two or three services have changed places, so that each is more level.
-
-        None of them has room before the others have left. Return None if there is no such exchange.
-        """
-        edges: dict[tuple[int, int], list[ServicePlan]] = {}
-        for plan in self._plans.values():
-            if plan.settles and plan.service.id not in self._constrained:
-                for edge in _wanted_moves(plan, branch):
-                    edges.setdefault(edge, []).append(plan)
-        threes = ((a, b, c) for a, b in edges for start, c in edges if start == b and a < min(b, c) and (c, a) in edges)
-        twos = ((a, b) for a, b in edges if a < b and (b, a) in edges)
-        for ring in islice(chain(threes, twos), TRIES):
-            numbers: dict[ServicePlan, Ints] = {}
-            for source, target in zip(ring, (*ring[1:], ring[0]), strict=True):
-                for plan in [plan for plan in edges[source, target] if plan not in numbers][:1]:
-                    numbers[plan] = plan.numbers.copy()
-                    numbers[plan][[source, target]] += (-1, 1)
-            found = _with_exchange(branch, numbers) if len(numbers) == len(ring) else None
-            if found is not None:
-                return found
-        return None
+    def _swap_to_level(self, branch: ClusterView) -> ClusterView | None:
+        """Return the branch after swaps for the services that lack room to be level; None if there are none."""
+        moving = (plan for plan in self._plans.values() if plan.settles and plan.numbers.max() > plan.is_flat)
+        if not any(not _is_level(branch, plan.group) and plan.skew.excess(plan.numbers) for plan in moving):
+            return None
+        return _search(self._movable_plans(branch), branch, BalanceSearch.level_services)
 
     def build(self) -> Moves:
         """Return the plan, with the gain and cost of each move."""
@@ -360,10 +344,13 @@ class _BalancePlan:
         for plan in uneven:
             before += plan.skew.excess(held[plan]) * weights[plan]
         now, cost = before, round(rules.price / running, DIGITS)
-        start = {plan: numbers.copy() for plan, numbers in held.items()}
         needs = {plan: load.need(plan.group) for plan in plans}
         sources, targets = (np.array([step[at] for step in steps], np.int64) for at in (1, 2))
         shifts = load.changes(np.array([needs[step[0]] for step in steps]), sources, targets)
+        bound = sum(plan.count_fewest_moves() for plan in uneven if plan.has_moves and (plan.start == held[plan]).all())
+        if bound:
+            # Level services come first. The load that they need belongs to the imbalance before the moves, too.
+            before += rules.overall * max(0.0, float(shifts.sum()))
         moves = []
         for (plan, source, target, move), shift in zip(steps, shifts.tolist(), strict=True):
             numbers = held[plan]
@@ -379,7 +366,7 @@ class _BalancePlan:
             kept=tuple(UnmovedService(each, unmoved[each]) for each in view.services if each in unmoved),
             imbalance_before=round(before, DIGITS),
             imbalance_after=round(max(0.0, now), DIGITS),
-            bound=sum(moves_between(start[plan], held[plan]) for plan in plans),
+            bound=len(moved) + bound,
         )
 
     def _misplaced_steps(self) -> Iterator[tuple[ServicePlan, int, int, Move]]:
@@ -394,13 +381,14 @@ class _BalancePlan:
 
     def _balancing_steps(self) -> Iterator[tuple[ServicePlan, int, int, Move]]:
         """Yield the moves that balance the services, with plan, source and target."""
-        branch, ids, names = self._restored.state, self._view.nodes.ids, self._view.nodes.hostnames
+        ids, reasons = self._view.nodes.ids, MoveReasons(self._restored.state.nodes, self._memory)
         for plan in list(self._plans.values()):
             if plan.has_moves:
-                reason = MoveReasons(plan, branch, names, self._memory)
-                for task, source, target in plan.moves():
-                    yield plan, source, target, Move(task.id, ids[target], reason.of(source, target))
-                branch = branch.after(Placement.of(plan.group.id, np.maximum(plan.numbers - plan.start, 0)))
+                moves = list(plan.moves())
+                for (task, source, target), reason in zip(
+                    moves, reasons.of(plan, [each[1:] for each in moves]), strict=True
+                ):
+                    yield plan, source, target, Move(task.id, ids[target], reason)
 
 
 def _with_numbers(branch: ClusterView, plan: ServicePlan) -> ClusterView:
@@ -409,40 +397,14 @@ def _with_numbers(branch: ClusterView, plan: ServicePlan) -> ClusterView:
     return branch.after(Placement.of(plan.group.id, change)) if change.any() else branch
 
 
-def _with_exchange(
-    branch: ClusterView, numbers: Mapping[ServicePlan, Ints], *, exact: bool = False
+def _search(
+    plans: Sequence[ServicePlan], branch: ClusterView, run: Callable[[BalanceSearch], ClusterView | None]
 ) -> ClusterView | None:
-    """Return the branch after the plans have changed to `numbers`; None, and change nothing, if they do not fit.
-
-    All tasks leave before the first arrives. `exact`: they are known to fit.
-    """
-    for plan, wanted in numbers.items():
-        leaving = np.minimum(wanted - plan.numbers, 0)
-        branch = branch.after(Placement.of(plan.group.id, leaving))
-    for plan, wanted in numbers.items():
-        added = np.maximum(wanted - plan.numbers, 0)
-        if not exact and (added > capacity_for(branch, plan.group, plan.tiers)).any():
-            return None
-        branch = branch.after(Placement.of(plan.group.id, added))
-    for plan, wanted in numbers.items():
-        plan.numbers = wanted
-    return branch
-
-
-def _wanted_moves(plan: ServicePlan, branch: ClusterView) -> Iterator[tuple[int, int]]:
-    """Yield (source, target) of single moves that would make the service more level if the target had room."""
-    if _is_level(branch, plan.group):
-        return
-    held = plan.numbers
-    full = capacity_for(branch, plan.group, plan.tiers) == 0
-    targets = np.flatnonzero(plan.suited & ~branch.nodes.on_hold & full)
-    targets = targets[np.argsort(held[targets], kind="stable")][:FEW]
-    sources = [at for at in np.argsort(-held, kind="stable").tolist() if held[at] and plan.may_leave(at, int(held[at]))]
-    for source in sources[:FEW]:
-        change = plan.skew.changes(held, source)[0]
-        for target in targets.tolist():
-            if change[target] < 0 and target != source and plan.tiers[target] == plan.tiers[source]:
-                yield source, target
+    """Return the result of a fast search, or of an exact one if the host refuses that."""
+    if not plans:
+        return None
+    found = run(search := BalanceSearch(plans, branch, is_exact=False))
+    return run(BalanceSearch(plans, branch, is_exact=True)) if search.is_refused else found
 
 
 def constrained_services(view: ClusterView) -> frozenset[ServiceId]:
@@ -456,6 +418,8 @@ def constrained_services(view: ClusterView) -> frozenset[ServiceId]:
 def _is_level(view: ClusterView, group: Group) -> bool:
     """Return whether a quick check shows a level service: no preferences, and a difference of at most one."""
     numbers, ready = view.nodes.tasks_of(group.service), view.nodes.ready
-    if not ready.any():
+    if not np.count_nonzero(ready):
         return True
-    return bool(np.ptp(numbers) <= 1 or np.ptp(numbers[ready]) <= 1) and not view.spread_preferences(group)
+    return bool(numbers.item(numbers.argmax()) <= 1 or np.ptp(numbers[ready]) <= 1) and not view.spread_preferences(
+        group
+    )

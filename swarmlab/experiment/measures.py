@@ -72,6 +72,7 @@ _METRICS: Mapping[str, MetricInfo] = {
     "fragmentation": MetricInfo(
         "lower", 0.002, True, "the share of the cluster's {} that is free but unusable", " %", 100
     ),
+    "goal_cost": MetricInfo("lower", 0.0, True, "the cost by the goal of the plugins"),
     "restarts": MetricInfo("lower", 0.5, True, "the number of restarted tasks"),
     "moves": MetricInfo("lower", 0.5, True, "the number of moved tasks"),
     "disruption": MetricInfo("lower", 0.001, False, "the number of moves and restarts for each placement"),

@@ -20,6 +20,7 @@ from swarmlab.manager.scheduler.columns.demand import Key, group_key, is_active,
 from swarmlab.manager.scheduler.filters import count_shortages, pending_reason
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Group, Host
+from swarmlab.plugin.hosting.shortcuts import is_stateless
 from swarmlab.store import EMPTY, Snapshot, apply
 
 #: Share of tasks that may stay unplaced, because some have special requirements. Source: the Borg paper, section 5.1.
@@ -103,9 +104,25 @@ class PackingEstimate:
             before += group.count
             if count:
                 groups.append(view.register_group(replace(group, id=f"{group.id} x {factor:g}", count=count)))
+        wanted = (1 - MAX_UNPLACED) * sum(group.count for group in groups)
+        # A strategy may search long for the best plan, although none can hold enough.
+        if is_stateless(type(self._host.strategy)) and _count_fitting(groups, view) < wanted:
+            return False
         plan = self._host.would_place(groups, view)
         placed = sum(placement.total for placement in plan.placements) if plan is not None else 0
-        return placed >= (1 - MAX_UNPLACED) * sum(group.count for group in groups)
+        return placed >= wanted
+
+
+def _count_fitting(groups: Sequence[Group], view: SchedulerView) -> int:
+    """Return an upper bound of the tasks that fit: the smallest ones, in the sum of all CPUs or of all memory."""
+    counts = []
+    for free, kind in ((view.nodes.cpu_free, "nano_cpus"), (view.nodes.memory_free, "memory_bytes")):
+        left, count = int(free.clip(0).sum()), 0
+        for need, tasks in sorted((getattr(group.reservation, kind), group.count) for group in groups):
+            fitting = min(tasks, left // need) if need > 0 else tasks
+            left, count = left - fitting * need, count + fitting
+        counts.append(count)
+    return min(counts)
 
 
 def empty_view(

@@ -353,6 +353,8 @@ class RunMetrics:
         bound = (nodes.tasks_of(service.id)[ready] for service in view.snapshot.services() if is_node_bound(service))
         occupying = tasks - sum(bound)
         values = {"tasks": float(nodes.tasks.sum()), "nodes_used": float(np.count_nonzero(occupying))}
+        if view.cost_plugins and len(nodes):
+            values["goal_cost"] = view.node_costs(view.node_contents()).sum()
         totals, frees = [], []
         for name, (total, free) in resources_of(nodes).items():
             total, free = total[ready], free[:, ready]
@@ -408,7 +410,7 @@ class RunMetrics:
         estimates = [name for name in ESTIMATES if not run.metrics or name in run.metrics]
         if self._fullest is not None and done >= 1 and estimates:
             twin = self._host.clone()
-            twin.caller.strict = True
+            twin.caller.strict = twin.is_estimate = True
             repacking = PackingEstimate(self._fullest, events.now, twin, derived_rng(run.decision_seed, "repacking"))
             metrics |= {name: getattr(repacking, name)() for name in estimates}
         notes = list(notes)

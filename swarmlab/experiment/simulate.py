@@ -40,6 +40,7 @@ from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ClusterSample, RunMetrics
 from swarmlab.experiment.runs import Interrupted, Run, RunResult
 from swarmlab.manager.move_obstacles import SETTING_PREFIX, ObstacleCounter
+from swarmlab.manager.proof_counts import ProofCounter
 from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, find_settings, load_simulation_host
 from swarmlab.manager.task_states import is_live
 from swarmlab.metrics.quality import percentile
@@ -72,6 +73,7 @@ class DecisionLog:
 
     def __init__(self, path: Path | None = None, warmup: int = 0) -> None:
         self.obstacles = ObstacleCounter(warmup)
+        self.proofs = ProofCounter()
         self._hash = hashlib.sha256()
         self._raw: IO[bytes] | None = None if path is None else path.open("wb")
         self._file = self._raw
@@ -88,6 +90,7 @@ class DecisionLog:
             return
         self.counts[event] = self.counts.get(event, 0) + 1
         self.obstacles.on_record(at, event, fields)
+        self.proofs.on_record(event, fields)
         line = encode_log_line(at, component, event, fields) + b"\n"
         self._hash.update(line)
         if self._file is not None:
@@ -237,6 +240,8 @@ def simulate_trace(
         result = metrics.result(decision_log.sha256, more, [*prepared.notes, *_idle_notes(run, player, cluster)], done)
         held_back = decision_log.obstacles.finish(cluster.view, cluster.elapsed)
         result = replace(result, held_back=held_back, notes=(*held_back.to_notes(), *result.notes))
+        if batches := decision_log.proofs.describe():
+            result = replace(result, notes=(*result.notes, f"Batches: {batches}"))
         result = _with_work(replace(result, scene=scene.finish() if scene else None), trace, player, cluster)
         measured = with_plugin_metrics(result.metrics, host, result.jobs, result.periods, node_periods)
         result = replace(result, metrics=measured, job_models=_hash_job_models(run, host))

@@ -58,6 +58,7 @@ HOOKS = (
     "limit",
     "gang",
     "score",
+    "cost",
     "affinity",
     "usage",
     "observe",

@@ -87,7 +87,9 @@ from swarmlab.plugin.hosting.registry import (
 )
 from swarmlab.plugin.hosting.reload import reload_plugins
 from swarmlab.plugin.jobs import UNKNOWN_RUN_TIME, QueuedJob, ResourceAmounts
+from swarmlab.plugin.local_search import LocalSearch
 from swarmlab.plugin.move_rules import MoveRules
+from swarmlab.plugin.node_contents import NodeContents
 from swarmlab.plugin.nodes import (
     PERCENTILE,
     WHOLE,
@@ -107,6 +109,8 @@ from swarmlab.plugin.objects import ServiceView, TaskView
 from swarmlab.plugin.pods import POD_SCORES, AssumedRequests, PodPreferences, SoftSpread
 from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
 from swarmlab.plugin.run_times import AGE_CLASSES, RUN_TIME_LABEL, RunTimeHistory, RunTimes, declared_run_time
+from swarmlab.plugin.search_problem import DomainRule, SearchProblem
+from swarmlab.plugin.search_state import LocalSearchState
 from swarmlab.plugin.simulated_jobs import JobNode, JobPeriod, JobResult, PlacedJob
 from swarmlab.plugin.strategy import API, Strategy
 from swarmlab.plugin.terms import AFFINITY_LABEL, NODE_KEYS, affinity_labels, affinity_terms, format_term, parse_term
@@ -147,6 +151,7 @@ __all__ = [  # noqa: RUF022, grouped by reader
     "NodeId",
     "NodeRole",
     "NodeState",
+    "NodeContents",
     "NodeTable",
     "NodeView",
     "NotFound",
@@ -218,6 +223,11 @@ __all__ = [  # noqa: RUF022, grouped by reader
     "QueuedJob",
     "ResourceAmounts",
     "Turn",
+    # The search by moves and swaps; provisional
+    "DomainRule",
+    "LocalSearch",
+    "SearchProblem",
+    "LocalSearchState",
     # For programs that host strategies and plugins.
     "CHOSEN_BY",
     "NODE_POOL",

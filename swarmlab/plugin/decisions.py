@@ -191,7 +191,7 @@ class Proof(api.Value, frozen=True, kw_only=True):
     bound: float | None = None
     #: "optimal"; "better" than the start, but the budget ran out; "greedy": the start could not be improved.
     outcome: str = "optimal"
-    #: Reason if the outcome is not "optimal".
+    #: Reason if the outcome is not "optimal", and what the value and the bound leave out.
     why: str = ""
 
     @property
@@ -292,7 +292,7 @@ class Moves(api.Value, frozen=True, kw_only=True):
     #: Optional, and only shown to users. In the strategy's own unit, >= 0; not comparable between strategies.
     imbalance_before: float = 0.0
     imbalance_after: float = 0.0
-    #: Lower bound on the moves of any plan with the same result.
+    #: Lower bound on the moves of any plan that makes each service as level; 0 if nothing is proven.
     bound: int = 0
     #: Set by strategies that can prove how good the plan is.
     proof: Proof | None = None

@@ -17,8 +17,9 @@ from typing import Any
 import pluggy
 
 from swarmlab import api
-from swarmlab.plugin.decisions import Decision, Limit, Move, Moves, Refusals, Scores, Terms, Trigger
+from swarmlab.plugin.decisions import Decision, Floats, Limit, Move, Moves, Refusals, Scores, Terms, Trigger
 from swarmlab.plugin.groups import Group
+from swarmlab.plugin.node_contents import NodeContents
 from swarmlab.plugin.nodes import NodeTable, Samples
 from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult, PlacedJob
@@ -149,6 +150,18 @@ def swarmlab_score(group: Group, nodes: NodeTable, view: ClusterView, options: M
     """Return the score of each node for the next task of `group`, and a weight; None: no opinion.
 
     Scores are floats in [0.0, 1.0], higher is better. The host adds up the weighted scores.
+    """
+
+
+@hookspec
+def swarmlab_cost(
+    contents: NodeContents, nodes: NodeTable, view: ClusterView, options: Mapping[str, Any]
+) -> Floats | None:
+    """Return the cost of each candidate in `contents`, a node with what it would hold. Since plugin API 1.1.
+
+    `optimal` and `optimal-moves` minimise the sum over all nodes and plugins, which is the metric `goal_cost`.
+    A search calls it thousands of times. A cost must depend only on its candidate and on fixed facts, such as labels:
+    the tasks and free amounts in `nodes` and `view` are not those of the candidates.
     """
 
 

@@ -25,6 +25,7 @@ from swarmlab.plugin.decisions import (
 )
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.move_rules import MoveRules
+from swarmlab.plugin.node_contents import NodeContents
 from swarmlab.plugin.nodes import PERCENTILE, WINDOW, NodeTable, Usage
 from swarmlab.plugin.objects import ServiceView, TaskView
 from swarmlab.plugin.pods import AssumedRequests, PodPreferences
@@ -83,6 +84,11 @@ class ClusterView(RenamedMembers, ABC):
 
         In a simulation time stands still. Provisional.
         """
+        return False
+
+    @property
+    def is_estimate(self) -> bool:
+        """Whether the plan only measures how many tasks fit, so that it does not matter where. Provisional."""
         return False
 
     # Services and tasks
@@ -193,6 +199,21 @@ class ClusterView(RenamedMembers, ABC):
             need_nano_cpus=wanted.nano_cpus,
             need_memory_bytes=wanted.memory_bytes,
         )
+
+    # Costs of nodes
+
+    @property
+    def cost_plugins(self) -> tuple[str, ...]:
+        """Names of the plugins with the hook `swarmlab_cost`."""
+        return ()
+
+    def node_contents(self) -> NodeContents:
+        """Return what each node holds."""
+        return NodeContents.of(self.nodes, {each.name: each.id for each in self.services.values()})
+
+    def node_costs(self, contents: NodeContents) -> Floats:
+        """Return the cost of each candidate, summed over `cost_plugins`."""
+        return np.zeros(len(contents.node))
 
     # Affinity
 

@@ -67,6 +67,18 @@ def test_score(with_plugin):
     assert cluster.running("web") == {"w1": 1}
 
 
+def test_cost(with_plugin):
+    source = """
+        @hookimpl
+        def swarmlab_cost(contents, nodes):
+            return contents.tasks * np.where(nodes.label("node.labels.quiet") == "yes", 1, 5)[contents.node]
+    """
+    cluster = with_plugin(source, "--strategy optimal")
+    cluster.type("service create --name web --replicas 3 nginx")
+    assert cluster.running("web") == {"w1": 3}
+    assert "the cost by mine is 3 in all, w1 3" in cluster.type("explain web")
+
+
 def test_affinity(with_plugin):
     cluster = with_plugin("""
         @hookimpl

@@ -1,7 +1,6 @@
 """Makes a plan: calls each proposer of moves with what may move, and joins the moves that pass the checks."""
 
 import random
-from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from types import MappingProxyType
 from typing import NamedTuple
@@ -34,7 +33,7 @@ from swarmlab.plugin import (
 from swarmlab.plugin.hosting.registry import MoveProposer, to_proposer
 from swarmlab.store import Snapshot, apply
 
-#: Most calls of one proposer for a plan. It is called again if all its moves are refused.
+#: Most calls of one proposer for a plan. It is called again if all its moves are refused, or half of a swap.
 MOST_CALLS = 8
 #: Most groups of parted tasks that one plan tries to join again.
 MOST_REUNIONS = 16
@@ -84,7 +83,7 @@ class VettedPlan(NamedTuple):
     kept: tuple[UnmovedService, ...] = ()
     #: Moves of the strategy that are not made, with the reason.
     refused: tuple[Move, ...] = ()
-    #: The least number of moves that leads to the same number of tasks on each node.
+    #: As `Moves.bound`.
     bound: int = 0
     #: The imbalance before and after the moves, in the strategy's own unit.
     before: float = 0.0
@@ -133,7 +132,7 @@ def plan_moves(
         moves=moves,
         kept=(*kept, *_find_unreplicated(scope, kept, snapshot, rules)),
         refused=tuple(draft.refused.values()),
-        bound=first.bound if whole else _bound(moves),
+        bound=first.bound if whole else 0,
         before=first.imbalance_before,
         after=first.imbalance_after if whole else _imbalance_after(first, moves, context, host, proposers[0], scope),
         next_movable=min(filter(None, (*draft.movable_at, rules.next_movable)), default=None),
@@ -202,13 +201,17 @@ class _PlanDraft:
         aims = {proposer.aim, host.strategy.aim}
         agrees = "none" in aims or aims in ({"spread"}, {"pack"}) or not _chooses_nodes(type(host.strategy))
         placing = None if agrees or earlier or context.trigger.waiting else host.strategy
-        first = host.rebalance(view, context.trigger, proposer)
+        first, before = host.rebalance(view, context.trigger, proposer), self.moves
         refused = self._add(first.moves, placing)
         has_budget = MoveBudget(context.state.made, context.state.settings, context.now).moves_left > len(moved)
         # `plan_room` needs all moves or none, and plans again by itself.
         for _ in range(MOST_CALLS - 1 if has_budget and not (first.again or context.trigger.waiting) else 0):
-            if self.accepted != earlier or not rules.add_refusals(refused, proposer.aim):
+            # Half of a swap may make the balance worse, and the next plan would undo it.
+            staying = {move.source for move in refused if api.to_reason(move.why).code != "budget"}
+            is_torn = proposer.aim == "spread" and any(move.to in staying for move in self.accepted[len(earlier) :])
+            if (self.accepted != earlier and not is_torn) or not rules.add_refusals(refused, proposer.aim):
                 break
+            self.moves, self.accepted = before, earlier
             # A plugin process keeps what it has read from a view.
             refused = self._add(host.rebalance(view.after(Moves()), context.trigger, proposer).moves, placing)
         self.movable_at.append(rules.next_movable)
@@ -301,9 +304,3 @@ def _imbalance_after(
     moved = context._replace(snapshot=apply(snapshot, groups, context.now, snapshot.version + 1).snapshot)
     rules = SlotRules(moved)
     return host.rebalance(create_view(moved, host, scope, rules), context.trigger, proposer).imbalance_before
-
-
-def _bound(moves: Sequence[Move]) -> int:
-    """Return how many tasks must leave their node for the same number of tasks per service and node."""
-    leaving = Counter((move.service, move.source) for move in moves)
-    return (leaving - Counter((move.service, move.to) for move in moves)).total()

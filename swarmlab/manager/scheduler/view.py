@@ -48,6 +48,7 @@ from swarmlab.plugin import (
     Limit,
     MoveRules,
     Moves,
+    NodeContents,
     NodeTable,
     Placement,
     Plan,
@@ -95,6 +96,7 @@ class SharedViewState:
         self.groups: dict[str, Group] = {}
         #: {group id: the group of one of its tasks} of the groups that are placed one by one.
         self.singles: dict[str, Group] = {}
+        self.task_views: dict[api.TaskId, TaskView] = {}
         self.batched: tuple[Group, ...] = ()
         #: {group id: (group, terms that apply to it)}
         self.binding_terms: dict[str, tuple[Group, tuple[ResolvedTerm, ...]]] = {}
@@ -239,6 +241,10 @@ class SchedulerView(ClusterView):
         return self._root.host.real_time
 
     @property
+    def is_estimate(self) -> bool:
+        return self._root.host.is_estimate
+
+    @property
     def services(self) -> Mapping[api.ServiceId, ServiceView]:
         return self._root.services
 
@@ -268,7 +274,9 @@ class SchedulerView(ClusterView):
         return self._to_task_view(stored) if stored is not None and occupies_node(stored) else None
 
     def _to_task_view(self, task: api.Task) -> TaskView:
-        seen = to_task_view(task, self.now)
+        seen = self._root.task_views.get(task.id)
+        if seen is None:
+            seen = self._root.task_views[task.id] = to_task_view(task, self.now)
         if task.id in self._root.base.replaced:
             seen = replace(seen, replaced=True)
         return replace(seen, node_id=self._moved_tasks[task.id]) if task.id in self._moved_tasks else seen
@@ -509,6 +517,17 @@ class SchedulerView(ClusterView):
             measured = measure_usage(samples, root.table, self.snapshot, self.now, percentile, window)
             root.measured[percentile, window] = measured
         return branch_usage(measured, group, self._added)
+
+    @property
+    def cost_plugins(self) -> tuple[str, ...]:
+        return tuple(dict.fromkeys(hook.plugin for hook in self._root.host.hooks.costs))
+
+    def node_contents(self) -> NodeContents:
+        # Also with the services outside the scope of a plan.
+        return NodeContents.of(self.nodes, {each.spec.annotations.name: each.id for each in self.snapshot.services()})
+
+    def node_costs(self, contents: NodeContents) -> Floats:
+        return self._root.host.cost(contents, self)
 
     def stale_nodes(self) -> frozenset[api.NodeId]:
         """Return the nodes that accept tasks but lack recent usage samples; empty if no plugin measures usage."""

@@ -6,8 +6,21 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Self, TypeVar
 
+import numpy as np
+
 from swarmlab import api
-from swarmlab.plugin.decisions import Decision, Limit, Moves, Refusals, Scores, Term, Trigger, merge_scores, read_only
+from swarmlab.plugin.decisions import (
+    Decision,
+    Floats,
+    Limit,
+    Moves,
+    Refusals,
+    Scores,
+    Term,
+    Trigger,
+    merge_scores,
+    read_only,
+)
 from swarmlab.plugin.groups import Group
 from swarmlab.plugin.hosting.caller import PluginCaller
 from swarmlab.plugin.hosting.circuit_breaker import InvalidResult
@@ -21,6 +34,7 @@ from swarmlab.plugin.hosting.registry import (
 )
 from swarmlab.plugin.hosting.validation import (
     check_type,
+    validate_costs,
     validate_gang,
     validate_limits,
     validate_metrics,
@@ -32,6 +46,7 @@ from swarmlab.plugin.hosting.validation import (
     validate_speed,
     validate_terms,
 )
+from swarmlab.plugin.node_contents import NodeContents
 from swarmlab.plugin.nodes import Samples
 from swarmlab.plugin.power import NodePeriod, NodePower, PowerPlan
 from swarmlab.plugin.simulated_jobs import JobPeriod, JobResult, PlacedJob
@@ -115,6 +130,18 @@ class HookCalls:
         if scorers:
             parts += _join_scores(self._call_hooks(scorers, "swarmlab_score", validate_scores, group, view))
         return tuple(parts)
+
+    def cost(self, contents: NodeContents, view: ClusterView) -> Floats:
+        """Return the sum of the plugins' costs for each candidate."""
+        count = len(contents.node)
+        results = self._call_hooks(
+            self.hooks.costs,
+            "swarmlab_cost",
+            lambda given, _, __: validate_costs(given, count),
+            view=view,
+            contents=contents,
+        )
+        return sum((costs for _, costs in results), np.zeros(count))
 
     def affinity(self, group: Group, view: ClusterView) -> tuple[tuple[str, Term], ...]:
         """Return (plugin, term) for the affinity terms of all plugins."""

@@ -159,6 +159,7 @@ class HookImplementations:
         # Short names for those that are read in each scheduling round.
         self.filters = by_hook["swarmlab_filter"]
         self.scorers = by_hook["swarmlab_score"]
+        self.costs = by_hook["swarmlab_cost"]
         self.affinities = by_hook["swarmlab_affinity"]
         self.observers = by_hook["swarmlab_observe"]
         self.usages = by_hook["swarmlab_usage"]

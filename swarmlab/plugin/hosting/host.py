@@ -91,6 +91,8 @@ class Host(HookCalls):
 
     #: Whether time passes during calls; see `ClusterView.real_time`.
     real_time: bool = False
+    #: See `ClusterView.is_estimate`.
+    is_estimate: bool = False
     #: Whether a strategy or plugin has read `ClusterView.run_times`. Then the cluster counts them.
     reads_run_times: bool = False
     #: Run times that replace those of the store, for the shadow of a cluster that counts none.

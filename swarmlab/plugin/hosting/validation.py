@@ -235,6 +235,20 @@ def validate_scores(given: object, n: int, plugin: str) -> Scores:
     return Scores(read_only(values), float(given.weight), plugin)
 
 
+def validate_costs(given: object, count: int) -> Floats:
+    """Return the costs of `count` candidates."""
+    costs = np.asarray(given)
+    if costs.shape != (count,):
+        raise InvalidResult(
+            f"its costs have the shape {costs.shape}, wanted ({count},): one for each entry of contents.node"
+        )
+    if costs.dtype.kind not in "fiub":
+        raise InvalidResult(f"its costs have the type {costs.dtype}, wanted numbers")
+    if not np.isfinite(costs).all():
+        raise InvalidResult(f"one of its costs is {costs[~np.isfinite(costs)][0]}, wanted a finite number")
+    return costs.astype(np.float64, copy=False)
+
+
 def validate_samples(given: object, _: int, __: str) -> Samples:
     """Return the samples of a plugin."""
     given = check_type(given, Samples)

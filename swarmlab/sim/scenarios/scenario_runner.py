@@ -16,6 +16,7 @@ from swarmlab.component import derived_rng
 from swarmlab.component.virtual_time import RandomDuration
 from swarmlab.manager.controlapi import create_service, remove_node, remove_service, update_node, update_service
 from swarmlab.manager.move_obstacles import SETTING_PREFIX, MoveObstacles, ObstacleCounter
+from swarmlab.manager.proof_counts import ProofCounter
 from swarmlab.manager.rebalancer import configure, pause, resume
 from swarmlab.manager.rebalancer.settings import AUTO
 from swarmlab.manager.simulation import find_settings, load_simulation_host
@@ -110,6 +111,8 @@ class ScenarioResult(api.Value, frozen=True, kw_only=True):
     held_back: MoveObstacles = MoveObstacles()
     #: None unless requested.
     regret: Regret | None = None
+    #: How many batches were proven best, improved, or not searched; empty if the strategy gives no proofs.
+    batches: str = ""
 
 
 def run_scenario(
@@ -177,9 +180,10 @@ def play_scenario(
         command = " ".join([command, *map(shlex.quote, _to_flags(host, settings or {}))])
         error.add_note(f"after {format_duration(run.cluster.elapsed)} of: {command}")
         raise
-    obstacles = ObstacleCounter(warmup)
+    obstacles, proofs = ObstacleCounter(warmup), ProofCounter()
     for line in run.cluster.log:
         obstacles.on_record(line.at, line.event, line.fields)
+        proofs.on_record(line.event, line.fields)
     text = b"".join(line.encode() + b"\n" for line in run.cluster.log)
     if log is not None:
         log.write_bytes(text)
@@ -196,6 +200,7 @@ def play_scenario(
         decisions=len(run.cluster.log),
         requests=run.clients.granted if run.clients is not None else 0,
         log_sha256=hashlib.sha256(text).hexdigest(),
+        batches=proofs.describe(),
         held_back=obstacles.finish(run.cluster.view, run.cluster.elapsed),
     )
 

@@ -129,13 +129,10 @@ class RandomWeek:
         is_paused = service.update_status and service.update_status.state == api.UpdateState.PAUSED
         if is_paused or any(each.service == service.id for each in cluster.state.failures):
             return
-        totals = [*map(sum, zip(*map(cluster.counts, cluster.entries), strict=True))]
         for at, count in enumerate(own):
             there = [entry, *(each for key, each in cluster.entries.items() for _ in range(cluster.counts(key)[at]))]
             if sum(each.cpus for each in there) <= CPUS and sum(int(each.memory[:-3]) for each in there) <= GIB:
-                # For `optimal-moves`, a move to a node with more tasks in all may not be worth its price.
-                fuller = max(0, totals[at] - totals[own.index(max(own))] + 1) * (self.strategy == "optimal-moves")
-                assert max(own) - count <= 1 + fuller, f"{name} has {own}"
+                assert max(own) - count <= 1, f"{name} has {own}"
 
 
 def test_the_search_has_each_shipped_strategy_that_moves():

@@ -422,7 +422,7 @@ def test_a_scope_leaves_out_other_services_and_nodes(harness: RebalancerHarness)
     scoped = plans.plan(harness.view, Instant(harness.now), RebalanceOrder(services=(api.id,), nodes=(NodeId("n3"),)))
     assert set(map(tuple, seen)) == {("api",)}
     assert [one.task for one in scoped.moves] == ["api2"]
-    assert scoped.lower_bound == 1
+    assert scoped.lower_bound == 0, "nothing is proven of a part of a plan"
 
 
 def test_a_service_with_the_policy_plan_moves_on_request_only() -> None:

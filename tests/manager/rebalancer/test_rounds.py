@@ -1,5 +1,6 @@
 """Rounds of moves: into room that others leave, over a third node, or refused with one reason."""
 
+import pytest
 from rebalancer_harness import ScriptedStrategy
 
 from swarmlab.api import SECOND, NodeId, Service, TaskId, TaskState
@@ -61,7 +62,7 @@ def test_two_full_nodes_change_places_over_a_third() -> None:
     """X is on n1 and n3, y on n2 and n3; n1 and n2 are full. X moves to n3, and its task there moves on."""
     plan = planned([2, 2, 3], x=[2, 0, 1], y=[0, 2, 1])
     assert rounds(plan) == [(1, "x.2", "n3"), (2, "y.2", "n1"), (3, "x.3", "n2")]
-    assert (plan.refused, plan.bound, plan.after) == ((), 2, 0.0)
+    assert (plan.refused, plan.bound, plan.after) == ((), 2, pytest.approx(0.0, abs=0.001))
     assert plan.moves[0].reason == ("makes room: host-n2 has none until others have left, and host-n3 can wait for it")
     assert plan.moves[2].reason == "follows the equal task that came to host-n3 while host-n2 had no room"
 

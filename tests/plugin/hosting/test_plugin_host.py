@@ -113,6 +113,17 @@ def test_swarmlab_limit() -> None:
     assert view.capacity(group).tolist() == [0, 0, 1]
 
 
+def test_swarmlab_cost() -> None:
+    """The costs of plugins are added; `test_goals.py` has the decisions."""
+    view = a_view(
+        a_host(
+            one=plugin(cost=lambda contents: contents.node),
+            two=plugin(cost=lambda contents: 2 + contents.tasks_of("none")),
+        )
+    )
+    assert (view.cost_plugins, view.node_costs(view.node_contents()).tolist()) == (("one", "two"), [2, 3, 4])
+
+
 def test_swarmlab_gang() -> None:
     """The first plugin that returns a name decides."""
     host = a_host(
@@ -260,6 +271,7 @@ def test_the_reference_names_each_hook_with_its_signature(hook: str) -> None:
 def test_each_hook_has_a_shipped_plugin(hook: str) -> None:
     files = [*(ROOT / "plugins").glob("*.py"), *(ROOT / "strategies").rglob("*.py")]
     files += (ROOT / "examples/plugins").glob("*.py")
+    files += (ROOT / "examples/goals").glob("*.py")
     trees = (ast.parse(text) for text in map(Path.read_text, files) if hook in text)
     assert hook in {node.name for tree in trees for node in ast.walk(tree) if isinstance(node, ast.FunctionDef)}
 

@@ -123,18 +123,17 @@ def test_a_higher_priority_is_placed_first(optimal: Host) -> None:
     assert [(placement.group, placement.total) for placement in plan.placements] == [("small@1", 2)]
 
 
-def test_a_batch_that_is_too_large_is_placed_greedily_at_once() -> None:
+def test_a_batch_that_is_too_large_is_placed_greedily_at_once(monkeypatch: pytest.MonkeyPatch, optimal: Host) -> None:
+    monkeypatch.setattr("swarmlab_strategies.optimal.strategy.MOST_PAIRS", 2)
     web = a_service("web", 8)
-    harness = SchedulerHarness(
-        [a_node(f"n{at}") for at in range(3)], web, host=Host.load("optimal", parameters={"cells": 2}, strict=True)
-    )
+    harness = SchedulerHarness([a_node(f"n{at}") for at in range(3)], web, host=optimal)
     harness.create(*tasks_of(web, 8))
     assert harness.on() == {"n0": 3, "n1": 3, "n2": 2}
     proof = event(harness, "proof")
     assert (proof["outcome"], proof["bound"], proof["gap"]) == ("greedy", None, None)
-    assert proof["why"] == "the batch has 3 numbers to choose, more than cells=2"
+    assert proof["why"] == "the batch has more than 2 pairs of a group and a node"
     summary = harness.scheduler.explain(harness.task("web.01").id, harness.view, harness.now).summary
-    assert summary.endswith("; the greedy plan: the batch has 3 numbers to choose, more than cells=2")
+    assert summary.endswith("; the greedy plan: the batch has more than 2 pairs of a group and a node")
 
 
 def test_many_equal_nodes_are_one_class() -> None:
@@ -206,8 +205,10 @@ def test_or_tools_is_never_imported_here() -> None:
 
 
 def placed(host: Host) -> tuple[Plan, str]:
-    """Place a batch that needs a search, because even numbers do not fit."""
-    harness = SchedulerHarness([a_node("n0", cpus=1), a_node("n1")], a_service("web", 4, cpus=1), lead=False)
+    """Place a batch that needs the solver: it has a preference, and even numbers do not fit."""
+    harness = SchedulerHarness(
+        [a_node("n0", cpus=1), a_node("n1")], a_service("web", 4, cpus=1, preferences=["node.labels.zone"]), lead=False
+    )
     harness.columns.reset(harness.view)
     view = harness.seen(host)
     plan, strategy = host.place([view.group_of("web", 4)], view)
@@ -289,16 +290,13 @@ def test_the_regret_of_another_strategy(optimal: Host, tmp_path: Path) -> None:
 
 
 def test_a_host_stores_the_evaluation_of_each_plan() -> None:
-    """This includes the plan of `binpack`, whose own scores do not count. A batch that is too large has no result."""
+    """This includes the plan of `binpack`, whose own scores do not count. The search proves the larger batch."""
     host = Host.load("binpack", strict=True, yardstick="optimal", measure={"objective": "pack", "cells": 3})
     for nodes in (3, 4):
         services = [a_service("a", 1, cpus=1)]
         harness = SchedulerHarness([a_node(f"n{at}", cpus=2 + at) for at in range(nodes)], services, host=host)
         harness.create(*tasks_of(services[0], 1))
-    best, unknown = host.evaluator.proofs
-    assert best == Proof(goal="pack", value=1.0, start=1.0, bound=1.0)
-    assert unknown is not None
-    assert (unknown.goal, unknown.outcome, unknown.gap) == ("not searched", "greedy", None)
+    assert host.evaluator.proofs == [Proof(goal="pack", value=1.0, start=1.0, bound=1.0)] * 2
 
 
 def test_the_sum_of_evaluations() -> None:
@@ -362,8 +360,6 @@ def a_problem(**parts: Any) -> dict[str, Any]:
         "limits": [],
         "rules": [],
         "chains": [],
-        "whole": 100,
-        "part": 100,
     }
     problem = {**problem, "goals": [unplaced, goal], "start": [[2, 0]], "effort": 5, "seed": 0, **parts}
     return {"totals": [([row], count) for row, count in enumerate(problem["count"])], **problem}
@@ -405,7 +401,7 @@ def test_wide_squares_are_exact_too() -> None:
 def test_the_process_gives_the_same_answer_and_names_errors() -> None:
     process = FunctionProcess(solver_process.PROGRAM, "solve")
     assert process.call(a_problem()) == cpsat.solve(a_problem())
-    with pytest.raises(RuntimeError, match="KeyError: 'room'"):
+    with pytest.raises(RuntimeError, match="KeyError: 'start'"):
         process.call({})
     assert process.call(a_problem()) == cpsat.solve(a_problem())
     process.close()

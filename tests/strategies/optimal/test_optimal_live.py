@@ -6,10 +6,11 @@ from typing import Any
 
 import pytest
 from swarmlab_strategies.optimal import solver_process
+from test_optimal_search import complementary_tasks
 from waiting import wait_until
 
 from swarmlab.api import MILLISECOND, SECOND, Availability, Node, TaskState
-from swarmlab.plugin import Host, PluginError, Trigger
+from swarmlab.plugin import Host, PluginError
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 #: Four tasks of a (2 CPUs each) and three of b (3 CPUs each): `spread` leaves two of b pending.
@@ -88,7 +89,7 @@ def test_tasks_that_arrive_during_a_search_are_placed_at_once(gate: Path) -> Non
     gate.touch()
     answered(harness)
     proof = proofs(harness)[-1]
-    assert (proof["outcome"], proof["value"], proof["start"], proof["bound"]) == ("better", 0, 2, None)
+    assert (proof["outcome"], proof["value"], proof["start"], proof["bound"]) == ("better", 0, 2, 0)
     assert proof["why"] == "the cluster changed during the search"
 
 
@@ -106,26 +107,33 @@ def test_a_late_answer_may_have_ranked_choices(gate: Path) -> None:
     assert proofs(harness)[-1]["why"] == "the cluster changed during the search"
 
 
-def test_an_answer_that_does_not_fit_any_more_is_not_taken(gate: Path) -> None:
+def test_of_a_late_plan_only_the_part_that_still_fits_is_taken(gate: Path) -> None:
     harness = fill(a_harness(wait=1e6))
     harness.change(Node, "n2", spec=a_node("n2", availability=Availability.DRAIN).spec)
     gate.touch()
     wait_until(lambda: harness.pass_time(20 * MILLISECOND) or proofs(harness), harness.pending)
     proof = proofs(harness)[-1]
-    assert (proof["outcome"], proof["why"]) == ("greedy", "the cluster changed during the search")
+    assert (proof["outcome"], proof["why"]) == ("better", "the cluster changed during the search")
     assert sum(harness.on().values()) == 7 - len(harness.pending())
     assert harness.on()["n2"] == 0
 
 
 def test_a_host_can_be_cloned_during_a_search(gate: Path) -> None:
-    host = Host.load("spread", mover="optimal-moves", strict=True)
-    running = [a_task(f"a{slot}", A, node="n0", slot=slot, state=TaskState.RUNNING) for slot in range(1, 5)]
-    harness = SchedulerHarness([a_node("n0", cpus=9), a_node("n1", cpus=9)], A, running, host=host, hurried=True)
-    assert host.rebalance(harness.seen(), Trigger("manual")).again, "the solver is at work"
-    clone = host.clone()
-    assert clone.registry.rebalance_strategy is not host.registry.rebalance_strategy
-    assert clone.registry.rebalance_strategy is not None
+    harness = fill(a_harness(wait=1e6))
+    assert len(harness.pending()) == 7
+    assert harness.host.clone().strategy is not harness.host.strategy
     assert not gate.exists()
+
+
+@pytest.mark.parametrize(("wait", "why"), [(0.002, "the search took longer than wait=0.002 s"), (60, "")])
+def test_a_large_batch_is_searched_in_several_rounds_and_gets_the_best_plan_so_far(wait: float, why: str) -> None:
+    host = Host.load("optimal", parameters={"wait": wait, "cells": 0, "objective": "pack"}, strict=True)
+    harness = SchedulerHarness(complementary_tasks(40), host=host, hurried=True)
+    assert len(harness.pending()) == 320
+    harness.pass_time(round(wait * SECOND))
+    assert harness.pending() == {}
+    assert proofs(harness)[0]["why"] == why
+    assert proofs(harness)[0]["value"] <= (proofs(harness)[0]["start"] if why else 40)
 
 
 def test_no_batch_waits_longer_than_it_may(gate: Path) -> None:
@@ -133,9 +141,7 @@ def test_no_batch_waits_longer_than_it_may(gate: Path) -> None:
     harness.pass_time(2 * SECOND - MILLISECOND)
     assert len(harness.pending()) == 7
     harness.pass_time(MILLISECOND)
-    assert len(harness.pending()) == 2
-    [proof] = proofs(harness)
-    assert (proof["outcome"], proof["why"]) == ("greedy", "the search took longer than wait=2 s")
+    assert harness.pending() == {}, "the search has a plan, although the solver has none"
     assert not gate.exists()
 
 

@@ -6,13 +6,11 @@ from collections.abc import Iterator, Sequence
 
 import numpy as np
 import pytest
-from swarmlab_strategies.optimal.optimal_moves import merge_plans
-from waiting import wait_until
 
-from swarmlab.api import NodeId, TaskId, TaskState
+from swarmlab.api import TaskState
 from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.plugin import Host, Move, Moves, PluginError, Proof, Trigger
-from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
+from swarmlab.plugin import Host, Moves, PluginError, Proof, Trigger
+from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 MANUAL = Trigger("manual")
 
@@ -78,22 +76,19 @@ class Case:
             row[int(move.to[1:])] += 1
         return rows
 
-    def worth(self, rows: Sequence[Sequence[int]], price: float, moves: int) -> float:
-        totals = np.array(rows).sum(axis=0)
-        return float((totals**2).sum() + (np.array(rows) ** 2).sum() + price * moves)
+    def worth(self, rows: Sequence[Sequence[int]], price: float) -> tuple[float, float]:
+        """Return the unevenness of the services if it comes first, and the objective. No task reserves memory."""
+        tasks, cpus = np.array(rows), np.array(self.cpus)
+        loads = [(tasks.sum(axis=0) ** 2).sum()]
+        if (used := np.array(self.needs) @ tasks).any():
+            loads.append(((used * tasks.sum() / used.sum()) ** 2 * cpus.mean() / cpus).sum())
+        own = (tasks**2).sum()
+        return own * (price < 2), round(own + sum(loads) / len(loads) + price * (tasks - self.rows).clip(0).sum(), 6)
 
-    def best(self, price: float) -> float:
-        """Return the best value of all moves that fit at once, while every old task still runs."""
-        used = [
-            sum(row[at] * need for row, need in zip(self.rows, self.needs, strict=True)) for at in range(len(self.cpus))
-        ]
-        least = np.inf
-        for rows in itertools.product(*(arrangements(sum(row), len(row)) for row in self.rows)):
-            change = np.array(rows) - np.array(self.rows)
-            coming = np.maximum(change, 0)
-            if ((coming * np.array(self.needs)[:, None]).sum(axis=0) + used <= np.array(self.cpus)).all():
-                least = min(least, self.worth(rows, price, int(coming.sum())))
-        return least
+    def best(self, price: float) -> tuple[float, float]:
+        """Return the best value of all placements that fit."""
+        every = itertools.product(*(arrangements(sum(row), len(row)) for row in self.rows))
+        return min(self.worth(rows, price) for rows in every if (np.array(self.needs) @ rows <= self.cpus).all())
 
 
 def arrangements(count: int, nodes: int) -> Iterator[tuple[int, ...]]:
@@ -103,22 +98,15 @@ def arrangements(count: int, nodes: int) -> Iterator[tuple[int, ...]]:
 
 @pytest.mark.parametrize("price", [0.5, 1.0, 3.0])
 @pytest.mark.search(1)
-def test_moves_equal_brute_force_and_are_never_worse_than_those_of_rebalance(price: float, seed: int) -> None:
-    host, plain = a_host(price=price), Host.load("rebalance", strict=True)
-    case = Case.drawn(seed)
+def test_moves_equal_brute_force(price: float, seed: int) -> None:
+    host, case = a_host(price=price), Case.drawn(seed)
     view = case.view(host)
     found = host.rebalance(view, MANUAL)
-    value = case.worth(case.after(view, found), price, len(found.moves))
-    context = f"seed {seed}: {case.rows} on {case.cpus}, {case.needs} each; {found}"
-    theirs = plain.rebalance(case.view(plain), MANUAL)
-    assert value <= case.worth(case.after(view, theirs), price, len(theirs.moves)), context
-    # Moves that make room for each other may be better still.
-    assert value <= case.best(price), context
-    assert found.proof is not None, context
-    assert found.proof.value == pytest.approx(value), context
-    if value == case.best(price):
-        assert found.proof.outcome == "optimal", context
-    assert found.bound == len(found.moves), context
+    value = case.worth(case.after(view, found), price)
+    assert value == pytest.approx(case.best(price))
+    assert found.proof.outcome == "optimal"
+    assert found.proof.value == pytest.approx(value[found.proof.goal == "unevenness and moves"])
+    assert found.bound <= len(found.moves)
 
 
 @pytest.mark.search(3)
@@ -149,21 +137,6 @@ def test_a_second_run_moves_nothing_where_the_first_made_room(case: Case) -> Non
     assert host.rebalance(case.view(host, case.after(view, found)), MANUAL).moves == ()
 
 
-def test_moves_that_follow_each_other_are_one_plan_in_which_no_task_moves_twice() -> None:
-    host = a_host()
-    view = Case([[1, 0, 0, 0], [0, 0, 1, 0]], [1, 1, 1, 2], [1, 1]).view(host)
-
-    def move(task: str, to: str) -> Move:
-        return Move(TaskId(task), NodeId(to), "")
-
-    away = (move("s0.01", "n1"),)
-    assert merge_plans(view, away, (move("s1.01", "n0"),)) == (*away, move("s1.01", "n0"))
-    assert merge_plans(view, away, (move("s0.01", "n3"),)) == (move("s0.01", "n3"),)
-    assert merge_plans(view, away, (move("s0.01", "n0"),)) == ()
-    swap = (move("s1.01", "n0"), move("s0.01", "n2"))
-    assert merge_plans(view, away, swap) == swap
-
-
 def test_moby_24103_four_nodes_a_fifth_joins() -> None:
     """One of two tasks on the crowded node moves, with its reason; gain and price are shares of the unevenness, 14."""
     host = a_host(price=1.5)
@@ -186,21 +159,39 @@ def test_optimal_itself_moves_nothing() -> None:
     assert host.rebalance(Case([[4, 0]], [8, 8], [1]).view(host), MANUAL) == Moves()
 
 
-def test_live_the_plan_of_rebalance_comes_first_and_the_best_one_later() -> None:
+def test_live_each_call_continues_the_search(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("swarmlab_strategies.optimal.optimal_moves.SLICE", 1)
     host = a_host()
     host.real_time = True
-    case = Case([[1, 1, 0, 0], [1, 1, 0, 0]], [8] * 4, [1, 1])
-    view = case.view(host)
-    first = host.rebalance(view, MANUAL)
-    assert first.proof is not None
-    assert (len(first.moves), first.proof.why, first.again > 0) == (2, "the solver is still at work", True)
+    view = Case([[1, 1, 0, 0], [1, 1, 0, 0]], [8] * 4, [1, 1]).view(host)
+    first, *_, last = (host.rebalance(view, MANUAL) for _ in range(5))
+    assert (first.proof.why, first.again > 0) == ("the search has not ended", True)
+    assert (len(last.moves), last.proof.outcome, last.again) == (2, "optimal", 0)
 
-    def best() -> bool:
-        found = host.rebalance(view, MANUAL)
-        assert found.proof is not None
-        return (found.proof.outcome, found.again) == ("optimal", 0)
 
-    wait_until(best, lambda: host.rebalance(view, MANUAL))
+def test_equal_loads_of_unequal_numbers_of_tasks_stay() -> None:
+    case, host = Case([[1, 1, 0, 0], *[[0, 0, 1, 1]] * 4], [8] * 4, [4, 1, 1, 1, 1]), a_host(price=2.0)
+    assert host.rebalance(case.view(host), MANUAL).moves == ()
+
+
+@pytest.mark.parametrize("term", ["service!=db weight=50", "service==db weight=50", "node.labels.at==0 weight=50"])
+def test_moves_keep_the_weighted_terms_of_the_placement(term: str) -> None:
+    host = Host.load("optimal-moves", ["affinity"], strict=True)
+    db, web = a_service("db", 1), a_service("web", 4, labels={"swarmlab.affinity.x": term})
+    fixed = [
+        db,
+        web,
+        a_task("db.1", db, node="n0", state=TaskState.RUNNING),
+        *(a_node(f"n{at}", labels={"at": str(at)}) for at in range(3)),
+    ]
+    placed = SchedulerHarness(fixed, tasks_of(web, 4), host=host).on("web")
+    assert placed["n0"] == (0 if "!=" in term else 4)
+    for homes in ([node for node, count in placed.items() for _ in range(count)], ["n0", "n1", "n1", "n2"]):
+        tasks = [
+            a_task(f"web.{at}", web, node=node, slot=at, state=TaskState.RUNNING) for at, node in enumerate(homes, 1)
+        ]
+        view = SchedulerHarness(fixed, tasks, host=host).seen()
+        assert view.after(host.rebalance(view, MANUAL)).nodes.tasks_of("web").tolist() == [*placed.values()]
 
 
 def test_a_move_has_a_price() -> None:

@@ -1,10 +1,13 @@
 """Strategy `rebalance`: relief of loaded nodes when every service is level, and the minimum gain of a move."""
 
+import random
+
+import numpy as np
 import pytest
 from plain_view import PlainNode, PlainService, PlainView, cluster
 from swarmlab_strategies.rebalance.strategy import Rebalance
 
-from swarmlab.plugin import Moves, PluginError, TaskState, Trigger
+from swarmlab.plugin import Host, Moves, PluginError, TaskState, Trigger
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 
 JOIN = Trigger("join")
@@ -30,7 +33,7 @@ def test_a_returned_node_fills_though_each_service_is_level() -> None:
     moves, after = rebalanced(view)
     assert loads(view) == [10, 10, 0]
     assert loads(after) == [7, 7, 6]
-    assert len(moves.moves) == moves.bound == 6
+    assert (len(moves.moves), moves.bound) == (6, 0)
     assert all(sorted(after.counts(f"s{n:02}")) == [0, 1, 1] for n in range(10))
     assert moves.moves[0].reason == "N1 has 10 tasks in all, N3 has 0; s00 stays level"
     assert rebalanced(after)[0].moves == ()
@@ -43,7 +46,7 @@ def test_many_empty_nodes_fill_evenly() -> None:
     moves, after = rebalanced(view)
     assert (max(loads(view)), min(loads(view))) == (12, 0)
     assert loads(after) == [4] * 105
-    assert len(moves.moves) == moves.bound == 35 * 8
+    assert (len(moves.moves), moves.bound) == (35 * 8, 0)
     assert all(max(after.counts(f"s{n:03}")) == 1 for n in range(210))
     assert rebalanced(after)[0].moves == ()
 
@@ -119,7 +122,7 @@ def test_reserved_shares_count() -> None:
     before, after = (state.nodes.usage("cpu") for state in (view, view.after(moves)))
     assert [round(share, 2) for share in before.tolist()] == [0.75, 0.75, 0.0]
     assert float(after.max() - after.min()) < 0.4
-    assert len(moves.moves) == moves.bound == 2
+    assert (len(moves.moves), moves.bound) == (2, 0)
     assert {move.to for move in moves.moves} == {"n3"}
 
 
@@ -155,3 +158,59 @@ def test_the_formula_contains_the_parameters() -> None:
     text = Rebalance(price=2.0, overall=3.0, stop=0.25, slack=0.1).formula()
     assert "imbalance + 0.5 x restarted share" in text
     assert "+ 3 x mean over nodes of (max(0, |share of memory / mean - 1| - 0.1)^2" in text
+
+
+def running(nodes, *services):
+    """Return a view of nodes (CPUs, GiB) with services (CPUs, GiB, tasks on each node)."""
+    made = [a_node(f"n{at}", cpus=cpus, memory=gib << 30) for at, (cpus, gib) in enumerate(nodes)]
+    for number, (cpus, gib, counts) in enumerate(services):
+        made.append(service := a_service(f"s{number}", sum(counts), cpus=cpus, memory=gib << 30))
+        homes = (f"n{at}" for at, count in enumerate(counts) for _ in range(count))
+        made += (
+            a_task(f"s{number}.{slot}", service, node=node, slot=slot, state=TaskState.RUNNING)
+            for slot, node in enumerate(homes, 1)
+        )
+    return SchedulerHarness(made).seen()
+
+
+def test_swaps_even_out_cpus_behind_equal_memory() -> None:
+    view = running([(10, 20)] * 4, *[(4, 6, [1, 1, 0, 0]), (0, 6, [0, 0, 1, 1])] * 2)
+    moves = Rebalance().rebalance(view, JOIN)
+    nodes = view.after(moves).nodes
+    assert (nodes.usage("cpu").tolist(), nodes.usage("memory").tolist()) == ([0.4] * 4, [0.6] * 4)
+    assert "80 % of its cpu" in moves.moves[0].reason
+
+
+def test_levelling_does_not_fill_a_small_node() -> None:
+    view = running([(32, 64), (32, 64), (4, 64)], *[(1, 1, [3, 3, 0])] * 3)
+    moves = Rebalance().rebalance(view, JOIN)
+    assert 0 < view.after(moves).nodes.usage("cpu")[2] <= 0.5
+    assert "much fuller than the larger nodes" in moves.kept[0].reason
+
+
+@pytest.mark.search(20)
+def test_unlike_services_get_level_and_stay_where_they_are(seed: int) -> None:
+    rng = random.Random(seed)
+    count, is_equal = rng.choice([3, 4, 6, 9]), rng.random() < 0.5
+    services = [
+        (rng.choice([0, 1, 3]), rng.choice([0, 1, 8]), [rng.choice([0, 0, 1, 2]) for _ in range(count)])
+        for _ in range(rng.randint(2, 6))
+    ]
+    nodes = [(40, 100) if is_equal else (rng.choice([40, 160]), rng.choice([100, 400])) for _ in range(count)]
+    for host in (Host.load(name, strict=True) for name in ("rebalance", "optimal-moves")):
+        moves = host.rebalance(view := running(nodes, *services), JOIN)
+        after = [(*each[:2], view.after(moves).nodes.tasks_of(f"s{at}").tolist()) for at, each in enumerate(services)]
+        assert not is_equal or all(max(counts) - min(counts) <= 1 for _, _, counts in after)
+        assert moves.imbalance_after <= moves.imbalance_before
+        assert host.rebalance(running(nodes, *after), JOIN).moves == ()
+
+
+@pytest.mark.search(8)
+def test_no_plan_is_as_level_with_fewer_moves_than_the_bound(seed: int) -> None:
+    rng = random.Random(seed)
+    have = np.array([rng.randint(0, 5) for _ in range(4)])
+    view = running([(int(count) + rng.randint(1, 2), 8) for count in have], (1, 0, have.tolist()))
+    moves = Rebalance().rebalance(view, JOIN)
+    reached = (view.after(moves).nodes.tasks ** 2).sum()
+    every = (each for each in map(np.array, np.ndindex(7, 7, 7, 7)) if each.sum() == have.sum())
+    assert moves.bound == min((each - have).clip(0).sum() for each in every if each @ each <= reached)

@@ -5,7 +5,7 @@ import random
 
 import pytest
 from plan_checker import vetted
-from swarmlab_strategies.rebalance.single_replicas import MOVE_PRICE, EvenSearch, SingleReplica
+from swarmlab_strategies.rebalance.strategy import MOVE_PRICE
 
 from swarmlab.api import SECOND, Duration, Instant, TaskState
 from swarmlab.plugin import Host, Sample, Samples, Trigger, hookimpl
@@ -70,31 +70,3 @@ def test_the_shares_get_as_even_as_the_tasks_allow(source: str, reason: str, see
     # Far from the mean, the slack shifts the best places a little.
     assert unevenness(shares, sum(mib)) <= 1.01 * best + 3 * MOVE_PRICE
     assert reason.format(round(100 * sum(mib) / 4096)) in first_reason
-
-
-@pytest.mark.search(20)
-def test_the_search_finds_the_best_assignment(seed: int) -> None:
-    rng = random.Random(seed)
-    homes = [rng.randrange(3) for _ in range(rng.randint(1, 7))]
-    tasks = [
-        SingleReplica(
-            float(rng.randint(1, 4)),
-            (float(rng.random() < 0.3),),
-            home,
-            tuple(sorted({home, *rng.sample(range(3), 2)})),
-        )
-        for home in homes
-    ]
-    loads, fair = [float(rng.randint(0, 5)) for _ in range(3)], [rng.uniform(2, 9) for _ in range(3)]
-    room = [max(1.0, sum(task.needs[0] for task in tasks if task.home == node)) for node in range(3)]
-
-    def cost(nodes) -> float:
-        pairs = list(zip(tasks, nodes, strict=True))
-        if any(sum(task.needs[0] for task, at in pairs if at == node) > room[node] for node in range(3)):
-            return float("inf")
-        sums = (loads[node] + sum(task.load for task, at in pairs if at == node) for node in range(3))
-        moves = sum(task.home != at for task, at in pairs)
-        return sum((load / each - 1) ** 2 for load, each in zip(sums, fair, strict=True)) + MOVE_PRICE * moves
-
-    found = EvenSearch(tasks, loads, fair, [[each] for each in room]).improve(homes)
-    assert cost(found) == pytest.approx(min(map(cost, itertools.product(*(task.allowed for task in tasks)))))

@@ -177,6 +177,7 @@ def _show_summary(result: "ScenarioResult", real_seconds: float, output: str) ->
             ("virtual time", f"{result.seconds:.1f} s in {real_seconds:.2f} s"),
             ("commits", result.commits),
             ("decisions", result.decisions),
+            *((("batches", result.batches),) if result.batches else ()),
             ("moves", result.moves),
             *(("held back", note) for note in result.held_back.to_notes()),
             ("restarts", result.restarts),

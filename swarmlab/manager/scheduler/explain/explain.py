@@ -363,7 +363,9 @@ def _describe_proof(proof: Proof) -> str:
     found = f"the {'best' if proof.outcome == 'optimal' else 'best known'} plan: {proof.goal} {proof.value:g}"
     if proof.regret:
         found += f", greedy {proof.start:g}"
-    return found if proof.gap is None else f"{found}, bound {proof.bound:g}, gap {proof.gap:.1%}"
+    if proof.gap is not None:
+        found += f", bound {proof.bound:g}, gap {proof.gap:.1%}"
+    return f"{found} ({proof.why})" if proof.why else found
 
 
 def _describe_node(evaluation: NodeEvaluation) -> str:

@@ -1,9 +1,8 @@
-"""Strategy `optimal` on problems that are solved in parts."""
+"""Strategy `optimal` on problems that only the search by moves and swaps improves."""
 
 import random
 
 import pytest
-from swarmlab_strategies.optimal import solver_process
 from test_optimal_brute_force import GREEDY, OBJECTIVES, a_case, optimal_host, worth
 
 from swarmlab.plugin import Host, Plan
@@ -11,12 +10,6 @@ from swarmlab.testing import MIB, SchedulerHarness, a_node, a_service, tasks_of
 
 #: Effort of the solver.
 EFFORT = 0.05
-
-
-@pytest.fixture
-def small_parts(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(solver_process, "WHOLE", 8)
-    monkeypatch.setattr(solver_process, "PART", 10)
 
 
 def of(seed: int, host: Host, objective: str, **more: object) -> tuple[tuple[int, ...], Plan]:
@@ -29,33 +22,32 @@ def of(seed: int, host: Host, objective: str, **more: object) -> tuple[tuple[int
 
 
 @pytest.mark.parametrize("objective", OBJECTIVES)
-def test_parts_are_never_worse_than_greedy_and_their_bounds_are_true(
-    objective: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_swaps_are_never_worse_than_greedy_and_their_bounds_are_true(objective: str) -> None:
     better, greedy_host = 0, Host.load(GREEDY[objective], strict=True)
     for seed in range(6):
         greedy, _ = of(seed, greedy_host, objective)
         whole, _ = of(seed, optimal_host(objective, EFFORT), objective)
-        with monkeypatch.context() as patch:
-            patch.setattr(solver_process, "WHOLE", 8)
-            patch.setattr(solver_process, "PART", 10)
-            parts, plan = of(seed, optimal_host(objective, EFFORT), objective)
-        assert parts <= greedy, f"seed {seed}"
+        swaps, plan = of(
+            seed, Host.load("optimal", parameters={"objective": objective, "cells": 0}, strict=True), objective
+        )
+        assert swaps <= greedy, f"seed {seed}"
         proof = plan.proof
         assert proof is not None
+        # The solver and `worth` round the load of each task.
         known = dict(zip(("unplaced", objective), (whole[0], whole[2]), strict=True))
-        if proof.bound is not None and (proof.goal == "unplaced" or whole[0] == parts[0]):
-            assert proof.bound <= known[proof.goal], f"seed {seed}: the bound is not one"
+        if proof.bound is not None and (proof.goal == "unplaced" or whole[0] == swaps[0]):
+            assert proof.bound <= known[proof.goal] * (1.01 if proof.goal == "load" else 1), (
+                f"seed {seed}: the bound is not one"
+            )
         assert (proof.outcome == "optimal") <= (proof.gap == 0), f"seed {seed}"
-        better += parts < greedy
-    assert better, "parts find something"
+        better += swaps < greedy
+    assert better, "swaps find something"
 
 
-@pytest.mark.usefixtures("small_parts")
-def test_parts_give_the_same_plan_every_time() -> None:
+def test_swaps_give_the_same_plan_every_time() -> None:
     for seed in (3, 5):
         one, other = (
-            of(seed, Host.load("optimal", parameters={"objective": "spread", "effort": EFFORT}, strict=True), "spread")
+            of(seed, Host.load("optimal", parameters={"objective": "spread", "cells": 0}, strict=True), "spread")
             for _ in range(2)
         )
         assert one[0] == other[0]
@@ -89,3 +81,29 @@ def test_room_that_cannot_be_is_known_without_a_search() -> None:
     [proof] = [record.fields for record in harness.records if record.name == "proof"]
     assert (proof["value"], proof["bound"], proof["outcome"]) == (1.0, 1.0, "optimal")
     assert len(harness.pending()) == 2
+
+
+def complementary_tasks(count: int, **more: object) -> list[object]:
+    """Return twice as many nodes as are needed: four tasks of each of two sizes fill one."""
+    services = [
+        a_service(f"s{at}", count, cpus=3 - 2 * (at // 4), memory=(1 + 2 * (at // 4)) * MIB, **more) for at in range(8)
+    ]
+    nodes = [a_node(f"n{at:03}", cpus=16, memory=16 * MIB, labels={"zone": str(at % 2)}) for at in range(2 * count)]
+    return [*nodes, *services, *(task for each in services for task in tasks_of(each, count))]
+
+
+@pytest.mark.parametrize(
+    "more",
+    [
+        {},
+        {"max_replicas": 2},
+        {"preferences": ["node.labels.zone"]},
+        {"labels": {"swarmlab.zone": "true"}},
+        {"labels": {"swarmlab.affinity.x": "service!=self max=2"}},
+    ],
+)
+def test_a_large_batch_is_packed_under_its_rules(more: dict[str, object]) -> None:
+    host = Host.load("optimal", ["affinity", "zone"], {"objective": "pack", "cells": 0}, strict=True)
+    harness = SchedulerHarness(complementary_tasks(60, **more), host=host)
+    assert harness.pending() == {}
+    assert sum(map(bool, harness.on().values())) <= 61

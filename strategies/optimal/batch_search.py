@@ -1,0 +1,168 @@
+"""A batch of groups as a problem for the search by moves and swaps, and plans from its results."""
+
+from collections.abc import Generator, Iterator, Sequence
+
+import numpy as np
+
+from swarmlab.plugin import (
+    ClusterView,
+    Counts,
+    Floats,
+    Group,
+    LocalSearch,
+    Placement,
+    Plan,
+    Proof,
+    SearchProblem,
+    fill,
+    level,
+)
+
+from .objectives import SearchGoals
+from .search_phases import PausedSearch, count_needed, lower_cost
+from .solver_query import to_proof
+
+
+class BatchSearch:
+    """A search that begins with the plan `start`. See `SearchGoals` and `LocalSearch` for the other arguments.
+
+    With `holds_objective`, a plan must be better in an earlier goal to replace `start`.
+    """
+
+    def __init__(
+        self,
+        start: Plan,
+        groups: Sequence[Group],
+        view: ClusterView,
+        objective: str,
+        scores: Sequence[Floats],
+        *,
+        steps: float,
+        seed: int,
+        levels_first: bool,
+        holds_objective: bool,
+    ) -> None:
+        self._start, self.groups, self.view, self._objective = start, groups, view, objective
+        self._problem = SearchProblem.of(groups, view, in_order=True)
+        self._goals = SearchGoals(self._problem, view, objective, scores, levels_first=levels_first)
+        self._search = LocalSearch(self._problem, self._to_counts(start), steps, seed)
+        self._before, self._holds_objective = self._search.values, holds_objective
+        self._least_unplaced = [*self._bound_unplaced()]
+        self.run = PausedSearch(self._search, self._phases())
+
+    def _phases(self) -> Generator[None, None, bool]:
+        search, least = self._search, self._least_unplaced
+        if self._find_bounds(search.values) == self._to_values(search.values):
+            return False
+        if search.values[: len(least)] > least:
+            yield from search.fit(min(400.0, search.steps / 10 / len(least)))
+        if self._holds_objective:
+            return False
+        return (yield from lower_cost(search, self._objective)) and not self._problem.frozen.any()
+
+    def to_plan(self, why: str, source: "BatchSearch | None" = None) -> Plan:
+        """Return the best plan so far of this search, or of one on an earlier view. `why`: if it is not proven."""
+        source = source or self
+        found, state = source._search, self._search.state
+        # Tasks of an unfinished phase may be placed well, although a few do not fit yet.
+        candidates = [found.best] if source.run.is_done else [found.best, found.state.counts[:, :-1].copy()]
+        plan, values = self._start, self._before
+        deciding = slice(-2 if self._holds_objective else None)
+        for counts in candidates:
+            if source is self and found.values == self._before and self.run.is_done:
+                break
+            fitting, misfit = self._fit(counts if source is self else self._translate(counts, source))
+            why = f"a better one would not fit: {misfit}" if misfit and source is self and self.run.is_done else why
+            state.restore(state.to_cells(self._to_counts(fitting)))
+            if (own := state.measure()[0].tolist())[deciding] < values[deciding]:
+                plan, values = fitting, own
+        is_proven = source.run.is_proven and source.view.version == self.view.version and values <= found.values
+        return Plan(plan.placements, self._to_proof(values, is_proven, why))
+
+    def _to_proof(self, values: list[float], is_proven: bool, why: str) -> Proof:
+        names = ["unplaced"] * len(self._least_unplaced) + [
+            self._goals.names[each] for each in self._search.state.tiers[:-1]
+        ]
+        after = self._to_values(values)
+        if self._problem.frozen.any():
+            why = "tasks with ranked choices, or with affinity to their own service, keep their greedy nodes"
+        return to_proof(
+            names, self._to_values(self._before), after, after if is_proven else self._find_bounds(values), why
+        )
+
+    def _to_values(self, values: list[float]) -> list[float]:
+        """Return the values of the goals from those of the search."""
+        constants = [0.0] * len(self._least_unplaced) + [
+            self._goals.constants.get(each, 0.0) for each in self._search.state.tiers
+        ]
+        return [value + constant for value, constant in zip(values, constants, strict=True)][:-1]
+
+    def _to_counts(self, plan: Plan) -> Counts:
+        counts = np.zeros((len(self.view.nodes), len(self.groups)), np.int32)
+        columns = {group.id: at for at, group in enumerate(self.groups)}
+        for placement in plan.placements:
+            counts[placement.nodes, columns[placement.group]] += placement.counts
+        return counts
+
+    def _translate(self, counts: Counts, source: "BatchSearch") -> Counts:
+        """Return the tasks of an earlier search for the present nodes and groups."""
+        rows = [-1 if at is None else at for at in map(source.view.nodes.index, self.view.nodes.ids)]
+        columns = {group.id: at for at, group in enumerate(source.groups)}
+        found = np.pad(counts, (0, 1))[rows][:, [columns.get(group.id, -1) for group in self.groups]]
+        fewer: Counts = np.diff(np.minimum(found.cumsum(axis=0), self._search.state.wanted), axis=0, prepend=0)
+        return fewer
+
+    def _fit(self, counts: Counts) -> tuple[Plan, str]:
+        """Return a plan that the host accepts, and its first objection. Tasks that it refuses get any other node."""
+        view, placements, misfit, missing = self.view, list[Placement](), "", []
+        for group, column in zip(self.groups, counts.T, strict=True):
+            placement = Placement.of(group.id, column)
+            if placement.total and (why := view.why_infeasible(Plan((placement,)))):
+                placement, misfit = Placement.of(group.id, np.minimum(column, view.capacity(group))), misfit or why
+            if placement.total:
+                placements.append(placement)
+                view = view.after(placement)
+            missing.append(group.count - placement.total)
+        for group, count in zip(self.groups, missing, strict=True):
+            if count and (room := view.capacity(group)).any():
+                nodes, packs = view.nodes, self._objective == "pack"
+                more = (
+                    fill((-nodes.tasks).argsort(kind="stable"), room, count)
+                    if packs
+                    else level(nodes.tasks_of(group.service), room, count, nodes.tasks)
+                )
+                placements.append(Placement.of(group.id, more))
+                view = view.after(placements[-1])
+        return Plan(tuple(placements)), misfit
+
+    def _bound_unplaced(self) -> Iterator[float]:
+        """Yield a lower bound on the unplaced tasks of each priority: by the groups' room, and by each resource."""
+        problem, state = self._problem, self._search.state
+        for priority in state.levels:
+            among = state.priorities == priority
+            most = np.minimum(state.wanted, problem.limit.sum(axis=0))[among]
+            free = problem.free[:, problem.limit[:, among].any(axis=1)].sum(axis=1)
+            fitting = (np.sort(problem.need[:, among].repeat(most, axis=1)).cumsum(axis=1) <= free[:, None]).all(axis=0)
+            yield float(state.wanted[among].sum() - fitting.sum())
+
+    def _find_bounds(self, values: list[float]) -> list[float | None]:
+        """Return a lower bound of each goal, for plans that are as good in the earlier ones."""
+        problem, state, nodes = self._problem, self._search.state, self.view.nodes
+        bounds: list[float | None] = [*self._least_unplaced, *[None] * (len(state.tiers) - 1)]
+        most = np.minimum(state.wanted, problem.limit.sum(axis=0))
+        # Otherwise it is not known which tasks a plan has.
+        is_complete = sum(values[: len(self._least_unplaced)]) == (state.wanted - most).sum()
+        if not is_complete or self._goals.is_weighted.any() or problem.frozen.any():
+            return bounds
+        if self._objective == "pack":
+            usable, in_use = problem.limit.any(axis=1), nodes.tasks > 0
+            demand = (problem.need * most).sum(axis=1) - problem.free[:, usable & in_use].sum(axis=1)
+            bounds[-1] = float(in_use.sum() + count_needed(-np.sort(-problem.free[:, usable & ~in_use]), demand))
+        elif self._objective == "spread":
+            parts = [(nodes.tasks_of(service), among) for service, among in problem.groups_by_service().items()]
+            levelled = (
+                held + level(held, problem.limit[:, among].sum(axis=1), int(most[among].sum()), held)
+                for held, among in (*parts, (nodes.tasks, list(range(len(most)))))
+            )
+            bounds[-1] = float(sum(each @ each for each in levelled))
+        return bounds

@@ -1,0 +1,53 @@
+"""Finds the parts of a batch that neither the solver nor the search has a model of. No plan is proven with them."""
+
+from collections.abc import Iterator, Sequence
+
+from swarmlab.plugin import ClusterView, Floats, Group, Plan
+
+from .objectives import read_scores
+
+CHANGING_SCORES = "scores that change with each task"
+
+
+def find_model_gaps(start: Plan, groups: Sequence[Group], view: ClusterView) -> Iterator[str]:
+    """Yield what could allow a better plan than the best one of the models."""
+    if len(groups) == 1 == groups[0].count:
+        return
+    if any(view.pod_preferences(group) is not None for group in groups):
+        yield "rules between pods"
+    if any(group.job and group.count > 1 for group in groups) and 0 < sum(
+        each.total for each in start.placements
+    ) < sum(group.count for group in groups):
+        yield "that a job starts whole"
+    last = {group.service: at for at, group in enumerate(groups)}
+    for at, group in enumerate(groups):
+        terms = (each for each in view.binding_terms(group) if each.term.hard and each.owner == group.service)
+        if any(
+            last.get(aim, 0) > at
+            for each in terms
+            for one in each.choices or (each,)
+            if not one.term.avoid
+            for aim in one.aims
+        ):
+            yield "affinity to tasks that are placed later"
+            break
+    if len(groups) > 1 and start.placements:
+        after = view.after(start)
+        for group in groups:
+            limits = zip(view.domain_limits(group), after.domain_limits(group), strict=False)
+            if (after.node_capacity(group) > view.node_capacity(group)).any() or any(
+                (new[1][new[0]] > old[1][old[0]]).any() for old, new in limits
+            ):
+                yield "room that a plugin gives only after other tasks are placed"
+                return
+
+
+def has_changing_scores(
+    scores: Sequence[Floats], start: Plan, groups: Sequence[Group], view: ClusterView, by: str
+) -> bool:
+    """Return whether the scores of plugins are others after the plan. That has no effect on a single task."""
+    scored = [at for at, group in enumerate(groups) if any(part.plugin != by for part in view.score_parts(group))]
+    if not scored or len(groups) == 1 == groups[0].count:
+        return False
+    after = view.after(start)
+    return any((read_scores(groups[at], after, by) != scores[at]).any() for at in scored)

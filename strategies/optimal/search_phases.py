@@ -1,0 +1,112 @@
+"""The order of the phases of a search for each objective, its budget, and pauses for a live manager."""
+
+from collections.abc import Generator, Iterator
+
+import numpy as np
+
+from swarmlab.plugin import Floats, Ints, LocalSearch
+
+from .objectives import COST
+
+#: Larger problems are not searched: their matrices would take a gigabyte. The unit is a pair of a group and a node.
+MOST_PAIRS = 25_000_000
+#: Nodes in a row that cannot be emptied before the search stops trying. With rules, more are tried.
+FAILURES = 3
+
+
+def count_steps(effort: float, tasks: int) -> float:
+    """Return the budget of a search. It grows fast up to 60 tasks, and then slowly."""
+    return effort * (min(30 * tasks * tasks + 300 * tasks, 120_000) + 20 * tasks)
+
+
+class PausedSearch:
+    """Runs the phases of a search, at once or a few steps at a time."""
+
+    def __init__(self, search: LocalSearch, phases: Generator[None, None, bool]) -> None:
+        self.search, self._phases = search, phases
+        self.is_done = False
+        #: Whether all placements were tried.
+        self.is_proven = False
+
+    def advance(self, steps: float = np.inf) -> None:
+        """Continue for so many steps."""
+        end = self.search.steps - steps
+        try:
+            while not self.is_done and self.search.steps > end:
+                next(self._phases)
+        except StopIteration as stop:
+            self.is_done, self.is_proven = True, bool(stop.value)
+
+    def keep_if_complete(self) -> None:
+        """Offer the placement of an unfinished phase as the best one, unless a node is overfull."""
+        if not self.is_done and (self.search.state.used <= self.search.state.free).all():
+            self.search.keep()
+
+
+def lower_cost(search: LocalSearch, objective: str) -> Generator[None, None, bool]:
+    """Improve the best placement. Return whether the result is proven to be the best one."""
+    state = search.state
+    search.return_to_best()
+    if (yield from search.try_all()):
+        return True
+    if objective in ("pack", COST):
+        kept = search.steps * (0.6 if objective == COST else 0.1)
+        search.steps -= kept
+        yield from _use_cheap_nodes(search)
+        search.steps += kept
+        search.return_to_best()
+    if objective == COST:
+        # A step that calls the hook takes several times as long.
+        search.steps /= 2
+        yield from search.anneal(0.95 * search.steps)
+        search.return_to_best()
+    yield from search.descend(starts_first=state.problem.home is not None)
+    return False
+
+
+def count_needed(free: Floats, demand: Floats) -> int:
+    """Return how many of the first nodes have the demand for each resource."""
+    return int((free.cumsum(axis=1) - free < demand[:, None]).any(axis=0).sum())
+
+
+def _use_cheap_nodes(search: LocalSearch) -> Iterator[None]:
+    """If a node's first task costs more than its second one, pack the tasks on the nodes that offer most for it."""
+    state = search.state
+    fees = _find_fees(search)
+    if not fees.any():
+        return
+    demand, usable = state.used.sum(axis=1), state.limit[:, :-1].max(axis=1) > 0
+    offers = (state.free[demand > 0] / demand[demand > 0, None]).min(axis=0, initial=1.0)
+    order: Ints = (fees / np.maximum(offers, 1e-12)).argsort(kind="stable")
+    order = order[usable[order]]
+    patience = min(60.0, search.steps / 50)
+    count = max(count_needed(state.free[:, order], demand), int((fees[order] == 0).sum()))
+    yield from search.pack(order, count, patience)
+    search.return_to_best()
+    tried, failures = (fees == 0) | state.floor.any(axis=1), 0
+    while (
+        search.steps > 0
+        and failures < FAILURES + len(fees) // 20 * bool(state.rules)
+        and len(nodes := ((state.sizes > 1) & ~tried).nonzero()[0])
+    ):
+        loads = (state.used[:, nodes] / np.maximum(demand, 1.0)[:, None]).sum(axis=0)
+        node = int(nodes[np.lexsort((state.sizes[nodes], loads / fees[nodes]))[0]])
+        search.open[:] = usable & ((state.sizes > 1) | (fees == 0))
+        # The more nodes there are, the less one of them is worth.
+        tried[node], patience = True, search.steps / max(6, len(fees) / 30)
+        failures = 0 if (yield from search.close(node, patience)) and search.keep() else failures + 1
+        search.return_to_best()
+
+
+def _find_fees(search: LocalSearch) -> Floats:
+    """Return how much more the first task of the first group costs on each node than its second one."""
+    problem, nodes = search.state.problem, search.state.nodes
+
+    def cost_with(tasks: int) -> Floats:
+        assert problem.node_cost is not None
+        counts = np.zeros(len(problem.groups), np.int32)
+        counts[0] = tasks
+        load = np.outer([row[0] * tasks for row in problem.loads], np.ones(len(nodes)))
+        return problem.node_cost(nodes, load, lambda part: np.tile(counts, (len(nodes[part]), 1)))
+
+    return np.maximum(2 * cost_with(1) - cost_with(0) - cost_with(2), 0.0).round(9)

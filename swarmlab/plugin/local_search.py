@@ -1,0 +1,480 @@
+"""One search by moves and swaps, for placing, packing, balance and goals of users.
+
+**The step.** It prices thousands of candidate swaps at once, and makes the best ones that share no node and no counter
+of a rule. Their prices are therefore exact, and a step on a large cluster makes hundreds of swaps.
+
+**The phases** differ in which swaps they take. `descend` takes gains, and `anneal` also small losses. In `repair`,
+nodes are overfull, and the weight of a lacking resource grows until a swap relieves it (the breakout method: Morris,
+AAAI 1993). Each phase is a generator that yields after a step, so a caller can pause it or end it at any time.
+
+**The budget** counts steps, and a step with many candidates counts as several. No clock takes part.
+"""
+
+import math
+from collections.abc import Callable, Generator, Iterator
+from itertools import combinations_with_replacement
+from random import Random
+
+import numpy as np
+
+from swarmlab.plugin.decisions import Counts, Flags, Floats, Ints
+from swarmlab.plugin.search_problem import SearchProblem
+from swarmlab.plugin.search_state import DIGITS, LocalSearchState, TaskSwaps, expand_ranges
+
+#: So many candidates take as long as the fixed part of a step.
+STEP = 1500
+#: Fewest and most candidates of a sample.
+FEWEST, MOST = 2000, 30_000
+#: A descent ends after so many samples in a row without a gain.
+IDLE = 6
+#: Most numbers in all placements together for which `try_all` lists them.
+MOST_LISTED = 1_500_000
+#: Weight of the tiers above the objective in the price of a swap.
+_ABOVE = 1e12
+
+
+class LocalSearch:
+    """A deterministic search that begins with the tasks `start`, and has a budget of `steps`. Provisional."""
+
+    #: With more nodes, a descent trades a few more moves for time. For balance, it ends once no node costs 4 moves.
+    LARGE = 300
+
+    def __init__(self, problem: SearchProblem, start: Counts, steps: float, seed: int = 0) -> None:
+        self.state = LocalSearchState(problem, start)
+        #: The remaining budget.
+        self.steps = steps
+        #: Nodes that may get tasks.
+        self.open: Flags = np.ones(len(start), np.bool_)
+        #: `LocalSearchState.measure` of the best placement so far.
+        self.values: list[float] = self.state.measure()[0].tolist()
+        self._best, self._seed, self._rng = self.state.cells, seed, Random(seed)
+        self._unit = np.maximum(problem.free.mean(axis=1, keepdims=True), 1.0)
+        self._task_sizes = (problem.need / self._unit).sum(axis=0)
+        #: Groups that close a node to other ones.
+        self._is_picky = np.zeros(len(problem.groups), np.bool_)
+        #: Groups in a hard rule to be together, which no swap can move; and {group: those that must be with it}.
+        self._is_tied, self._followers = np.zeros_like(self._is_picky), dict[int, list[int]]()
+        for rule in problem.rules:
+            if rule.tier is None and rule.form == "few":
+                self._is_tied[[*rule.bound, *rule.counted]] = True
+                for group in rule.counted:
+                    self._followers.setdefault(group, []).extend(rule.bound)
+            if rule.tier is None and rule.form == "over" and rule.bound:
+                self._is_picky[[*rule.bound, *rule.counted]] = True
+
+    @property
+    def best(self) -> Counts:
+        """Tasks of each group on each node in the best placement so far."""
+        return self.state.to_counts(self._best)
+
+    @staticmethod
+    def finish(phase: Iterator[None]) -> bool:
+        """Run a phase to its end, and return its result."""
+        try:
+            while True:
+                next(phase)
+        except StopIteration as stop:
+            return bool(stop.value)
+
+    def keep(self) -> bool:
+        """Store the present placement, which must fit, if it is the best so far. Return whether it is."""
+        self.steps -= 1 + self.state.counts.size / (50 * STEP)
+        values = self.state.measure()[0].tolist()
+        if is_better := bool(values < self.values):
+            self.values, self._best = values, self.state.cells
+        return is_better
+
+    def return_to_best(self) -> None:
+        """Continue with the best placement so far, and with all nodes."""
+        self.keep()
+        self.state.restore(self._best)
+        self.open[:] = True
+
+    # Lower the cost
+
+    def descend(
+        self,
+        accepts: Callable[[int, int, int, int], bool] | None = None,
+        *,
+        heights: Callable[[Floats], Floats] | None = None,
+        starts_first: bool = False,
+    ) -> Iterator[None]:
+        """Make swaps that gain, the best first. Samples depend only on the placement, so a second descent finds none.
+
+        Args:
+            accepts: Called with the fields of `TaskSwaps` before each swap, which is made if it returns True.
+            heights: For balance, whose costs are 0 or more: returns each node's load above the mean, from `load`.
+                Moves from the fullest nodes to the emptiest come first, and then samples of costly nodes.
+            starts_first: One task of a swap must fit while the other one is still there.
+        """
+        state, idle, refused = self.state, 0, set[tuple[int, ...]]()
+        is_running, is_large = state.problem.home is not None, len(state.nodes) > self.LARGE
+        while idle < IDLE and self.steps > 0:
+            rng = Random((int(state.cells.sum()) * IDLE + idle << 32) + self._seed)
+            size = min(MOST, max(FEWEST, 2 * len(state.nodes)) * (1 + idle))
+            # A swap restarts two running tasks, so moves come first.
+            only_moves = is_running and idle in (0, 2)
+            listed = self._list_swaps(state.nodes, MOST if idle else size, only_moves)
+            if is_large and heights and state.node_costs().max() <= 4 * state.problem.price:
+                break
+            if listed is None and heights and not idle:
+                swaps = self._pair_extremes(heights(state.load), rng)
+            else:
+                swaps = listed or self._sample_swaps(*self._draw_nodes(size, rng, bool(heights)), rng, only_moves)
+            swaps, prices, _ = self._price(swaps, starts_first)
+            # A sample always finds some tiny gain for a task that moves anyway.
+            order = (prices < (-state.problem.price / 2 if heights and not listed else 0)).nonzero()[0]
+            order = order[prices[order].argsort(kind="stable")]
+            if refused:
+                order = order[[tuple(each) not in refused for each in np.transpose(swaps.select(order)).tolist()]]
+            if not len(order):
+                idle = IDLE if listed and not only_moves else idle + 1
+                continue
+            if is_running and not is_large:  # Small gains wait, since the large ones may make them needless.
+                order = order[prices[order] <= prices[order[0]] * (0.9 if listed else 0.1)]
+            swaps = swaps.select(self._find_independent(swaps, order))
+            if accepts is not None:
+                answers = {tuple(each): accepts(*each) for each in np.transpose(swaps).tolist()}
+                refused.update(each for each, answer in answers.items() if not answer)
+                swaps = swaps.select(np.flatnonzero([*answers.values()]))
+            state.swap(swaps)
+            idle = 0 if len(swaps.source) else idle
+            yield
+        self.keep()
+
+    def anneal(self, steps: float) -> Iterator[None]:
+        """Make random swaps for so many steps, also with losses, which get smaller (Kirkpatrick et al., 1983)."""
+        state, rng, end = self.state, self._rng, self.steps - steps
+        prices = self._price(self._sample_swaps(*self._draw_nodes(FEWEST, rng), rng))[1]
+        changes = np.abs(prices[(np.abs(prices) > 1e-7) & (np.abs(prices) < _ABOVE / 2)])
+        size, lowest, total = min(FEWEST, max(16, 3 * len(state.nodes))), 0.0, 0.0
+        best, heat = state.cells, float(changes.mean()) if len(changes) else 0.0
+        while self.steps > end and heat:
+            swaps, prices, costs = self._price(self._sample_neighbours(size))
+            allowed = heat * 0.003 ** (1 - (self.steps - end) / steps) * -np.log1p(-_draw_shares(rng, len(prices)))
+            order = (prices < allowed).nonzero()[0]
+            # Swaps without an effect must not take the nodes of the others.
+            chosen = self._find_independent(swaps, order[(np.abs(prices[order]) < 1e-7).argsort(kind="stable")])
+            swaps = swaps.select(chosen)
+            state.swap(swaps)
+            state.costs[swaps.source], state.costs[swaps.target] = costs[:, chosen]
+            total += prices[chosen].sum()
+            if total < lowest:
+                best, total = state.cells, 0.0
+            yield
+        state.restore(best)
+        self.keep()
+
+    def try_all(self) -> Generator[None, None, bool]:
+        """Find the best of all placements, if there are few. Return whether it was done."""
+        state, nodes = self.state, len(self.state.nodes)
+        places, numbers = nodes + bool((state.placed[:-1] < state.wanted).any()), nodes * state.none
+        for count in state.wanted.tolist():
+            numbers *= math.comb(count + places - 1, count)
+            if numbers > min(MOST_LISTED, self.steps * 4 * STEP):
+                return False
+        found = np.zeros((1, nodes, 0), np.int32)
+        for group, count in enumerate(state.wanted.tolist()):
+            # The gaps between ascending marks are all ways to divide the tasks.
+            marks = np.array([*combinations_with_replacement(range(count + 1), places - 1)], np.int32)
+            ways = np.diff(marks, prepend=0, append=count)[:, :nodes].astype(np.int32)
+            ways = ways[((ways >= state.floor[:, group]) & (ways <= state.limit[:, group])).all(axis=1)]
+            found = np.dstack((found.repeat(len(ways), axis=0), np.tile(ways, (len(found), 1))))
+            found = found[(found @ state.need[:, : group + 1].T <= state.free.T).all(axis=(1, 2))]
+        for first in range(0, len(found), size := max(1, 4 * STEP // nodes)):
+            values = state.measure(found[first : first + size])
+            at = np.lexsort(values.T[::-1])[0]
+            if values[at].tolist() < self.values:
+                self.values, self._best = values[at].tolist(), state.to_cells(found[first + at])
+            self.steps -= 10
+            yield
+        state.restore(self._best)
+        return True
+
+    # Fit tasks
+
+    def fit(self, patience: float) -> Iterator[None]:
+        """Place all tasks again, as many as possible, from the highest priority down. See `repair` for `patience`."""
+        state = self.state
+        state.restore(state.to_cells(state.floor[:, :-1]))
+        # If all tasks may fit, tied groups of lower priorities need their nodes from the beginning.
+        is_ample = ((state.problem.need * state.wanted).sum(axis=1) <= state.free.sum(axis=1)).all()
+        for priority in state.levels:
+            wanted = state.placed[:-1].copy()
+            left = (state.free - state.used)[:, state.limit[:, :-1].any(axis=1)].sum(axis=1)
+            # The most tasks fit if those are taken that need least of the scarce resources.
+            need = state.problem.need / np.maximum(left, 1.0)[:, None]
+            sizes = (need * (need * state.wanted).sum(axis=1, keepdims=True) ** 2).sum(axis=0)
+            for group in sorted(np.flatnonzero(state.priorities == priority), key=sizes.__getitem__):
+                own = state.need[:, group]
+                most = min(state.wanted[group], state.limit[:, group].sum()) - wanted[group]
+                more = int((left[own > 0] // own[own > 0]).min(initial=most))
+                wanted[group] += more
+                left -= more * own
+            yield from self.insert(np.where(self._is_tied & is_ample, state.wanted, wanted))
+            if not (yield from self.repair(patience)):
+                self._shed()
+            yield from self.insert(state.wanted * (state.priorities >= priority), must_fit=True)
+        self.keep()
+
+    def pack(self, order: Ints, count: int, patience: float) -> Iterator[None]:
+        """Place the same tasks again on the first nodes of `order`: on `count` of them, and on more until they fit."""
+        state, wanted = self.state, self.state.placed[:-1].copy()
+        state.restore(state.to_cells(state.floor[:, :-1]))
+        self.open[:] = state.sizes > 1
+        self.open[order[:count]] = True
+        while not ((yield from self.insert(wanted)) and (yield from self.repair(patience))):
+            closed, missing = order[~self.open[order]], wanted - state.placed[:-1]
+            crowded = (
+                missing > 0 if missing.any() else state.counts[(state.used > state.free).any(axis=0), :-1].any(axis=0)
+            )
+            useful = closed[state.limit[closed, :-1][:, crowded].any(axis=1)]
+            if missing[self._is_tied].any():  # More nodes do not help them.
+                wanted -= missing * self._is_tied
+                continue
+            if self.steps <= 0 or not len(useful):
+                self._shed()
+                yield from self.insert(wanted, must_fit=True)
+                self.open[:] = True
+                yield from self.insert(wanted, must_fit=True)
+                break
+            lacking = self._measure_overload() + (missing * self._task_sizes).sum()
+            self.open[useful[: 1 + int(lacking / 3) + count // 300]] = True
+        self.keep()
+
+    def close(self, node: int, patience: float) -> Generator[None, None, bool]:
+        """Empty and close a node if its tasks fit on the other open ones. Return whether they do."""
+        state, before, wanted = self.state, self.state.cells, self.state.placed[:-1].copy()
+        was_open, self.open[node] = self.open[node], False
+        self.steps -= 1
+        if (
+            not state.floor[node].any()
+            and (state.used[:, node] <= ((state.free - state.used) * self.open).sum(axis=1)).all()
+        ):
+            state.remove(state.movable_on(node))
+            if (yield from self.insert(wanted)) and (yield from self.repair(patience)):
+                return True
+        state.restore(before)
+        self.open[node] = was_open
+        return False
+
+    def insert(self, wanted: Ints, *, must_fit: bool = False) -> Generator[None, None, bool]:
+        """Add tasks to the least full nodes until each group has `wanted`. Return whether the rules allowed it.
+
+        The largest tasks come first, and may overfill nodes. With `must_fit`, the smallest come first.
+        """
+        state = self.state
+        order = np.lexsort((self._task_sizes if must_fit else -self._task_sizes, ~self._is_picky, -state.priorities))
+        order = np.concatenate((self._is_tied.nonzero()[0], order[~self._is_tied[order]]))
+        # The second turn is for tasks that must be with others.
+        for group in order[(wanted > state.placed[:-1])[order]].tolist() * (2 if state.rules else 1):
+            while (missing := wanted[group] - state.placed[group]) > 0 and (self.steps > 0 or must_fit):
+                if not len(nodes := self._choose_nodes(group, missing, must_fit or self._is_tied[group])):
+                    break
+                state.add(nodes * state.width + group)
+                yield
+        return bool((state.placed[:-1] >= wanted).all())
+
+    def _choose_nodes(self, group: int, most: int, must_fit: bool) -> Ints:
+        """Return the nodes of the next tasks of the group, at most `most`."""
+        state = self.state
+        shares = ((state.used + state.need[:, [group]]) / np.maximum(state.free, 0.5)).max(axis=0)
+        room = state.limit[:, group] - state.counts[:, group]
+        nodes: Ints = (self.open & (room > 0) & ((shares <= 1) | (not must_fit))).nonzero()[0]
+        self.steps -= 0.5 + len(nodes) * (1 + (state.rules.degree[group] if state.rules else 0)) / (8 * STEP)
+        prices = state.price_arrivals(nodes, group)
+        nodes = nodes[prices <= prices.min(initial=np.finfo(float).max)]
+        count = min(most, 1 + len(nodes) // 10)
+        if followers := self._followers.get(group):
+            shares -= (state.limit[:, followers] > 0).sum(axis=1)
+        elif self._is_picky[group]:  # It stays on the nodes that are closed to its opponents already.
+            own = nodes[(state.counts[nodes, group] > 0) & (shares[nodes] <= 1)]
+            nodes, count = (own, most) if len(own) else (nodes, min(count, 1 + most // max(1, room.max())))
+        order: Ints = shares[nodes].argsort(kind="stable")[:count]
+        chosen: Ints = nodes[order]
+        if state.rules and state.rules.is_wide:
+            groups = np.full(len(chosen), group)
+            return chosen[self._find_independent(TaskSwaps(chosen, groups, chosen, groups), np.arange(len(chosen)))]
+        return chosen
+
+    def repair(self, patience: float) -> Generator[None, None, bool]:
+        """Swap until no node is overfull, and return True; False after `patience` samples without much progress."""
+        state, rng, weights = self.state, self._rng, np.ones_like(self.state.free)
+        least, idle, need, others = math.inf, 0, state.need / self._unit, self.open.nonzero()[0]
+
+        def weigh(nodes: Ints, over: Floats) -> Floats:
+            # The constant makes one overfull node better than two.
+            found: Floats = (weights.take(nodes, axis=1) * (over > 1e-13) * (over + 0.02)).sum(axis=0)
+            return found
+
+        while len(full := np.flatnonzero((state.used > state.free).any(axis=0))):
+            now = self._measure_overload()
+            least, idle = (now, 0) if now < 0.95 * least else (least, idle + 1)
+            if idle > patience or self.steps <= 0:
+                return False
+            size = min(MOST, max(FEWEST, 100 * len(full)))
+            swaps = self._list_swaps(full, size) or self._sample_swaps(
+                _draw(full, size, rng), _draw(others, size, rng), rng
+            )
+            self.steps -= 1 + len(swaps.source) / STEP + len(state.nodes) // STEP
+            over = (state.used - state.free) / self._unit
+            costs, shift = weigh(state.nodes, over), need.take(swaps.sent, axis=1) - need.take(swaps.returned, axis=1)
+            prices = weigh(swaps.source, over.take(swaps.source, axis=1) - shift) - costs[swaps.source]
+            prices += weigh(swaps.target, over.take(swaps.target, axis=1) + shift) - costs[swaps.target]
+            order = (prices < -1e-9).nonzero()[0]
+            order = order[state.allows(swaps.select(order))]
+            if state.rules:
+                self._pay_rules(gaining := swaps.select(order))
+                order = order[state.rules.price_swaps(gaining)[0] <= 0]
+            is_stuck = over > 0
+            is_stuck[:, swaps.source[order]] = False
+            weights = np.clip(weights * np.where(is_stuck, 1.5, 0.99), 1.0, 1e6)
+            if len(order):
+                state.swap(swaps.select(self._find_independent(swaps, order[prices[order].argsort(kind="stable")])))
+            yield
+        return True
+
+    def _measure_overload(self) -> float:
+        return float(((self.state.used - self.state.free) / self._unit).max(axis=0, initial=0.0).sum())
+
+    def _shed(self) -> None:
+        """Take tasks off the overfull nodes: of the lowest priority, those that need most of what is lacking."""
+        state = self.state
+        while len(full := np.flatnonzero((state.used > state.free).any(axis=0))):
+            rows, groups = (state.counts[full] > state.floor[full])[:, :-1].nonzero()
+            relief = ((state.used > state.free)[:, full[rows]] * state.need[:, groups] / self._unit).sum(axis=0)
+            order = np.lexsort((-relief, state.priorities[groups], self._is_tied[groups], rows))
+            state.remove(full * state.width + groups[order[rows.searchsorted(np.arange(len(full)))]])
+
+    # The step
+
+    def _list_swaps(self, nodes: Ints, most: int, only_moves: bool = False) -> TaskSwaps | None:
+        """Return all swaps of the tasks on these nodes; None if there are more than `most`."""
+        state, sizes = self.state, self.state.sizes[nodes] - 1
+        if np.count_nonzero(sizes) * np.count_nonzero(self.open) > most:
+            return None
+        is_first = np.concatenate(([True], state.cells[1:] != state.cells[:-1]))
+        places, groups = np.divmod(state.cells, state.width)
+        own = expand_ranges(state.sizes.cumsum()[nodes] - sizes - 1, sizes)[1]
+        own, others = (
+            own[is_first[own]],
+            (self.open[places] & (groups == state.none if only_moves else is_first)).nonzero()[0],
+        )
+        if len(own) * len(others) > most:
+            return None
+        own, others = np.tile(own, len(others)), others.repeat(len(own))
+        return TaskSwaps(places[own], groups[own], places[others], groups[others])
+
+    def _pair_extremes(self, heights: Floats, rng: Random) -> TaskSwaps:
+        """Return moves from the fullest nodes to the emptiest; and of the costly nodes, once there are few."""
+        state, order = self.state, heights.round(DIGITS).argsort(kind="stable")
+        count = max(1, len(order) // 6)
+        size = max(FEWEST, 12 * count)
+        pairs = np.arange(size) % count
+        sources, targets = order[-1 - pairs], order[(pairs + _draw(np.arange(3), size, rng)) % count]
+        if 0 < len(costly := (state.node_costs() > state.problem.price).nonzero()[0]) < count:
+            own = costly.repeat(max(12, FEWEST // 2 // len(costly)))
+            ranks, is_full = _draw(np.arange(1 + len(order) // 2), len(own), rng), heights[own] > 0
+            sources, targets = np.where(is_full, own, order[-1 - ranks]), np.where(is_full, order[ranks], own)
+        return self._sample_swaps(sources, targets, rng, only_moves=True)
+
+    def _draw_nodes(self, size: int, rng: Random, by_cost: bool = False) -> tuple[Ints, Ints]:
+        """Return random sources and targets."""
+        state = self.state
+        sources, targets = _draw(state.cells, size, rng) // state.width, _draw(state.nodes, size, rng)
+        if by_cost and (costs := state.node_costs().round(DIGITS - 4)).any():
+            costly = state.nodes.repeat(np.ceil(costs * (size / costs.sum())).astype(np.int64))
+            part = 2 * size // 3
+            sources[:part], targets[-part:] = _draw(costly, part, rng), _draw(costly, part, rng)
+        return sources, targets
+
+    def _draw_tasks(self, nodes: Ints, rng: Random, reach: float = 1.0) -> Ints:
+        """Return the group of a random task on each node. With the chance 1 - 1 / `reach`, it is "no task"."""
+        state, sizes = self.state, self.state.sizes[nodes] - 1
+        back = np.maximum(sizes - (_draw_shares(rng, len(nodes)) * reach * sizes).astype(np.int64), 0)
+        groups: Ints = state.cells[state.sizes.cumsum()[nodes] - 1 - back] - nodes * state.width
+        return groups
+
+    def _sample_swaps(self, sources: Ints, targets: Ints, rng: Random, only_moves: bool = False) -> TaskSwaps:
+        returned = np.full(len(targets), self.state.none) if only_moves else self._draw_tasks(targets, rng, 1.3)
+        return TaskSwaps(sources, self._draw_tasks(sources, rng), targets, returned)
+
+    def _sample_neighbours(self, size: int) -> TaskSwaps:
+        """Return random swaps. Half of them send a task to a group that shares a node with its own group somewhere."""
+        state, rng = self.state, self._rng
+        sources, targets = self._draw_nodes(size, rng)
+        sent, (places, groups) = self._draw_tasks(sources, rng), np.divmod(state.cells, state.width)
+        places = places[groups.astype(np.min_scalar_type(state.width)).argsort(kind="stable")]
+        first = state.placed.cumsum() - state.placed
+        self.steps -= len(places) / (10 * STEP)
+
+        def draw_places(of: Ints) -> Ints:
+            found: Ints = places[first[of] + (_draw_shares(rng, len(of)) * state.placed[of]).astype(np.int64)]
+            return found
+
+        targets[::2] = draw_places(self._draw_tasks(draw_places(sent[::2]), rng))
+        return TaskSwaps(sources, sent, targets, self._draw_tasks(targets, rng, 2.0))
+
+    def _price(self, swaps: TaskSwaps, starts_first: bool = False) -> tuple[TaskSwaps, Floats, Floats]:
+        """Return the swaps that fit, what each adds to the cost, and the new costs of its source and its target."""
+        state, left = self.state, self.state.free - self.state.used
+        self.steps -= 1 + len(swaps.source) / STEP
+        here, there = left.take(swaps.source, axis=1), left.take(swaps.target, axis=1)
+        sent, returned = state.need.take(swaps.sent, axis=1), state.need.take(swaps.returned, axis=1)
+        fits = ((sent - returned <= there) & (returned - sent <= here)).all(axis=0)
+        if starts_first:
+            fits &= (sent <= there).all(axis=0) | (returned <= here).all(axis=0)
+        swaps = swaps.select((fits & state.allows(swaps)).nonzero()[0])
+        self._pay_rules(swaps)
+        above, prices = state.price_swaps(swaps)
+        nodes = np.concatenate((swaps.source, swaps.target))
+        costs = state.costs_after(
+            nodes, np.concatenate((swaps.sent, swaps.returned)), np.concatenate((swaps.returned, swaps.sent))
+        )
+        prices += (costs - state.node_costs()[nodes]).reshape(2, -1).sum(axis=0)
+        return swaps, above * _ABOVE + prices.round(DIGITS), costs.reshape(2, -1)
+
+    def _pay_rules(self, swaps: TaskSwaps) -> None:
+        if rules := self.state.rules:
+            self.steps -= (rules.degree[swaps.sent].sum() + rules.degree[swaps.returned].sum()) / STEP
+
+    def _find_independent(self, swaps: TaskSwaps, order: Ints) -> Ints:
+        """Return indices of swaps that share no node and no counter. Those that come first in `order` win."""
+        rules, count = self.state.rules, len(self.state.nodes)
+        own, ranks = swaps.select(order), np.arange(len(order))
+        users, claims = np.concatenate((ranks, ranks)), np.concatenate((own.source, own.target))
+        if rules and rules.is_wide:
+            which, _, counters = rules.find(
+                np.tile(claims, 2), np.concatenate((own.sent, own.sent, own.returned, own.returned))
+            )
+            # A swap within a domain leaves its counter alone. A new task has itself as the other side.
+            here, there = (counters[which // max(1, len(order)) % 2 == side] for side in (0, 1))
+            which = which[which // max(1, len(order)) % 2 == 0] % max(1, len(order))
+            changes = (here != there) | (own.source == own.target)[which]
+            codes = np.unique(np.concatenate((here[changes], there[changes])), return_inverse=True)[1]
+            users, claims = (
+                np.concatenate((users, which[changes], which[changes])),
+                np.concatenate((claims, count + codes)),
+            )
+            count += len(codes)
+        has_won = np.zeros(len(order), np.bool_)
+        for _ in range(3):
+            first, is_taken = np.full(count, len(order)), np.zeros(count, np.bool_)
+            np.minimum.at(first, claims, users)
+            has_won[users] = True
+            has_won[users[first[claims] != users]] = False
+            is_taken[claims[has_won[users]]] = True
+            remains = np.bincount(users[is_taken[claims]], minlength=len(order))[users] == 0
+            users, claims = users[remains], claims[remains]
+            if not len(users):
+                break
+        return order[has_won]
+
+
+def _draw(values: Ints, size: int, rng: Random) -> Ints:
+    return values[(_draw_shares(rng, size) * len(values)).astype(np.int64)]
+
+
+def _draw_shares(rng: Random, size: int) -> Floats:
+    """Return random numbers in [0, 1). Those of numpy's generators may change between its versions."""
+    return np.frombuffer(rng.randbytes(4 * size), "<u4").astype(np.float64) / (1 << 32)

@@ -1,0 +1,61 @@
+"""The argument of the hook `swarmlab_cost`: what nodes would hold."""
+
+from collections.abc import Mapping, Sequence
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.plugin.decisions import Counts, Floats, Ints, read_only
+from swarmlab.plugin.nodes import NodeTable
+
+
+class NodeContents(api.Value, frozen=True, eq=False, kw_only=True):
+    """Candidates, as columns of equal length. Each is one node with all that it would hold; a node may occur often."""
+
+    #: Index of the node in the columns of `NodeTable`.
+    node: Ints
+    #: Number of active tasks.
+    tasks: Floats
+    #: Reserved nano-CPUs and bytes.
+    cpu: Floats
+    memory: Floats
+    #: {name of a service: its row in `counts`}. The last row has only zeros.
+    rows: Mapping[str, int]
+    counts: Counts
+    #: Tasks of each row in the whole cluster, with those that are being placed.
+    totals: Ints
+
+    def __post_init__(self) -> None:
+        for column in (self.node, self.tasks, self.cpu, self.memory, self.counts, self.totals):
+            read_only(column)
+
+    @classmethod
+    def of(cls, nodes: NodeTable, services: Mapping[str, api.ServiceId]) -> "NodeContents":
+        """Return what the nodes of a table hold. `services`: {name: id}."""
+        counts = np.array([*map(nodes.tasks_of, services.values()), np.zeros(len(nodes))], np.int32)
+        return cls(
+            node=np.arange(len(nodes)),
+            tasks=nodes.tasks.astype(np.float64),
+            cpu=(nodes.cpu_total - nodes.cpu_free).astype(np.float64),
+            memory=(nodes.memory_total - nodes.memory_free).astype(np.float64),
+            rows={name: row for row, name in enumerate(services)},
+            counts=counts,
+            totals=counts.sum(axis=1),
+        )
+
+    def tasks_of(self, service: str | Sequence[str]) -> Counts:
+        """Return the tasks of the service with this name, or a row for each of several names; 0 if there is none."""
+        return self.counts[self._find_rows(service)]
+
+    def share_of(self, service: str | Sequence[str]) -> Floats:
+        """Return `tasks_of`, divided by all tasks of the service."""
+        rows = self._find_rows(service)
+        shares: Floats = self.counts[rows].astype(np.float64)
+        shares *= 1.0 / np.maximum(self.totals[rows, None], 1)
+        return shares
+
+    def _find_rows(self, service: str | Sequence[str]) -> Ints:
+        find = self.rows.get
+        return np.array(
+            find(service, -1) if isinstance(service, str) else [find(name, -1) for name in service], np.int64
+        )

@@ -1,0 +1,355 @@
+"""State of a `LocalSearch`: where the tasks are, what that costs, and what many candidate changes would cost.
+
+A *cell* is a node and a group as one number. The last group stands for "no task", and each node holds one of it. So a
+move is a swap with no task, and one formula serves both.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from swarmlab.plugin.decisions import Counts, Flags, Floats, Ints
+from swarmlab.plugin.search_problem import DomainRule, SearchProblem
+
+#: Digits of a cost that count. The others depend on the order of the calculation.
+DIGITS = 10
+_OBJECTIVE = SearchProblem.OBJECTIVE
+_FORMS = ("over", "beside", "few", "square")
+
+
+class TaskSwaps(NamedTuple):
+    """Candidates: a task of the group `sent` goes from `source` to `target`, and one of `returned` the other way."""
+
+    source: Ints
+    sent: Ints
+    target: Ints
+    returned: Ints
+
+    def select(self, which: Ints) -> "TaskSwaps":
+        """Return the candidates with these indices."""
+        return TaskSwaps(self.source[which], self.sent[which], self.target[which], self.returned[which])
+
+
+def expand_ranges(first: Ints, sizes: Ints) -> tuple[Ints, Ints]:
+    """Return the index of its range, and the number, for all numbers of some ranges."""
+    which = np.arange(len(sizes)).repeat(sizes)
+    return which, np.arange(len(which)) + (first - sizes.cumsum() + sizes)[which]
+
+
+def _to_factors(tier: int | None) -> tuple[float, float]:
+    """Return the weight of a tier in the two sums that steer steps: above the objective, and up to it."""
+    if tier is None:
+        return 0.0, 0.0
+    return (1000.0 ** (tier - _OBJECTIVE - 1), 0.0) if tier > _OBJECTIVE else (0.0, 1.0 if tier else 1e-9)
+
+
+def _with_column(values: NDArray[Any], last: int = 0) -> NDArray[Any]:
+    """Return the array with an entry for "no task"."""
+    wider = np.full((*values.shape[:-1], values.shape[-1] + 1), last, values.dtype)
+    wider[..., :-1] = values
+    return wider
+
+
+def _join_tiers(costs: Mapping[int, Floats]) -> list[tuple[int, Floats]]:
+    """Return (index of the sum, weighted costs) for each tier; see `_to_factors`."""
+    return [(int(tier <= _OBJECTIVE), _with_column(each * max(_to_factors(tier)))) for tier, each in costs.items()]
+
+
+class RuleCounters:
+    """The counters of all `DomainRule`s, in one array."""
+
+    def __init__(self, rules: Sequence[DomainRule], nodes: int, width: int) -> None:
+        self.rules = rules
+        tables = {np.arange(nodes).tobytes(): 0}
+        self._table = np.array(
+            [
+                0 if rule.domains is None else tables.setdefault(rule.domains.astype(np.int64).tobytes(), len(tables))
+                for rule in rules
+            ],
+            np.int64,
+        )
+        self._domains = np.array([np.frombuffer(each, np.int64) for each in tables])
+        sizes = self._domains.max(axis=1)[self._table] + 1
+        self._spans = [slice(end - size, end) for end, size in zip(sizes.cumsum(), sizes, strict=True)]
+        self._offsets = sizes.cumsum() - sizes
+        #: B and C of each rule and domain; and what a task of each group adds to those of each rule.
+        self.counters = np.zeros((2, sizes.sum()), np.int32)
+        adds = np.zeros((2, width, len(rules)), np.int8)
+        for at, (rule, span) in enumerate(zip(rules, self._spans, strict=True)):
+            self.counters[0, span], self.counters[1, span] = rule.bound_base, rule.counted_base
+            adds[0, list(rule.bound), at] = adds[1, list(rule.counted), at] = 1
+        groups, self._rules_of = np.nonzero(adds[0] | adds[1])
+        self._adds = adds.reshape(2, -1)
+        #: Number of rules of each group.
+        self.degree = np.bincount(groups, minlength=width)
+        self._first = self.degree.cumsum() - self.degree
+        self._forms = np.array([_FORMS.index(rule.form) for rule in rules], np.int64)
+        self._is_hard = np.array([rule.tier is None for rule in rules], np.bool_)
+        self._factors = np.array([np.multiply(_to_factors(rule.tier), rule.weight) for rule in rules]).T
+        #: Whether a rule joins several nodes.
+        self.is_wide = len(tables) > 1
+
+    def find(self, nodes: Ints, groups: Ints) -> tuple[Ints, Ints, Ints]:
+        """Return the index of the task, the rule and the counter, for each rule of each of these tasks."""
+        which, entries = expand_ranges(self._first[groups], self.degree[groups])
+        rules = self._rules_of[entries]
+        return which, rules, self._to_counters(rules, nodes[which])
+
+    def add(self, nodes: Ints, groups: Ints, sign: int) -> None:
+        """Count tasks in or out."""
+        which, rules, at = self.find(nodes, groups)
+        for row, amounts in zip(self.counters, self._to_amounts(groups[which], rules), strict=True):
+            np.add.at(row, at, sign * amounts.astype(np.int32))
+
+    def price_arrivals(self, nodes: Ints, groups: Ints) -> Floats:
+        """Return the change of both sums for each new task; the first is infinite if it breaks a hard rule."""
+        which, rules, at = self.find(nodes, groups)
+        return self._to_sums(which, rules, self._change(rules, at, self._to_amounts(groups[which], rules)), len(nodes))
+
+    def price_swaps(self, swaps: TaskSwaps) -> Floats:
+        """Return the same for swaps."""
+        count = len(swaps.source)
+        which, rules, here = self.find(np.tile(swaps.source, 2), np.concatenate((swaps.sent, swaps.returned)))
+        is_second, which = which >= count, which % count
+        there, sent = self._to_counters(rules, swaps.target[which]), self._to_amounts(swaps.sent[which], rules)
+        # A rule of both groups counts once.
+        applies = (here != there) & ~(is_second & sent.any(axis=0))
+        amounts = (sent - self._to_amounts(swaps.returned[which], rules)) * applies
+        return self._to_sums(
+            which, rules, self._change(rules, here, -amounts) + self._change(rules, there, amounts), count
+        )
+
+    def measure(self, at: int, added: Counts | None) -> Ints:
+        """Return the value of a rule in each domain: now, or after each of some changes of all tasks."""
+        rule, counters = self.rules[at], self.counters[:, None, self._spans[at]].astype(np.int64)
+        if added is not None:
+            inside = self._domains[self._table[at], :, None] == np.arange(counters.shape[2])
+            counters = counters + [added[:, :, list(own)].sum(axis=2) @ inside for own in (rule.bound, rule.counted)]
+        return _to_values(self._forms[at], counters)
+
+    def _to_counters(self, rules: Ints, nodes: Ints) -> Ints:
+        found: Ints = self._offsets[rules] + (self._domains[self._table[rules], nodes] if self.is_wide else nodes)
+        return found
+
+    def _to_amounts(self, groups: Ints, rules: Ints) -> NDArray[np.int8]:
+        return self._adds.take(groups * len(self.rules) + rules, axis=1)
+
+    def _change(self, rules: Ints, at: Ints, amounts: NDArray[np.int8]) -> Ints:
+        forms, now = self._forms[rules], self.counters.take(at, axis=1).astype(np.int64)
+        return _to_values(forms, now + amounts) - _to_values(forms, now)
+
+    def _to_sums(self, which: Ints, rules: Ints, changes: Ints, count: int) -> Floats:
+        sums = np.array([np.bincount(which, changes * row[rules], count) for row in self._factors], np.float64)
+        sums[0, which[(changes > 0) & self._is_hard[rules]]] = np.inf
+        return sums
+
+
+def _to_values(forms: Ints, counters: Ints) -> Ints:
+    bound, counted = counters
+    values: Ints = bound * np.maximum(counted, 0)
+    if forms.any():
+        values = np.choose(forms, (values, bound * (counted > 0), bound * (counted < 0), counted * counted))
+    return values
+
+
+class LocalSearchState:
+    """The tasks of a problem on their nodes. Nodes may be overfull."""
+
+    def __init__(self, problem: SearchProblem, start: Counts) -> None:
+        self.problem = problem
+        self.nodes, self.none = np.arange(len(start)), len(problem.groups)
+        self.width = self.none + 1
+        self.wanted = np.array([group.count for group in problem.groups])
+        self.priorities = np.array([group.priority for group in problem.groups])
+        #: The different priorities, the highest first.
+        self.levels = sorted({group.priority for group in problem.groups}, reverse=True)
+        self.need, self.free = _with_column(problem.need), problem.free
+        self._loads = _with_column(np.array(problem.loads, np.float64).reshape(-1, self.none))
+        #: Sums of `need` and of `loads` on each node.
+        self.used, self.load = np.zeros_like(self.free), np.zeros((len(self._loads), len(start)))
+        #: Tasks of each group on each node: now, at least, and at most.
+        self.counts: Counts = np.zeros((len(start), self.width), np.int32)
+        self.floor: Counts = _with_column(start * problem.frozen)
+        self.limit: Counts = _with_column(np.where(problem.frozen, start, problem.limit), 2)
+        #: The cell of each task, ascending. The array is never changed, so a reference to it saves the state.
+        self.cells: Ints = np.zeros(0, np.int64)
+        #: Tasks on each node, with "no task"; and of each group.
+        self.sizes, self.placed = np.zeros(len(start), np.int64), np.zeros(self.width, np.int64)
+        self.rules = RuleCounters(problem.rules, len(start), self.width) if problem.rules else None
+        self._home = None if problem.home is None else _with_column(problem.home)
+        self._linear, self._squares = _join_tiers(problem.linear), _join_tiers(problem.squares)
+        #: The tiers with costs, the highest first.
+        self.tiers = sorted(
+            {
+                _OBJECTIVE,
+                SearchProblem.TIES,
+                *problem.linear,
+                *problem.squares,
+                *(rule.tier or 0 for rule in problem.rules),
+            },
+            reverse=True,
+        )
+        #: Cache of `node_costs`; NaN where it is unknown.
+        self.costs = np.full(len(start), np.nan)
+        self.restore(self.to_cells(start))
+
+    def to_cells(self, counts: Counts) -> Ints:
+        """Return a matrix of tasks in the form of `cells`."""
+        flat = _with_column(counts, 1).ravel()
+        cells = (flat > 0).nonzero()[0]
+        return cells.repeat(flat[cells])
+
+    def to_counts(self, cells: Ints) -> Counts:
+        """Return `cells` as a matrix of tasks."""
+        counts = np.zeros_like(self.counts)
+        np.add.at(counts.ravel(), cells, np.int32(1))
+        return counts[:, :-1]
+
+    def restore(self, cells: Ints) -> None:
+        """Return to an earlier value of `cells`."""
+        if cells is not self.cells:
+            self._count(self.cells, -1)
+            self._count(cells, 1)
+            self.cells = cells
+
+    def add(self, cells: Ints) -> None:
+        """Add a task to each of these cells."""
+        self._count(cells, 1)
+        self.cells = np.sort(np.concatenate((self.cells, cells)), kind="stable")
+
+    def remove(self, cells: Ints) -> None:
+        """Remove a task from each of these cells, which ascend."""
+        self._count(cells, -1)
+        self.cells = np.delete(
+            self.cells, self.cells.searchsorted(cells) + np.arange(len(cells)) - cells.searchsorted(cells)
+        )
+
+    def swap(self, swaps: TaskSwaps) -> None:
+        """Make swaps whose nodes are all different."""
+        groups = np.concatenate((swaps.sent, swaps.returned))
+        is_task = groups != self.none
+        old = (np.concatenate((swaps.source, swaps.target)) * self.width + groups)[is_task]
+        new = (np.concatenate((swaps.target, swaps.source)) * self.width + groups)[is_task]
+        self._count(old, -1)
+        self._count(new, 1)
+        self.cells = self.cells.copy()
+        self.cells[self.cells.searchsorted(old)] = new
+        self.cells.sort(kind="stable")
+
+    def move(self, group: int, source: int, target: int) -> float:
+        """Move one task, and return what that adds to the objective."""
+        swaps = TaskSwaps(*np.array([[source], [group], [target], [self.none]]))
+        change = self.price_swaps(swaps)[1, 0] - self.node_costs()[[source, target]].sum()
+        self.swap(swaps)
+        return float(change + self.node_costs()[[source, target]].sum())
+
+    def movable_on(self, node: int) -> Ints:
+        """Return the cells of the tasks that may leave the node."""
+        return (node * self.width + np.arange(self.none)).repeat((self.counts[node] - self.floor[node])[:-1])
+
+    def _count(self, cells: Ints, sign: int) -> None:
+        nodes, groups = np.divmod(cells, self.width)
+        np.add.at(self.counts.ravel(), cells, np.int32(sign))
+        np.add.at(self.sizes, nodes, sign)
+        np.add.at(self.placed, groups, sign)
+        for sums, amounts in zip((*self.used, *self.load), (*self.need, *self._loads), strict=True):
+            (np.add if sign > 0 else np.subtract).at(sums, nodes, amounts[groups])
+        self.costs[nodes] = np.nan
+        if self.rules:
+            self.rules.add(nodes, groups, sign)
+
+    def allows(self, swaps: TaskSwaps) -> Flags:
+        """Return which swaps change something, and keep the floors and limits of their cells."""
+        source, target = swaps.source * self.width, swaps.target * self.width
+        allowed: Flags = (source != target) & (swaps.sent != swaps.returned)
+        for group, old, new in ((swaps.sent, source, target), (swaps.returned, target, source)):
+            old, new = old + group, new + group
+            here, there = self.counts.take(old), self.counts.take(new)
+            allowed &= (here > self.floor.take(old)) & (there < self.limit.take(new))
+            if self.problem.keeps_level:
+                allowed &= (there < here) | (group == self.none)
+        return allowed
+
+    def price_swaps(self, swaps: TaskSwaps) -> Floats:
+        """Return what each swap adds above the objective, and up to it, without the costs of the nodes."""
+        sums = self.rules.price_swaps(swaps) if self.rules else np.zeros((2, len(swaps.source)))
+        source, target = swaps.source * self.width, swaps.target * self.width
+        for group, old, new in ((swaps.sent, source, target), (swaps.returned, target, source)):
+            old, new = old + group, new + group
+            here, there = self.counts.take(old), self.counts.take(new)
+            for row, costs in self._linear:
+                sums[row] += costs.take(new) - costs.take(old)
+            for row, factors in self._squares:
+                sums[row] += factors[group] * (2 * (there - here + 1))
+            if self._home is not None:
+                sums[1] += self.problem.price * (1.0 * (there >= self._home.take(new)) - (here > self._home.take(old)))
+        return sums
+
+    def price_arrivals(self, nodes: Ints, group: int) -> Floats:
+        """Return what a new task adds above the objective on each node, without squares: they must not keep it out."""
+        has_rules = self.rules and self.rules.degree[group]
+        sums = (
+            self.rules.price_arrivals(nodes, np.full(len(nodes), group))[0]
+            if self.rules and has_rules
+            else np.zeros(len(nodes))
+        )
+        return sum((costs[nodes, group] for row, costs in self._linear if not row), sums)
+
+    def costs_after(self, nodes: Ints, leaving: Ints, arriving: Ints) -> Floats:
+        """Return the cost of each node after a task has left it and one has arrived."""
+        if self.problem.node_cost is None or not len(nodes):
+            return np.zeros(len(nodes))
+
+        def count_tasks(part: slice) -> Counts:
+            counts, rows = self.counts[nodes[part]], np.arange(len(nodes[part]))
+            counts[rows, leaving[part]] -= 1
+            counts[rows, arriving[part]] += 1
+            return counts[:, :-1]
+
+        load = self.load.take(nodes, axis=1) + self._loads.take(arriving, axis=1) - self._loads.take(leaving, axis=1)
+        return self.problem.node_cost(nodes, load, count_tasks)
+
+    def node_costs(self) -> Floats:
+        """Return the cost of each node."""
+        if len(nodes := np.isnan(self.costs).nonzero()[0]):
+            nothing = np.full(len(nodes), self.none)
+            self.costs[nodes] = self.costs_after(nodes, nothing, nothing)
+        return self.costs
+
+    def measure(self, others: Counts | None = None) -> Floats:
+        """Return the unplaced tasks of each priority, and then the cost of each tier, the highest first.
+
+        The result has one row for the present tasks, or one for each matrix in `others`. That of a matrix which breaks
+        a hard rule is infinite.
+        """
+        problem, now = self.problem, self.counts[None, :, :-1]
+        counts = now if others is None else others
+        costs = {tier: np.zeros(len(counts)) for tier in self.tiers}
+        if others is None:
+            costs[_OBJECTIVE] += self.node_costs().sum()
+        elif problem.node_cost is not None:
+            flat = others.reshape(-1, self.none)
+            each = problem.node_cost(
+                np.tile(self.nodes, len(others)),
+                np.einsum("rg,ng->rn", self._loads[:, :-1], flat),
+                lambda part: flat[part],
+            )
+            costs[_OBJECTIVE] += each.reshape(len(others), -1).sum(axis=1)
+        if problem.home is not None:
+            costs[_OBJECTIVE] += problem.price * np.maximum(counts - problem.home, 0).sum(axis=(1, 2))
+        for tier, linear in problem.linear.items():
+            costs[tier] += np.einsum("png,ng->p", counts, linear)
+        for tier, factors in problem.squares.items():
+            costs[tier] += np.einsum("png,png,g->p", counts, counts, factors)
+        is_broken, added = np.zeros(len(counts), np.bool_), None if others is None else others - now
+        for at, rule in enumerate(problem.rules):
+            assert self.rules is not None
+            if rule.tier is not None:
+                costs[rule.tier] += rule.weight * self.rules.measure(at, added).sum(axis=1)
+            elif added is not None:
+                is_broken |= (self.rules.measure(at, added) > self.rules.measure(at, None)).any(axis=1)
+        missing = self.wanted - counts.sum(axis=1)
+        unplaced = [missing[:, self.priorities == each].sum(axis=1) for each in self.levels]
+        return np.where(is_broken, np.inf, np.round([*unplaced, *costs.values()], DIGITS - 1)).T
