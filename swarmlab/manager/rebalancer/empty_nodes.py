@@ -26,6 +26,7 @@ from swarmlab.manager.rebalancer.planner import (
     with_task,
 )
 from swarmlab.manager.rebalancer.rules import VettingContext
+from swarmlab.manager.rebalancer.target_hints import propose_targets
 from swarmlab.manager.rebalancer.target_search import TargetChoice, TargetSearch
 from swarmlab.manager.rebalancer.triggers import waits_for_room
 from swarmlab.manager.rebalancer.vetting import MoveVetting
@@ -113,7 +114,8 @@ class _SpareSearch:
     """Searches a large set of nodes whose tasks fit on the others.
 
     It adds one node after the other. Until `THOROUGH_STEPS`, it checks each set as `plan_emptying` would, and at the
-    end tries all larger sets. After that limit, earlier moves keep their targets, so each task costs about one step.
+    end tries all larger sets. The search by moves and swaps may then find a larger one. For the remaining nodes,
+    earlier moves keep their targets, so each task costs about one step.
     """
 
     def __init__(
@@ -129,9 +131,9 @@ class _SpareSearch:
 
     def run(self) -> dict[api.NodeId, Move]:
         """Return {candidate that has to stay: a move that would have no target}."""
-        spare, choice = (
-            self._search_thoroughly() if len(self._order) <= THOROUGH_NODES else ((), TargetChoice(self._view))
-        )
+        found = self._search_thoroughly() if len(self._order) <= THOROUGH_NODES else ((), TargetChoice(self._view))
+        spare, choice = self._search_by_swaps(len(found[0])) or found
+        self._targets.hints = {}
         view, emptied = choice.view, _to_mask(self._view, spare)
         # The nodes that are least likely to go are filled first.
         ranks = np.zeros(len(emptied), np.int64)
@@ -170,6 +172,23 @@ class _SpareSearch:
         order, (zones, _) = sorted(keys, key=keys.__getitem__), nodes.domain("node.labels.zone")
         last = {zones[places[node]]: node for node in order if keys[node][0]}
         return sorted(order, key=set(last.values()).__contains__)
+
+    def _search_by_swaps(self, known: int) -> tuple[Sequence[api.NodeId], TargetChoice] | None:
+        """Return more than `known` spare nodes with their moves; None if there are none that pass all rules."""
+        moves, places = [move for node in self._order for move in self._wanted[node]], self._places
+        emptied, self._targets.hints = propose_targets(
+            self._view, moves, _to_mask(self._view, ()), [places[node] for node in self._order]
+        )
+        spare = [node for node in self._order if emptied[places[node]]]
+        if len(spare) <= known:
+            return None
+        choice = self._targets.extend(
+            self._view,
+            [move for node in spare for move in self._wanted[node]],
+            emptied,
+            np.zeros(len(emptied), np.int64),
+        )
+        return None if choice.left else (spare, choice)
 
     def _search_thoroughly(self) -> tuple[Sequence[api.NodeId], TargetChoice]:
         spare, best = tuple[api.NodeId, ...](), TargetChoice(self._view)

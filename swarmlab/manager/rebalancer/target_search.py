@@ -1,7 +1,8 @@
 """Finds other nodes for the tasks of nodes that are to be emptied.
 
 Each new task must fit while its old one still runs, and no task of another node moves. The largest tasks choose first.
-They spread as new tasks would. If one is left without a node, they are packed instead, with some backtracking.
+They spread as new tasks would. If one is left without a node, the search by moves and swaps proposes targets.
+Some backtracking follows, for the rules that this search has no model of.
 """
 
 from collections import Counter, deque
@@ -13,11 +14,13 @@ from typing import NamedTuple
 import numpy as np
 from msgspec.structs import replace
 
+from swarmlab import api
 from swarmlab.manager.rebalancer.hard_rules import (
     find_broken_rule,
 )
 from swarmlab.manager.rebalancer.move_checks import LEAVES_GAP
 from swarmlab.manager.rebalancer.rules import SlotRules
+from swarmlab.manager.rebalancer.target_hints import propose_targets
 from swarmlab.manager.scheduler.pods.pod_filter import filter_of
 from swarmlab.manager.scheduler.pods.preference_costs import preference_costs
 from swarmlab.manager.scheduler.view import SchedulerView
@@ -49,6 +52,8 @@ class TargetSearch:
         self._cpu, self._memory = (int(each.max(initial=1)) for each in (nodes.cpu_total, nodes.memory_total))
         #: How often the nodes were filtered for a task: a measure of the work so far.
         self.steps = 0
+        #: {task: the node that is tried first, unless tasks spread}
+        self.hints: dict[api.TaskId, int] = {}
 
     def to_size(self, cpu: Ints, memory: Ints) -> Floats:
         """Return one number for both resources, in shares of the largest node."""
@@ -106,6 +111,7 @@ class TargetSearch:
 
     def _pack(self, moves: Sequence[Move], emptied: Flags) -> TargetChoice | None:
         """Search depth first, with the fullest target first. Tasks that only some nodes take choose before others."""
+        self.hints = propose_targets(self._view, moves, emptied)[1]
         options = cache(lambda service: int(self._view.capacity(self._group_of(service))[~emptied].sum()))
         moves = sorted(moves, key=lambda move: (self._follows(move), options(move.service)))
         made: list[Move] = []
@@ -140,6 +146,8 @@ class TargetSearch:
                 if spreads
                 else [free]
             )
+        if not spreads and move.task in self.hints:
+            keys.insert(0, 1 * (np.arange(len(nodes)) != self.hints[move.task]))
         for place in islice(places[np.lexsort([key[places] for key in reversed(keys)])], MAX_TARGETS):
             made = replace(move, to=nodes.ids[place])
             if not find_broken_rule(view, made, may_part=(move.source,)):

@@ -1,0 +1,52 @@
+"""Proposals of the search by moves and swaps for emptying nodes. `TargetSearch` checks each move with all rules."""
+
+from collections import Counter
+from collections.abc import Sequence
+
+import numpy as np
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.plugin import Flags, LocalSearch, Move, Placement, Plan, SearchProblem
+
+#: Budget of a search, and the further steps for each task.
+STEPS, STEPS_EACH = 3000, 2
+#: Samples without progress after which a node stays.
+PATIENCE = 40
+#: Larger problems get no proposals. The unit is a pair of a service and a node.
+MOST_PAIRS = 10_000_000
+
+
+def propose_targets(
+    view: SchedulerView, moves: Sequence[Move], emptied: Flags, candidates: Sequence[int] = ()
+) -> tuple[Flags, dict[api.TaskId, int]]:
+    """Return nodes that can be emptied together, and {task on one of them: its target}.
+
+    These are all of `emptied` or none, and as many `candidates` as possible, in their order. `moves` has their tasks.
+    """
+    nodes, counts = view.nodes, Counter(move.service for move in moves)
+    if not 0 < len(counts) * len(nodes) <= MOST_PAIRS:
+        return np.zeros_like(emptied), {}
+    groups, columns = [view.group_of(*each) for each in counts.items()], {each: at for at, each in enumerate(counts)}
+    home = np.zeros((len(nodes), len(groups)), np.int32)
+    for move in moves:
+        home[nodes.index(move.source), columns[move.service]] += 1
+    without = view.after(Plan(tuple(Placement.of(each.id, -home[:, at]) for at, each in enumerate(groups))))
+    problem = SearchProblem.of(groups, without)
+    problem.groups = [replace(group, priority=0) for group in groups]
+    problem.free, problem.frozen[:] = np.maximum(problem.free, np.einsum("rg,ng->rn", problem.need, home)), False
+    search = LocalSearch(problem, home * ~emptied[:, None], STEPS * bool(candidates) + 500 + STEPS_EACH * len(moves))
+    state, emptied = search.state, emptied.copy()
+    search.open[:] = nodes.ready & ~nodes.on_hold & ~emptied
+    state.floor[:, :-1] = state.counts[:, :-1]
+    if not (search.finish(search.insert(state.wanted)) and search.finish(search.repair(10 * PATIENCE))):
+        return np.zeros_like(emptied), {}
+    for node in candidates:
+        if search.steps > 0:
+            state.floor[node] = 0
+            emptied[node] = search.finish(search.close(node, PATIENCE))
+            state.floor[node, :-1] = home[node] * ~emptied[node]
+    arrivals = [iter(state.nodes.repeat(column).tolist()) for column in (state.counts - state.floor).T[:-1]]
+    leaving = (move for move in moves if emptied[nodes.index(move.source)])
+    return emptied, {move.task: next(arrivals[columns[move.service]]) for move in leaving}
