@@ -10,7 +10,7 @@ from swarmlab.plugin import JobPeriod, NodePeriod, Option, hookimpl
 def swarmlab_add_options() -> Sequence[Option]:
     """Return the options: the power of resources, and the tariff."""
     return (
-        Option("cpu_watts", 10.0, "power of a CPU that a job holds"),
+        Option("cpu_watts", 10.0, "power of a CPU that is used, or else reserved"),
         Option("gpu_watts", 300.0, "power of a GPU that a job holds"),
         Option("night_hours", 6.0, "hours from midnight on in which power has the night's price"),
         Option("night_price", 0.1, "price of a kWh at night"),

@@ -22,6 +22,7 @@ class MemoryLoad:
         self.size: Floats = np.where(total > 0, total, mean)
         self._unknown = mean * UNKNOWN_SHARE
         first = next(iter(view.services), None)
+        measures = measures and view.usage_source == "plugin"
         self._usage = view.usage(view.group_of(first)) if measures and first is not None else None
         #: Whether a plugin has samples of any node.
         self.is_measured = self._usage is not None and bool(self._usage.known.any())

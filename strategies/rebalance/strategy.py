@@ -3,6 +3,7 @@
 import math
 from collections.abc import Callable, Iterator, Sequence
 from functools import cache, cached_property, partial
+from itertools import starmap
 from typing import NamedTuple
 
 import numpy as np
@@ -26,6 +27,7 @@ from swarmlab.plugin import (
 
 from ..spread import Spread
 from .balance_search import BalanceSearch
+from .hot_nodes import HotNodeRelief
 from .leveling import ServicePlan, unsuitable_nodes
 from .memory_load import MemoryLoad
 from .misplaced_tasks import RestoringPlan, find_returns, find_violations
@@ -45,6 +47,8 @@ MOVE_PRICE = 0.002
 MOST_TASKS, MOST_NODES = 60, 16
 #: Shares are rounded to so many digits, which are equal on all machines.
 DIGITS = 6
+#: {parameter `usage`: the sources whose measured CPU and memory are balanced}
+USAGE_SOURCES = {"auto": ("workload",), "on": ("workload", "workers", "plugin"), "off": ()}
 
 
 class BalanceRules(NamedTuple):
@@ -86,6 +90,8 @@ class Rebalance(Spread):
         give_back: Tasks return to better choices unless the service's label forbids it.
         min_age_seconds: Younger tasks do not move; 0: no limit.
         local_volumes: No effect: the label `swarmlab.rebalance.allow` of a service decides.
+        usage: "on": hot nodes are relieved by measured CPU and memory, in place of 4; "auto": only in a simulated
+            workload with usage; "off": never.
     """
 
     name = "rebalance"
@@ -101,12 +107,16 @@ class Rebalance(Spread):
         give_back: bool = False,
         min_age_seconds: float = 0.0,
         local_volumes: bool = False,  # noqa: ARG002 - clusters may still be started with it
+        usage: str = "auto",
     ) -> None:
         super().__init__()
         self._rules = BalanceRules(price, overall, stop, slack)
         for parameter, value in self._rules._asdict().items():
             if not 0 <= value < math.inf:
                 raise PluginError(self.name, "", f"{parameter} is {value:g}, wanted 0 or more")
+        if usage not in USAGE_SOURCES:
+            raise PluginError(self.name, "", f"usage is {usage!r}, wanted one of {', '.join(USAGE_SOURCES)}")
+        self._usage_sources = USAGE_SOURCES[usage]
         self._give_back = give_back
         self._min_age = round(min_age_seconds * SECOND)
 
@@ -129,12 +139,33 @@ class Rebalance(Spread):
         restored.restore(find_violations)
         if trigger.kind != "repair":
             restored.restore(partial(find_returns, default=self._give_back))
-        plan = _BalancePlan(restored, self._rules)
-        if trigger.kind != "repair":
+        # This also holds while samples are missing, or a balance of reservations would undo the moves.
+        by_usage = view.usage_source in self._usage_sources and self._rules.overall > 0
+        plan = _BalancePlan(restored, self._rules._replace(overall=0.0) if by_usage else self._rules)
+        # Single replicas are always level, and plans by usage are frequent.
+        if trigger.kind != "repair" and not (by_usage and all(one.replicas < 2 for one in view.services.values())):
             plan.level()
         if trigger.kind not in ("repair", "drift"):
             plan.keep_loading_services()
-        return plan.build()
+        moves = plan.build()
+        return self._relieve(restored, moves, trigger) if by_usage and trigger.kind != "repair" else moves
+
+    def _relieve(self, restored: RestoringPlan, moves: Moves, trigger: Trigger) -> Moves:
+        """Return the moves of the other steps, after which a further plan follows; or else those from hot nodes."""
+        relief = HotNodeRelief(restored, self._rules.slack, self._min_age)
+        if moves.moves:
+            return moves
+        before, found = relief.excess, relief.find_moves()
+        # Regular plans would repeat the same reasons in the log.
+        kept = (
+            moves.kept if trigger.kind == "drift" else tuple(starmap(UnmovedService, sorted(restored.unmoved.items())))
+        )
+        return Moves(
+            moves=found,
+            kept=kept,
+            imbalance_before=round(moves.imbalance_before + before, DIGITS),
+            imbalance_after=round(moves.imbalance_before + relief.excess, DIGITS),
+        )
 
 
 class _BalancePlan:

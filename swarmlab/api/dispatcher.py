@@ -4,11 +4,13 @@ from swarmlab.api.certificates import EncryptionKey
 from swarmlab.api.enums import AssignmentAction, AssignmentsType
 from swarmlab.api.nodes import NodeDescription, TaskStatus, WeightedPeer
 from swarmlab.api.objects import Config, Node, Secret, Task
-from swarmlab.api.value import Duration, Instant, TaskId, Value
+from swarmlab.api.value import SECOND, Duration, Instant, TaskId, Value
 from swarmlab.api.volumes import VolumeAssignment
 
 #: Messages of a DISCONNECTED node whose heartbeats say why it takes no tasks.
 NO_ENGINE, RESTARTING = "its Docker Engine does not answer", "its node process has stopped, and may restart"
+#: Time between two measurements of the tasks of a worker.
+USAGE_PERIOD = Duration(10 * SECOND)
 
 
 class SessionRequest(Value, frozen=True):
@@ -34,6 +36,20 @@ class SessionMessage(Value, frozen=True, kw_only=True):
     RootCA: bytes = b""
 
 
+class TaskSample(Value, frozen=True):
+    """What a task has used: the mean CPU since the last measurement, and the memory at this one."""
+
+    task_id: TaskId = TaskId("")
+    nano_cpus: int = 0
+    memory_bytes: int = 0
+
+
+class UsageReport(Value, frozen=True):
+    """One measurement of a worker's tasks. The usage of a missing task is unknown."""
+
+    samples: tuple[TaskSample, ...] = ()
+
+
 class HeartbeatRequest(Value, frozen=True):
     """Heartbeat of a worker."""
 
@@ -44,6 +60,8 @@ class HeartbeatRequest(Value, frozen=True):
     lacks_engine: bool = False
     #: The node process has stopped in an orderly way, and its containers go on. The session may have ended.
     is_restarting: bool = False
+    #: None if the worker has measured nothing since its last heartbeat.
+    usage: UsageReport | None = None
 
 
 class HeartbeatResponse(Value, frozen=True):

@@ -401,6 +401,11 @@ def add_limits(parser: Parser) -> None:
     )
 
 
+def add_move_time(parser: Parser) -> None:
+    """Add `--move-time`."""
+    parser.value("--move-time", "DURATION", "time for which a task that moves loads both nodes (default 0)", span)
+
+
 def add_preemption_cost(parser: Parser) -> None:
     """Add `--preemption-cost` and `--checkpoint`."""
 

@@ -18,6 +18,7 @@ from swarmlab.component import Event, derived_rng
 from swarmlab.edges.disk import make_directory
 from swarmlab.executors.controller_driver import ControllerDriver, TaskPorts
 from swarmlab.executors.node_facts import NodeFacts
+from swarmlab.executors.usage_counters import ReadCounters, read_container_counters, read_process_counters
 from swarmlab.overlay.host import find_obstacle
 from swarmlab.process.system_calls import has_pidfd
 
@@ -61,6 +62,8 @@ class ExecutorFactory(NamedTuple):
     create: Callable[[RuntimeContext], "TaskRuntime"]
     #: Why its containers cannot be on overlays; empty if they can, or if it runs none.
     lacks: str = ""
+    #: None: its tasks use nothing that can be measured.
+    read_counters: ReadCounters | None = None
 
 
 async def choose_executor(
@@ -83,7 +86,7 @@ async def choose_executor(
         raise api.ExecutorError(f"executor process: {NO_PROCESSES}; use --executor docker or --executor sim")
     if name in ("sim", "process"):
         _mark_containers(state_dir, exist=False)
-        return ExecutorFactory(name, partial(SimTaskRuntime, gpus=sim_gpus) if name == "sim" else _process)
+        return ExecutorFactory(name, partial(SimTaskRuntime, gpus=sim_gpus)) if name == "sim" else _PROCESSES
     from swarmlab.edges.docker import EngineAbsentError, check_engine, engine_url
     from swarmlab.executors.docker import ContainerEngine, DockerExecutor
 
@@ -109,7 +112,8 @@ async def choose_executor(
         return ControllerDriver(executor, context.post, context.find_task, context.ports)
 
     address = engine.address.parse()
-    return ExecutorFactory("docker", create, await find_obstacle(address.path if address.scheme == "http+unix" else ""))
+    lacks = await find_obstacle(address.path if address.scheme == "http+unix" else "")
+    return ExecutorFactory("docker", create, lacks, partial(read_container_counters, engine))
 
 
 def _mark_containers(state_dir: Path | None, *, exist: bool) -> None:
@@ -202,3 +206,6 @@ def _process(context: RuntimeContext) -> TaskRuntime:
 
     executor = ProcessExecutor(context.folder / "process", context.facts, context.clock)
     return ControllerDriver(executor, context.post, context.find_task, context.ports)
+
+
+_PROCESSES = ExecutorFactory("process", _process, read_counters=read_process_counters)

@@ -18,6 +18,7 @@ from swarmlab.component import Event
 from swarmlab.daemon.executors import ExecutorFactory, RuntimeContext
 from swarmlab.daemon.process_context import ProcessContext
 from swarmlab.daemon.relay_runner import RelayRunner
+from swarmlab.daemon.usage_sampler import UsageSampler
 from swarmlab.edges.disk import WorkerStorage
 from swarmlab.edges.grpc.dispatcher_client import DispatcherClient
 from swarmlab.edges.grpc.remotes import WEIGHT, Remotes
@@ -148,6 +149,7 @@ class WorkerRunner(StackedContext):
         self.subscribe = self._records.subscribe
         self.logs = self._runtime.logs
         self.metrics_snapshot = self._agent.metrics_snapshot
+        self._sampler = UsageSampler(kind.read_counters, self.task_records) if kind.read_counters else None
 
     async def _start(self, stack: AsyncExitStack) -> None:
         # The runtime has a task group, which has to end in the task that began it.
@@ -159,6 +161,10 @@ class WorkerRunner(StackedContext):
         if self._overlays is not None:
             stack.enter_context(self._overlays.serving(self._dispatcher_client.change_attachment))
         await asyncio.shield(started)  # `_run` sets it, also if this start was cancelled.
+        if self._sampler is not None:
+            stack.push_async_callback(
+                cancel_and_wait, self._context.group.create_task(self._sampler.run(), name="usage")
+            )
 
     @property
     def managers(self) -> tuple[api.Peer, ...]:
@@ -287,6 +293,8 @@ class WorkerRunner(StackedContext):
 
     def _send(self, _: str, message: Any, call: int) -> None:
         self._records.write()
+        if self._sampler is not None and isinstance(message, api.HeartbeatRequest):
+            message = replace(message, usage=self._sampler.pop_report())
         if not self._is_silent:
             self._dispatcher_client.send(message, call)
 

@@ -1,4 +1,4 @@
-"""Finds and kills the processes of tasks, by /proc.
+"""Finds, measures and kills the processes of tasks, by /proc.
 
 The kernel reuses pids, so a process is identified by its pid and its start time. Task processes have the directory of
 the task in their environment. Signals go through a pidfd that was opened before the last check of the process.
@@ -91,6 +91,22 @@ def living_sessions() -> frozenset[int]:
     """Return the ids of all sessions with a running process. Zombies do not count."""
     found = (stat_of(pid) for pid in _pids())
     return frozenset(stat.session for stat in found if stat is not None and stat.state not in ("Z", "X"))
+
+
+def read_session_usage(sessions: Collection[int]) -> dict[int, tuple[int, int]]:
+    """Return {session: (nanoseconds of CPU, resident bytes)} of its processes. The CPU includes reaped children."""
+    tick, page = api.SECOND // os.sysconf("SC_CLK_TCK"), os.sysconf("SC_PAGE_SIZE")
+    found: dict[int, tuple[int, int]] = {}
+    for pid in _pids():
+        try:
+            if (session := os.getsid(pid)) not in sessions:
+                continue
+            fields = _read(pid, "stat").rpartition(b")")[2].split()
+        except (FileNotFoundError, ProcessLookupError, PermissionError):
+            continue  # ended, or of another user
+        cpu, memory = found.get(session, (0, 0))
+        found[session] = cpu + tick * sum(map(int, fields[11:15])), memory + page * int(fields[21])
+    return found
 
 
 class ProcessReaper:

@@ -2,6 +2,7 @@
 
 from swarmlab import api
 from swarmlab.manager.meter import NodeLoads
+from swarmlab.manager.meter.latest_usage import LatestUsage
 from swarmlab.manager.simulation import ObservedCluster, SampleTimer
 from swarmlab.metrics.arm_sample import ArmSample
 
@@ -44,5 +45,6 @@ class ArmRecorder:
     def _sample(self, at: api.Instant) -> None:
         cluster = self._cluster
         columns, view = cluster.placement()
-        sample = NodeLoads(columns).arm_sample(view, waiting=cluster.count_waiting(), moves=cluster.moves)
+        usage = LatestUsage(cluster.host.usage_history, view, at)
+        sample = NodeLoads(columns).arm_sample(view, usage, waiting=cluster.count_waiting(), moves=cluster.moves)
         self._samples[round(at / api.SECOND, 3)] = sample  # Prometheus stores milliseconds.

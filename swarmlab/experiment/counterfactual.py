@@ -14,7 +14,7 @@ from swarmlab.manager.job_labels import STOPPED
 from swarmlab.manager.mirrored_moves import repeat_settings
 from swarmlab.manager.moves import MOVE_FROM
 from swarmlab.manager.rebalancer.state import RESOURCE_ID
-from swarmlab.manager.recording.frames import AnyFrame, PluginHostConfig
+from swarmlab.manager.recording.frames import AnyFrame, PluginHostConfig, UsageFrame
 from swarmlab.manager.recording.history import RecordedHistory
 from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node, reservations
 from swarmlab.manager.scheduler.run_times import RUN_TIMES_KIND
@@ -165,11 +165,19 @@ class Rerun:
             host,
             self._on_record,
             subscribers=[on_commit],
-            afresh=afresh,
+            afresh=afresh or history.plans_by_usage,
             pace=history.lives.median_start_time,
             ends=history.lives.next_end,
             images=history.images,
         )
+        self._add_usage(None, history.usage())
+
+    def _add_usage(self, frame: UsageFrame | None, later: Iterator[UsageFrame]) -> None:
+        """Give the host the samples of this frame, and those of the others at their times."""
+        if frame is not None:
+            frame.add_to(self.cluster.host)
+        if (following := next(later, None)) is not None:
+            self.cluster.events.schedule_at(following.at, lambda: self._add_usage(following, later))
 
     def run(self) -> Iterator[api.Instant]:
         """Run to each step of the recording, and to its end. Yield each time before its step is repeated."""

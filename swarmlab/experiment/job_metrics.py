@@ -16,7 +16,7 @@ from swarmlab import api
 from swarmlab.experiment.runs import UserResult
 from swarmlab.experiment.size_history import SizeHistory, size_metrics, with_sizes, with_work_left
 from swarmlab.metrics.quality import percentile
-from swarmlab.plugin import Host, JobPeriod, JobResult, NodePeriod
+from swarmlab.plugin import ClusterView, Host, JobPeriod, JobResult, NodePeriod
 from swarmlab.traces import ENDLESS, Trace
 from swarmlab.traces.trace import NO_JOB, amounts, factorize
 
@@ -42,6 +42,7 @@ NOT_STARTED = -1
 #: Metrics that are younger than `swarmlab_metrics`. They give way to those of users, who may have had the names first.
 _LATER_METRICS = frozenset(
     {"boots", "energy_kwh", "node_cost", "node_hours", "off_share", "resizes", "size_efficiency", "size_mean"}
+    | {"overloaded_time", "unserved_cpu", "unserved_memory", "unserved_waiting", "broken_affinity"}
 )
 #: The shipped plugin that gives one of them.
 _SHIPPED_PLUGIN = "power"
@@ -221,13 +222,14 @@ def user_metrics(users: Sequence[UserResult]) -> dict[str, float]:
 def with_plugin_metrics(
     metrics: Mapping[str, float],
     host: Host,
+    view: ClusterView | None,
     jobs: Sequence[JobResult],
     periods: Sequence[JobPeriod],
     node_periods: Sequence[NodePeriod],
 ) -> dict[str, float]:
     """Return the metrics with those of the plugins. Raises PluginError if one fails, or repeats a name."""
     found, replaceable = dict(metrics), _LATER_METRICS.intersection(metrics)
-    results = host.measure(jobs, periods, node_periods)
+    results = host.measure(jobs, periods, node_periods, view)
     for plugin, own in sorted(results, key=lambda result: result[0] != _SHIPPED_PLUGIN):
         if taken := [name for name in own if name in found and name not in replaceable]:
             raise api.PluginError(plugin, "swarmlab_metrics", f"gave {taken[0]}, which exists; wanted another name")

@@ -1,7 +1,8 @@
 """Metrics of runs: their better directions, smallest relevant differences, and words."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from difflib import get_close_matches
+from types import MappingProxyType
 from typing import Literal, NamedTuple
 
 from swarmlab import api
@@ -16,8 +17,12 @@ UNITS = frozenset({"seconds", "ms", "bytes"})
 MOVE_METRICS = frozenset({"moves"})
 #: Metrics that decide the verdict by default if the workload has jobs. Allocation would punish jobs that run faster.
 JUDGED_WITH_JOBS = frozenset({"completion_seconds_mean", "slowdown_mean", "unplaced", "rejected", "restarts", "moves"})
+#: Metrics that decide it if the workload has usage.
+JUDGED_WITH_USAGE = frozenset({"overloaded_time", "unserved_cpu", "unserved_memory"})
+#: Metrics that decide it beside those, or beside the measures of plugins. Reservations are no purpose then.
+JUDGED_BESIDE_PURPOSES = frozenset({"pending_seconds_p99", "unplaced", "rejected", "unmet", "moves"})
 #: Shares of work that was not done. They count against a candidate whatever the metrics and gates are.
-UNDONE_WORK = frozenset({"unfinished", "unfinished_work", "unserved_time", "unplaced", "rejected"})
+UNDONE_WORK = frozenset({"unfinished", "unfinished_work", "unserved_time", "unserved_waiting", "unplaced", "rejected"})
 #: Their smallest relevant difference.
 UNDONE_FLOOR = 0.001
 #: {first word of a metric: the metric that pays if the sizes of elastic jobs improve it}. Small jobs start early and
@@ -60,11 +65,15 @@ class MetricInfo(NamedTuple):
 #: {metric, or its first word: what is known}, in the order of reports. Metrics that count are desirable under every
 #: strategy. Others depend on the goal: packing, for example, causes imbalance.
 _METRICS: Mapping[str, MetricInfo] = {
+    "overloaded_time": MetricInfo("lower", 0.001, False, "the overloaded share of the nodes' time", " %", 100),
+    "unserved_cpu": MetricInfo("lower", 0.0002, False, "the unserved demand for CPU", " %", 100),
+    "unserved_memory": MetricInfo("lower", 0.0002, False, "the unserved demand for memory", " %", 100),
     "pending_seconds_p99": MetricInfo("lower", 0.1, True, "the wait of a task for a node ({})", " s"),
     "pending": MetricInfo("lower", 0.1, False, "the wait of a task for a node ({})", " s"),
     "unfinished": MetricInfo("lower", UNDONE_FLOOR, False, "the share of unfinished jobs", " %", 100),
     "unfinished_work": MetricInfo("lower", UNDONE_FLOOR, False, "the unfinished share of the work", " %", 100),
     "unserved_time": MetricInfo("lower", UNDONE_FLOOR, False, "the running time lost by late starts", " %", 100),
+    "unserved_waiting": MetricInfo("lower", UNDONE_FLOOR, False, "the demand of tasks that do not run", " %", 100),
     "unplaced": MetricInfo("lower", UNDONE_FLOOR, True, "the share of tasks without a node at the end", " %", 100),
     "rejected": MetricInfo("lower", UNDONE_FLOOR, True, "the share of tasks that fit on no machine", " %", 100),
     "unmet": MetricInfo("lower", 0.0, True, "the number of failed expectations"),
@@ -107,6 +116,7 @@ _METRICS: Mapping[str, MetricInfo] = {
     ),
     "packing": MetricInfo("higher", 0.005, False, "the reserved share of the nodes in use", " %", 100),
     "imbalance": MetricInfo("lower", 0.005, False, "the deviation of the nodes' {} from their mean", " %", 100),
+    "broken_affinity": MetricInfo("lower", 0.005, False, "the broken share of the weighted affinity", " %", 100),
     "peak": MetricInfo("lower", 0.01, False, "the {} of the fullest node", " times the mean"),
     "fairness": MetricInfo("higher", 0.005, False, "the fairness of the nodes' {} (1 is even)"),
     "waiting": MetricInfo("lower", text="the mean number of tasks without a node"),
@@ -121,8 +131,10 @@ _METRICS: Mapping[str, MetricInfo] = {
 }
 
 
-def metric_info(metric: str) -> MetricInfo:
-    """Return what is known about a metric."""
+def metric_info(metric: str, *, is_own: bool = False) -> MetricInfo:
+    """Return what is known about a metric. `is_own`: it is a plugin's measure, whose name means nothing here."""
+    if is_own:
+        return MetricInfo("")
     return _METRICS.get(metric) or _METRICS.get(metric.partition("_")[0]) or MetricInfo("")
 
 
@@ -131,7 +143,7 @@ _PARTS = {"cpu": "CPU load", "memory": "memory load", "tasks": "number of tasks"
 _RESOURCES = {"cpu": "CPU", "memory": "memory"}
 
 
-def describe_metric(metric: str) -> str:
+def describe_metric(metric: str, *, is_own: bool = False) -> str:
     """Return a metric in words, such as `the number of moved tasks`; its name if there are none."""
     first, _, rest = metric.partition("_")
     if first == "pending":
@@ -140,7 +152,7 @@ def describe_metric(metric: str) -> str:
         part = _RESOURCES.get(rest, rest)
     else:
         part = _PARTS.get(rest, f"{rest} load")
-    return (metric_info(metric).text or metric).format(part)
+    return (metric_info(metric, is_own=is_own).text or metric).format(part)
 
 
 def has_jobs(metrics: Mapping[str, float]) -> bool:
@@ -148,9 +160,18 @@ def has_jobs(metrics: Mapping[str, float]) -> bool:
     return "wait_seconds_mean" in metrics
 
 
-def better_direction(metric: str) -> Direction:
-    """Return the better direction of a metric; empty if there is none, as for the number of tasks."""
-    return metric_info(metric).better
+def purpose_metrics(metrics: Collection[str], own: Mapping[str, str]) -> list[str]:
+    """Return those metrics of a run that state its purpose: overload, and measures with a direction in `own`."""
+    has_usage = "unserved_waiting" in metrics
+    return [name for name in metrics if own.get(name) or (has_usage and name in JUDGED_WITH_USAGE)]
+
+
+def better_direction(metric: str, own: Mapping[str, str] = MappingProxyType({})) -> str:
+    """Return the better direction of a metric; empty if there is none, as for the number of tasks.
+
+    `own` are the directions of the measures of plugins.
+    """
+    return own.get(metric, metric_info(metric).better)
 
 
 def metric_order(metric: str) -> int:
@@ -212,8 +233,10 @@ def measure_of(metric: str) -> Measure | None:
     return Measure(metric, info.better, info.floor or 0.0, info.counts) if info.better else None
 
 
-def parse_measures(words: Iterable[str]) -> tuple[Measure, ...]:
+def parse_measures(words: Iterable[str], *, has_own: bool = False) -> tuple[Measure, ...]:
     """Parse the values of `--metric`: `NAME`, or `NAME:lower` and `NAME:higher` for metrics without a known direction.
+
+    `has_own`: a plugin has `swarmlab_measure`, so only the runs show all names and directions.
 
     Raises:
         InvalidSpec: The better direction of a metric is unknown.
@@ -226,6 +249,9 @@ def parse_measures(words: Iterable[str]) -> tuple[Measure, ...]:
         wanted = f"{name}:lower or {name}:higher"
         if sign and direction not in ("lower", "higher"):
             raise api.InvalidSpec(f"metric {text!r}, wanted: {wanted}")
+        if not sign and has_own:
+            found.append(Measure(name, "", known.floor if known else 0.0, counts=True))
+            continue
         if not sign and known is None and name not in NEUTRAL:
             near = get_close_matches(name, [*_METRICS, *NEUTRAL], n=3)
             hint = api.did_you_mean(near) or "; docs/reference/placement-metrics.md lists all."

@@ -69,6 +69,7 @@ class Manifest(api.Value, frozen=True, kw_only=True):
     held_back: MoveObstacles = MoveObstacles()
     rejected_jobs: tuple[str, ...] = ()
     job_models: Mapping[str, str] | None = None
+    directions: Mapping[str, str] = {}
 
 
 def make_results_directory(directory: Path) -> None:
@@ -112,12 +113,16 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
             held_back=outcome.held_back,
             rejected_jobs=outcome.rejected_jobs,
             job_models=outcome.job_models,
+            directions=outcome.directions,
         )
         # Include default values, for readers without this program.
         manifest_fields = {**msgspec.structs.asdict(manifest), "run": msgspec.structs.asdict(outcome.run)}
         text = msgspec.json.format(msgspec.json.encode(manifest_fields), indent=2)
         (directory / MANIFEST).write_bytes(text + b"\n")
-        rows = [(name, repr(value), better_direction(name)) for name, value in sorted(outcome.metrics.items())]
+        rows = [
+            (name, repr(value), better_direction(name, outcome.directions))
+            for name, value in sorted(outcome.metrics.items())
+        ]
         write_rows(directory / METRICS, ("metric", "value", "better"), rows)
         names = sorted(outcome.series)
         columns = [outcome.at, *(outcome.series[name] for name in names)]
@@ -168,6 +173,7 @@ def load(directory: Path) -> RunResult:
             held_back=manifest.held_back,
             rejected_jobs=manifest.rejected_jobs,
             job_models=manifest.job_models,
+            directions=manifest.directions,
             done=manifest.done,
             **tables,
         )

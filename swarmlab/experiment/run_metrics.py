@@ -8,6 +8,7 @@ from statistics import fmean
 from typing import NamedTuple
 
 import numpy as np
+from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
@@ -50,6 +51,8 @@ class ClusterSample(NamedTuple):
     heat: list[int]
     #: {series: value}
     values: Mapping[str, float]
+    #: {measure of a plugin: value}
+    measures: Mapping[str, float] = {}
 
 
 class PoolLoad(NamedTuple):
@@ -202,9 +205,13 @@ class RunMetrics:
         every_plan: bool = False,
     ) -> None:
         self._run, self._cluster, self._host, self._events = run, cluster, cluster.host, cluster.events
+        self._measuring = self._host.measuring_host or self._host
         self._on_sample, self._every_plan = on_sample, every_plan
         #: Returns the metrics and the periods of the machines, if a `PowerMeter` measures them.
         self.read_power: Callable[[], tuple[Mapping[str, float], Sequence[NodePeriod]]] = lambda: ({}, ())
+        #: Return the metrics of the run and those of this instant, if a `UsageMeter` measures them.
+        self.read_usage: Callable[[], Mapping[str, float]] = dict
+        self.sample_usage: Callable[[], Mapping[str, float]] = dict
         self._arm_recorder = None
         if run.samples:
             from swarmlab.experiment.arm_recorder import ArmRecorder  # Most runs can save this import.
@@ -301,10 +308,12 @@ class RunMetrics:
         else:
             series, heat = self._cache[2], self._samples[-1].heat
         values = series | {"waiting": float(self._task_counter.waiting), "moves": float(self._cluster.moves)}
+        values |= self.sample_usage()
         if self._run.regret:
             values["regret"] = fmean(_regrets(self._host) or [0.0])
         at = (self._events.now - self._events.start) / 1e9
-        self._samples.append(ClusterSample(at, heat, values))
+        own = self._measuring.sample_measures(self._cluster.current_view()) if self._measuring.hooks.measures else {}
+        self._samples.append(ClusterSample(at, heat, values, own))
         self._has_changed = False
         if self._on_sample is not None:
             self._on_sample(self._samples[-1])
@@ -379,6 +388,7 @@ class RunMetrics:
                 values[f"stranded_{name}"] = quality.stranded(free, fits) if wanted else 0.0
         if self._run.all_series:
             values["imbalance_tasks"] = quality.imbalance(tasks.astype(np.float64))
+            values |= view.measure_affinity()
             values["packing"] = quality.packing(np.array(totals), np.array(frees), occupying)
         # Convert numpy's numbers, which have another text form.
         return {name: float(value) for name, value in values.items()}
@@ -388,6 +398,26 @@ class RunMetrics:
         samples = [sample.values for sample in self._samples]
         nothing = {name: DEFAULTS.get(name.partition("_")[0], 0.0) for name in dict.fromkeys(chain(*samples))}
         return {name: tuple([values.get(name, default) for values in samples]) for name, default in nothing.items()}
+
+    def with_measures(self, result: RunResult) -> RunResult:
+        """Return the result with the plugins' measures: the means of the samples that have them, and their series.
+
+        Raises:
+            PluginError: A measure has the name of another metric.
+        """
+        names, metrics, series = self._measuring.measure_names, dict(result.metrics), dict(result.series)
+        notes, samples = list(result.notes), [one for one in self._samples if one.at <= max(result.at, default=0)]
+        for name, plugin in names.plugins.items():
+            if name in metrics:
+                raise api.PluginError(plugin, "swarmlab_measure", f"gave {name}, which exists; wanted another name")
+            known = [(one.at, one.measures[name]) for one in samples if name in one.measures]
+            if later := [value for at, value in known if at >= self._run.warmup / 1e9]:
+                at, values = np.array(known).T
+                metrics[name] = fmean(later)
+                series[name] = tuple(values[np.maximum(np.searchsorted(at, result.at, "right") - 1, 0)].tolist())
+            if len(later) < (count := sum(one.at >= self._run.warmup / 1e9 for one in samples)):
+                notes.append(f"The measure {name} has a value in only {len(later)} of {count} samples")
+        return replace(result, metrics=metrics, series=series, notes=tuple(notes), directions=dict(names.directions))
 
     def result(
         self,
@@ -404,6 +434,7 @@ class RunMetrics:
         later = [place for place, sample in enumerate(self._samples) if sample.at >= run.warmup / 1e9] or slice(None)
         metrics = {name: float(np.array(values)[later].mean()) for name, values in series.items()}
         metrics |= self._task_counter.metrics(view, events.start, run.warmup, events.now)
+        metrics |= self.read_usage()
         moves = self._cluster.moves - self._moves_before
         metrics["moves"] = float(moves)
         metrics["disruption"] = (moves + metrics["restarts"]) / max(metrics["placed"], 1.0)

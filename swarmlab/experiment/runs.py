@@ -74,6 +74,8 @@ class Run(api.Value, frozen=True, kw_only=True):
     preemption_cost: tuple[api.Duration, api.Duration] = NO_COST
     #: Running time between the checkpoints of a job, to which a stop sets it back; 0: it keeps all progress.
     checkpoint: api.Duration = api.Duration(0)
+    #: Time for which the new task of a move loads its node before it can run.
+    move_time: api.Duration = api.Duration(0)
     seed: int = 0
     #: Changes all random choices except the workload. This shows how much the metrics vary by chance.
     luck: int = 0
@@ -86,6 +88,8 @@ class Run(api.Value, frozen=True, kw_only=True):
     limits: CandidateLimits = OWN_FILES
     #: Metrics that are needed; empty: all. Costly ones are left out if they are not named.
     metrics: tuple[str, ...] = ()
+    #: {plugin: its options} whose `swarmlab_measure` replaces that of `plugins`. Their other hooks are not called.
+    measures: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     #: Measure balance, stranded capacity, packing and the heat map. They take half of the time of each sample.
     all_series: bool = True
     #: Record `RunResult.samples`, and `RunResult.scene`. Neither changes a decision or a metric.
@@ -198,6 +202,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     classes: tuple[JobClassResult, ...] = ()
     #: {plugin that sets speeds or adds metrics: SHA-256 of its options and file}; None in results of earlier versions.
     job_models: Mapping[str, str] | None = None
+    #: {measure of a plugin: "lower", "higher" or ""}
+    directions: Mapping[str, str] = field(default_factory=dict)
 
 
 class FailedRun(api.Value, frozen=True, kw_only=True):

@@ -34,22 +34,23 @@ from swarmlab.experiment.players.job_gate import describe_missing
 from swarmlab.experiment.players.player import PreparedTrace, RunObserver, WorkloadPlayer, create_player
 from swarmlab.experiment.players.trace_objects import node_of, task_spec
 from swarmlab.experiment.players.trace_player import LONG_QUEUE, REPORT_PERIOD, describe_waiting
-from swarmlab.experiment.power.machine_labels import boot_time_of, check_machines, is_metered
+from swarmlab.experiment.power.machine_labels import boot_time_of, check_machines, needs_meter
 from swarmlab.experiment.recorded_waits import recorded_wait_notes
 from swarmlab.experiment.repacking import empty_view
 from swarmlab.experiment.run_metrics import ClusterSample, RunMetrics
 from swarmlab.experiment.runs import Interrupted, Run, RunResult
 from swarmlab.manager.move_obstacles import SETTING_PREFIX, ObstacleCounter
+from swarmlab.manager.moves import MOVE_TIMEOUT
 from swarmlab.manager.proof_counts import ProofCounter
 from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, find_settings, load_simulation_host
 from swarmlab.manager.task_states import is_live
 from swarmlab.metrics.quality import percentile
-from swarmlab.plugin import Group, Host, Strategy, with_default_plugins
+from swarmlab.plugin import ClusterView, Group, Host, Strategy, with_default_plugins
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.job_placer import RunFacts
 from swarmlab.plugin.hosting.loading import (
     Offers,
-    file_with_power_hook,
+    file_with_hook,
     is_file,
     queue_specs,
     raw_offers,
@@ -62,6 +63,7 @@ from swarmlab.traces.log_beginning import earlier_period
 from swarmlab.traces.machines import SLURM_SITE
 from swarmlab.traces.sources import as_pool, is_scenario, open_machines, open_trace
 from swarmlab.traces.trace import NO_JOB, ONLY_FOR_QUEUES, amounts, describe_late_start, is_service, report_notes
+from swarmlab.traces.usage_curves import NO_CURVE
 
 if TYPE_CHECKING:
     from swarmlab.experiment.scene_observer import SceneObserver
@@ -163,7 +165,7 @@ def open_host(run: Run, strategy: type[Strategy] | None = None, queue: object = 
         if queue is not None:
             own = dict.fromkeys(queue_specs(run.queue), (queue, ""))
             catalog = replace(catalog, plugins=Offers({**raw_offers(catalog.plugins), **own}, "plugin"))
-        yield load_simulation_host(
+        host = load_simulation_host(
             strategy or run.strategy,
             run.plugins,
             run.parameters,
@@ -172,6 +174,13 @@ def open_host(run: Run, strategy: type[Strategy] | None = None, queue: object = 
             regret=run.regret,
             catalog=catalog,
         )
+        if not run.measures:
+            yield host
+            return
+        options = {key: value for own in run.measures.values() for key, value in own.items()}
+        other = Run(workload="", strategy="spread", plugins=tuple(run.measures), parameters=options, limits=run.limits)
+        with open_host(other) as host.measuring_host:
+            yield host
 
 
 def check_move_settings(run: Run, strategy: type[Strategy] | None = None, queue: object = None) -> None:
@@ -243,8 +252,10 @@ def simulate_trace(
         if batches := decision_log.proofs.describe():
             result = replace(result, notes=(*result.notes, f"Batches: {batches}"))
         result = _with_work(replace(result, scene=scene.finish() if scene else None), trace, player, cluster)
-        measured = with_plugin_metrics(result.metrics, host, result.jobs, result.periods, node_periods)
-        result = replace(result, metrics=measured, job_models=_hash_job_models(run, host))
+        measured = with_plugin_metrics(
+            result.metrics, host, _final_view(cluster), result.jobs, result.periods, node_periods
+        )
+        result = metrics.with_measures(replace(result, metrics=measured, job_models=_hash_job_models(run, host)))
         result = replace(result, unmodelled=(*unmodelled, *host.unmodelled))
         rejected = [trace.jobs[job].name for job in np.unique(trace.job[prepared.rejected]).tolist() if job != NO_JOB]
         return replace(result, notes=(*result.notes, *recorded_wait_notes(result)), rejected_jobs=tuple(rejected))
@@ -268,6 +279,11 @@ def simulate_trace(
             raise _with_decision(error, player.describe_decision()) from error
 
 
+def _final_view(cluster: ObservedCluster) -> ClusterView | None:
+    """Return the view for `swarmlab_metrics`, if a plugin takes it."""
+    return cluster.current_view() if any("view" in hook.arguments for hook in cluster.host.hooks.metrics) else None
+
+
 def _scene_observer(run: Run, *, of_scenario: bool) -> "SceneObserver":
     from swarmlab.experiment.scene_observer import SceneObserver  # Most runs can save this import.
 
@@ -289,12 +305,15 @@ def _prepare(
         )
     if not machines:
         raise api.InvalidSpec(f"{trace.name} has no machines, wanted: a cluster such as 100x16cpu/64GiB")
-    if not host.hooks.powers and (file := file_with_power_hook(run.strategy)):
-        raise api.InvalidSpec(f"{file}: nothing would call its swarmlab_power, wanted: the file also as --plugin")
+    for hook in ("swarmlab_power", "swarmlab_measure"):
+        if not host.hooks.by_hook[hook] and (file := file_with_hook(run.strategy, hook)):
+            raise api.InvalidSpec(f"{file}: nothing would call its {hook}, wanted: the file also as --plugin")
     notes = [*notes, *check_machines(machines, host)]
-    if not trace.jobs and (what := _what_needs_jobs(run, host, has_meter=is_metered(machines))):
+    if not trace.jobs and (what := _what_needs_jobs(run, host, has_meter=needs_meter(machines, trace, host))):
         raise api.InvalidSpec(f"{trace.name} has no jobs for {what}, wanted: a log of jobs, or the step `| jobs`")
-    if (run.rebalance or find_settings(run.parameters, host)) and not any(map(is_service, trace.kinds)):
+    if (run.rebalance or run.move_time or find_settings(run.parameters, host)) and not any(
+        map(is_service, trace.kinds)
+    ):
         raise api.InvalidSpec(
             f"{trace.name} has no replicas for the rebalancer to move, wanted: services, or the step `| services`"
         )
@@ -330,7 +349,8 @@ def _planned_end(run: Run, trace: Trace, rejected: NDArray[np.bool_]) -> api.Dur
     last = int((trace.at + np.where(rejected, 0, trace.lifetime))[is_job].max(initial=0))
     if is_job.all() and last:
         return api.Duration(min(last, run.horizon or last))
-    return run.horizon or api.Duration(max(last, trace.span + AFTER))
+    ends_with_usage = trace.usage is not None and trace.usage.end == trace.span > trace.at[-1]
+    return run.horizon or api.Duration(max(last, trace.span + (0 if ends_with_usage else AFTER)))
 
 
 def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster: ObservedCluster) -> RunResult:
@@ -393,7 +413,7 @@ def _hash_job_models(run: Run, host: Host) -> dict[str, str]:
     """Return `RunResult.job_models`."""
     files = {to_plugin_name(spec): Path(split_spec(spec)[0]) for spec in filter(is_file, run.plugins)}
     hashes = {}
-    for name in host.hooks.simulation_plugins:
+    for name in (*host.hooks.simulation_plugins, *(hook.plugin for hook in host.hooks.measures if not run.measures)):
         options = sorted(option for option in host.hooks.options.items() if option[0].startswith(f"{name}."))
         code = files[name].read_bytes() if name in files and files[name].is_file() else b""
         hashes[name] = hashlib.sha256(repr(options).encode() + code).hexdigest()
@@ -407,6 +427,10 @@ def _unused_input_notes(trace: Trace, arrives: NDArray[np.bool_], host: Host, *,
         notes.append(f"Tasks left out, since they arrive after the horizon: {late:,} of {len(trace):,}")
     if trace.events and not own_machines:
         notes.append(f"Events of machines left out, since the cluster has other machines: {len(trace.events):,}")
+    if trace.usage and (without := np.count_nonzero(trace.curve[arrives] == NO_CURVE)):
+        notes.append(f"Tasks without usage, which use what they reserve: {without:,} of {int(arrives.sum()):,}")
+    if trace.usage and host.hooks.usages:
+        notes.append(f"Strategies see the samples of {host.hooks.usages[0].plugin}, not the usage of the workload")
     of_jobs = arrives & (trace.job != NO_JOB)
     if endless := len(np.unique(trace.job[of_jobs & (trace.lifetime == ENDLESS)])):
         notes.append(f"Jobs without an end, which keep their machines and count in no metric of jobs: {endless:,}")
@@ -442,12 +466,18 @@ def _what_needs_jobs(run: Run, host: Host, *, has_meter: bool = False) -> str:
     """Return a setting of the run that has no effect without jobs; empty if there is none."""
     if run.queue:
         return f"the queue {run.queue}"
-    hooks = (*host.hooks.speeds, *host.hooks.metrics)
-    names = (hook.plugin for hook in hooks if not (has_meter and "node_periods" in hook.arguments))
+    # Without any periods, the energy would be 0.
+    unmetered = (hook for hook in host.hooks.metrics if "node_periods" in hook.arguments and not has_meter)
+    names = (hook.plugin for hook in (*host.hooks.speeds, *unmetered))
     return next((f"the plugin {name}" for name in names), "checkpoints" * bool(run.checkpoint))
 
 
 def _check_times(run: Run, end: api.Duration) -> None:
+    if not 0 <= run.move_time <= MOVE_TIMEOUT - api.MINUTE:
+        raise api.InvalidSpec(
+            f"the time of a move is {run.move_time / 1e9:g} s, wanted: 0 to "
+            f"{format_duration(MOVE_TIMEOUT - api.MINUTE)}, since a move fails after {format_duration(MOVE_TIMEOUT)}"
+        )
     if run.checkpoint < 0:
         raise api.InvalidSpec(f"the time between checkpoints is {run.checkpoint / 1e9:g} s, wanted: 0 or more")
     if run.horizon < 0 or not 0 <= run.warmup < max(end, 1):
@@ -493,6 +523,8 @@ def simulate_scenario(
             f"{run.workload}: the plugin {host.hooks.powers[0].plugin} cannot switch the nodes of a scenario, wanted: "
             "a trace or a generator as --workload"
         )
+    if run.move_time:
+        raise api.InvalidSpec(f"{run.workload}: the tasks of a scenario have their own times, wanted: no --move-time")
     if run.cluster or run.horizon:
         raise api.InvalidSpec(f"{run.workload}: a scenario has its own cluster and end, wanted: no other ones")
     scenario = load_scenario(Path(run.workload))
@@ -528,4 +560,6 @@ def simulate_scenario(
         summary = replace(summary, regret=Regret.of(run.regret, host.evaluator.proofs))
     more = {"unmet": float(len(summary.failures)), "unfinished": pending_share(observed[0][0].view)}
     result = observed[0][1].result(summary.log_sha256, more, (*summary.held_back.to_notes(), *summary.failures))
+    measured = with_plugin_metrics(result.metrics, host, _final_view(observed[0][0]), (), (), ())
+    result = observed[0][1].with_measures(replace(result, metrics=measured, job_models=_hash_job_models(run, host)))
     return replace(result, held_back=summary.held_back, scene=scene.finish() if scene else None), summary

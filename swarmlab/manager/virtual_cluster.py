@@ -7,7 +7,7 @@ The components that decide, and so the decisions, are the same.
 import random
 from bisect import insort
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -19,7 +19,7 @@ from swarmlab.component.virtual_time import EPOCH, EventQueue, ScheduledEvent, T
 from swarmlab.kubernetes.store_labels import is_kubernetes
 from swarmlab.manager.bootstrap import bootstrap_cluster, control_plane_components
 from swarmlab.manager.mirrored_moves import KnownImages
-from swarmlab.manager.moves import MOVED
+from swarmlab.manager.moves import MOVE_FROM, MOVED
 from swarmlab.manager.orchestrator.cleanup import ConstraintEnforcer
 from swarmlab.manager.orchestrator.jobs import JobsOrchestrator
 from swarmlab.manager.orchestrator.services import GlobalOrchestrator
@@ -205,6 +205,10 @@ class VirtualCluster(VirtualManager):
         self.switching_until = state.now
         #: Whether the hours of the machines are measured, so that the exact time of each end matters.
         self.is_metered = False
+        #: Called with a machine when it fails, which is before any commit shows that.
+        self.on_power_loss: Callable[[api.NodeId], None] = lambda _: None
+        #: Time that a machine takes to prepare the new task of a move.
+        self.move_time = api.Duration(0)
         #: Tasks that a machine has to start or stop. A dictionary serves as an ordered set.
         self._open_tasks: dict[api.TaskId, None] = {}
         #: Time of the last commit that changed a task.
@@ -279,8 +283,10 @@ class VirtualCluster(VirtualManager):
     def run_until_idle(self) -> bool:
         """Run until nothing is left to do. Return False if a limit ended the simulation before.
 
-        The regular plans of `rebalance_every` stop: they never end, and are no effect of a change.
+        The regular plans of `rebalance_every` and for usage stop: they never end, and are no effect of a change.
         """
+        if self.rebalancer is not None:
+            self.rebalancer.repeats_plans = False
         if self.rebalancer is not None and any(one.every for one in self.host.registry.proposers):
             from swarmlab.manager.rebalancer.plan_timing import RebalancerTimer
 
@@ -298,6 +304,7 @@ class VirtualCluster(VirtualManager):
     def stop(self, node_id: api.NodeId) -> None:
         """Cut a machine's power. Its tasks are lost; the managers notice it by the missing heartbeats."""
         if node_id not in self._powered_off:
+            self.on_power_loss(node_id)
             self._powered_off[node_id] = self.events.schedule_after(
                 LOST_AFTER, lambda: self._set_state(node_id, api.NodeState.DOWN, "heartbeat failure")
             )
@@ -372,10 +379,22 @@ class VirtualCluster(VirtualManager):
             self._check_task(task)
 
     def _check_task(self, task: api.Task) -> None:
-        if next_state(task) is not None:
-            if not self._open_tasks:
-                self.events.schedule_after(self._pace, self._handle_open_tasks)
-            self._open_tasks[task.id] = None
+        if (state := next_state(task)) is None:
+            return
+        if (
+            self.move_time
+            and task.status.state is _ASSIGNED
+            and state <= _RUNNING
+            and MOVE_FROM in task.annotations.labels
+        ):
+            self.events.schedule_after(self.move_time, partial(self._open_task, task.id))
+        else:
+            self._open_task(task.id)
+
+    def _open_task(self, name: api.TaskId) -> None:
+        if not self._open_tasks:
+            self.events.schedule_after(self._pace, self._handle_open_tasks)
+        self._open_tasks[name] = None
 
     def _handle_open_tasks(self) -> None:
         """Start and stop all tasks that the machines have to handle, and report their new states."""
@@ -417,9 +436,13 @@ class VirtualCluster(VirtualManager):
         if actions:
             self.commit(api.Changes.each(actions))
 
-    def _on_commit(self, event: Committed) -> None:
+    def run_observations(self) -> None:
+        """Make the calls of `call_at` for all earlier instants. Call it before a change that they read."""
         while self._observations and self._observations[0][0] < self.events.now:
             self._observations.pop(0)[1]()
+
+    def _on_commit(self, event: Committed) -> None:
+        self.run_observations()
         for subscriber in self._subscribers:
             subscriber(event)
         for change in event.changes:

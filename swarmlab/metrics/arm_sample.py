@@ -43,6 +43,8 @@ class ArmSample(api.Value, frozen=True, kw_only=True):
     nodes: Mapping[str, int]
     #: {service: {name of a node: its tasks of the service}}, without zeros.
     services: Mapping[str, Mapping[str, int]]
+    #: {"reservation" or "usage": {name of a node: the larger of its shares of CPU and memory}}, as far as there is any.
+    loads: Mapping[str, Mapping[str, float]] = {}
 
     def to_metrics(self, labels: ArmLabels, position: int) -> dict[str, dict[Labels, float]]:
         """Return the series. The dashboards order the arms by `position`."""
@@ -50,6 +52,9 @@ class ArmSample(api.Value, frozen=True, kw_only=True):
             "swarmlab_arm_position": {labels: position},
             "swarmlab_arm_measure": {(*labels, name): value for name, value in self.measures.items()},
             "swarmlab_arm_node_tasks": {(*labels, node): tasks for node, tasks in self.nodes.items()},
+            "swarmlab_arm_node_load_ratio": {
+                (*labels, node, load): share for load, nodes in self.loads.items() for node, share in nodes.items()
+            },
             "swarmlab_arm_service_tasks": {
                 (*labels, service, node): tasks
                 for service, nodes in self.services.items()

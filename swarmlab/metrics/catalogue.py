@@ -61,6 +61,7 @@ HOOKS = (
     "cost",
     "affinity",
     "usage",
+    "measure",
     "observe",
     "schedule",
     "think",
@@ -158,6 +159,14 @@ _DEFINITIONS = {
         "swarmlab_node_allocated_ratio": _series(
             "Share of the node's resource that is reserved by tasks", NODE, HOSTNAME, RESOURCE
         ),
+        "swarmlab_node_used_ratio": _series(
+            "Share of the node's resource that its tasks use; absent if none has a recent sample",
+            NODE,
+            HOSTNAME,
+            RESOURCE,
+        ),
+        "swarmlab_service_used_cpus": _series("CPUs that the measured tasks of the service use", SERVICE),
+        "swarmlab_service_used_memory_bytes": _series("Memory that the measured tasks of the service use", SERVICE),
         "swarmlab_service_replicas_desired": _series(
             "Desired number of tasks; for a global service or a job, the number that should run now",
             SERVICE,
@@ -409,7 +418,8 @@ _DEFINITIONS = {
             shown_by="arm",
         ),
         "swarmlab_arm_measure": _series(
-            "Present value of the measures that `ab` judges, and of `imbalance_tasks`, `packing`, `nodes_used`, "
+            "Present value of the measures that `ab` judges, of those of plugins, and of `broken_affinity`, "
+            "`imbalance_tasks`, `packing`, `nodes_used`, "
             "`nodes_empty`, `waiting` and `moves`. A run with jobs adds `jobs_waiting`, `jobs_running`, "
             "`wait_seconds_mean`, `wait_seconds_oldest` and `allocation_*`",
             RUN,
@@ -425,6 +435,15 @@ _DEFINITIONS = {
             ARM,
             TITLE,
             HOSTNAME,
+            shown_by="arm",
+        ),
+        "swarmlab_arm_node_load_ratio": _series(
+            "Reserved or used share of the CPU or the memory of these nodes, whichever is larger",
+            RUN,
+            ARM,
+            TITLE,
+            HOSTNAME,
+            Label("load", ("reservation", "usage")),
             shown_by="arm",
         ),
         "swarmlab_arm_service_tasks": _series(

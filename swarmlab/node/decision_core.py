@@ -23,11 +23,12 @@ from swarmlab.component import (
 )
 from swarmlab.manager.forecast import DecisionState
 from swarmlab.manager.meter import ManagerMeter
+from swarmlab.manager.meter.latest_usage import LatestUsage
 from swarmlab.manager.moves import ORCHESTRATOR, PlanOutdated
 from swarmlab.manager.rebalancer import ManualPlans, PlanRequested, Rebalancer, to_api_plan
 from swarmlab.manager.recording import DecisionRecorder
 from swarmlab.manager.scheduler import Scheduler
-from swarmlab.manager.scheduler.scheduler import QUEUE_TICK
+from swarmlab.manager.scheduler.scheduler import QUEUE_TICK, fault_records
 from swarmlab.manager.wiring import ManagerWiring
 from swarmlab.metrics.catalogue import CATALOGUE
 from swarmlab.metrics.registry import Distribution, Labels, MetricsSnapshot
@@ -122,7 +123,7 @@ class DecisionCore(ManagerWiring, ABC):
             self._rngs[name] = generator
             return generator
 
-        self._config = config
+        self._config, self._host = config, host
         self._clock = ports.clock
         self._record = ports.record
         self._on_proposal = ports.proposing
@@ -202,6 +203,8 @@ class DecisionCore(ManagerWiring, ABC):
         """Return this manager's metrics. Gauges of the cluster's state are included only while it leads."""
         self.runner.flush_deferred()
         metrics = self._meter.collect(self._clock())
+        for record in fault_records(self._host) if self._host.hooks.measures else ():
+            self._record_event(self._meter.name, record)
         for snapshot in self._snapshots:
             own = snapshot()
             metrics |= {name: own[name] for name in own if self.is_leader or CATALOGUE[name].kind != "gauge"}
@@ -293,6 +296,11 @@ class DecisionCore(ManagerWiring, ABC):
             for node in self.view.nodes()
             if (ahead := self._meter.clock_difference(node.id)) is not None
         )
+
+    def usage(self) -> tuple[api.TaskSample, ...]:
+        """Return the newest sample of each running task that has a recent one. Raises NotLeader."""
+        self._require_lead()
+        return LatestUsage(self._host.usage_history, self.view, self._clock()).to_samples()
 
     def _flushed_view(self) -> Snapshot:
         """Return the committed state, after every component has processed it."""

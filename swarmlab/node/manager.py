@@ -13,11 +13,13 @@ from swarmlab.manager.controlapi import attach_network, detach_network
 from swarmlab.manager.dispatcher import Dispatcher
 from swarmlab.manager.keymanager import KeyManager
 from swarmlab.manager.logbroker import LogBroker
+from swarmlab.manager.meter.usage_collector import UsageCollector
 from swarmlab.manager.rolemanager import LeaveRaft, RaftLeft, RoleManager
 from swarmlab.manager.route_distributor import RouteDistributor
 from swarmlab.node.decision_core import DecisionCore, ManagerConfig
 from swarmlab.node.ports import NO_PEERS, AuthorityPorts, ClusterPeers, Ports
 from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.raft import RaftId
 from swarmlab.store import EMPTY, Proposer, Snapshot
 
@@ -45,7 +47,10 @@ class Manager(DecisionCore):
         replica: "Replica | None" = None,
         neighbours: ClusterPeers = NO_PEERS,
     ) -> None:
-        self._host = host
+        self.usage_history = UsageHistory()
+        self._usage_collector = UsageCollector(self.usage_history)
+        if config.real_time:  # Simulated workers measure nothing.
+            host.usage_history = self.usage_history
         self._authority = authority
         self._replica = replica
         self._neighbours = neighbours
@@ -100,6 +105,8 @@ class Manager(DecisionCore):
         else:
             if type(message) is api.HeartbeatRequest:
                 self._meter.record_heartbeat(sender, self._clock(), message.sent_at)
+                if samples := self._usage_collector.on_heartbeat(sender, message.usage, self.view, self._clock()):
+                    self.recorder.on_usage(samples)
             self.runner.post(self._takers[type(message)], Received(sender, message, call))
 
     def _change_attachment(

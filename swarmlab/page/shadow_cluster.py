@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.manager.meter import NodeLoads
+from swarmlab.manager.meter.latest_usage import LatestUsage
 from swarmlab.manager.mirrored_moves import repeat_settings
 from swarmlab.manager.rebalancer.state import EXTENSION_ID, RESOURCE_ID
 from swarmlab.manager.recording.frames import (
@@ -15,6 +16,7 @@ from swarmlab.manager.recording.frames import (
     CommitFrame,
     SnapshotChunk,
     SnapshotStart,
+    UsageFrame,
     decode_frame,
     snapshot_of,
 )
@@ -82,7 +84,10 @@ class ShadowCluster:
         """Return the present placement."""
         scheduler = self.cluster.scheduler
         loads, waiting = NodeLoads(scheduler.columns), sum(scheduler.count_pending().values())
-        return ShadowSample(loads.arm_sample(self.cluster.view, waiting=waiting, moves=self._moves), loads.imbalances())
+        host, view = self.cluster.host, self.cluster.current_view()
+        usage = LatestUsage(host.usage_history, view.snapshot, view.now)
+        arm = loads.arm_sample(view.snapshot, usage, waiting=waiting, moves=self._moves, own=view.measure())
+        return ShadowSample(arm, loads.imbalances())
 
     def _on_record(self, _at: api.Duration, _component: str, event: str, _fields: Mapping[str, Any]) -> None:
         self._moves += event == "moved"
@@ -142,6 +147,10 @@ class ShadowClusters:
             self._view, changes = apply_entry(self._view, frame.data)
             for shadow in self.shadows:
                 shadow.apply(self._view, changes, frame.at)
+        if isinstance(frame, UsageFrame):
+            for shadow in self.shadows:
+                shadow.advance(frame.at)
+                frame.add_to(shadow.cluster.host)
         return False
 
 

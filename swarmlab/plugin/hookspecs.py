@@ -137,11 +137,21 @@ def swarmlab_metrics(
     periods: Sequence[JobPeriod],
     options: Mapping[str, Any],
     node_periods: Sequence[NodePeriod],
+    view: ClusterView,
 ) -> Mapping[str, float] | None:
     """Return further metrics of a run, {name: value}. Provisional.
 
-    Called once at the end of a simulation with jobs or with `node_periods`, which need machines with a boot time or
-    watts. A name must differ from those of all other metrics.
+    Called once at the end of a simulation. `node_periods` need machines with a boot time or watts. `view` is the
+    cluster at the end, since plugin API 1.1. A name must differ from those of all other metrics.
+    """
+
+
+@hookspec
+def swarmlab_measure(view: ClusterView, nodes: NodeTable, options: Mapping[str, Any]) -> Mapping[str, Any] | None:
+    """Return numbers about the present cluster: {name: (value, "lower" or "higher")}. Since plugin API 1.1.
+
+    The word is the better direction; a plain number has none. Leave out a name while it has no value. A simulation
+    calls the hook with each of its samples, and reports the means. A live cluster and its shadows export gauges.
     """
 
 
@@ -172,7 +182,7 @@ def swarmlab_usage(now: api.Instant, options: Mapping[str, Any]) -> Samples | No
     Called before decisions that need it, at most once a second. It may read a local file, but must not wait for a
     network, because the decision waits for it. Return the samples of the window that strategies use, five minutes by
     default, and the interval between samples. Samples after `now` are ignored. The host combines those of several
-    plugins. Without any, reservations count as usage.
+    plugins. They replace the samples of workers and of a workload.
     """
 
 

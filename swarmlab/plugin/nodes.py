@@ -4,6 +4,7 @@ import re
 from abc import ABC, abstractmethod
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Literal
 
 import numpy as np
 from msgspec import field
@@ -262,6 +263,8 @@ WINDOW = api.Duration(5 * api.MINUTE)
 PERCENTILE = 0.95
 #: A node is stale if its newest sample is older than this number of intervals.
 INTERVALS = 3
+#: Where samples come from: `swarmlab_usage`, a simulated workload, swarmlab's workers, or nowhere.
+UsageSource = Literal["plugin", "workload", "workers", ""]
 
 
 class Sample(api.Value, frozen=True, kw_only=True):
@@ -297,3 +300,12 @@ class Usage(api.Value, frozen=True, eq=False, kw_only=True):
     #: usage of a task in the cluster.
     need_nano_cpus: int
     need_memory_bytes: int
+
+
+class TaskUsage(api.Value, frozen=True):
+    """Usage of one task: a percentile of its samples, which include those from before it moved."""
+
+    nano_cpus: int
+    memory_bytes: int
+    #: Number of these samples. With 0, the usage is unknown, and the amounts are estimated as for a new task.
+    samples: int = 0

@@ -47,7 +47,7 @@ class NodePeriod(NamedTuple):
     node: str
     labels: Mapping[str, str]
     state: PowerState
-    #: Reserved by its tasks; 0 unless it is on.
+    #: Reserved by its tasks; 0 unless it is on. In a workload with usage, `cpus` is the mean that they used.
     cpus: float
     gpus: float
     start_seconds: float

@@ -23,10 +23,10 @@ from swarmlab.plugin.decisions import (
     Trigger,
     read_only,
 )
-from swarmlab.plugin.groups import Group
+from swarmlab.plugin.groups import Group, Reservation
 from swarmlab.plugin.move_rules import MoveRules
 from swarmlab.plugin.node_contents import NodeContents
-from swarmlab.plugin.nodes import PERCENTILE, WINDOW, NodeTable, Usage
+from swarmlab.plugin.nodes import PERCENTILE, WINDOW, NodeTable, TaskUsage, Usage, UsageSource
 from swarmlab.plugin.objects import ServiceView, TaskView
 from swarmlab.plugin.pods import AssumedRequests, PodPreferences
 from swarmlab.plugin.run_times import RunTimeHistory
@@ -177,21 +177,20 @@ class ClusterView(RenamedMembers, ABC):
     def scores(self, group: Group) -> Floats:
         """Return the weighted sum of `score_parts`; zeros if there are none."""
 
-    def usage(self, group: Group, percentile: float = PERCENTILE, window: api.Duration = WINDOW) -> Usage:  # noqa: ARG002
+    def usage(self, group: Group | None = None, percentile: float = PERCENTILE, window: api.Duration = WINDOW) -> Usage:  # noqa: ARG002
         """Return the measured usage of the nodes, and the expected usage of a task of `group`.
 
         Tasks that are newer than a node's latest sample, and those that this branch placed, are estimated: by the
         percentile of their service, else by their reservation, else by the average of all tasks. The first call reads
-        all samples; each call reads all tasks. Without a source (`swarmlab_usage`) the result contains the
-        reservations.
+        all samples and tasks. Without samples, the result contains the reservations.
 
         Args:
-            group: Group to place.
+            group: Group to place, if any.
             percentile: Above 0, at most 1, by nearest rank: this share of the samples in the window is at or below the
                 result.
             window: Maximum age of the samples.
         """
-        nodes, wanted = self.nodes, group.reservation
+        nodes, wanted = self.nodes, group.reservation if group else Reservation()
         return Usage(
             nano_cpus=read_only(nodes.cpu_total - nodes.cpu_free),
             memory_bytes=read_only(nodes.memory_total - nodes.memory_free),
@@ -199,6 +198,24 @@ class ClusterView(RenamedMembers, ABC):
             need_nano_cpus=wanted.nano_cpus,
             need_memory_bytes=wanted.memory_bytes,
         )
+
+    def task_usage(
+        self,
+        percentile: float = PERCENTILE,  # noqa: ARG002
+        window: api.Duration = WINDOW,  # noqa: ARG002
+    ) -> Mapping[api.TaskId, TaskUsage]:
+        """Return the usage of each of `all_tasks`. The arguments are as for `usage`. Since plugin API 1.1."""
+        return {one.id: TaskUsage(one.reservation.nano_cpus, one.reservation.memory_bytes) for one in self.all_tasks()}
+
+    @property
+    def usage_source(self) -> UsageSource:
+        """Source of the samples, even if there are none yet. A plugin replaces the others. Since plugin API 1.1."""
+        return ""
+
+    @property
+    def usage_interval(self) -> api.Duration:
+        """Time between two samples; 0 without a source. Since plugin API 1.1."""
+        return api.Duration(0)
 
     # Costs of nodes
 

@@ -11,6 +11,7 @@ from swarmlab.manager.recording.frame_writer import FrameWriter
 from swarmlab.manager.recording.frames import encode_frame
 from swarmlab.node import DecisionCore
 from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.usage_history import SlotSamples
 
 #: Maximum number of queued changes. Beyond it, the queue is dropped, and the reader gets a new snapshot.
 MAX_QUEUED_CHANGES = 50_000
@@ -78,11 +79,11 @@ class DecisionFeed:
     def _on_event(self, event: RecorderEvent) -> None:
         """Queue an event. Called while the manager works, so it has to be fast."""
         match event:
-            case CommitSeen():
+            case CommitSeen() | SlotSamples():
                 weight = _weight(event)
                 # A single commit may exceed the limit although the reader is fast.
                 if self._lost or (self._weight and self._weight + weight > self._limit):
-                    self.missed_commits += 1 + sum(isinstance(one, CommitSeen) for one in self._queue)
+                    self.missed_commits += sum(isinstance(one, CommitSeen) for one in (*self._queue, event))
                     self._queue.clear()
                     self._weight, self._lost = 0, True
                 else:
@@ -103,7 +104,7 @@ class DecisionFeed:
         parts, size = list[bytes](), 0
         while self._queue and size < CHUNK_BYTES:
             event = self._queue.popleft()
-            self._weight -= _weight(event) if isinstance(event, CommitSeen) else 0
+            self._weight -= _weight(event) if isinstance(event, CommitSeen | SlotSamples) else 0
             for data in self._writer.encode_event(event):
                 parts.append(data)
                 size += len(data)
@@ -112,5 +113,7 @@ class DecisionFeed:
         return b"".join(parts)
 
 
-def _weight(event: CommitSeen) -> int:
+def _weight(event: CommitSeen | SlotSamples) -> int:
+    if isinstance(event, SlotSamples):
+        return 1 + len(event.slots) // 50  # A change takes about as much memory as so many samples.
     return max(1, len(event.committed.changes))

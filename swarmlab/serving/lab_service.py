@@ -61,6 +61,7 @@ class LabService:
         self.rebalance_apply = core.rebalance_apply
         self.rebalance_status = core.rebalance_status
         self.clocks = core.clocks
+        self.usage = core.usage
         self.strategies = host.strategies
         self.plugins = host.list_plugins
         self.events = event_log.since
@@ -230,6 +231,7 @@ def lab_handler(control: ControlPlane, lab: LabService) -> grpc.GenericRpcHandle
         "ResumeRebalance": lambda _: control.mutate(lambda view, _, __: rebalancer.resume(view)),
         "ConfigureRebalance": configure_rebalance,
         "ListClocks": lambda _: lab.clocks(),
+        "ListUsage": lambda _: lab.usage(),
         "ListShadows": lambda _: lab.shadows(),
         "SetShadows": set_shadows,
         "Record": record,

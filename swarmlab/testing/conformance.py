@@ -288,6 +288,7 @@ def _contract(subject: StrategyUnderTest, case: Case) -> str:
     for group in groups:
         view.refusals(group)
         host.standing(strategy, group, view)
+    host.sample_measures(view)
     return ""
 
 

@@ -56,6 +56,7 @@ def trace_hook_calls(
     harness = run_placed_tasks(small if seed is None else random_case(random.Random(seed)), host, AGE)
     for proposer in proposers or (None,):
         host.rebalance(harness.seen(host), Trigger("manual"), proposer)
+    host.sample_measures(harness.seen(host))
     return calls
 
 

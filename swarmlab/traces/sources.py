@@ -28,6 +28,7 @@ from swarmlab.traces.trace import (
     merge_reports,
     report_notes,
 )
+from swarmlab.traces.usage_curves import join_curves
 
 #: Source for a running Docker swarm: `swarm`, or `swarm:ADDRESS` of a manager.
 SWARM = "swarm"
@@ -167,7 +168,7 @@ def window_length(workload: str, windows: int) -> api.Duration:
     trace = open_trace(workload)
     length = (trace.span // windows // api.SECOND + 1) * api.SECOND
     used = len(np.unique(trace.at // length))
-    if used < windows:
+    if used < windows and trace.usage is None:
         late = describe_late_start(trace)
         raise api.InvalidSpec(
             f"{workload}: tasks arrive in {used} of {windows} windows of {length // api.SECOND} s, wanted: in each"
@@ -266,4 +267,5 @@ def _join(one: Trace, other: Trace) -> Trace:
         about={**other.about, **one.about, **merge_reports((one.about, other.about))},
         jobs=join_jobs([one.jobs, other.jobs]),
         job=np.concatenate([one.job, np.where(other.job == NO_JOB, other.job, other.job + len(one.jobs))]),
+        **join_curves([(one.usage, one.curve), (other.usage, other.curve)]),
     )

@@ -72,6 +72,8 @@ class Summary(api.Value, frozen=True, kw_only=True):
     common: tuple[CommonKind, ...] = ()
     #: Number of tasks that fit on no machine.
     too_large: int = 0
+    #: Number of tasks whose usage the trace has.
+    with_usage: int = 0
     left_out: int = 0
     left_out_rows: tuple[str, ...] = ()
     #: Remarks about the files, such as columns that are not used.
@@ -104,6 +106,7 @@ def summarize(trace: Trace, machines: Sequence[TraceMachine] = ()) -> Summary:
         users=len({job.user for job in trace.jobs} - {""}),
         kinds=len(trace.kinds),
         services=sum(kind.service for kind in trace.kinds),
+        with_usage=int(np.count_nonzero(trace.curve >= 0)),
         endless=len(trace) - len(ended),
         lifetime_seconds={
             name: round(float(np.quantile(ended, share)) / 10**9, 3) for name, share in quantiles.items() if len(ended)

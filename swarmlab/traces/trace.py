@@ -15,6 +15,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.api.job_details import NO_DETAILS, JobDetails
 from swarmlab.api.quantities import format_duration
+from swarmlab.traces.usage_curves import NO_CURVE, UsageCurves
 
 #: Lifetime of a task that does not end.
 ENDLESS = -1
@@ -121,12 +122,17 @@ class Trace(Struct, eq=False):
     jobs: tuple[TraceJob, ...] = ()
     #: Index in `jobs` of each task, or `NO_JOB`. Without jobs, it may be left out.
     job: NDArray[np.int32] = field(default_factory=lambda: np.zeros(0, np.int32))
+    #: What the tasks use over time, and the curve of each task or `NO_CURVE`. Without `usage`, it may be left out.
+    usage: UsageCurves | None = None
+    curve: NDArray[np.int32] = field(default_factory=lambda: np.zeros(0, np.int32))
 
     def __post_init__(self) -> None:
         self.about = dict(self.about or {})
         if not self.jobs:
             self.job = np.full(len(self.at), NO_JOB, np.int32)
-        columns = (self.kind, self.lifetime, self.batch, self.job)
+        if self.usage is None:
+            self.curve = np.full(len(self.at), NO_CURVE, np.int32)
+        columns = (self.kind, self.lifetime, self.batch, self.job, self.curve)
         assert all(len(column) == len(self.at) for column in columns), "the columns differ in length"
 
     def __len__(self) -> int:
@@ -134,9 +140,9 @@ class Trace(Struct, eq=False):
 
     @property
     def span(self) -> api.Duration:
-        """Time from the start to the last arrival or machine event."""
+        """Time from the start to the last arrival or machine event, or to the end of the usage."""
         last = int(self.at[-1]) if len(self.at) else 0
-        return api.Duration(max(last, self.events[-1].at if self.events else 0))
+        return api.Duration(max(last, self.events[-1].at if self.events else 0, self.usage.end if self.usage else 0))
 
 
 _DEVICE = re.compile(r"(.+)_[0-9]+")
@@ -197,6 +203,8 @@ def build_trace(
     about: Mapping[str, Any] | None = None,
     jobs: Sequence[TraceJob] = (),
     job: NDArray[np.int32] | None = None,
+    usage: UsageCurves | None = None,
+    curve: NDArray[np.int32] | None = None,
 ) -> Trace:
     """Build a trace from tasks in any order. Tasks with equal `at`, `batch` and `job` are one batch.
 
@@ -226,6 +234,8 @@ def build_trace(
         about=dict(about or {}),
         jobs=tuple(deduplicate_names([jobs[number] for number in job[begins_job].tolist()])),
         job=np.where(job == NO_JOB, job, np.cumsum(begins_job, dtype=np.int32) - np.int32(1)),
+        usage=usage,
+        curve=np.zeros(0, np.int32) if curve is None else curve[order],
     )
 
 
@@ -346,5 +356,5 @@ def job_bounds(trace: Trace) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
 def with_columns(trace: Trace, *, tasks: NDArray[Any] | None = None, **changes: Any) -> Trace:
     """Return a copy of the trace with changed fields. Columns have an entry for each task in `tasks`."""
     chosen = slice(None) if tasks is None else tasks
-    columns = {name: getattr(trace, name)[chosen] for name in ("at", "kind", "lifetime", "batch", "job")}
+    columns = {name: getattr(trace, name)[chosen] for name in ("at", "kind", "lifetime", "batch", "job", "curve")}
     return build_trace(**{**asdict(trace), **columns, **changes})

@@ -43,6 +43,7 @@ from swarmlab.traces.trace import (
     with_later_start,
     with_note,
 )
+from swarmlab.traces.usage_generator import USAGE_SETTINGS, generate_usage
 
 Settings = Mapping[str, Any]
 #: Beginning of the names that the step `services` gives, and their labels.
@@ -85,6 +86,7 @@ def _slice(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
         machines=machines,
         events=events,
         about=with_later_start(trace.about, start),
+        usage=trace.usage and trace.usage.with_window(start, end),
     )
 
 
@@ -123,6 +125,7 @@ def _scale(trace: Trace, settings: Settings, _: PortableRandom) -> Trace:
         kinds=[replace(kind, resources=scale_resources(kind.resources, size)) for kind in trace.kinds],
         events=[replace(event, at=api.Duration(round(event.at * arrivals))) for event in trace.events],
         jobs=[_with_request(_scale_wait(job, time), job.requested * lives) for job in trace.jobs],
+        usage=trace.usage and trace.usage.with_scale(arrivals, size),
     )
 
 
@@ -367,7 +370,7 @@ STEPS: dict[str, TraceTransform] = {
             Setting("time", factor, "1", "factor for arrivals, lifetimes and machine events"),
             Setting("arrivals", factor, "1", "factor for arrivals and machine events only: 0.5 doubles the load"),
             Setting("lifetime", factor, "1", "factor for lifetimes only"),
-            Setting("size", factor, "1", "factor for the resources of tasks"),
+            Setting("size", factor, "1", "factor for the resources that tasks reserve and use"),
         ),
         _scale,
     ),
@@ -431,6 +434,7 @@ STEPS: dict[str, TraceTransform] = {
         _replace_requests,
     ),
     "elastic": TraceTransform("Let a queue change the number of tasks of jobs", ELASTIC_SETTINGS, make_elastic),
+    "usage": TraceTransform("Give the tasks a usage with daily cycles and bursts", USAGE_SETTINGS, generate_usage),
     "machines": TraceTransform(
         "Replace the workload's machines",
         (Setting("shape", parse_machines, None, "as for --cluster: 100x16cpu/64GiB"),),

@@ -36,6 +36,7 @@ ELSEWHERE = dict.fromkeys(("--socket", "--wait", "--timeout", "--quiet", "--help
     **dict.fromkeys(("def swarmlab_speed(", "def swarmlab_metrics("), "tests/experiment/test_job_models.py"),
     **dict.fromkeys(("power", "speed"), "only for simulated jobs: tests/experiment/test_job_models.py"),
     **dict.fromkeys(("def swarmlab_power(", "sleep"), "tests/experiment/test_sleeping_machines.py"),
+    "def swarmlab_measure(": "it decides nothing: tests/experiment/test_usage_of_runs.py",
     "swarmlab.cluster": "Engine: tests/executors/docker",
     "swarmlab.nodes": "a driver option: tests/overlay/test_overlay_managers.py",
     "swarmlab.internal": "a search domain",

@@ -48,7 +48,7 @@ def test_a_plugin_declares_its_api_as_a_strategy_does(tmp_path: Path) -> None:
 ADDED_HOOKS = {
     (1, 0): "register_strategies register_plugins add_options filter limit gang schedule power speed metrics score "
     "usage affinity observe",
-    (1, 1): "rebalance cost",
+    (1, 1): "rebalance cost measure",
 }
 
 

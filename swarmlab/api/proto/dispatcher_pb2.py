@@ -28,7 +28,7 @@ from swarmlab.api.proto import objects_pb2 as swarmlab_dot_api_dot_proto_dot_obj
 from swarmlab.api.proto import types_pb2 as swarmlab_dot_api_dot_proto_dot_types__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#swarmlab/api/proto/dispatcher.proto\x12\x12\x64ocker.swarmkit.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a swarmlab/api/proto/objects.proto\x1a\x1eswarmlab/api/proto/types.proto\"^\n\x0eSessionRequest\x12\x38\n\x0b\x64\x65scription\x18\x01 \x01(\x0b\x32#.docker.swarmkit.v1.NodeDescription\x12\x12\n\nsession_id\x18\x02 \x01(\t\"\xd3\x01\n\x0eSessionMessage\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12&\n\x04node\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Node\x12\x32\n\x08managers\x18\x03 \x03(\x0b\x32 .docker.swarmkit.v1.WeightedPeer\x12\x41\n\x16network_bootstrap_keys\x18\x04 \x03(\x0b\x32!.docker.swarmkit.v1.EncryptionKey\x12\x0e\n\x06RootCA\x18\x05 \x01(\x0c\"\x83\x01\n\x10HeartbeatRequest\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12,\n\x07sent_at\x18\xe8\x07 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x15\n\x0clacks_engine\x18\xe9\x07 \x01(\x08\x12\x16\n\ris_restarting\x18\xea\x07 \x01(\x08\">\n\x11HeartbeatResponse\x12)\n\x06period\x18\x01 \x01(\x0b\x32\x19.google.protobuf.Duration\"\xd7\x01\n\x17UpdateTaskStatusRequest\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12M\n\x07updates\x18\x03 \x03(\x0b\x32<.docker.swarmkit.v1.UpdateTaskStatusRequest.TaskStatusUpdate\x1aS\n\x10TaskStatusUpdate\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12.\n\x06status\x18\x02 \x01(\x0b\x32\x1e.docker.swarmkit.v1.TaskStatusJ\x04\x08\x02\x10\x03\"\x1a\n\x18UpdateTaskStatusResponse\"\xb9\x01\n\x19UpdateVolumeStatusRequest\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12Q\n\x07updates\x18\x02 \x03(\x0b\x32@.docker.swarmkit.v1.UpdateVolumeStatusRequest.VolumeStatusUpdate\x1a\x35\n\x12VolumeStatusUpdate\x12\n\n\x02id\x18\x01 \x01(\t\x12\x13\n\x0bunpublished\x18\x02 \x01(\x08\"\x1c\n\x1aUpdateVolumeStatusResponse\"\"\n\x0cTasksRequest\x12\x12\n\nsession_id\x18\x01 \x01(\t\"7\n\x0cTasksMessage\x12\'\n\x05tasks\x18\x01 \x03(\x0b\x32\x18.docker.swarmkit.v1.Task\"(\n\x12\x41ssignmentsRequest\x12\x12\n\nsession_id\x18\x01 \x01(\t\"\xd2\x01\n\nAssignment\x12(\n\x04task\x18\x01 \x01(\x0b\x32\x18.docker.swarmkit.v1.TaskH\x00\x12,\n\x06secret\x18\x02 \x01(\x0b\x32\x1a.docker.swarmkit.v1.SecretH\x00\x12,\n\x06\x63onfig\x18\x03 \x01(\x0b\x32\x1a.docker.swarmkit.v1.ConfigH\x00\x12\x36\n\x06volume\x18\x04 \x01(\x0b\x32$.docker.swarmkit.v1.VolumeAssignmentH\x00\x42\x06\n\x04item\"\xb9\x01\n\x10\x41ssignmentChange\x12\x32\n\nassignment\x18\x01 \x01(\x0b\x32\x1e.docker.swarmkit.v1.Assignment\x12\x45\n\x06\x61\x63tion\x18\x02 \x01(\x0e\x32\x35.docker.swarmkit.v1.AssignmentChange.AssignmentAction\"*\n\x10\x41ssignmentAction\x12\n\n\x06UPDATE\x10\x00\x12\n\n\x06REMOVE\x10\x01\"\xd5\x01\n\x12\x41ssignmentsMessage\x12\x39\n\x04type\x18\x01 \x01(\x0e\x32+.docker.swarmkit.v1.AssignmentsMessage.Type\x12\x12\n\napplies_to\x18\x02 \x01(\t\x12\x12\n\nresults_in\x18\x03 \x01(\t\x12\x35\n\x07\x63hanges\x18\x04 \x03(\x0b\x32$.docker.swarmkit.v1.AssignmentChange\"%\n\x04Type\x12\x0c\n\x08\x43OMPLETE\x10\x00\x12\x0f\n\x0bINCREMENTAL\x10\x01\x32\xcf\x04\n\nDispatcher\x12S\n\x07Session\x12\".docker.swarmkit.v1.SessionRequest\x1a\".docker.swarmkit.v1.SessionMessage0\x01\x12X\n\tHeartbeat\x12$.docker.swarmkit.v1.HeartbeatRequest\x1a%.docker.swarmkit.v1.HeartbeatResponse\x12m\n\x10UpdateTaskStatus\x12+.docker.swarmkit.v1.UpdateTaskStatusRequest\x1a,.docker.swarmkit.v1.UpdateTaskStatusResponse\x12s\n\x12UpdateVolumeStatus\x12-.docker.swarmkit.v1.UpdateVolumeStatusRequest\x1a..docker.swarmkit.v1.UpdateVolumeStatusResponse\x12M\n\x05Tasks\x12 .docker.swarmkit.v1.TasksRequest\x1a .docker.swarmkit.v1.TasksMessage0\x01\x12_\n\x0b\x41ssignments\x12&.docker.swarmkit.v1.AssignmentsRequest\x1a&.docker.swarmkit.v1.AssignmentsMessage0\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n#swarmlab/api/proto/dispatcher.proto\x12\x12\x64ocker.swarmkit.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a swarmlab/api/proto/objects.proto\x1a\x1eswarmlab/api/proto/types.proto\"^\n\x0eSessionRequest\x12\x38\n\x0b\x64\x65scription\x18\x01 \x01(\x0b\x32#.docker.swarmkit.v1.NodeDescription\x12\x12\n\nsession_id\x18\x02 \x01(\t\"\xd3\x01\n\x0eSessionMessage\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12&\n\x04node\x18\x02 \x01(\x0b\x32\x18.docker.swarmkit.v1.Node\x12\x32\n\x08managers\x18\x03 \x03(\x0b\x32 .docker.swarmkit.v1.WeightedPeer\x12\x41\n\x16network_bootstrap_keys\x18\x04 \x03(\x0b\x32!.docker.swarmkit.v1.EncryptionKey\x12\x0e\n\x06RootCA\x18\x05 \x01(\x0c\"\xb4\x01\n\x10HeartbeatRequest\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12,\n\x07sent_at\x18\xe8\x07 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x15\n\x0clacks_engine\x18\xe9\x07 \x01(\x08\x12\x16\n\ris_restarting\x18\xea\x07 \x01(\x08\x12/\n\x05usage\x18\xf2\x07 \x01(\x0b\x32\x1f.docker.swarmkit.v1.UsageReport\">\n\x0bUsageReport\x12/\n\x07samples\x18\x01 \x03(\x0b\x32\x1e.docker.swarmkit.v1.TaskSample\"F\n\nTaskSample\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12\x11\n\tnano_cpus\x18\x02 \x01(\x03\x12\x14\n\x0cmemory_bytes\x18\x03 \x01(\x03\">\n\x11HeartbeatResponse\x12)\n\x06period\x18\x01 \x01(\x0b\x32\x19.google.protobuf.Duration\"\xd7\x01\n\x17UpdateTaskStatusRequest\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12M\n\x07updates\x18\x03 \x03(\x0b\x32<.docker.swarmkit.v1.UpdateTaskStatusRequest.TaskStatusUpdate\x1aS\n\x10TaskStatusUpdate\x12\x0f\n\x07task_id\x18\x01 \x01(\t\x12.\n\x06status\x18\x02 \x01(\x0b\x32\x1e.docker.swarmkit.v1.TaskStatusJ\x04\x08\x02\x10\x03\"\x1a\n\x18UpdateTaskStatusResponse\"\xb9\x01\n\x19UpdateVolumeStatusRequest\x12\x12\n\nsession_id\x18\x01 \x01(\t\x12Q\n\x07updates\x18\x02 \x03(\x0b\x32@.docker.swarmkit.v1.UpdateVolumeStatusRequest.VolumeStatusUpdate\x1a\x35\n\x12VolumeStatusUpdate\x12\n\n\x02id\x18\x01 \x01(\t\x12\x13\n\x0bunpublished\x18\x02 \x01(\x08\"\x1c\n\x1aUpdateVolumeStatusResponse\"\"\n\x0cTasksRequest\x12\x12\n\nsession_id\x18\x01 \x01(\t\"7\n\x0cTasksMessage\x12\'\n\x05tasks\x18\x01 \x03(\x0b\x32\x18.docker.swarmkit.v1.Task\"(\n\x12\x41ssignmentsRequest\x12\x12\n\nsession_id\x18\x01 \x01(\t\"\xd2\x01\n\nAssignment\x12(\n\x04task\x18\x01 \x01(\x0b\x32\x18.docker.swarmkit.v1.TaskH\x00\x12,\n\x06secret\x18\x02 \x01(\x0b\x32\x1a.docker.swarmkit.v1.SecretH\x00\x12,\n\x06\x63onfig\x18\x03 \x01(\x0b\x32\x1a.docker.swarmkit.v1.ConfigH\x00\x12\x36\n\x06volume\x18\x04 \x01(\x0b\x32$.docker.swarmkit.v1.VolumeAssignmentH\x00\x42\x06\n\x04item\"\xb9\x01\n\x10\x41ssignmentChange\x12\x32\n\nassignment\x18\x01 \x01(\x0b\x32\x1e.docker.swarmkit.v1.Assignment\x12\x45\n\x06\x61\x63tion\x18\x02 \x01(\x0e\x32\x35.docker.swarmkit.v1.AssignmentChange.AssignmentAction\"*\n\x10\x41ssignmentAction\x12\n\n\x06UPDATE\x10\x00\x12\n\n\x06REMOVE\x10\x01\"\xd5\x01\n\x12\x41ssignmentsMessage\x12\x39\n\x04type\x18\x01 \x01(\x0e\x32+.docker.swarmkit.v1.AssignmentsMessage.Type\x12\x12\n\napplies_to\x18\x02 \x01(\t\x12\x12\n\nresults_in\x18\x03 \x01(\t\x12\x35\n\x07\x63hanges\x18\x04 \x03(\x0b\x32$.docker.swarmkit.v1.AssignmentChange\"%\n\x04Type\x12\x0c\n\x08\x43OMPLETE\x10\x00\x12\x0f\n\x0bINCREMENTAL\x10\x01\x32\xcf\x04\n\nDispatcher\x12S\n\x07Session\x12\".docker.swarmkit.v1.SessionRequest\x1a\".docker.swarmkit.v1.SessionMessage0\x01\x12X\n\tHeartbeat\x12$.docker.swarmkit.v1.HeartbeatRequest\x1a%.docker.swarmkit.v1.HeartbeatResponse\x12m\n\x10UpdateTaskStatus\x12+.docker.swarmkit.v1.UpdateTaskStatusRequest\x1a,.docker.swarmkit.v1.UpdateTaskStatusResponse\x12s\n\x12UpdateVolumeStatus\x12-.docker.swarmkit.v1.UpdateVolumeStatusRequest\x1a..docker.swarmkit.v1.UpdateVolumeStatusResponse\x12M\n\x05Tasks\x12 .docker.swarmkit.v1.TasksRequest\x1a .docker.swarmkit.v1.TasksMessage0\x01\x12_\n\x0b\x41ssignments\x12&.docker.swarmkit.v1.AssignmentsRequest\x1a&.docker.swarmkit.v1.AssignmentsMessage0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -40,37 +40,41 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SESSIONMESSAGE']._serialized_start=287
   _globals['_SESSIONMESSAGE']._serialized_end=498
   _globals['_HEARTBEATREQUEST']._serialized_start=501
-  _globals['_HEARTBEATREQUEST']._serialized_end=632
-  _globals['_HEARTBEATRESPONSE']._serialized_start=634
-  _globals['_HEARTBEATRESPONSE']._serialized_end=696
-  _globals['_UPDATETASKSTATUSREQUEST']._serialized_start=699
-  _globals['_UPDATETASKSTATUSREQUEST']._serialized_end=914
-  _globals['_UPDATETASKSTATUSREQUEST_TASKSTATUSUPDATE']._serialized_start=825
-  _globals['_UPDATETASKSTATUSREQUEST_TASKSTATUSUPDATE']._serialized_end=908
-  _globals['_UPDATETASKSTATUSRESPONSE']._serialized_start=916
-  _globals['_UPDATETASKSTATUSRESPONSE']._serialized_end=942
-  _globals['_UPDATEVOLUMESTATUSREQUEST']._serialized_start=945
-  _globals['_UPDATEVOLUMESTATUSREQUEST']._serialized_end=1130
-  _globals['_UPDATEVOLUMESTATUSREQUEST_VOLUMESTATUSUPDATE']._serialized_start=1077
-  _globals['_UPDATEVOLUMESTATUSREQUEST_VOLUMESTATUSUPDATE']._serialized_end=1130
-  _globals['_UPDATEVOLUMESTATUSRESPONSE']._serialized_start=1132
-  _globals['_UPDATEVOLUMESTATUSRESPONSE']._serialized_end=1160
-  _globals['_TASKSREQUEST']._serialized_start=1162
-  _globals['_TASKSREQUEST']._serialized_end=1196
-  _globals['_TASKSMESSAGE']._serialized_start=1198
-  _globals['_TASKSMESSAGE']._serialized_end=1253
-  _globals['_ASSIGNMENTSREQUEST']._serialized_start=1255
-  _globals['_ASSIGNMENTSREQUEST']._serialized_end=1295
-  _globals['_ASSIGNMENT']._serialized_start=1298
-  _globals['_ASSIGNMENT']._serialized_end=1508
-  _globals['_ASSIGNMENTCHANGE']._serialized_start=1511
-  _globals['_ASSIGNMENTCHANGE']._serialized_end=1696
-  _globals['_ASSIGNMENTCHANGE_ASSIGNMENTACTION']._serialized_start=1654
-  _globals['_ASSIGNMENTCHANGE_ASSIGNMENTACTION']._serialized_end=1696
-  _globals['_ASSIGNMENTSMESSAGE']._serialized_start=1699
-  _globals['_ASSIGNMENTSMESSAGE']._serialized_end=1912
-  _globals['_ASSIGNMENTSMESSAGE_TYPE']._serialized_start=1875
-  _globals['_ASSIGNMENTSMESSAGE_TYPE']._serialized_end=1912
-  _globals['_DISPATCHER']._serialized_start=1915
-  _globals['_DISPATCHER']._serialized_end=2506
+  _globals['_HEARTBEATREQUEST']._serialized_end=681
+  _globals['_USAGEREPORT']._serialized_start=683
+  _globals['_USAGEREPORT']._serialized_end=745
+  _globals['_TASKSAMPLE']._serialized_start=747
+  _globals['_TASKSAMPLE']._serialized_end=817
+  _globals['_HEARTBEATRESPONSE']._serialized_start=819
+  _globals['_HEARTBEATRESPONSE']._serialized_end=881
+  _globals['_UPDATETASKSTATUSREQUEST']._serialized_start=884
+  _globals['_UPDATETASKSTATUSREQUEST']._serialized_end=1099
+  _globals['_UPDATETASKSTATUSREQUEST_TASKSTATUSUPDATE']._serialized_start=1010
+  _globals['_UPDATETASKSTATUSREQUEST_TASKSTATUSUPDATE']._serialized_end=1093
+  _globals['_UPDATETASKSTATUSRESPONSE']._serialized_start=1101
+  _globals['_UPDATETASKSTATUSRESPONSE']._serialized_end=1127
+  _globals['_UPDATEVOLUMESTATUSREQUEST']._serialized_start=1130
+  _globals['_UPDATEVOLUMESTATUSREQUEST']._serialized_end=1315
+  _globals['_UPDATEVOLUMESTATUSREQUEST_VOLUMESTATUSUPDATE']._serialized_start=1262
+  _globals['_UPDATEVOLUMESTATUSREQUEST_VOLUMESTATUSUPDATE']._serialized_end=1315
+  _globals['_UPDATEVOLUMESTATUSRESPONSE']._serialized_start=1317
+  _globals['_UPDATEVOLUMESTATUSRESPONSE']._serialized_end=1345
+  _globals['_TASKSREQUEST']._serialized_start=1347
+  _globals['_TASKSREQUEST']._serialized_end=1381
+  _globals['_TASKSMESSAGE']._serialized_start=1383
+  _globals['_TASKSMESSAGE']._serialized_end=1438
+  _globals['_ASSIGNMENTSREQUEST']._serialized_start=1440
+  _globals['_ASSIGNMENTSREQUEST']._serialized_end=1480
+  _globals['_ASSIGNMENT']._serialized_start=1483
+  _globals['_ASSIGNMENT']._serialized_end=1693
+  _globals['_ASSIGNMENTCHANGE']._serialized_start=1696
+  _globals['_ASSIGNMENTCHANGE']._serialized_end=1881
+  _globals['_ASSIGNMENTCHANGE_ASSIGNMENTACTION']._serialized_start=1839
+  _globals['_ASSIGNMENTCHANGE_ASSIGNMENTACTION']._serialized_end=1881
+  _globals['_ASSIGNMENTSMESSAGE']._serialized_start=1884
+  _globals['_ASSIGNMENTSMESSAGE']._serialized_end=2097
+  _globals['_ASSIGNMENTSMESSAGE_TYPE']._serialized_start=2060
+  _globals['_ASSIGNMENTSMESSAGE_TYPE']._serialized_end=2097
+  _globals['_DISPATCHER']._serialized_start=2100
+  _globals['_DISPATCHER']._serialized_end=2691
 # @@protoc_insertion_point(module_scope)

@@ -125,6 +125,7 @@ def nodes_table(
     width: int,
     selected: int | None = None,
     flapping: Collection[api.NodeId] = (),
+    usage: Mapping[api.TaskId, api.TaskSample] | None = None,
 ) -> tuple[RenderableType, int, int]:
     """Return a table of nodes for `room` lines, its number of lines, and its number of nodes.
 
@@ -141,6 +142,8 @@ def nodes_table(
     table.add_column("STATUS", no_wrap=True)
     for title in ("CPU", "MEMORY") if wide else ("RESERVED",):
         table.add_column(title, no_wrap=True)
+    if usage:
+        table.add_column("USED", no_wrap=True)
     table.add_column("TASKS", no_wrap=True)
     table.add_column("", ratio=1)  # Without `no_wrap`, only this column gets narrower.
     for number, row in enumerate(rows[first : first + shown], first):
@@ -149,11 +152,20 @@ def nodes_table(
             Text(names[row.name]),
             status_text(row.node, flapping=row.node.id in flapping),
             *(_bar(share, f"{share:4.0%}") for share in shares),
+            *([usage_text(row.tasks, usage)] if usage else []),
             _bar(row.running / most, f"{row.running:3}", "cyan"),
             task_blocks(row.tasks, colour, ready=is_heard_from(row.node)),
         )
         add_row(table, cells, selected=number == selected)
     return table, min(shown, len(rows)) + HEAD, shown
+
+
+def usage_text(tasks: Sequence[api.Task], usage: Mapping[api.TaskId, api.TaskSample]) -> Text:
+    """Return the CPUs and the memory that the tasks use together; "-" if none has a sample."""
+    if not (samples := [usage[task.id] for task in tasks if task.id in usage]):
+        return Text("-", style="dim")
+    cpus, mebibytes = sum(one.nano_cpus for one in samples) / 1e9, sum(one.memory_bytes for one in samples) / 2**20
+    return Text(f"{cpus:.2f} CPU " + (f"{mebibytes:.0f}MiB" if mebibytes < 1024 else f"{mebibytes / 1024:.1f}GiB"))
 
 
 def add_row(table: Table, cells: Sequence[Text], *, selected: bool) -> None:

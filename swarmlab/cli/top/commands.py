@@ -63,6 +63,7 @@ class _ClusterPoller:
         self.is_kubernetes = False
         self._events: deque[api.LabEvent] = deque(maxlen=_EVENTS)
         self._shadows: tuple[api.ShadowSummary, ...] = ()
+        self._usage: dict[api.TaskId, api.TaskSample] = {}
         self.polled = asyncio.Event()
         #: Why the data may be out of date; empty if they are current.
         self._error = ""
@@ -71,7 +72,15 @@ class _ClusterPoller:
         """Return the data for the screen."""
         from swarmlab.cli.top.screen import TopData
 
-        return TopData(self.view, self._strategy, self.rebalance, tuple(self._events), self._shadows, self._error)
+        return TopData(
+            self.view,
+            self._strategy,
+            self.rebalance,
+            tuple(self._events),
+            self._shadows,
+            self._error,
+            usage=self._usage,
+        )
 
     async def repeat(self, work: Callable[[], Awaitable[None]]) -> None:
         """Run `work`, and restart it after each failure: another manager may lead soon.
@@ -139,6 +148,8 @@ class _ClusterPoller:
         self._strategy, self.is_kubernetes = status.strategy, status.kubernetes is not None
         self.rebalance = await self._client.rebalance_status()
         self._shadows = await self._client.shadows()
+        with suppress(api.Unsupported):  # The leader has an earlier version.
+            self._usage = {sample.task_id: sample for sample in await self._client.usage()}
         self._error = status.kubernetes.watch_error if status.kubernetes is not None else ""
 
 

@@ -1,6 +1,6 @@
 """Screen of `top`: nodes with load and tasks, services, pending tasks, running moves, and keys."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
 from rich import box
@@ -24,6 +24,7 @@ from swarmlab.cli.run.live_view import (
     pending_lines,
     services_table,
     status_text,
+    usage_text,
 )
 from swarmlab.cli.shadow.commands import moved_share
 from swarmlab.cli.top.state import TopState
@@ -79,6 +80,7 @@ class TopData(NamedTuple):
     error: str = ""
     #: The last lines of the task whose output is shown.
     log: Sequence[str] = ()
+    usage: Mapping[api.TaskId, api.TaskSample] = {}
 
 
 def render_screen(now: TopData, state: TopState, console: Console) -> RenderedScreen:
@@ -124,14 +126,19 @@ def _node_screen(
         shown, keys = 1, _LOG_KEYS
     else:
         about = f"tasks of {name}, {status_text(node, flapping=node.id in _flapping(now)).plain}"
-        content, shown = _tasks_table(state, state.tasks(now.view), name, room, width)
+        content, shown = _tasks_table(state, state.tasks(now.view), name, room, width, now.usage)
         keys = _POD_KEYS if state.is_kubernetes else _TASK_KEYS
     second = _second_line(state, now.error) if busy else Text(about, style="bold", no_wrap=True, overflow="ellipsis")
     return RenderedScreen(Group(title, second, content, Text(keys, style="dim", no_wrap=True)), shown)
 
 
 def _tasks_table(
-    state: TopState, tasks: Sequence[api.Task], node: str, room: int, width: int
+    state: TopState,
+    tasks: Sequence[api.Task],
+    node: str,
+    room: int,
+    width: int,
+    usage: Mapping[api.TaskId, api.TaskSample],
 ) -> tuple[RenderableType, int]:
     """Return a table of the tasks of a node for `room` lines, and its number of tasks."""
     if not tasks:
@@ -139,7 +146,7 @@ def _tasks_table(
     place, shown = state.task_place(tasks), max(1, room - HEAD)
     first = first_line(place, len(tasks), shown)
     table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 2, 0, 0), header_style="bold")
-    for title in ("TASK", "STATE", "SINCE", "IMAGE", "ERROR"):
+    for title in ("TASK", "STATE", *(["USED"] if usage else []), "SINCE", "IMAGE", "ERROR"):
         table.add_column(title, no_wrap=title not in ("IMAGE", "ERROR"))  # Only these two get narrower.
     names = shorten_names((_task_name(task, node) for task in tasks), width * 2 // 5)
     for number, task in enumerate(tasks[first : first + shown], first):
@@ -147,6 +154,7 @@ def _tasks_table(
         cells = (
             Text(names[_task_name(task, node)]),
             Text(state_word, style=state_style(state_word)),
+            *([usage_text([task], usage)] if usage else []),
             Text(local_time(task.status.timestamp) if task.status.timestamp else ""),
             Text(printable(image_of(task.spec))),
             Text(printable(task.status.err), style="red"),
@@ -220,7 +228,7 @@ def _nodes(
         return Text("no nodes" + (f" match the filter {state.filter!r}" if state.filter else ""), style="dim"), 1, 1
     if as_map:
         return _map(state, rows, room, width, _flapping(now))
-    return nodes_table(now.view, rows, room, width, state.place(rows), _flapping(now))
+    return nodes_table(now.view, rows, room, width, state.place(rows), _flapping(now), now.usage)
 
 
 def _map(

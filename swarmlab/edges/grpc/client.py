@@ -267,6 +267,9 @@ class Client:
                 for event in message.events:
                     yield decode(api.LabEvent, event)
 
+    async def usage(self) -> tuple[api.TaskSample, ...]:
+        return await self._list(api.TaskSample, "ListUsage")
+
     async def clocks(self) -> tuple[api.NodeClock, ...]:
         return await self._list(api.NodeClock, "ListClocks")
 

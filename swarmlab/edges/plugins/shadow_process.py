@@ -25,8 +25,10 @@ def main() -> None:
     manager = MessageSocket(connect_owner(nice=10))  # The manager and its tasks have priority.
     strategies = sys.argv[1:]
     comparison, clusters = ShadowComparison(strategies, time.process_time), ShadowClusters(strategies)
-    #: {strategy: the state of its cluster at the last sample}
-    sampled: dict[str, Snapshot] = {}
+    #: {strategy: the state of its cluster at the last sample, and the period}. Measures change without commits, too.
+    sampled: dict[str, tuple[Snapshot | None, int]] = {}
+    #: (strategy, plugin) whose measure has failed. Each sample would repeat the error.
+    failed: set[tuple[str, str]] = set()
     due = 0.0
     try:
         for frame, now in read_frames(manager):
@@ -37,9 +39,16 @@ def main() -> None:
             elif clusters.shadows and time.monotonic() >= due:
                 for strategy, shadow in zip(strategies, clusters.shadows, strict=True):
                     shadow.advance(now)
-                    if sampled.get(strategy) is not shadow.cluster.view:
-                        sampled[strategy] = shadow.cluster.view
+                    view, period = sampled.get(strategy, (None, 0))
+                    if view is not shadow.cluster.view or period != now // api.USAGE_PERIOD:
+                        sampled[strategy] = shadow.cluster.view, now // api.USAGE_PERIOD
                         manager.put(_encode_record(SAMPLE_RECORD, {"strategy": strategy, "sample": shadow.sample()}))
+                        for fault in shadow.cluster.host.caller.pop_faults():
+                            if (strategy, fault.plugin) not in failed:
+                                failed.add((strategy, fault.plugin))
+                                manager.put(
+                                    _encode_record("shadow-failed", {"strategy": strategy, "error": str(fault)})
+                                )
                 due = time.monotonic() + _SAMPLE_SECONDS
     except api.SwarmlabError as error:
         manager.send(_encode_record("shadow-failed", {"strategy": "", "error": str(error)}))

@@ -13,17 +13,20 @@ from swarmlab import api
 from swarmlab.experiment.ab.intervals import Interval, change_interval, difference_interval, intervals
 from swarmlab.experiment.measures import (
     ADVISORY,
+    JUDGED_BESIDE_PURPOSES,
     JUDGED_WITH_JOBS,
     MOVE_METRICS,
     UNDONE_FLOOR,
     UNDONE_WORK,
     Measure,
+    better_direction,
     find_metric,
     has_jobs,
     is_bought_by_moves,
     measure_of,
     metric_order,
     prices_of_sizes,
+    purpose_metrics,
     require_comparable,
 )
 
@@ -87,6 +90,8 @@ class ComparisonRules(api.Value, frozen=True, kw_only=True):
     confidence: float = 0.95
     #: Aim of the baseline, "spread" or "pack". It selects the metrics that decide whether moves are worth their price.
     aim: str = "spread"
+    #: As in `RunResult`.
+    directions: Mapping[str, str] = {}
 
     @property
     def named_metrics(self) -> list[str]:
@@ -117,6 +122,8 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
     floor: float = 0.0
     #: One of the four verdicts; empty for metrics that are not judged.
     verdict: str = ""
+    #: Whether it is the measure of a plugin.
+    is_own: bool = False
 
 
 class GateResult(api.Value, frozen=True, kw_only=True):
@@ -250,8 +257,9 @@ def compare_arms(
         effects += _effects(pairs, measures, seen, planned, error, rules.floor)
     effects += [_without_verdict(pairs, metric) for metric in others_without_direction]
     effects = [replace(effect, counts=True) if effect.metric in gated else effect for effect in effects]
+    effects = [replace(effect, is_own=effect.metric in rules.directions) for effect in effects]
     if not rules.measures:
-        effects = _without_paid_moves(effects, rules.aim)
+        effects = _without_paid_moves(effects, rules)
     gates = _gate_results(pairs, rules.gates, seen, planned, error)
     verdict, reason = (
         _gate_verdict(gates) if gates else _overall_verdict([effect for effect in effects if effect.counts])
@@ -295,7 +303,9 @@ def _undone_verdicts(pairs: MetricPairs, effects: Sequence[MetricChange], *, has
         )
         is_plain = (is_proof or effect.difference >= _PLAIN_UNDONE) and bool((other >= base).all())
         is_significant = effect.low is not None and effect.low > 0.0
-        if is_plain or (is_significant and (not base.any() or effect.difference >= UNDONE_FLOOR)):
+        # Each restart leaves a little demand unserved.
+        is_new = not base.any() and effect.metric != "unserved_waiting"
+        if is_plain or (is_significant and (is_new or effect.difference >= UNDONE_FLOOR)):
             verdicts[effect.metric] = WORSE
         elif effect.difference >= _DOUBTFUL_UNDONE:
             verdicts[effect.metric] = INCONCLUSIVE
@@ -317,24 +327,36 @@ def _classify_metrics(
     requested = {name: price for name in prices_of_sizes(requested, pairs) if (price := measure_of(name))} | requested
     moves_differ = any(one.get("moves") != other.get("moves") for one, other in pairs)
     counted, others, others_without_direction = list[Measure](), list[Measure](), list[str]()
+    purposes = purpose_metrics(shared, rules.directions)
     for name in shared:
-        measure = requested.get(name) or measure_of(name)
+        measure = _find_measure(name, requested.get(name), rules.directions)
         if name in ADVISORY or measure is None:
             others_without_direction.append(name)
             continue
-        is_usual = name in JUDGED_WITH_JOBS if has_jobs(pairs[0][0]) else measure.counts
-        if name in requested or (
-            not requested and (is_usual or (moves_differ and is_bought_by_moves(name, rules.aim)))
-        ):
+        is_usual = name in JUDGED_BESIDE_PURPOSES if purposes else measure.counts
+        is_usual = name in JUDGED_WITH_JOBS if has_jobs(pairs[0][0]) else is_usual
+        is_purpose = name in purposes if purposes else moves_differ and is_bought_by_moves(name, rules.aim)
+        if name in requested or (not requested and (is_usual or is_purpose)):
             counted.append(Measure(name, measure.better, measure.floor, counts=True))
         else:
             (counted if name in UNDONE_WORK | gated else others).append(Measure(name, measure.better, measure.floor))
     return counted, others, others_without_direction
 
 
-def _without_paid_moves(effects: list[MetricChange], aim: str) -> list[MetricChange]:
+def _find_measure(name: str, requested: Measure | None, own: Mapping[str, str]) -> Measure | None:
+    """Return the rule for a metric, if it has a direction. Raises InvalidSpec if a requested one has none."""
+    better = (requested.better if requested else "") or better_direction(name, own)
+    if requested and not better:
+        raise api.InvalidSpec(f"metric {name!r} has no known better direction, wanted: {name}:lower or {name}:higher")
+    known = None if name in own else requested or measure_of(name)
+    return replace(known or Measure(name, better, 0.0), better=better) if better else None
+
+
+def _without_paid_moves(effects: list[MetricChange], rules: ComparisonRules) -> list[MetricChange]:
     """Do not judge the number of moves if they serve the aim: a metric of the aim is better, and none is worse."""
-    bought = {effect.verdict for effect in effects if effect.counts and is_bought_by_moves(effect.metric, aim)}
+    names = [effect.metric for effect in effects]
+    aims = purpose_metrics(names, rules.directions) or [name for name in names if is_bought_by_moves(name, rules.aim)]
+    bought = {effect.verdict for effect in effects if effect.counts and effect.metric in aims}
     if BETTER not in bought or WORSE in bought:
         return effects
     return [replace(effect, counts=effect.counts and effect.metric not in MOVE_METRICS) for effect in effects]

@@ -108,9 +108,9 @@ def _describe_changes(effects: Sequence[MetricChange]) -> str:
 
 def describe_change(effect: MetricChange) -> str:
     """Return the change of a metric in words, such as `the number of moved tasks is 12 instead of 3`."""
-    info = metric_info(effect.metric)
+    info = metric_info(effect.metric, is_own=effect.is_own)
     new, old = (format_amount(info.factor * value) for value in (effect.candidate, effect.baseline))
-    return f"{describe_metric(effect.metric)} is {new}{info.unit} instead of {old}{info.unit}"
+    return f"{describe_metric(effect.metric, is_own=effect.is_own)} is {new}{info.unit} instead of {old}{info.unit}"
 
 
 def format_amount(value: float) -> str:

@@ -307,7 +307,7 @@ class Trial:
             [(one.metrics, other.metrics) for one, other in pairs.values()],
             seen=self._analysed_pairs(pairs),
             planned=self.plan.seeds,
-            rules=self.plan.rules,
+            rules=replace(self.plan.rules, directions=next((run.directions for run, _ in pairs.values()), {})),
             candidates=candidates,
             identical=bool(pairs) and all(one.log_sha256 == other.log_sha256 for one, other in pairs.values()),
             has_horizon=bool(self.plan.setting.horizon),

@@ -17,7 +17,7 @@ from swarmlab.experiment.players.elastic_work import ElasticJobs
 from swarmlab.experiment.players.pool_player import PoolCluster, PoolPlayer, is_pool_run
 from swarmlab.experiment.players.trace_player import TracePlayer
 from swarmlab.experiment.players.work_progress import WorkProgress
-from swarmlab.experiment.power.machine_labels import is_metered
+from swarmlab.experiment.power.machine_labels import needs_meter
 from swarmlab.experiment.run_metrics import RunMetrics
 from swarmlab.experiment.runs import Run
 from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, find_settings
@@ -84,29 +84,32 @@ def create_player(
     `spans` gets the real nanoseconds of each decision. `observers` need commits, which a pool does not have.
     """
     trace, nodes = prepared.trace, prepared.nodes
-    has_meter = is_metered(prepared.machines)
-    if not observers and not has_meter and is_pool_run(run, trace, prepared.machines, host):
+    has_meter = needs_meter(prepared.machines, trace, host)
+    if not observers and not has_meter and not trace.usage and is_pool_run(run, trace, prepared.machines, host):
         pool = (PoolCluster if prepared.elastic is None else ElasticPoolCluster)(trace, prepared.specs, nodes[0], host)
         metrics = measure(pool)
         play = PoolPlayer if prepared.elastic is None else partial(ElasticPoolPlayer, prepared.elastic)
         return pool, play(run, pool, prepared.rejected, metrics, on_record, spans), metrics
     settings = find_settings(run.parameters, host)
+    is_exact = bool(trace.jobs or trace.usage)
     cluster = found_virtual_cluster(
         run.decision_seed,
         host,
         nodes,
         on_record,
-        lambda scheduler: TimedComponent(scheduler, spans, debounces=not trace.jobs),
-        exact=bool(trace.jobs),
+        lambda scheduler: TimedComponent(scheduler, spans, debounces=not is_exact),
+        exact=is_exact,
         settings=settings if can_move(host, settings) else None,
     )
+    cluster.move_time = run.move_time
     metrics = measure(cluster)
     cluster.subscribe(metrics.on_commit)
     if has_meter:  # Most runs can save these imports.
         from swarmlab.experiment.power.power_controller import PowerController
         from swarmlab.experiment.power.power_meter import PowerMeter
 
-        metrics.read_power = PowerMeter(cluster, run.warmup).read
+        power = PowerMeter(cluster, run.warmup)
+        metrics.read_power = power.read
         if host.hooks.powers:
             PowerController(cluster)
     for observer in observers:
@@ -122,6 +125,13 @@ def create_player(
         run.preemption_cost,
         run.checkpoint,
     )
+    if trace.usage:
+        from swarmlab.experiment.usage_meter import UsageMeter
+
+        usage = UsageMeter(trace, cluster, player, run.warmup)
+        metrics.read_usage, metrics.sample_usage = usage.read_metrics, usage.read_series
+        if has_meter:
+            power.pop_cpu_seconds, usage.on_sample = usage.pop_cpu_seconds, power.end_periods
     return cluster, player, metrics
 
 

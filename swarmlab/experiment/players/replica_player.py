@@ -35,20 +35,24 @@ class ReplicaPlayer:
         #: {kind: its service}, and {service: indexes of the replicas that have not started yet}.
         self._services: dict[int, api.ServiceId] = {}
         self._unstarted: dict[api.ServiceId, deque[int]] = {}
-        #: {time: {kind: slots of the replicas that end then}}
-        self._shrinks: dict[api.Instant, dict[int, list[int]]] = {}
+        #: {service: indexes of the replicas that have arrived and not ended, as an ordered set}
+        self.present: dict[api.ServiceId, dict[int, None]] = {}
+        #: {time: {kind: {index of a replica that ends then: its slot}}}
+        self._shrinks: dict[api.Instant, dict[int, dict[int, int]]] = {}
 
     def grow(self, kind: int, numbers: Sequence[int]) -> api.Changes:
         """Return the changes that add the tasks with these indexes to the service of their kind."""
         known = self._services.get(kind)
         if known is not None:
             self._unstarted[known].extend(numbers)
+            self.present[known] |= dict.fromkeys(numbers)
             return self._scale(known, len(numbers))
         cluster = self._control_plane
         spec = service_spec(self._trace.kinds[kind], len(numbers))
         changes, service = create_service(cluster.view, spec, cluster.ids, cluster.events.now)
         self._services[kind] = service.id
         self._unstarted[service.id] = deque(numbers)
+        self.present[service.id] = dict.fromkeys(numbers)
         return changes
 
     def on_running(self, task: api.Task) -> None:
@@ -66,7 +70,7 @@ class ReplicaPlayer:
         if end not in self._shrinks:
             self._shrinks[end] = {}
             self._control_plane.events.schedule_at(end, lambda: self._shrink(end))
-        self._shrinks[end].setdefault(int(self._trace.kind[number]), []).append(task.slot)
+        self._shrinks[end].setdefault(int(self._trace.kind[number]), {})[number] = task.slot
 
     def _replicas(self, service_id: api.ServiceId) -> tuple[api.Service, int]:
         service = self._control_plane.view.service(service_id)
@@ -81,8 +85,10 @@ class ReplicaPlayer:
     def _shrink(self, at: api.Instant) -> None:
         """Scale down the services whose replicas have reached the end of their lifetime."""
         changes = api.Changes()
-        for kind, slots in self._shrinks.pop(at).items():
-            service = self._services[kind]
+        for kind, ending in self._shrinks.pop(at).items():
+            service, slots = self._services[kind], list(ending.values())
+            for number in ending:
+                del self.present[service][number]
             changes += self._scale(service, -len(slots))
             if not self._trace.kinds[kind].service and self._replicas(service)[1] > len(slots):
                 changes += self._remove(service, len(slots), slots)

@@ -93,6 +93,7 @@ class TracePlayer:
         self._next_batch = 0
         self._next_arrival: ScheduledEvent | None = None
         self._replicas = ReplicaPlayer(trace, control_plane, self._set_times)
+        self.present_replicas = self._replicas.present
         #: {job that has arrived and not ended: its tasks, as an ordered set}
         self._job_tasks: dict[int, dict[api.TaskId, None]] = {}
         #: {job: when one of its machines lost its power}
@@ -239,14 +240,14 @@ class TracePlayer:
         eligible, cancelled = submitter.advance(self._elapsed, dict.fromkeys(job for job in arrivals if job != NO_JOB))
         actions: list[api.Action] = []
         for job in cancelled:
-            tasks = list(map(_number, self._job_tasks.get(job, ()))) or submitter.tasks[job]
+            tasks = list(map(task_number, self._job_tasks.get(job, ()))) or submitter.tasks[job]
             self._open_job_tasks -= int(self.progress.times.is_work[tasks].sum())
             actions += [api.Delete(api.Task, name) for name in self._job_tasks.pop(job, ())]
         return actions + self._create([api.TaskId(f"t{task:09}") for job in eligible for task in submitter.tasks[job]])
 
     def _create(self, names: Sequence[api.TaskId]) -> list[api.Action]:
         """Return the actions that create these tasks without a service."""
-        numbers = list(map(_number, names))
+        numbers = list(map(task_number, names))
         columns = self._trace.kind[numbers].tolist(), self._trace.job[numbers].tolist()
         #: {(kind, job): a task without an id}. Tasks that share their parts are grouped faster.
         models: dict[tuple[int, int], api.Task] = {}
@@ -289,10 +290,10 @@ class TracePlayer:
     def _is_pending(self, task: api.Task) -> bool:
         if task.status.state >= _ASSIGNED:
             return False
-        return bool(task.service_id) or not self._rejected[_number(task.id)]
+        return bool(task.service_id) or not self._rejected[task_number(task.id)]
 
     def _job_of(self, name: api.TaskId) -> int:
-        return int(self._trace.job[_number(name)]) if self._trace.jobs else NO_JOB
+        return int(self._trace.job[task_number(name)]) if self._trace.jobs else NO_JOB
 
     def _on_running(self, task: api.Task) -> None:
         if task.service_id:
@@ -325,7 +326,7 @@ class TracePlayer:
         return self._control_plane.host.speed(placed_job(self._trace.jobs[job], tasks, view, count))
 
     def _begin_lifetime(self, name: api.TaskId, speed: float = 1.0) -> None:
-        lifetime = self.progress.start(_number(name), self._elapsed, speed)
+        lifetime = self.progress.start(task_number(name), self._elapsed, speed)
         if lifetime != ENDLESS:
             end = self._end_of[name] = api.after(self._control_plane.events.now, api.Duration(lifetime))
             heapq.heappush(self._ends, (end, name))
@@ -343,7 +344,7 @@ class TracePlayer:
             last, name = heapq.heappop(self._ends)
             # A task that was lost continues under another id.
             if self._end_of.pop(name, None) is not None:
-                self._open_job_tasks -= self._forget(name) and bool(self.progress.times.is_work[_number(name)])
+                self._open_job_tasks -= self._forget(name) and bool(self.progress.times.is_work[task_number(name)])
                 ended.append(name)
         events.now = max(events.now, last)
         self._preemptions = 0 if ended else self._preemptions
@@ -390,14 +391,14 @@ class TracePlayer:
         self._control_plane.commit(api.Changes.each(self._replace_tasks(names)))
 
     def _stop_job(self, job: int, *, is_preemption: bool) -> None:
-        tasks = list(map(_number, self._job_tasks[job]))
+        tasks = list(map(task_number, self._job_tasks[job]))
         self.progress.stop(tasks, self._cut_at.pop(job, self._elapsed), is_preemption=is_preemption)
 
     def _replace_tasks(self, names: Iterable[api.TaskId]) -> list[api.Action]:
         actions: list[api.Action] = []
         for old in names:
             if self._job_of(old) == NO_JOB:
-                self.progress.stop([_number(old)], self._elapsed, is_preemption=False)
+                self.progress.stop([task_number(old)], self._elapsed, is_preemption=False)
             self._end_of.pop(old, None)
             base, _, turn = old.partition(".")
             name = api.TaskId(f"{base}.{int(turn or 0) + 1}")
@@ -447,6 +448,6 @@ def check_preemptions(turns: int, host: Host) -> None:
         raise EndlessPreemption(queue, "", f"preempted jobs in {MOST_PREEMPTIONS:,} turns, and none has ended since")
 
 
-def _number(name: api.TaskId) -> int:
+def task_number(name: api.TaskId) -> int:
     """Return the index in the trace of a task of the player."""
     return int(name[1:10])

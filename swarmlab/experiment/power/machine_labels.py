@@ -5,16 +5,17 @@ from collections.abc import Mapping, Sequence
 
 from swarmlab import api
 from swarmlab.plugin import Host
-from swarmlab.traces import TraceMachine
+from swarmlab.traces import Trace, TraceMachine
 
 BOOT_TIME, PRICE = "boot_time", "price"
 _WATTS = ("idle_watts", "off_watts")
 _LONGEST_BOOT = 24 * api.HOUR
 
 
-def is_metered(machines: Sequence[TraceMachine]) -> bool:
-    """Return whether a run on these machines measures their hours."""
-    return _has_labels(machines) and not _find_invalid_label(machines)
+def needs_meter(machines: Sequence[TraceMachine], trace: Trace, host: Host) -> bool:
+    """Return whether a run on these machines measures their hours. Only their periods have the usage of a trace."""
+    reads_usage = trace.usage is not None and any("node_periods" in hook.arguments for hook in host.hooks.metrics)
+    return (reads_usage or _has_labels(machines)) and not _find_invalid_label(machines)
 
 
 def _has_labels(machines: Sequence[TraceMachine]) -> bool:

@@ -2,6 +2,7 @@
 
 import math
 from collections import Counter
+from collections.abc import Callable
 
 from swarmlab import api
 from swarmlab.experiment.power.machine_labels import PRICE
@@ -25,13 +26,19 @@ class PowerMeter:
         self._gpus: Counter[api.NodeId] = Counter()
         self._periods: list[NodePeriod] = []
         self._boots = 0
+        #: Returns the CPU time of a node since the last call, if the workload has usage.
+        self.pop_cpu_seconds: Callable[[api.NodeId], float] | None = None
         cluster.is_metered = True
         cluster.subscribe(self._on_commit)
 
-    def read(self) -> tuple[dict[str, float], tuple[NodePeriod, ...]]:
-        """Return the metrics and the periods until now."""
+    def end_periods(self) -> None:
+        """Begin a new period on each machine."""
         for node in self._nodes:
             self._end_period(node)
+
+    def read(self) -> tuple[dict[str, float], tuple[NodePeriod, ...]]:
+        """Return the metrics and the periods until now."""
+        self.end_periods()
         periods = tuple(self._periods)
         powered = [period for period in periods if period.state in ("on", "booting")]
         off_hours = math.fsum(_hours(period) for period in periods if period.state == "off")
@@ -63,6 +70,8 @@ class PowerMeter:
         if end > start:
             state, labels = power_state(node), node.spec.annotations.labels
             cpus, gpus = (self._cpus[node_id] / 1e9, self._gpus[node_id] / WHOLE) if state == "on" else (0.0, 0.0)
+            if self.pop_cpu_seconds is not None:
+                cpus = self.pop_cpu_seconds(node_id) / ((end - start) / 1e9)
             self._periods.append(NodePeriod(api.node_name(node), labels, state, cpus, gpus, start / 1e9, end / 1e9))
             self._since[node_id] = end
 

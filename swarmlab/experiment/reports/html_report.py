@@ -56,12 +56,13 @@ code { font: 13px/1.5 ui-monospace, monospace; overflow-wrap: anywhere; }
 table { border-collapse: collapse; width: 100%; font-variant-numeric: tabular-nums; }
 th, td { text-align: left; padding: .3rem .75rem .3rem 0; border-bottom: 1px solid var(--faint); white-space: nowrap; }
 th { font-weight: 600; }
+.name { white-space: normal; overflow-wrap: anywhere; min-width: 7rem; }
 .number { text-align: right; }
 .verdict { font-weight: 600; }
 .better, .kept { color: var(--better); } .worse, .failed { color: var(--worse); }
 .inconclusive { color: var(--inconclusive); } .same { color: var(--same); }
 .note { color: var(--same); }
-summary { cursor: pointer; margin: .75rem 0; }
+summary { cursor: pointer; margin: .75rem 0; overflow-wrap: anywhere; }
 @media (max-width: 46rem) { .scene { height: 96rem; } }
 @media print { body { padding: 0; font-size: 12px; } h1 { font-size: 1.1rem; } h2, h3, .note { break-after: avoid; }
   .scene { width: 100%; height: 50rem; margin: .5rem 0; } .scene, .plot, table { break-inside: avoid; } }
@@ -83,7 +84,8 @@ def sweep_html(sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, 
     """Return the page of several workloads: their judged metrics, then each report without its playable picture."""
     title, rows = f"{_title(sweep.reports[0])} on {len(sweep.reports)} workloads", sweep.rows
     cells = "".join(
-        f"<tr><td>{escape(effect.metric)}<td>{escape(candidate)}<td>{escape(workload)}{_figures(effect)}"
+        f"<tr><td>{escape(effect.metric)}<td class=name>{escape(candidate)}"
+        f"<td class=name>{escape(workload)}{_figures(effect)}"
         for workload, candidate, effect in rows
     )
     body = [

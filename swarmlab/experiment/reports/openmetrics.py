@@ -146,7 +146,8 @@ class _ScorecardRow(NamedTuple):
     def labels(self) -> Labels:
         """Values of the labels of its position, after those of the arm."""
         metric, better = self.effect.metric, self.effect.better
-        words, percent = describe_metric(metric), metric_info(metric).factor == 100
+        is_own = self.effect.is_own
+        words, percent = describe_metric(metric, is_own=is_own), metric_info(metric, is_own=is_own).factor == 100
         notes = [
             *(["figures in %" if self.gate else "in %"] if percent else []),
             *([f"{better} is better"] if better and not self.gate else []),

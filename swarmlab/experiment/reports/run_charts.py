@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import takewhile
 from typing import NamedTuple
 
 import numpy as np
@@ -47,10 +48,13 @@ class Panel(api.Value, frozen=True, kw_only=True):
 
 
 PANELS = (
+    Panel(title="Overloaded nodes", series=("overloaded_time",)),
+    Panel(title="Unserved demand for CPU", series=("unserved_cpu",)),
     Panel(title="Allocated", series=("allocation",)),
     Panel(title="Pending tasks", series=("waiting",), share=False),
     Panel(title="Fragmentation", series=("fragmentation",)),
     Panel(title="Imbalance of tasks", series=("imbalance_tasks",), share=False),
+    Panel(title="Broken weighted affinity", series=("broken_affinity",)),
     Panel(title="Moves", series=("moves",), share=False),
     Panel(title="Mean regret so far", series=("regret",)),
 )
@@ -62,7 +66,8 @@ def over_time_charts(arms: Mapping[str, Sequence[RunResult]]) -> ChartGrid:
     unit, word = time_scale(every_run[0])
     time = number_axis(0, max(run.at[-1] for run in every_run) / unit, f"virtual time in {word}")
     charts = []
-    for panel in PANELS:
+    own = [Panel(title=name, series=(name,), share=False) for name in every_run[0].directions]
+    for panel in (*own, *PANELS):
         names = [name for name in _series_of(panel, every_run[0]) if _has_values(arms, [name])]
         marks: list[ChartMark] = []
         for place, (arm, runs) in enumerate(arms.items()):
@@ -71,8 +76,10 @@ def over_time_charts(arms: Mapping[str, Sequence[RunResult]]) -> ChartGrid:
                 line = ChartMark((), (), _colour(place if len(arms) > 1 else 1), style, label)
                 marks += _mean_and_band(line, runs, name, unit, 100 if panel.share else 1)
         if marks:
-            highest = max(max(mark.y) for mark in marks)
-            charts.append(Chart(panel.title, time, number_axis(0, 1.05 * highest, "%" * panel.share), marks))
+            lowest, highest = min(0, *(min(mark.y) for mark in marks)), max(0, *(max(mark.y) for mark in marks))
+            charts.append(
+                Chart(panel.title, time, number_axis(1.05 * lowest, 1.05 * highest, "%" * panel.share), marks)
+            )
     return ChartGrid(charts, 2.0)
 
 
@@ -210,7 +217,19 @@ def _shorten(name: str, most: int) -> str:
 
 
 def _category_axis(names: Sequence[str]) -> ChartAxis:
-    return ChartAxis(-0.5, len(names) - 0.5, {place: _shorten(name, 24) for place, name in enumerate(names)})
+    return ChartAxis(-0.5, len(names) - 0.5, dict(enumerate(_shorten_all(names, 24))))
+
+
+def _shorten_all(names: Sequence[str], most: int) -> list[str]:
+    """Return short labels that differ: the ends of the names, else where they begin to differ, else with numbers."""
+    common = sum(1 for _ in takewhile(lambda letters: len(set(letters)) == 1, zip(*names, strict=False)))
+    start = max(0, common - most // 3)
+    middles = ["..." * bool(start) + name[start:] for name in names]
+    middles = [text if len(text) <= most else f"{text[: most - 3]}..." for text in middles]
+    for labels in [_shorten(name, most) for name in names], middles:
+        if len(set(labels)) == len(names):
+            return labels
+    return [f"{number}: {text}" for number, text in enumerate(middles, 1)]
 
 
 def _value_axis(marks: Sequence[ChartMark]) -> ChartAxis:

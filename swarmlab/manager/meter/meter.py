@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 
 from swarmlab import api
 from swarmlab.component import Effect, Event
+from swarmlab.manager.meter.latest_usage import LatestUsage
 from swarmlab.manager.meter.network_trouble_cache import NetworkTroubleCache, trouble_gauges
 from swarmlab.manager.meter.node_loads import NodeLoads
 from swarmlab.manager.rebalancer import Rebalancer
@@ -306,9 +307,12 @@ class ManagerMeter:
             loads = NodeLoads(self._scheduler.columns)
             loads.write_gauges(self.registry, self._view)
             names = {key: service.name for key, service in self._store_counters.services.items()}
-            arm = loads.arm_sample(self._view, waiting=sum(pending.values()), moves=self._moves)
+            usage = LatestUsage(self._host.usage_history, self._view, now)
+            # A simulation has its own samples, and a further call could change the state of a plugin.
+            own = self._scheduler.current_view(self._view, now).measure() if self._host.real_time else {}
+            arm = loads.arm_sample(self._view, usage, waiting=sum(pending.values()), moves=self._moves, own=own)
             labels = live_arm_labels(self._host.strategy.name, "live", self._view.cluster())
-            lazy = {**loads.lazy_gauges(self._view, names), **arm.to_metrics(labels, 0)}
+            lazy = {**loads.lazy_gauges(self._view, names), **usage.to_gauges(), **arm.to_metrics(labels, 0)}
             self._fill_strategies()
             self._fill_rebalancer(now)
         return {**self.registry.snapshot(), **lazy}

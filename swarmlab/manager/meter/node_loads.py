@@ -11,6 +11,7 @@ import numpy.typing as npt
 
 from swarmlab import api
 from swarmlab.kubernetes.store_labels import is_node_bound
+from swarmlab.manager.meter.latest_usage import LatestUsage
 from swarmlab.manager.scheduler.columns.node_columns import CopyOnWriteArray, NodeColumns
 from swarmlab.metrics import quality
 from swarmlab.metrics.arm_sample import ArmSample
@@ -114,13 +115,19 @@ class NodeLoads:
             found[resource] = quality.imbalance(quality.shares(total, free)[self.ready])
         return found
 
-    def arm_sample(self, view: Snapshot, *, waiting: int, moves: int) -> ArmSample:
-        """Return the placement as an arm of a comparison. `waiting` tasks have no node; `moves` were made so far."""
+    def arm_sample(
+        self, view: Snapshot, usage: LatestUsage, *, waiting: int, moves: int, own: Mapping[str, float] | None = None
+    ) -> ArmSample:
+        """Return the placement as an arm of a comparison.
+
+        `waiting` tasks have no node; `moves` were made so far; `own` are further measures.
+        """
         tasks = self.tasks[self.ready]
         total, free = (np.array(amounts)[:, self.ready] for amounts in zip(*self.resources.values(), strict=True))
         occupying = self._occupying(view)
         used = int(np.count_nonzero(occupying))
         measures = {
+            **(own or {}),
             "imbalance_tasks": quality.imbalance(tasks.astype(np.float64)),
             "packing": quality.packing(total, free, occupying),
             "nodes_used": used,
@@ -133,7 +140,21 @@ class NodeLoads:
             measures={name: float(value) for name, value in measures.items()},
             nodes={name: int(self.tasks[place]) for place, name in names.items()},
             services=self._service_tasks(view, {int(self._node_rows.rows[at]): name for at, name in names.items()}),
+            loads=self._to_loads(names, usage.node_shares),
         )
+
+    def _to_loads(
+        self, names: Mapping[int, str], used: Mapping[str, tuple[float, float]]
+    ) -> dict[str, dict[str, float]]:
+        """Return `ArmSample.loads`. `names`: {place: name}."""
+        ids, found = self._node_rows.ids, {}
+        reserved = np.max([(total - free) / np.maximum(total, 1) for total, free in self.resources.values()], axis=0)
+        if reserved.any():
+            found["reservation"] = {name: float(reserved[at]) for at, name in names.items()}
+        if used:
+            known = (at for at in names if ids[at] in used or not self.tasks[at])
+            found["usage"] = {names[at]: max(used.get(ids[at], (0.0,))) for at in known}
+        return found
 
     def _shown_nodes(self, view: Snapshot) -> dict[int, str]:
         """Return {place of a node in the sample: its name}. Equal host names are followed by the node's id."""

@@ -144,6 +144,8 @@ class Rebalancer:
         self._continues = continues
         self._settle = settle
         self._term = 0
+        #: Whether plans that depend on usage are repeated every `drift`: no commit shows that a node gets hot.
+        self.repeats_plans = True
         self._reset(EMPTY, api.Instant(0))
 
     def _reset(self, view: Snapshot, now: api.Instant) -> None:
@@ -161,6 +163,8 @@ class Rebalancer:
         self._waiting = RoomQueue()
         #: The proposers of moves at the last event.
         self._proposers = self._host.registry.proposers
+        #: Whether they have read the usage that the cluster measures.
+        self._reads_usage = False
         self._timing = PlanTiming(self._settle)
         #: Nodes and services that blocked moves of the last plan. If a task ends there, a new plan may succeed.
         self._blocking: frozenset[api.NodeId | api.ServiceId] = frozenset()
@@ -444,6 +448,7 @@ class Rebalancer:
         before, self._proposers = self._proposers, self._host.registry.proposers
         if before != self._proposers:
             self._oscillation = OscillationDetector()
+            self._reads_usage = False
             yield from self._set_schedule_timer(now)
             yield from self._set_every_timer(now)
             yield from self._set_backoff_timer(now)
@@ -600,7 +605,10 @@ class Rebalancer:
             yield Record("rebalance-refused", {"trigger": trigger.kind, "reason": str(error)})
             return
         context = self.vetting_context(trigger, now)
+        reads = self._host.usage_reads
         plan = plan_moves(context, self._host, proposers)
+        self._reads_usage |= self._host.usage_history is not None and self._host.usage_reads > reads
+        has_usage = self._reads_usage or bool(self._host.hooks.usages)
         if self._on_plan is not None and not plan.again:
             self._on_plan(PlanWithContext(context, plan))
         yield from fault_records(self._host, plan.faults)
@@ -608,9 +616,9 @@ class Rebalancer:
             yield self._timing.defer(trigger, api.after(now, plan.again))
             return
         self._blocking = self._blocking_objects(plan, trigger)
-        if plan.faults or self._host.caller.has_faults:
+        if plan.faults or self._host.caller.has_faults or (has_usage and self.repeats_plans):
             yield from self._plan_after_drift(now)
-        is_timed = bool(self._every or self._host.hooks.usages)
+        is_timed = bool(self._every or has_usage)
         halted = "" if self.mode == TRIAL else self._oscillation.check(plan, context, is_timed=is_timed)
         begins = bool(plan.moves) and not halted and self.mode != TRIAL
         if (

@@ -8,6 +8,7 @@ from swarmlab import api
 from swarmlab.manager.forecast import DecisionState
 from swarmlab.manager.recording.frames import (
     FORMAT,
+    QUEUE_FORMAT,
     CommitFrame,
     Frame,
     PluginHostConfig,
@@ -15,11 +16,13 @@ from swarmlab.manager.recording.frames import (
     RoundFrame,
     SnapshotChunk,
     SnapshotStart,
+    UsageFrame,
     encode_frame,
 )
 from swarmlab.manager.recording.recorder import CommitSeen, RecorderEvent
 from swarmlab.manager.recording.redaction import Redactor
 from swarmlab.plugin import Host, Samples
+from swarmlab.plugin.hosting.usage_history import SlotSamples
 from swarmlab.store import Snapshot, apply_entry, encode_chunks
 from swarmlab.store.codec import encode_change, encode_entry
 
@@ -85,10 +88,11 @@ class FrameWriter:
         """Encode the present state in several frames. The caller may pause between them."""
         view, self._usage = state.snapshot, None
         cluster = view.cluster()
+        earlier = self._host.usage_history.samples if self._host.usage_history else ()
         yield encode_frame(
             SnapshotStart(
                 at=state.now,
-                format=FORMAT if self._host.hooks.queues else 1,
+                format=FORMAT if earlier else QUEUE_FORMAT if self._host.hooks.queues else 1,
                 release=self._release,
                 cluster=cluster.id if cluster is not None else api.ClusterId(""),
                 version=view.version,
@@ -103,6 +107,8 @@ class FrameWriter:
         )
         for _, chunk in encode_chunks(view, self._redactor.redact_object):
             yield encode_frame(SnapshotChunk(at=state.now, data=chunk))
+        for samples in earlier:
+            yield encode_frame(UsageFrame.of(samples, state.now))
 
     def encode_event(self, event: RecorderEvent) -> Iterator[bytes]:
         """Encode one event. A large commit yields empty bytes first, where the caller may pause."""
@@ -112,6 +118,8 @@ class FrameWriter:
             yield encode_frame(replace(event, usage=None, same_usage=True) if same else event)
         elif isinstance(event, Frame):
             yield encode_frame(event)
+        elif isinstance(event, SlotSamples):
+            yield encode_frame(UsageFrame.of(event, event.at))
         elif isinstance(event, CommitSeen):
             committed, parts = event.committed, list[bytes]()
             for change in committed.changes:

@@ -12,11 +12,13 @@ from swarmlab.manager.scheduler.queue.job_queue import TurnRecord
 from swarmlab.plugin import Host, Samples
 from swarmlab.plugin.hosting.host import PREEMPTION_BUDGET
 from swarmlab.plugin.hosting.loading import load_installed, replace_defaults
+from swarmlab.plugin.hosting.usage_history import SlotSamples, UsageHistory
 from swarmlab.process.message_socket import encode_message, pop_message
 from swarmlab.store import Snapshot, decode_chunks
 
-#: Version of the frame format. A reader refuses later ones. Recordings without a queue have the format 1.
-FORMAT = 2
+#: Version of the frame format. A reader refuses later ones. A recording has the first one that can hold it:
+#: 2 with a queue, 3 with samples of workers.
+QUEUE_FORMAT, FORMAT = 2, 3
 
 
 #: {strategy: parameters whose defaults were others before recordings had `PluginHostConfig.defaults`}
@@ -39,6 +41,8 @@ class PluginHostConfig(api.Value, frozen=True, kw_only=True):
     origins: Mapping[str, str] = field(default_factory=dict)
     #: Which defaults the shipped strategies had: 0: the former ones; 1: those of today.
     defaults: int = 0
+    #: Whether the cluster collects samples of its workers.
+    collects_usage: bool = False
     #: Name or file of the queue; empty if there is none.
     queue: str = ""
     preemption_budget: int = PREEMPTION_BUDGET
@@ -57,6 +61,7 @@ class PluginHostConfig(api.Value, frozen=True, kw_only=True):
             options=dict(host.hooks.options),
             mover=sources.rebalance_strategy,
             defaults=1,
+            collects_usage=host.usage_history is not None,
             origins={info.name: f"{info.origin}, API {info.api}" for info in host.list_plugins() if info.name in used},
         )
 
@@ -71,7 +76,7 @@ class PluginHostConfig(api.Value, frozen=True, kw_only=True):
         catalog = load_installed()
         if not self.defaults:
             catalog = replace_defaults(catalog, _FORMER_DEFAULTS)
-        return Host.load(
+        host = Host.load(
             self.strategy,
             self.plugins,
             given,
@@ -80,6 +85,8 @@ class PluginHostConfig(api.Value, frozen=True, kw_only=True):
             queue=self.queue,
             preemption_budget=self.preemption_budget,
         ).clone()
+        host.usage_history = UsageHistory() if self.collects_usage else None
+        return host
 
 
 class Frame(api.Value, frozen=True, kw_only=True, tag=str.lower):
@@ -151,6 +158,31 @@ class MovesPlanned(Frame, tag="drew", frozen=True, kw_only=True):
     left_out: tuple[tuple[str, str], ...] = ()
 
 
+class UsageFrame(Frame, tag="usage", frozen=True, kw_only=True):
+    """Samples of the workers, in columns with an entry for each measured slot."""
+
+    #: Before `at` for the samples that follow a snapshot.
+    sampled_at: api.Instant
+    slots: tuple[str, ...]
+    nano_cpus: tuple[int, ...]
+    memory_bytes: tuple[int, ...]
+
+    def __post_init__(self) -> None:
+        if not len(self.slots) == len(self.nano_cpus) == len(self.memory_bytes):
+            raise ValueError("the columns of its samples differ in length")
+
+    @classmethod
+    def of(cls, samples: SlotSamples, at: api.Instant) -> "UsageFrame":
+        cpus, memory = map(tuple, samples.amounts.astype(int).tolist())
+        slots = tuple(slot.decode() for slot in samples.slots.tolist())
+        return cls(at=at, sampled_at=samples.at, slots=slots, nano_cpus=cpus, memory_bytes=memory)
+
+    def add_to(self, host: Host) -> None:
+        """Give the samples to a host that repeats the recorded one."""
+        host.usage_history = host.usage_history or UsageHistory()
+        host.usage_history.add(self.sampled_at, self.slots, (self.nano_cpus, self.memory_bytes))
+
+
 class Gap(Frame, tag="missed", frozen=True, kw_only=True):
     """Number of missing commits, because the reader was too slow. A `SnapshotStart` follows."""
 
@@ -162,7 +194,7 @@ class RecordingEnd(Frame, tag="ended", frozen=True, kw_only=True):
     """End of a complete recording."""
 
 
-AnyFrame = SnapshotStart | SnapshotChunk | CommitFrame | RoundFrame | MovesPlanned | Gap | RecordingEnd
+AnyFrame = SnapshotStart | SnapshotChunk | CommitFrame | RoundFrame | MovesPlanned | UsageFrame | Gap | RecordingEnd
 
 _ENCODER = msgspec.msgpack.Encoder()
 _DECODER: msgspec.msgpack.Decoder[AnyFrame] = msgspec.msgpack.Decoder(AnyFrame)

@@ -8,7 +8,15 @@ from typing import NamedTuple
 from swarmlab import api
 from swarmlab.manager.job_labels import PREEMPTED_AT, RAN, STOPPED, read_number
 from swarmlab.manager.mirrored_moves import KnownImages
-from swarmlab.manager.recording.frames import AnyFrame, CommitFrame, SnapshotChunk, SnapshotStart, snapshot_of
+from swarmlab.manager.recording.frames import (
+    AnyFrame,
+    CommitFrame,
+    MovesPlanned,
+    SnapshotChunk,
+    SnapshotStart,
+    UsageFrame,
+    snapshot_of,
+)
 from swarmlab.manager.virtual_cluster import TaskEnd
 from swarmlab.store import EMPTY, Snapshot, apply_entry, diff_snapshots
 
@@ -166,11 +174,16 @@ class RecordedHistory:
         self.images = KnownImages()
         began: SnapshotStart | None = None
         self.end = api.Instant(0)
+        has_usage = has_drift = False
         for frame in frames():
+            has_usage |= isinstance(frame, UsageFrame) and bool(frame.slots)
+            has_drift |= isinstance(frame, MovesPlanned) and frame.trigger == "drift" and bool(frame.moves)
             began = began or (frame if isinstance(frame, SnapshotStart) else None)
             self.end = max(self.end, frame.at)
         if began is None:
             raise api.StateError("the recording contains no snapshot")
+        #: Whether tasks may have moved because of samples. A rerun then needs a first plan to start the others.
+        self.plans_by_usage = has_usage and has_drift
         self.began: SnapshotStart = began
         for number, step in enumerate(self.steps()):
             if not number:
@@ -178,6 +191,14 @@ class RecordedHistory:
             for change in step.changes:
                 self.lives.apply_change(change)
             self.images.add(change.object for change in step.changes if isinstance(change.object, api.Task))
+
+    def usage(self) -> Iterator[UsageFrame]:
+        """Yield the samples of the workers, the oldest first. Some may be from before the recording."""
+        last = 0
+        for frame in self._frames():
+            if isinstance(frame, UsageFrame) and frame.sampled_at > last:
+                last = frame.sampled_at
+                yield frame
 
     def steps(self) -> Iterator[HistoryStep]:
         view: Snapshot | None = None

@@ -9,6 +9,7 @@ from swarmlab.manager.rebalancer import PlanWithContext
 from swarmlab.manager.recording.frames import MovesPlanned, RoundFrame
 from swarmlab.manager.scheduler.queue.job_queue import TurnRecord
 from swarmlab.plugin import Host
+from swarmlab.plugin.hosting.usage_history import SlotSamples
 from swarmlab.store import BecameLeader, Committed
 
 
@@ -32,7 +33,7 @@ class TermEnded(NamedTuple):
 
 
 #: Events for subscribers, in the order in which the scheduler saw them.
-RecorderEvent = CommitSeen | TermStarted | TermEnded | RoundFrame | MovesPlanned
+RecorderEvent = CommitSeen | TermStarted | TermEnded | RoundFrame | MovesPlanned | SlotSamples
 
 
 class DecisionRecorder:
@@ -78,6 +79,10 @@ class DecisionRecorder:
             self._notify(
                 RoundFrame(at=now, put_off=put_off, left_out=host.caller.blocked_hooks, usage=usage, turn=turn)
             )
+
+    def on_usage(self, samples: SlotSamples) -> None:
+        """Publish new samples of the workers."""
+        self._notify(samples)
 
     def on_moves_planned(self, planned: PlanWithContext) -> None:
         """Publish a plan of moves that the rebalancer made by itself."""

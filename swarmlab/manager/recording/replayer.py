@@ -15,6 +15,7 @@ from swarmlab.manager.recording.frames import (
     RoundFrame,
     SnapshotChunk,
     SnapshotStart,
+    UsageFrame,
     snapshot_of,
 )
 from swarmlab.manager.recording.shadow_scheduler import RoundResult, ShadowScheduler
@@ -123,6 +124,10 @@ class FrameReplayer:
                     if shadow.host.registry.proposers
                 }
                 yield RecordedMoves(frame.at, view.version, dict(frame.moves), others)
+            case UsageFrame():
+                self.current_snapshot()
+                for shadow in self.shadows.values():
+                    frame.add_to(shadow.host)
             case Gap():
                 self.view, self._snapshot_start = None, None
 

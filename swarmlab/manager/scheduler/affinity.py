@@ -382,6 +382,18 @@ def _share(services: Sequence[api.ServiceId], term: Term, table: BranchNodeTable
 _NodeOf = Callable[[api.Task], api.NodeId]
 
 
+def compute_broken_share(index: AffinityIndex, table: BranchNodeTable) -> float | None:
+    """Return the broken share of all pairs of a task and a weighted term of its service, by weight; None: no pair."""
+    broken = whole = 0.0
+    for service in sorted(index.services_with_terms):
+        for resolved in index.own_terms(service):
+            if not resolved.term.hard:
+                tasks = table.tasks_of(service)
+                whole += resolved.term.weight * int(tasks.sum())
+                broken += resolved.term.weight * int(tasks[~keep_mask_any(resolved, table)].sum())
+    return broken / whole if whole else None
+
+
 def find_violations(
     services: Iterable[api.ServiceId], index: AffinityIndex, table: BranchNodeTable, node_of: _NodeOf
 ) -> tuple[api.Violation, ...]:

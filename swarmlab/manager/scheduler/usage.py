@@ -1,13 +1,27 @@
 """Measured usage of the nodes: percentiles of samples, and the tasks that came after them."""
 
-from collections.abc import Mapping
-from typing import NamedTuple
+from collections.abc import Mapping, Sequence
+from itertools import compress
+from typing import NamedTuple, TypeAlias
 
 import numpy as np
 
 from swarmlab import api
 from swarmlab.manager.scheduler.columns.demand import occupies_node, reservations
-from swarmlab.plugin import Flags, Group, Ints, NodeTable, Reservation, Samples, Usage, read_only
+from swarmlab.plugin import (
+    Flags,
+    Floats,
+    Group,
+    Ints,
+    NodeTable,
+    Placement,
+    Reservation,
+    Samples,
+    TaskUsage,
+    Usage,
+    read_only,
+)
+from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.plugin.nodes import INTERVALS
 from swarmlab.store import Snapshot
 
@@ -34,6 +48,9 @@ class MeasuredUsage(NamedTuple):
     services: Mapping[str, UsageAmount]
     #: Usage of a task without any other information.
     average: UsageAmount
+    tasks: Mapping[api.TaskId, TaskUsage]
+    #: There are samples of tasks only, so each node has the sum of its tasks.
+    adds_up: bool
 
 
 def newest_samples(samples: Samples, table: NodeTable) -> dict[int, api.Instant]:
@@ -80,40 +97,111 @@ def measure_usage(
     for place, amount in nodes.items():
         cpu[place], memory[place], known[place] = amount.nano_cpus, amount.memory_bytes, True
     services = {name: _percentile(amounts, percentile) for name, amounts in of_services.items()}
-    found = MeasuredUsage(cpu, memory, known, services, _average(nodes, table))
+    tasks: dict[api.TaskId, TaskUsage] = {}
+    found = MeasuredUsage(cpu, memory, known, services, _average(nodes, table), tasks, adds_up=not last)
     for place, node in enumerate(table.ids):
-        for task in snapshot.tasks_on(node):
-            if not occupies_node(task) or (place in nodes and not _came_after(task, last[place])):
+        for task in filter(occupies_node, snapshot.tasks_on(node)):
+            name, reserved = task.service_annotations.name, reservations(task.spec)
+            tasks[task.id] = TaskUsage(*_expected_usage(found, name, reserved), len(of_services.get(name, ())))
+            if place in nodes and not _came_after(task, last[place]):
                 continue
-            name = task.service_annotations.name if place in nodes else ""
-            need = _expected_usage(found, name, reservations(task.spec))
+            need = _expected_usage(found, name if place in nodes or found.adds_up else "", reserved)
             cpu[place] += need.nano_cpus
             memory[place] += need.memory_bytes
     return found
 
 
-def branch_usage(measured: MeasuredUsage, group: Group, added: Mapping[str, tuple[Group, Ints]]) -> Usage:
-    """Return the usage of the nodes on a branch.
+def add_up_usage(
+    history: UsageHistory,
+    table: NodeTable,
+    snapshot: Snapshot,
+    now: api.Instant,
+    percentile: float,
+    window: api.Duration,
+) -> MeasuredUsage:
+    """Return the percentiles of the last `window`, as if each task had always been on its present node."""
+    places = {node: place for place, node in enumerate(table.ids)}
+    tasks = [task for task in snapshot.tasks() if occupies_node(task) and task.node_id in places]
+    nodes = np.array([places[task.node_id] for task in tasks], np.int64)
+    series = history.read(tasks, now, window)
+    is_fresh = bool(len(series))
+    series = series if is_fresh else np.full((1, 2, len(tasks)), np.nan)
+    counts = np.count_nonzero(~np.isnan(series[:, 0]), axis=0)
+    amounts = np.nan_to_num(_to_percentiles(series, counts, percentile)).astype(np.int64)
+    own = {task.id: TaskUsage(*row) for task, *row in zip(tasks, *amounts.tolist(), counts.tolist(), strict=True)}
+    of_services: dict[str, list[TaskUsage]] = {}
+    for task in compress(tasks, counts.tolist()):
+        of_services.setdefault(task.service_annotations.name, []).append(own[task.id])
+    services = {name: _mean(some) for name, some in of_services.items() if name}
+    average = _mean([one for one in own.values() if one.samples]) if of_services else _average({}, table)
+    is_running = np.array([task.status.state is api.TaskState.RUNNING for task in tasks], np.bool_)
+    known = table.ready & is_fresh
+    known[nodes[is_running]], known[nodes[counts > 0]] = False, True
+    sums = np.zeros((2, len(table)), np.int64)
+    found = MeasuredUsage(sums[0], sums[1], known, services, average, own, adds_up=True)
+    for place in np.flatnonzero(counts == 0).tolist():
+        task = tasks[place]
+        amounts[:, place] = need = _expected_usage(found, task.service_annotations.name, reservations(task.spec))
+        own[task.id] = TaskUsage(*need)
+    series = np.where(np.isnan(series), amounts, series)
+    of_nodes = np.array([[np.bincount(nodes, row, len(table)) for row in rows] for rows in series])
+    sums[:] = _to_percentiles(of_nodes, np.full(len(table), len(series)), percentile)
+    return found
 
-    Args:
-        measured: Usage at the root.
-        group: The group to place.
-        added: {group id: (group, its tasks on each node)} that the branch has placed.
-    """
-    cpu, memory, known = measured.nano_cpus.copy(), measured.memory_bytes.copy(), measured.known
-    for other, counts in added.values():
-        need = _expected_usage(measured, other.service_name, other.reservation)
-        booked = _expected_usage(measured, "", other.reservation)
-        cpu += counts * np.where(known, need.nano_cpus, booked.nano_cpus)
-        memory += counts * np.where(known, need.memory_bytes, booked.memory_bytes)
-    need = _expected_usage(measured, group.service_name, group.reservation)
-    return Usage(
-        nano_cpus=read_only(cpu),
-        memory_bytes=read_only(memory),
-        known=read_only(known),
-        need_nano_cpus=need.nano_cpus,
-        need_memory_bytes=need.memory_bytes,
-    )
+
+def _to_percentiles(series: Floats, counts: Ints, percentile: float) -> Floats:
+    """Return the percentiles by nearest rank over the first axis. Each column has `counts` values that are not NaN."""
+    ranks = np.maximum(np.minimum(np.ceil(percentile * counts).astype(np.int64), counts) - 1, 0)
+    found: Floats = np.take_along_axis(np.sort(series, axis=0), ranks[None, None], axis=0)[0]
+    return found
+
+
+def _mean(tasks: Sequence[TaskUsage]) -> UsageAmount:
+    cpu = memory = 0
+    for task in tasks:
+        cpu, memory = cpu + task.nano_cpus, memory + task.memory_bytes
+    return UsageAmount(cpu // len(tasks), memory // len(tasks))
+
+
+#: The placements that lead to a branch: the earlier ones, and the last one with its group.
+PlacementChain: TypeAlias = "tuple[PlacementChain, Group, Placement] | None"
+
+
+class BranchUsage:
+    """Computes the usage on the branches of one view from that at its root."""
+
+    def __init__(self, measured: MeasuredUsage, table: NodeTable, snapshot: Snapshot) -> None:
+        self._measured, self._table, self._snapshot = measured, table, snapshot
+        self.tasks = measured.tasks
+        self._at_root = np.array([measured.nano_cpus, measured.memory_bytes])
+        #: Cache of the last branch, which the next one usually continues.
+        self._last: tuple[PlacementChain, Ints] = None, self._at_root
+
+    def compute(self, group: Group | None, placed: PlacementChain, moved: Mapping[api.TaskId, api.NodeId]) -> Usage:
+        """Return the usage of the nodes after these placements and moves, and that of a task of `group`."""
+        measured, amounts = self._measured, self._add_placements(placed).copy()
+        for name, target in moved.items():
+            if (task := self._snapshot.task(name)) is not None and (own := self.tasks.get(name)) is not None:
+                amounts[:, self._table.index(task.node_id)] -= own.nano_cpus, own.memory_bytes
+                amounts[:, self._table.index(target)] += own.nano_cpus, own.memory_bytes
+        need = _expected_usage(measured, group.service_name, group.reservation) if group else measured.average
+        return Usage(
+            nano_cpus=read_only(amounts[0].clip(0)),
+            memory_bytes=read_only(amounts[1].clip(0)),
+            known=read_only(measured.known),
+            need_nano_cpus=need.nano_cpus,
+            need_memory_bytes=need.memory_bytes,
+        )
+
+    def _add_placements(self, placed: PlacementChain) -> Ints:
+        measured, rest, amounts = self._measured, placed, np.zeros_like(self._at_root)
+        while rest is not None and rest is not self._last[0]:
+            rest, group, placement = rest
+            need, booked = (_expected_usage(measured, name, group.reservation) for name in (group.service_name, ""))
+            is_measured = measured.known[placement.nodes, None] | measured.adds_up
+            amounts[:, placement.nodes] += placement.counts * np.where(is_measured, need, booked).T
+        self._last = placed, amounts + (self._at_root if rest is None else self._last[1])
+        return self._last[1]
 
 
 def _came_after(task: api.Task, since: api.Instant) -> bool:

@@ -34,7 +34,7 @@ from swarmlab.manager.scheduler.pods.group_rules import GroupRules, condition_ma
 from swarmlab.manager.scheduler.pods.pod_batches import split_batch
 from swarmlab.manager.scheduler.pods.pod_preferences import assumed_requests
 from swarmlab.manager.scheduler.run_times import load_run_times
-from swarmlab.manager.scheduler.usage import MeasuredUsage, branch_usage, measure_usage, stale_nodes
+from swarmlab.manager.scheduler.usage import BranchUsage, PlacementChain, add_up_usage, measure_usage, stale_nodes
 from swarmlab.plugin import (
     PERCENTILE,
     WINDOW,
@@ -59,6 +59,7 @@ from swarmlab.plugin import (
     RunTimeHistory,
     Scores,
     ServiceView,
+    TaskUsage,
     TaskView,
     Term,
     Usage,
@@ -66,14 +67,12 @@ from swarmlab.plugin import (
     merge_scores,
     read_only,
 )
+from swarmlab.plugin.nodes import UsageSource
 from swarmlab.store import Snapshot
 from swarmlab.store.persistent_map import PersistentMap
 
 #: Moves of a branch without any.
 NOWHERE: PersistentMap[api.TaskId, api.NodeId] = PersistentMap()
-#: A group and its tasks on each node.
-_Added = tuple[Group, Ints]
-_NOTHING: Mapping[str, _Added] = {}
 
 
 class SharedViewState:
@@ -104,9 +103,10 @@ class SharedViewState:
         #: The nodes before any branch.
         self.table = BranchNodeTable.of(base)
         #: {(percentile, window): usage computed from the samples}
-        self.measured: dict[tuple[float, api.Duration], MeasuredUsage] = {}
+        self.measured: dict[tuple[float, api.Duration], BranchUsage] = {}
         #: Stored here, since every branch reads them.
-        self.has_limits, self.has_affinity, self.has_usage = host.hooks.limits, host.hooks.affinities, host.hooks.usages
+        self.has_limits, self.has_affinity = host.hooks.limits, host.hooks.affinities
+        self.has_usage = bool(host.hooks.usages or (host.usage_history and host.usage_history.samples))
         self.has_filters = bool(host.hooks.filters)
         #: Returns the nodes that take no moves of a group, in a view for a plan of moves.
         self.closed_nodes: Callable[[Group], list[Refusals]] | None = None
@@ -179,7 +179,7 @@ class SchedulerView(ClusterView):
         table: BranchNodeTable | None = None,
         branch: int = 0,
         moved_tasks: PersistentMap[api.TaskId, api.NodeId] = NOWHERE,
-        added: Mapping[str, _Added] = _NOTHING,
+        added: PlacementChain = None,
         last_step: "BranchStep[SchedulerView] | None" = None,
     ) -> None:
         self._root = root
@@ -507,16 +507,41 @@ class SchedulerView(ClusterView):
             cached.scores = merge_scores(self.score_parts(group), len(self.table))
         return cached.scores
 
-    def usage(self, group: Group, percentile: float = PERCENTILE, window: api.Duration = WINDOW) -> Usage:
-        root = self._root
-        samples = root.host.usage(self.now) if root.has_usage else None
-        if samples is None:
+    def usage(self, group: Group | None = None, percentile: float = PERCENTILE, window: api.Duration = WINDOW) -> Usage:
+        if (found := self._measure_usage(percentile, window)) is None:
             return super().usage(group, percentile, window)
-        measured = root.measured.get((percentile, window))
-        if measured is None:
-            measured = measure_usage(samples, root.table, self.snapshot, self.now, percentile, window)
-            root.measured[percentile, window] = measured
-        return branch_usage(measured, group, self._added)
+        return found.compute(group, self._added, self._moved_tasks)
+
+    def task_usage(
+        self, percentile: float = PERCENTILE, window: api.Duration = WINDOW
+    ) -> Mapping[api.TaskId, TaskUsage]:
+        found = self._measure_usage(percentile, window)
+        return super().task_usage(percentile, window) if found is None else found.tasks
+
+    @property
+    def usage_source(self) -> UsageSource:
+        host = self._root.host
+        return "plugin" if host.hooks.usages else host.usage_history.source if host.usage_history else ""
+
+    @property
+    def usage_interval(self) -> api.Duration:
+        host = self._root.host
+        source = host.usage(self.now) if host.hooks.usages else host.usage_history
+        return source.interval if source else api.Duration(0)
+
+    def _measure_usage(self, percentile: float, window: api.Duration) -> BranchUsage | None:
+        root, host = self._root, self._root.host
+        host.usage_reads += 1
+        if root.has_usage and (percentile, window) not in root.measured:
+            arguments = root.table, self.snapshot, self.now, percentile, window
+            if not host.hooks.usages and host.usage_history is not None:
+                measured = add_up_usage(host.usage_history, *arguments)
+            elif (samples := host.usage(self.now)) is not None:
+                measured = measure_usage(samples, *arguments)
+            else:
+                return None
+            root.measured[percentile, window] = BranchUsage(measured, root.table, self.snapshot)
+        return root.measured.get((percentile, window))
 
     @property
     def cost_plugins(self) -> tuple[str, ...]:
@@ -608,20 +633,12 @@ class SchedulerView(ClusterView):
         root = self._root
         branches = root.branches
         number = branches.find(self.branch, placement)
-        if number is not None and not root.has_usage:
+        added = (self._added, root.groups[placement.group], placement) if root.has_usage else None
+        if number is not None:
             # The strategy has taken this step before. Its table is computed only if it is read.
             latest = branches.notes.view(number) if branches.notes is not None else None
-            return latest or SchedulerView(root, None, number, self._moved_tasks, _NOTHING, BranchStep(self, placement))
-        group = root.groups[placement.group]
-        if number is None:
-            number = self._number_after(group, placement)
-        added = self._added
-        if root.has_usage:
-            counts = np.zeros(len(self.table), np.int64)
-            if group.id in added:
-                counts += added[group.id][1]
-            counts[placement.nodes] += placement.counts
-            added = {**added, group.id: (group, counts)}
+            return latest or SchedulerView(root, None, number, self._moved_tasks, added, BranchStep(self, placement))
+        number = self._number_after(root.groups[placement.group], placement)
         view = SchedulerView(root, self._table_after(placement, self.table), number, self._moved_tasks, added)
         if branches.notes is not None:
             branches.notes.on_step(BranchStep(self, placement), view)
@@ -710,6 +727,15 @@ class SchedulerView(ClusterView):
     def term_violations(self, services: Collection[api.ServiceId]) -> tuple[api.Violation, ...]:
         """Return the violations of the constraints and hard terms of these services."""
         return affinity.find_violations(services, self._root.affinity_index, self.table, self.node_of)
+
+    def measure(self) -> dict[str, float]:
+        """Return the measures of the plugins, and `measure_affinity`."""
+        return self._root.host.sample_measures(self) | self.measure_affinity()
+
+    def measure_affinity(self) -> dict[str, float]:
+        """Return the metric `broken_affinity`, if a task has a weighted term."""
+        share = affinity.compute_broken_share(self._root.affinity_index, self.table)
+        return {} if share is None else {"broken_affinity": share}
 
     def violations(self) -> tuple[api.Violation, ...]:
         root = self._root

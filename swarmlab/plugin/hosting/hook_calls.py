@@ -29,6 +29,7 @@ from swarmlab.plugin.hosting.hook_implementations import (
     HookImplementations,
 )
 from swarmlab.plugin.hosting.job_placer import JobPlacer, TurnUpdate
+from swarmlab.plugin.hosting.measure_names import MeasureNames
 from swarmlab.plugin.hosting.registry import (
     PluginRegistry,
 )
@@ -68,6 +69,9 @@ class HookCalls:
         self.notes: list[str] = []
         #: Those of them that name an input which the queue ignores.
         self.unmodelled: list[str] = []
+        self.measure_names = MeasureNames()
+        #: Another host whose measures replace the own ones, so that the arms of a comparison have the same.
+        self.measuring_host: HookCalls | None = None
         #: Usage samples, and when they were read.
         self._samples: tuple[api.Instant, Samples | None] | None = None
 
@@ -81,6 +85,7 @@ class HookCalls:
         self.registry.replace(other.registry)
         self.caller.reset_breakers(names)
         self._samples = None
+        self.measure_names = MeasureNames()
 
     def preset_state(self, now: api.Instant, samples: Samples | None, left_out: Iterable[tuple[str, str]]) -> None:
         """Set the usage samples and blocked hooks for a decision at `now`, to repeat one of another host."""
@@ -175,11 +180,20 @@ class HookCalls:
         return next((plan for _, plan in plans), None)
 
     def measure(
-        self, jobs: Sequence[JobResult], periods: Sequence[JobPeriod], node_periods: Sequence[NodePeriod] = ()
+        self,
+        jobs: Sequence[JobResult],
+        periods: Sequence[JobPeriod],
+        node_periods: Sequence[NodePeriod] = (),
+        view: ClusterView | None = None,
     ) -> list[tuple[str, dict[str, float]]]:
         """Return (plugin, its metrics) for the jobs and machines of a simulation."""
-        rows: dict[str, Any] = {"jobs": jobs, "periods": periods, "node_periods": node_periods}
+        rows: dict[str, Any] = {"jobs": jobs, "periods": periods, "node_periods": node_periods, "view": view}
         return list(self._call_hooks(self.hooks.metrics, "swarmlab_metrics", validate_metrics, **rows))
+
+    def sample_measures(self, view: ClusterView) -> dict[str, float]:
+        """Return {name: value} of all implementations of `swarmlab_measure`."""
+        results = self._call_hooks(self.hooks.measures, "swarmlab_measure", self.measure_names.validate, view=view)
+        return {name: value for _, values in results for name, value in values.items()}
 
     def observe(self, decision: Decision) -> None:
         """Send the decision to all observers."""

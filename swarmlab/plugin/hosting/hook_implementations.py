@@ -169,6 +169,7 @@ class HookImplementations:
         self.queues = by_hook["swarmlab_schedule"]
         self.speeds = by_hook["swarmlab_speed"]
         self.metrics = by_hook["swarmlab_metrics"]
+        self.measures = by_hook["swarmlab_measure"]
         self.powers = by_hook["swarmlab_power"]
 
     def without(self, hook: str) -> "HookImplementations":

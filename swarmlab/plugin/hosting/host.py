@@ -52,6 +52,7 @@ from swarmlab.plugin.hosting.registry import (
     reset_strategy,
 )
 from swarmlab.plugin.hosting.shortcuts import PlanShortcuts, find_shortcuts
+from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.plugin.hosting.validation import (
     check_type,
     constructor_parameters,
@@ -97,6 +98,10 @@ class Host(HookCalls):
     reads_run_times: bool = False
     #: Run times that replace those of the store, for the shadow of a cluster that counts none.
     preset_run_times: RunTimeHistory | None = None
+    #: Samples of the workers or of a workload, which clones share; None if the cluster measures no tasks.
+    usage_history: UsageHistory | None = None
+    #: How often strategies and plugins have read the usage.
+    usage_reads: int = 0
     #: Number of jobs of services that its queue may preempt in ten minutes.
     preemption_budget: int = PREEMPTION_BUDGET
     #: Seed and calendar for its queue.
@@ -269,6 +274,7 @@ class Host(HookCalls):
             sources=sources,
         )
         clone.registry.hooks = clone.hooks.without("swarmlab_observe")
+        clone.usage_history = self.usage_history
         clone.preemption_budget = self.preemption_budget
         clone.registry.keeps_initial = bool(strategy)
         clone.registry.apply_choices(own.choices)

@@ -487,10 +487,10 @@ def with_default_plugins(plugins: Sequence[str]) -> tuple[str, ...]:
     return (*(name for name in DEFAULT_PLUGINS if name not in plugins), *plugins)
 
 
-def file_with_power_hook(spec: str) -> str:
-    """Return the file that `spec` names if it defines `swarmlab_power`, else "". The file is not imported."""
+def file_with_hook(spec: str, hook: str) -> str:
+    """Return the file that `spec` names if it defines this hook, else "". The file is not imported."""
     path = split_spec(spec)[0] if is_file(spec) else ""
-    return str(path) if path and Path(path).is_file() and b"\ndef swarmlab_power(" in Path(path).read_bytes() else ""
+    return str(path) if path and Path(path).is_file() and f"\ndef {hook}(".encode() in Path(path).read_bytes() else ""
 
 
 def is_strategy(spec: str, catalog: Catalog) -> bool:

@@ -102,6 +102,7 @@ def _ask_all(host: Host, view: ClusterView) -> None:
         view.score_parts(group)
     if host.hooks.usages:
         host.usage(view.now)
+    host.sample_measures(view)
     host.plan_groups(groups, view)
     for proposer in host.registry.proposers:
         host.rebalance(view, Trigger("manual"), proposer)

@@ -1,7 +1,7 @@
 """CSV format for traces from spreadsheets: tasks, machines and machine events.
 
-A folder has one or more of `tasks.csv`, `machines.csv` and `events.csv`; docs/reference/trace-formats.md lists the
-columns, and `column_names.py` other usual names of them. "|" separates constraints or labels.
+A folder has one or more of `tasks.csv`, `machines.csv`, `events.csv` and `usage.csv`; docs/reference/trace-formats.md
+lists the columns, and `column_names.py` other usual names of them. "|" separates constraints or labels.
 """
 
 import csv
@@ -30,7 +30,9 @@ from swarmlab.traces.trace import (
     TraceJob,
     TraceMachine,
     machine_trace,
+    with_note,
 )
+from swarmlab.traces.usage_table import USAGE_COLUMNS, USAGE_NAMES, read_usage, to_usage_rows
 
 TASKS = ("arrival", "lifetime", "batch", "service", "kind", *SIZES, "constraints", "max_replicas", "labels")
 MACHINES = ("name", *SIZES, "labels")
@@ -41,6 +43,7 @@ NEEDED = {
     "machines.csv": ("name", "cpus", "memory"),
     "events.csv": ("at", "machine", "event"),
 }
+USAGE = "usage.csv"
 _NAMES = {"tasks.csv": TASK_NAMES, "machines.csv": MACHINE_NAMES, "events.csv": {}}
 #: Columns that a user may name, in `csv:FILE?COLUMN=HEADER`.
 CHOICES = tuple(dict.fromkeys((*TASKS, *TASK_NAMES, *MACHINES)))
@@ -95,8 +98,22 @@ def read_csv(path: Path, settings: TableSettings) -> Trace:
     if "tasks.csv" in tables:
         leave_out_exported_steps(tables["tasks.csv"])
         _use_allocated(tables["tasks.csv"])
-        return read_tasks(path, "csv", tables["tasks.csv"], machines=machines, events=events)
+        trace = read_tasks(path, "csv", tables["tasks.csv"], machines=machines, events=events)
+        return _with_usage(trace, path, tables["tasks.csv"]) if path.is_dir() else trace
     return machine_trace(path.stem, "csv", path, machines, left_out, events)
+
+
+def _with_usage(trace: Trace, folder: Path, tasks: TextTable) -> Trace:
+    """Return the trace with the usage of its folder, if that has any."""
+    if (file := find_file(folder, USAGE, "usage.jsonl")) is None:
+        return trace
+    names = ColumnNames(USAGE_NAMES)
+    if not has_columns(read_text(file, 1 << 16), USAGE_COLUMNS[:2], names):
+        return with_note(trace, f"{file} is not read, wanted: the columns at and service")
+    table = read_table(file, USAGE_COLUMNS[:2], rename=names)
+    table.units = {column: names.unit(column, header) for column, header in table.headers.items()}
+    table.is_public = False
+    return read_usage(trace, table, [*tasks.peek("service"), *tasks.peek("kind")])
 
 
 def _use_allocated(table: TextTable) -> None:
@@ -151,7 +168,7 @@ def write_csv(trace: Trace, folder: Path) -> None:
     """Write a trace as CSV files into `folder`. Files without rows are not written."""
     folder.mkdir(parents=True, exist_ok=True)
     found = _tables(trace)
-    for name in NEEDED:
+    for name in (*NEEDED, USAGE):
         (folder / name).unlink(missing_ok=True)
         if name in found:
             (folder / name).write_text(found[name], encoding="utf-8", newline="")
@@ -186,6 +203,7 @@ def _tables(trace: Trace) -> dict[str, str]:
         ("tasks.csv", (*TASKS, *job_columns), _task_rows(trace, job_columns)),
         ("machines.csv", MACHINES, _machine_rows(trace)),
         ("events.csv", EVENTS, _event_rows(trace)),
+        (USAGE, USAGE_COLUMNS, to_usage_rows(trace)),
     ):
         found = list(rows)
         if found:

@@ -31,6 +31,7 @@ FORMATS = {
     "philly": "gpu_clusters",
     "huawei": "vmtable",
     "functions": "call_counts",
+    "planetlab": "planetlab",
     "batsim": "batsim",
     "swf": "swf",
     "slurm": "slurm",
@@ -101,7 +102,8 @@ def locate_trace(path: Path) -> tuple[str, Path]:
 
     if path.is_dir():
         files = sorted(path.iterdir())
-        names = {plain_name(file) for file in files}
+        # PBS names files by their days, and PlanetLab folders.
+        names = {plain_name(file) for file in files if not (file.name.isdecimal() and file.is_dir())}
         if names & {"nodes.json", "nodes.yaml"} and find_dumped_pods(path):
             return "kubernetes", path
         # Some publishers name the folder after the table, and its files by their numbers.
@@ -142,7 +144,7 @@ def _formats_inside(files: Sequence[Path], folder: Path) -> dict[str, Path]:
             continue
         for name in names:
             found.setdefault(name, []).append(first)
-    return {name: paths[0] if len(paths) == 1 else folder for name, paths in found.items()}
+    return {name: paths[0] if len(paths) == 1 and name != "planetlab" else folder for name, paths in found.items()}
 
 
 def read_file(path: Path, name: str, settings: str, rng: PortableRandom) -> Trace:
@@ -207,6 +209,7 @@ def _count_from_start(trace: Trace) -> Trace:
     found = with_columns(
         trace,
         at=trace.at - start,
+        usage=trace.usage and trace.usage.with_window(start, trace.usage.end + 1),
         about=with_later_start({**trace.about, "date": date}, start),
         events=[replace(event, at=api.Duration(max(event.at - start, 0))) for event in trace.events],
     )

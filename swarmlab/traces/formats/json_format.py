@@ -26,16 +26,21 @@ from swarmlab.traces.trace import (
     TraceMachine,
     build_trace,
 )
+from swarmlab.traces.usage_curves import MOST_USAGE, NO_CURVE, UNCHANGED, UsageCurves, build_curves
 
 VERSION = 1
 #: Version of a trace whose jobs have further fields. Earlier releases would drop those, so they must refuse it.
 _LATER_VERSION = 2
+#: Version of a trace with usage, for the same reason.
+_USAGE_VERSION = 3
 _FIRST_FIELDS = frozenset({"name", "user", "queue", "priority", "requested", "recorded_wait"})
 #: With sorted keys, a long list of events comes before the name of the format.
 _START = re.compile(r'"swarmlab-trace"|"events"\s*:\s*\[\s*\{\s*"at"\s*:[^}]*"event"\s*:')
 
 _Count = Annotated[int, Meta(ge=0, le=2**63 - 1)]
 _Time = Annotated[int, Meta(ge=0, le=LONGEST)]
+_Usage = Annotated[int, Meta(ge=UNCHANGED, le=MOST_USAGE)]
+_Curve = Annotated[int, Meta(ge=NO_CURVE, le=10**8)]
 _Generic = Mapping[str, _Count | tuple[str, ...]]
 
 
@@ -95,6 +100,15 @@ class _TasksJson(api.Value, frozen=True, kw_only=True):
     lifetime: list[Annotated[int, Meta(ge=ENDLESS, le=LONGEST)]]
     batch: list[_Count]
     job: list[Annotated[int, Meta(ge=NO_JOB)]] | None = None
+    curve: list[_Curve] | None = None
+
+
+class _UsageJson(api.Value, frozen=True, kw_only=True):
+    at: list[_Time]
+    curve: list[Annotated[int, Meta(ge=0, le=10**8)]]
+    nano_cpus: list[_Usage]
+    memory: list[_Usage]
+    end: _Time
 
 
 class _TraceJson(api.Value, frozen=True, kw_only=True):
@@ -107,6 +121,7 @@ class _TraceJson(api.Value, frozen=True, kw_only=True):
     kinds: tuple[_KindJson, ...] = ()
     jobs: tuple[_JobJson, ...] = ()
     tasks: _TasksJson = _TasksJson(at=[], kind=[], lifetime=[], batch=[])
+    usage: _UsageJson | None = None
 
 
 def read_json(path: Path) -> Trace:
@@ -120,8 +135,8 @@ def read_json(path: Path) -> Trace:
         found = _decode(read_text(path))
     except msgspec.DecodeError as error:
         raise api.InvalidSpec(f"{path}: not a trace in JSON: {error}") from error
-    if found.version not in (VERSION, _LATER_VERSION):
-        raise api.InvalidSpec(f"{path}: version is {found.version}, wanted: {VERSION} or {_LATER_VERSION}")
+    if found.version not in (VERSION, _LATER_VERSION, _USAGE_VERSION):
+        raise api.InvalidSpec(f"{path}: version is {found.version}, wanted: {VERSION} to {_USAGE_VERSION}")
     tasks = found.tasks
     lengths = {name: len(column) for name, column in msgspec.structs.asdict(tasks).items() if column is not None}
     if len(set(lengths.values())) > 1:
@@ -158,7 +173,27 @@ def read_json(path: Path) -> Trace:
         about=found.about,
         jobs=jobs,
         job=None if tasks.job is None else np.array(tasks.job, dtype=np.int32),
+        usage=_read_usage(path, found),
+        curve=None if tasks.curve is None else np.array(tasks.curve, dtype=np.int32),
     )
+
+
+def _read_usage(path: Path, found: _TraceJson) -> UsageCurves | None:
+    usage = found.usage
+    if (usage is None) != (found.tasks.curve is None):
+        raise api.InvalidSpec(f"{path}: only one of `usage` and the tasks' column `curve`, wanted: both or neither")
+    if usage is None:
+        return None
+    columns = usage.at, usage.curve, usage.nano_cpus, usage.memory
+    if len(set(lengths := list(map(len, columns)))) > 1:
+        raise api.InvalidSpec(f"{path}: usage has columns of {lengths} entries, wanted: equal lengths")
+    rows = np.array(columns, np.int64)
+    return build_curves(rows[0], rows[1], rows[2:], usage.end)
+
+
+def _to_usage_json(usage: UsageCurves) -> _UsageJson:
+    cpus, memory = usage.amounts.tolist()
+    return _UsageJson(at=usage.at.tolist(), curve=usage.curve.tolist(), nano_cpus=cpus, memory=memory, end=usage.end)
 
 
 def _check_jobs(path: Path, found: _TraceJson) -> None:
@@ -203,7 +238,7 @@ def write_json(trace: Trace, path: Path) -> None:
     is_later = any(getattr(job, one.name) != one.default for one in later for job in trace.jobs)
     found = _TraceJson(
         format="swarmlab-trace",
-        version=_LATER_VERSION if is_later else VERSION,
+        version=_USAGE_VERSION if trace.usage else _LATER_VERSION if is_later else VERSION,
         name=trace.name,
         about=trace.about,
         machines=tuple(_MachineJson(**_fields(machine)) for machine in trace.machines),
@@ -219,7 +254,9 @@ def write_json(trace: Trace, path: Path) -> None:
             lifetime=trace.lifetime.tolist(),
             batch=trace.batch.tolist(),
             job=trace.job.tolist() if trace.jobs else None,
+            curve=trace.curve.tolist() if trace.usage else None,
         ),
+        usage=_to_usage_json(trace.usage) if trace.usage else None,
     )
     data = msgspec.json.encode(found)
     path.write_bytes(gzip.compress(data, 6, mtime=0) if path.suffix == ".gz" else data)

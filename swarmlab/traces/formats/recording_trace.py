@@ -10,6 +10,7 @@ In a recording of Kubernetes, a task arrives with each pod and ends with it, unl
 from collections import Counter, defaultdict
 from itertools import islice
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 from msgspec import Struct
@@ -22,6 +23,7 @@ from swarmlab.kubernetes.rules import NODE_LABEL, POD_LABEL, pod_rules, to_label
 from swarmlab.kubernetes.store_labels import NODE_BOUND, is_kubernetes
 from swarmlab.manager.recording.frames import AnyFrame, Gap, RecordingEnd
 from swarmlab.manager.recording.history import HistoryStep, RecordedHistory, SlotPosition, slot_position
+from swarmlab.plugin.hosting.usage_history import slot_key
 from swarmlab.store import Snapshot
 from swarmlab.traces.cluster_objects import NodeLabels, task_kind, trace_machine
 from swarmlab.traces.formats.detection import TraceReader
@@ -35,6 +37,7 @@ from swarmlab.traces.trace import (
     build_trace,
     deduplicate_names,
 )
+from swarmlab.traces.usage_curves import NO_CURVE, build_curves
 
 
 class _RecordedTask(Struct):
@@ -44,6 +47,8 @@ class _RecordedTask(Struct):
     at: int
     started: int | None = None
     lifetime: int = ENDLESS
+    #: Name of its slot in the samples of the workers.
+    slot: str = ""
 
     def end(self, at: int) -> None:
         self.lifetime = max(0, at - (self.started if self.started is not None else at))
@@ -115,7 +120,27 @@ class _HistoryReader:
             machines=[self._machine(machine, hostnames) for machine in machines],
             events=events,
             about={"format": "recording", "seconds": (self._history.end - self._start) / 1e9},
+            **self._read_usage(),
         )
+
+    def _read_usage(self) -> dict[str, Any]:
+        """Return the fields `usage` and `curve` of the trace, with a curve for each slot that has samples."""
+        curves: dict[str, int] = {}
+        rows = []
+        for frame in self._history.usage():
+            if frame.slots and frame.sampled_at > self._start - api.USAGE_PERIOD:
+                known = len(curves)
+                own = np.array([curves.setdefault(slot, len(curves)) for slot in frame.slots])
+                # A sample is about the period before it. The first one of a slot also stands for all earlier time.
+                at = max(0, (frame.sampled_at - self._start) // api.USAGE_PERIOD - 1) * api.USAGE_PERIOD
+                rows.append(np.array([np.where(own < known, at, 0), own, frame.nano_cpus, frame.memory_bytes]))
+        if not rows:
+            return {}
+        table = np.concatenate(rows, axis=1)
+        return {
+            "usage": build_curves(table[0], table[1], table[2:], self._history.end - self._start),
+            "curve": np.array([curves.get(recorded.slot, NO_CURVE) for recorded in self._tasks], np.int32),
+        }
 
     def _finish(self) -> None:
         """Complete the kinds and nodes with what only the whole history shows."""
@@ -153,6 +178,7 @@ class _HistoryReader:
                 return  # The service has enough replicas, so this task will be stopped.
             self._count[service.id] += 1
             recorded = self._present[place] = _RecordedTask(self._kind(task, service), max(0, at - self._start))
+            recorded.slot = slot_key(task)
             self._tasks.append(recorded)
         if task.status.state == api.TaskState.RUNNING and recorded.started is None:
             recorded.started = at

@@ -43,6 +43,7 @@ from swarmlab.api import (
     SubscribeLogsMessage,
     Task,
     TaskId,
+    TaskSample,
     Violation,
     WaitingTasks,
     WhatIf,
@@ -161,6 +162,7 @@ class FakeLabBackend:
         self.story = [self._event(index) for index in range(1, 4)]
         self.violated: tuple[Violation, ...] = ()
         self.shadowed: tuple[ShadowSummary, ...] = ()
+        self.samples: tuple[TaskSample, ...] = ()
         self.clocks_seen: tuple[NodeClock, ...] = ()
         #: Frames of a recording, yielded once.
         self.recorded: tuple[bytes, ...] = (b"head",)
@@ -254,6 +256,9 @@ class FakeLabBackend:
         if name == "bad":
             raise PluginError("bad", "swarmlab_filter", "raised ZeroDivisionError")
         return (name or "all", by)
+
+    def usage(self) -> tuple[TaskSample, ...]:
+        return self.samples
 
     def clocks(self) -> tuple[NodeClock, ...]:
         return self.clocks_seen

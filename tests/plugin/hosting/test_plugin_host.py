@@ -158,6 +158,14 @@ def test_swarmlab_metrics() -> None:
     assert host.measure((), ()) == [("a", {"count": 0.0})]
 
 
+def test_swarmlab_measure() -> None:
+    """Two plugins cannot share a name. The calls of a run are in tests/experiment/test_usage_of_runs.py."""
+    host = a_host(a=plugin(measure=lambda: {"heat": (2, "lower")}), b=plugin(measure=lambda: {"heat": 3}))
+    with pytest.raises(PluginError, match="gave heat, as a does"):
+        host.sample_measures(None)
+    assert host.measure_names.directions == {"heat": "lower"}
+
+
 def test_swarmlab_add_options() -> None:
     own = plugin(add_options=lambda: [Option("size", 3, "how many"), Option("on", False)])
     host = Host(PlainStrategy(), {"own": own}, parameters={"own.size": "7"}, strict=True)

@@ -336,7 +336,7 @@ def test_skipped_rows_have_line_and_reason(tmp_path: Path) -> None:
         ),
         (b"arrival,cpus\n0,caf\x81\n", "byte 0x81 in line 2 is invalid in utf-8, wanted: a file saved as UTF-8"),
         (b'arrival,cpus\n0,"1\n', "invalid CSV"),
-        (b'{"format": "swarmlab-trace", "version": 3, "name": "x"}', "version is 3, wanted: 1 or 2"),
+        (b'{"format": "swarmlab-trace", "version": 4, "name": "x"}', "version is 4, wanted: 1 to 3"),
         (b'{"format": "swarmlab-trace", "version": 1}', "missing required field `name`"),
         (
             b'{"format":"swarmlab-trace","version":1,"name":"x","kinds":[{"name":"k","cpus":-1}]}',

@@ -9,6 +9,7 @@ from swarmlab.cli.parser import (
     FORMATS,
     Parser,
     add_limits,
+    add_move_time,
     add_output,
     add_preemption_cost,
     count,
@@ -81,6 +82,7 @@ def ab_arguments(parser: Parser) -> None:
     parser.value("--baseline-queue", "NAME|FILE", "queue for the baseline only")
     parser.many("--candidate-queue", "NAME|FILE", "queue for the candidates only; if repeated, a candidate for each")
     add_preemption_cost(parser)
+    add_move_time(parser)
     parser.value("--baseline-ref", "GITREF", "run the baseline with the code of this commit, tag or branch")
     parser.value("--candidate-ref", "GITREF", "run the candidates with the code of this commit, tag or branch")
     parser.switch("--allow-new", "if --baseline-ref lacks a strategy or plugin, run the working copy, and only report")

@@ -241,7 +241,7 @@ def _plan(
     if options.windows and not is_recorded(workload):
         raise UsageError("--windows needs a --workload with recorded tasks; for others, use --seeds", "swarmlab ab")
     rules = ComparisonRules(
-        measures=parse_measures(metrics),
+        measures=parse_measures(metrics, has_own=any(own.measures for own in traits)),
         gates=tuple(parse_gate(text) for text in options.gate),
         floor=0.01 if options.floor is None else options.floor,
         confidence=options.confidence or 0.95,
@@ -257,6 +257,8 @@ def _plan(
             horizon=horizon,
             preemption_cost=options.preemption_cost or NO_COST,
             checkpoint=api.Duration(options.checkpoint or 0),
+            move_time=api.Duration(options.move_time or 0),
+            measures=_common_measures(traits),
             limits=limits_of(options),
         ),
         seeds=options.windows or options.seeds or SEEDS,
@@ -268,6 +270,14 @@ def _plan(
         same_tasks=not options.windows and is_recorded(workload),
         rebalancing_arms=tuple(arm.name for arm, own in zip(arms, traits, strict=True) if own.moves_tasks),
     )
+
+
+def _common_measures(traits: Sequence["ArmTraits"]) -> dict[str, Mapping[str, str]]:
+    """Return `Run.measures`: nothing if all arms have the same, else each plugin as the first arm with it has it."""
+    if all(own.measures == traits[0].measures for own in traits):
+        return {}
+    by_name = {to_plugin_name(spec): (spec, given) for own in traits[::-1] for spec, given in own.measures.items()}
+    return dict(by_name.values())
 
 
 def _check_sites(clusters: Sequence[str]) -> None:
@@ -362,6 +372,8 @@ class ArmTraits(NamedTuple):
     settings: Mapping[str, str] = {}
     #: Names of the plugins with the hook `swarmlab_rebalance`.
     moving_plugins: tuple[str, ...] = ()
+    #: {plugin with the hook `swarmlab_measure`: the options that were set}
+    measures: Mapping[str, Mapping[str, str]] = {}
 
 
 def _load_traits(arm: Arm, limits: CandidateLimits) -> ArmTraits:
@@ -373,7 +385,14 @@ def _load_traits(arm: Arm, limits: CandidateLimits) -> ArmTraits:
     with open_host(arm.run(Run(workload="", strategy="", limits=limits), 0)) as host:
         settings = find_settings(arm.parameters, host)
         plugins = tuple(one.plugin for one in host.hooks.by_hook["swarmlab_rebalance"])
-        return ArmTraits(host.hooks.has_site_model, host.strategy.aim, can_move(host, settings), settings, plugins)
+        measures = {
+            host.registry.sources.plugins.get(name, name): {
+                key: value for key, value in arm.parameters.items() if key.startswith(f"{name}.")
+            }
+            for name in (one.plugin for one in host.hooks.measures)
+        }
+        moves_tasks = can_move(host, settings)
+        return ArmTraits(host.hooks.has_site_model, host.strategy.aim, moves_tasks, settings, plugins, measures)
 
 
 def _versions(plan: TrialPlan) -> "dict[str, CodeVersion]":

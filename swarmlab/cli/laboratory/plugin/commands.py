@@ -183,10 +183,10 @@ def _subject_with_queue(options: argparse.Namespace, catalog: "Catalog") -> tupl
 
 def _subject(options: argparse.Namespace, catalog: "Catalog") -> tuple[str, tuple[str, ...]]:
     """Return the strategy and the plugins to use."""
-    from swarmlab.plugin.hosting.loading import file_with_power_hook, is_strategy
+    from swarmlab.plugin.hosting.loading import file_with_hook, is_strategy
 
     if is_strategy(options.subject, catalog):
-        file = file_with_power_hook(options.subject)
+        file = file_with_hook(options.subject, "swarmlab_power")
         return options.subject, (file,) if file else ()
     return options.strategy or "spread", (options.subject,)
 

@@ -8,6 +8,7 @@ from swarmlab.cli.laboratory.sim.export import add_export
 from swarmlab.cli.parser import (
     Parser,
     add_limits,
+    add_move_time,
     add_output,
     add_page,
     add_preemption_cost,
@@ -41,6 +42,7 @@ def run_arguments(parser: Parser) -> None:
         "--queue", "NAME|FILE", "with --workload: queue that starts the jobs (default: each as soon as it fits)"
     )
     add_preemption_cost(parser)
+    add_move_time(parser)
     parser.value("--seed", "N", "seed of all random choices (default 0)", count)
     parser.value("--warmup", "DURATION", "measure only after this virtual time (default 0)", span)
     parser.value(

@@ -236,7 +236,7 @@ def _show(outcome: "RunResult", output: str) -> None:
         Column("METRIC", lambda metric: metric[0]),
         Column("VALUE", lambda metric: format_figure(metric[1])),
         *([in_log] if recorded else []),
-        Column("BETTER", lambda metric: better_direction(metric[0])),
+        Column("BETTER", lambda metric: better_direction(metric[0], outcome.directions)),
     )
     show(list(metrics.items()), columns, output=output)
     print()

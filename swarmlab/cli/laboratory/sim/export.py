@@ -125,7 +125,7 @@ class MetricsExport:
     def write(self, logs: Sequence[str], result: "RunResult | None" = None) -> None:
         """Write the series, once all arms have run. `logs` are the digests of their decisions."""
         from swarmlab.cli.laboratory.grafana_folder import store_run, write_lines
-        from swarmlab.experiment.measures import ADVISORY
+        from swarmlab.experiment.measures import ADVISORY, purpose_metrics
         from swarmlab.experiment.reports.run_series import START, RunSeries, unique_run_name, with_series
         from swarmlab.metrics.arm_sample import arm_labels
 
@@ -139,7 +139,11 @@ class MetricsExport:
         run = RunSeries(name, self._labels)
         for position, (arm, own) in enumerate(zip(self.arms, samples, strict=True)):
             run.add_writer(arm.scraped, arm=arm.name, cluster=f"{name} {arm.name}")
-            shown = with_series(own, result, ["packing"]) if result else own
+            shown = (
+                with_series(own, result, ["packing", *purpose_metrics(result.metrics, result.directions)])
+                if result
+                else own
+            )
             run.add_arm(arm_labels(name, arm.name), position, shown, result)
             if result is not None:
                 metrics = sorted(item for item in result.metrics.items() if item[0] not in ADVISORY)

@@ -115,7 +115,8 @@ def _tables(runs: Mapping[str, "RunResult"], names: Sequence[str], output: str) 
 
     show_rows(facts, columns("RUN"), output=output)
     print()
-    way = Column[tuple[str, ...]]("BETTER", lambda row: better_direction(row[0]))
+    own = {name: better for run in runs.values() for name, better in run.directions.items()}
+    way = Column[tuple[str, ...]]("BETTER", lambda row: better_direction(row[0], own))
     show_rows(metrics, [*columns("METRIC"), way], output=output)
     for name, run in runs.items():
         for note in run.notes:

@@ -138,6 +138,7 @@ def _show_summary(found: "Summary") -> None:
         "services": f"{found.services:,}" if found.services else "",
         "lifetimes": lives,
         "endless": f"{found.endless:,}" if found.endless else "",
+        "with usage": f"{found.with_usage:,}" if found.with_usage else "",
         "at one time": f"at most {found.running_peak:,}" if found.tasks else "",
         "machines": f"{found.machines:,}" + (f", {found.events:,} events" if found.events else ""),
     }

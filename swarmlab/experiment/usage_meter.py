@@ -1,0 +1,243 @@
+"""Usage meter: plays the usage of a trace on the nodes that its tasks have, and measures overload exactly.
+
+The usage is a demand. A node that cannot serve all of it serves the same share to each task. A task that does not run
+is served nothing. The new task of a move loads its node, but has no demand of its own.
+"""
+
+from collections.abc import Callable, Iterator
+from itertools import chain
+from typing import NamedTuple
+
+import numpy as np
+
+from swarmlab import api
+from swarmlab.experiment.players.trace_player import TracePlayer, task_number
+from swarmlab.manager.moves import MOVE_FROM
+from swarmlab.manager.scheduler.columns.demand import occupies_node
+from swarmlab.manager.task_states import is_live
+from swarmlab.manager.virtual_cluster import VirtualCluster
+from swarmlab.plugin import Floats
+from swarmlab.plugin.hosting.usage_history import UsageHistory, slot_key
+from swarmlab.store import Committed, Snapshot
+from swarmlab.traces import Trace
+from swarmlab.traces.usage_curves import UNCHANGED
+
+#: Curves with longer steps are not the samples of a collector, and are sampled each minute.
+_LONGEST_STEP = 5 * api.MINUTE
+_METRICS = ("overloaded_time", "unserved_cpu", "unserved_memory", "unserved_waiting")
+#: Place of the node of a task that does not run.
+_NOWHERE = 0
+
+
+class _TaskLoad(NamedTuple):
+    """The load of one task of the trace on one node."""
+
+    #: Index in the trace.
+    number: int
+    place: int
+    #: As in the history; empty for the second task of a slot.
+    slot: str
+    is_demand: bool = True
+
+
+class UsageMeter:
+    """Measures a cluster that has no tasks yet, and gives its host the samples that workers would send."""
+
+    def __init__(self, trace: Trace, cluster: VirtualCluster, player: TracePlayer, warmup: api.Duration) -> None:
+        assert trace.usage is not None, "only such a trace needs a meter"
+        self._trace, self._usage, self._cluster, self._player = trace, trace.usage, cluster, player
+        self._warmup = warmup
+        #: Called after each sample.
+        self.on_sample: Callable[[], None] = lambda: None
+        self._places = {node.id: place for place, node in enumerate(cluster.view.nodes(), _NOWHERE + 1)}
+        self._capacity = np.zeros((2, len(self._places) + 1))
+        for node in cluster.view.nodes():
+            self._set_capacity(node)
+        self._reserved = np.array([(one.resources.nano_cpus, one.resources.memory_bytes) for one in trace.kinds]).T
+        #: Present value of each curve. The last column is that of `NO_CURVE`.
+        self._values = np.full((2, max(trace.curve.max(), self._usage.curve.max(initial=0)) + 2), UNCHANGED, np.int64)
+        #: The first row of the curves that is not applied yet, and the time until which all is measured.
+        self._next_row = self._elapsed = 0
+        #: A column for each `_TaskLoad`: its number, its place, and whether it is a demand. Free columns have zeros.
+        self._loads = np.zeros((3, 0), np.int64)
+        #: For each column, since the last sample: the integrals of CPU and memory, and the time for which it ran.
+        self._sums = np.zeros((3, 0))
+        self._free: list[int] = []
+        #: {service, or task without one: {its load: the column}}
+        self._columns: dict[str, dict[_TaskLoad, int]] = {}
+        #: Tasks that were on a machine when it lost its power. The store has them as running for some time.
+        self._lost: set[api.TaskId] = set()
+        #: Integrals after the warm-up: numerator and denominator of each metric, and the served CPU of each node.
+        self._totals = np.zeros((2, len(_METRICS)))
+        self._cpu_seconds = np.zeros(len(self._places) + 1)
+        step = self._usage.step
+        interval = max(step, api.USAGE_PERIOD) if 0 < step <= _LONGEST_STEP else api.MINUTE
+        self._history = cluster.host.usage_history = UsageHistory("workload", api.Duration(interval))
+        cluster.is_metered, cluster.on_power_loss = True, self._on_power_loss
+        cluster.subscribe(self._on_commit)
+        self._sample()
+
+    def read_metrics(self) -> dict[str, float]:
+        """Return the metrics from the end of the warm-up until now."""
+        self._advance()
+        return _to_metrics(self._totals)
+
+    def read_series(self) -> dict[str, float]:
+        """Return the metrics of this instant."""
+        self._advance()
+        return _to_metrics(self._compute_rates(self._compute_amounts())[0])
+
+    def pop_cpu_seconds(self, node: api.NodeId) -> float:
+        """Return the CPU time that a node has served after the warm-up and since the last call."""
+        self._advance()
+        place = self._places[node]
+        found, self._cpu_seconds[place] = float(self._cpu_seconds[place]), 0.0
+        return found
+
+    # --- time
+
+    def _advance(self) -> None:
+        """Measure until now. The tasks have kept their nodes since the last call."""
+        usage, now = self._usage, self._cluster.elapsed
+        while self._next_row < len(usage.at) and (at := usage.at.item(self._next_row)) <= now:
+            self._integrate(at)
+            rows = slice(self._next_row, int(usage.at.searchsorted(at, "right")))
+            for values, amounts in zip(self._values, usage.amounts[:, rows], strict=True):
+                is_given = amounts != UNCHANGED
+                values[usage.curve[rows][is_given]] = amounts[is_given]
+            self._next_row = rows.stop
+        self._integrate(now)
+
+    def _integrate(self, until: int) -> None:
+        if until == self._elapsed:
+            return
+        amounts, seconds = self._compute_amounts(), (until - self._elapsed) / api.SECOND
+        self._sums[:2] += amounts * seconds
+        self._sums[2] += seconds
+        if until > self._warmup:
+            rates, served = self._compute_rates(amounts)
+            seconds = min(seconds, (until - self._warmup) / api.SECOND)
+            self._totals += rates * seconds
+            self._cpu_seconds += served / 1e9 * seconds
+        self._elapsed = until
+
+    def _compute_amounts(self) -> Floats:
+        """Return the present nano-CPUs and bytes of each column."""
+        numbers = self._loads[0]
+        values = self._values.take(self._trace.curve[numbers], axis=1)
+        reserved = self._reserved.take(self._trace.kind[numbers], axis=1)
+        return np.asarray(np.where(values == UNCHANGED, reserved, values), np.float64)
+
+    def _compute_rates(self, amounts: Floats) -> tuple[Floats, Floats]:
+        """Return the present numerators and denominators of the metrics, and the served nano-CPUs of each node."""
+        (_, places, is_demand), nodes = self._loads, len(self._places)
+        load = np.array([np.bincount(places, row, nodes + 1) for row in amounts])
+        demand = np.array([np.bincount(places, row, nodes + 1) for row in amounts * is_demand])
+        excess = np.maximum(load - self._capacity, 0)
+        unserved, whole = (demand * (excess / np.maximum(load, 1))).sum(axis=1), demand.sum(axis=1)
+        overloaded = np.count_nonzero(excess[:, _NOWHERE + 1 :].any(axis=0))
+        main = 0 if whole[0] else 1
+        rates = [(overloaded, *unserved, demand[main, _NOWHERE]), (nodes, *whole, whole[main])]
+        return np.array(rates), load[0] - excess[0]
+
+    def _sample(self) -> None:
+        """Add the means since the last sample to the history, which so has only the past."""
+        self._advance()
+        self._cluster.run_observations()
+        has_run = ((self._sums[2] > 0) & (self._loads[1] != _NOWHERE)).tolist()
+        loads = chain.from_iterable(columns.items() for columns in self._columns.values())
+        running = {load.slot: column for load, column in loads if load.slot and has_run[column]}
+        sums = self._sums[:, list(running.values())]
+        self._history.add(self._cluster.events.now, list(running), np.round(sums[:2] / sums[2]))
+        self._sums[:] = 0
+        self.on_sample()
+        self._cluster.events.schedule_after(self._history.interval, self._sample)
+
+    # --- placement
+
+    def _on_commit(self, event: Committed) -> None:
+        self._advance()
+        owners: dict[str, None] = {}
+        for change in event.changes:
+            new = change.object
+            if type(new) is api.Task:
+                owners[new.service_id or new.id] = None
+            elif type(new) is api.Service:
+                owners[new.id] = None
+            elif type(new) is api.Node:
+                self._set_capacity(new)
+        for owner in owners:
+            self._update_loads(owner, event.view)
+
+    def _on_power_loss(self, node: api.NodeId) -> None:
+        self._advance()
+        view = self._cluster.view
+        tasks = [task for task in view.tasks_on(node) if task.status.state is api.TaskState.RUNNING]
+        self._lost.update(task.id for task in tasks)
+        for owner in dict.fromkeys(task.service_id or task.id for task in tasks):
+            self._update_loads(owner, view)
+
+    def _set_capacity(self, node: api.Node) -> None:
+        if node.description is not None and (resources := node.description.resources) is not None:
+            self._capacity[:, self._places[node.id]] = resources.nano_cpus, resources.memory_bytes
+
+    def _update_loads(self, owner: str, view: Snapshot) -> None:
+        loads = list(self._find_loads(owner, view))
+        before = self._columns.pop(owner, {})
+        if loads:
+            self._columns[owner] = {one: before.pop(one) if one in before else self._add_load(one) for one in loads}
+        for column in before.values():
+            self._loads[:, column] = 0
+            self._free.append(column)
+
+    def _add_load(self, load: _TaskLoad) -> int:
+        if not self._free:
+            size = self._loads.shape[1]
+            more = ((0, 0), (0, size // 4 + 16))
+            self._loads, self._sums = np.pad(self._loads, more), np.pad(self._sums, more)
+            self._free += range(size, self._loads.shape[1])
+        column = self._free.pop()
+        self._loads[:, column], self._sums[:, column] = (load.number, load.place, load.is_demand), 0
+        return column
+
+    def _find_loads(self, owner: str, view: Snapshot) -> Iterator[_TaskLoad]:
+        """Yield the present loads of a service, or of a task without one.
+
+        The trace decides which curves a service has, so that the demand does not depend on the replica that stops.
+        """
+        if (single := view.task(api.TaskId(owner))) is not None:
+            yield _TaskLoad(task_number(single.id), self._find_place(single), owner)
+            return
+        numbers = self._player.present_replicas.get(api.ServiceId(owner), {})
+        slots: dict[str, list[api.Task]] = {}
+        for task in sorted(view.tasks_of(api.ServiceId(owner)), key=lambda task: task.slot):
+            if task.desired_state < api.TaskState.REMOVE and task.status.state <= api.TaskState.RUNNING:
+                slots.setdefault(slot_key(task), []).append(task)
+        kept = {
+            one.number: one.slot for one in self._columns.get(owner, ()) if one.slot in slots and one.number in numbers
+        }
+        taken = set(kept.values())
+        # A lost task stays in the store after its slot was given up.
+        free = (slot for slot, tasks in slots.items() if slot not in taken and any(map(is_live, tasks)))
+        for number in numbers:
+            slot = kept.get(number) or next(free, "")
+            tasks = slots.get(slot, [])
+            place = max(map(self._find_place, tasks), default=_NOWHERE)
+            yield _TaskLoad(number, place, slot)
+            arriving = (one for one in tasks if MOVE_FROM in one.annotations.labels and _is_starting(one))
+            for target in dict.fromkeys(self._places[one.node_id] for one in arriving):
+                yield _TaskLoad(number, target, "", is_demand=False)
+
+    def _find_place(self, task: api.Task) -> int:
+        is_running = task.status.state is api.TaskState.RUNNING and task.id not in self._lost
+        return self._places[task.node_id] if is_running else _NOWHERE
+
+
+def _is_starting(task: api.Task) -> bool:
+    return occupies_node(task) and is_live(task) and task.status.state < api.TaskState.RUNNING
+
+
+def _to_metrics(fractions: Floats) -> dict[str, float]:
+    return {
+        name: part / whole if whole else 0.0 for name, part, whole in zip(_METRICS, *fractions.tolist(), strict=True)
+    }

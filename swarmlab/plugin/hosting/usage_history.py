@@ -1,0 +1,78 @@
+"""Usage history: the recent samples of all tasks, from the workers or from a simulated workload.
+
+Samples belong to slots, not to tasks or nodes. So usage follows a task that moves, and a shadow or a forecast, which
+has its own tasks in the same slots, reads the same history.
+"""
+
+from collections.abc import Sequence
+from typing import Any, NamedTuple
+
+import numpy as np
+from numpy.typing import NDArray
+
+from swarmlab import api
+from swarmlab.plugin.decisions import Floats
+from swarmlab.plugin.nodes import INTERVALS, UsageSource
+
+#: Age at which samples are dropped.
+RETENTION = api.HOUR
+
+
+def slot_key(task: api.Task) -> str:
+    """Return the name under which the history has the task, and those that replace it."""
+    return f"{task.service_id}.{task.slot or task.node_id}" if task.service_id else task.id
+
+
+class SlotSamples(NamedTuple):
+    """The mean usage of the measured slots in the interval that ends at `at`."""
+
+    at: api.Instant
+    #: Ascending.
+    slots: NDArray[np.bytes_]
+    #: Nano-CPUs and bytes; shape (2, slots).
+    amounts: Floats
+
+
+class UsageHistory:
+    """Samples at intervals of about `interval`. One thread adds them, and any may read."""
+
+    def __init__(self, source: UsageSource = "workers", interval: api.Duration = api.USAGE_PERIOD) -> None:
+        self.source, self.interval = source, interval
+        #: The oldest first.
+        self.samples: tuple[SlotSamples, ...] = ()
+
+    def add(self, at: api.Instant, slots: Sequence[str], amounts: NDArray[Any] | Sequence[Sequence[int]]) -> None:
+        """Add the nano-CPUs and the bytes of these slots. They replace any samples from `at` on."""
+        keys = _to_keys(slots)
+        order = np.argsort(keys, kind="stable")
+        keys = keys[order]
+        if self.samples and np.array_equal(keys, self.samples[-1].slots):
+            keys = self.samples[-1].slots
+        kept = (one for one in self.samples if at - RETENTION < one.at < at)
+        self.samples = (*kept, SlotSamples(at, keys, np.asarray(amounts, np.float64)[:, order]))
+
+    def read(self, tasks: Sequence[api.Task], now: api.Instant, window: int = 0) -> Floats:
+        """Return the samples of the last `window`, at least the newest ones, in the shape (times, 2, tasks).
+
+        A missing sample is NaN, and so are all of a task without a recent one. If all are stale, there are no times.
+        """
+        past = [one for one in self.samples if one.at <= now]
+        if not past or now - past[-1].at > INTERVALS * self.interval:
+            return np.zeros((0, 2, len(tasks)))
+        past = [one for one in past if one.at > now - window] or past[-1:]
+        wanted, found = _to_keys([slot_key(task) for task in tasks]), np.full((len(past), 2, len(tasks)), np.nan)
+        slots = None
+        for row, one in zip(found, past, strict=True):
+            if len(one.slots):
+                if one.slots is not slots:
+                    slots = one.slots
+                    places = np.minimum(np.searchsorted(slots, wanted), len(slots) - 1)
+                    is_there = slots[places] == wanted
+                row[:] = np.where(is_there, one.amounts[:, places], np.nan)
+        # The new task of a move has no sample for an interval or two.
+        found[:, :, np.isnan(found[-INTERVALS:, 0]).all(axis=0)] = np.nan
+        return found
+
+
+def _to_keys(slots: Sequence[str]) -> NDArray[np.bytes_]:
+    return np.array([slot.encode() for slot in slots], np.bytes_)

@@ -1,0 +1,95 @@
+"""Workers measure their tasks, and the leader joins their reports. What is missing or stale is unknown."""
+
+import asyncio
+import json
+import subprocess
+import sys
+from contextlib import asynccontextmanager
+from types import SimpleNamespace
+
+import pytest
+
+from swarmlab import api
+from swarmlab.agent.exec import TaskRecord
+from swarmlab.daemon.usage_sampler import UsageSampler
+from swarmlab.executors.usage_counters import UsageCounters, read_container_counters, read_process_counters
+from swarmlab.manager.meter.latest_usage import LatestUsage
+from swarmlab.manager.meter.usage_collector import UsageCollector
+from swarmlab.plugin.hosting.usage_history import UsageHistory
+from swarmlab.testing.builders import a_node, a_service, a_task, a_view
+
+RUNNING = api.TaskState.RUNNING
+
+
+async def test_a_sample_is_the_difference_of_two_readings():
+    readings = iter([(0, 1), (10, 6), (20, 2), None, (40, 9)])
+
+    async def read(_):
+        if (reading := next(readings)) is None:
+            raise TimeoutError
+        return {"t": UsageCounters(*map(api.seconds, reading), 7)}
+
+    record = TaskRecord(api.Task(id="t"), api.TaskStatus(state=RUNNING, container=api.ContainerStatus()))
+    sampler, reports = UsageSampler(read, lambda: [record]), []
+    for _ in range(5):
+        await sampler.measure()
+        reports.append(sampler.pop_report().samples)
+    assert reports == [(), (api.TaskSample("t", 500_000_000, 7),), (), (), ()]
+    assert sampler.pop_report() is None
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+def test_a_process_counts_with_its_children():
+    child = "import time\nwhile time.process_time() < 0.3: pass"
+    parent = f"import subprocess, sys; subprocess.run([sys.executable, '-c', {child!r}]); print(); sys.stdin.read()"
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen([sys.executable, "-uc", parent], start_new_session=True, **pipes) as process:
+        process.stdout.readline()
+        tasks = {"t": api.ContainerStatus(pid=process.pid), "ended": api.ContainerStatus()}
+        [counters] = asyncio.run(read_process_counters(tasks)).values()
+    assert counters.cpu_nanoseconds > 0.25e9
+    assert counters.memory_bytes > 1 << 20
+
+
+async def test_only_containers_with_statistics_have_counters():
+    """The Engine answers only when all requests wait, as Docker 20.10 does once a second."""
+    waiting = asyncio.Barrier(50)
+
+    @asynccontextmanager
+    async def answer(_method, path, _query):
+        await waiting.wait()
+        if "gone" in path:
+            raise api.ExecutorError("no such container")
+        memory = {} if "stopped" in path else {"usage": 9, "stats": {"inactive_file": 2}}
+        text = json.dumps({"cpu_stats": {"cpu_usage": {"total_usage": 5}}, "memory_stats": memory})
+        yield SimpleNamespace(read=lambda: asyncio.sleep(0, text))
+
+    tasks = {
+        name: api.ContainerStatus(container_id=name) for name in ("stopped", "runs", *(f"gone{n}" for n in range(48)))
+    }
+    found = await read_container_counters(SimpleNamespace(open=answer, url="unix://"), tasks)
+    assert {name: counters[1:] for name, counters in found.items()} == {"runs": (5, 7)}
+
+
+def test_the_leader_takes_only_valid_and_recent_samples():
+    web, history = a_service("web", 3), UsageHistory()
+    tasks = [a_task(f"t{slot}", web, node=node, slot=slot, state=RUNNING) for slot, node in enumerate("aab", 1)]
+    view, collector = a_view(a_node("a"), a_node("b"), web, *tasks), UsageCollector(history)
+    valid = api.TaskSample("t1", 10**9, 1 << 30)
+    others = api.TaskSample("t2", -1, 0), api.TaskSample("t3", 1, 1), api.TaskSample("gone", 1, 1)
+    collector.on_heartbeat("a", api.UsageReport((valid, *others)), view, api.seconds(100))
+    usage = LatestUsage(history, view, api.seconds(101))
+    assert (usage.to_samples(), usage.node_shares) == ((valid,), {"a": (0.25, 0.25)})
+    assert usage.to_gauges()["swarmlab_service_used_cpus"] == {("web",): 1}
+    assert LatestUsage(history, view, api.seconds(131)).to_gauges() == {}
+    collector.on_heartbeat("b", api.UsageReport(), view, api.seconds(125))
+    assert LatestUsage(history, view, api.seconds(125)).to_samples() == ()
+
+
+def test_a_slot_keeps_its_samples_over_a_short_gap():
+    history, known = UsageHistory(), []
+    history.add(0, ["t"], [[1], [1]])
+    for now in map(api.seconds, (10, 20, 30)):
+        history.add(now, [], [[], []])
+        known.append(history.read([api.Task(id="t")], now, api.MINUTE)[0, 0, 0] == 1)
+    assert known == [True, True, False]

@@ -1,0 +1,182 @@
+"""Runs play the usage of their workload, measure overload, and report the measures of plugins."""
+
+import json
+import shlex
+from pathlib import Path
+
+import numpy as np
+import pytest
+from command_line import run_command
+
+from swarmlab import api
+from swarmlab.laboratory import run_workload
+
+HEAD = "from swarmlab.plugin import *\n@hookimpl\n"
+TWO = "2x2cpu/4GiB"
+#: `spread` puts a and c on one node, and b and d on the other.
+FOUR = "".join(f"{at}ns,,1,{name},0,swarmlab.rebalance.allow=one-replica\n" for at, name in enumerate("abcd"))
+HOT = "0,a,,1.5,\n0,c,,1.5,\n"
+
+
+@pytest.fixture(autouse=True)
+def _folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def write(usage, tasks=FOUR):
+    Path("trace").mkdir(exist_ok=True)
+    Path("trace/tasks.csv").write_text(f"arrival,lifetime,count,service,cpus,labels\n{tasks}")
+    Path("trace/usage.csv").write_text(f"at,service,task,cpus,memory\n{usage}")
+    return "trace"
+
+
+def plugin(text, name="mine"):
+    Path(f"{name}.py").write_text(HEAD + text)
+    return f"./{name}.py"
+
+
+def run(workload, strategy="spread", cluster=TWO, **others):
+    return run_workload(workload, cluster, strategy, **{"horizon": "1h", **others}).metrics
+
+
+def compare(flags):
+    line = f"ab --workload trace --cluster {TWO} --horizon 1h --seeds 3 --jobs 1 --json out.json {flags}"
+    done = run_command(shlex.split(line))
+    assert Path("out.json").exists(), done
+    return json.loads(Path("out.json").read_text())["comparisons"][0]
+
+
+def test_overload_equals_an_independent_count():
+    cpus = np.random.default_rng(1).integers(0, 9, (4, 12)) / 4
+    trace = write("".join(f"{300 * at},{'abcd'[task]},,{value},\n" for (task, at), value in np.ndenumerate(cpus)))
+    for warmup in (0, 5):
+        load, metrics = (cpus[:2] + cpus[2:])[:, warmup:], run(trace, horizon="0", warmup=f"{5 * warmup}m")
+        assert metrics["overloaded_time"] == pytest.approx((load > 2).mean())
+        assert metrics["unserved_cpu"] == pytest.approx((load - 2).clip(0).sum() / load.sum())
+
+
+def test_a_machine_without_power_serves_nothing_at_once():
+    write("0,a,,1,\n", "0,,1,a,0,\n")
+    Path("trace/machines.csv").write_text("name,cpus,memory\nm,2,4GiB\n")
+    Path("trace/events.csv").write_text("at,machine,event\n45m,m,stop\n")
+    assert run("trace", cluster="")["unserved_cpu"] == pytest.approx(0.25)
+
+
+@pytest.mark.parametrize("steps", ["", "| services", "| jobs"])
+def test_tasks_use_nothing_after_their_end(steps):
+    metrics = run(f"poisson:tasks=1,cpu=1,lifetime=10m {steps} | usage:cpu=4,daily=0,bursts=0")
+    assert metrics["unserved_cpu"] == pytest.approx(0.5)
+    assert metrics["overloaded_time"] == pytest.approx(0.5 if "jobs" in steps else 1 / 12, rel=0.02)
+
+
+def test_the_demand_does_not_depend_on_the_replica_that_stops():
+    metrics = run(write("0,a,1,1,\n0,a,2,4,\n", "0,30m,1,a,0,\n0,,1,a,0,\n"))
+    assert metrics["unserved_cpu"] == pytest.approx(2 / 4.5)
+
+
+def test_strategies_see_only_the_past():
+    seen = plugin("def swarmlab_measure(view): return {'seen': view.usage(None, 1.0).nano_cpus.max() / 1e9}")
+    result = run_workload(write("0,a,,1,\n5m,a,,1,\n10m,a,,2,\n", "0,,1,a,0,\n"), TWO, plugins=[seen], horizon="20m")
+    by_interval = {(at // 300, value) for at, value in zip(result.at, result.series["seen"], strict=True) if at > 300}
+    assert by_interval == {(1, 1), (2, 1), (3, 2)}
+
+
+def test_usage_aware_avoids_the_busy_node():
+    trace = write("0,a,,1.9,\n0,b,,0.1,\n0,c,,0.5,\n", "0,,1,a,0,\n1,,1,b,0,\n10m,,1,c,0,\n")
+    assert run(trace, "usage-aware")["unserved_cpu"] == 0 < run(trace)["unserved_cpu"]
+
+
+@pytest.mark.parametrize(
+    ("usage", "tasks", "moves"),
+    [
+        (HOT, FOUR, 1),
+        ("0,a,,,3GiB\n0,c,,,3GiB\n", FOUR, 1),
+        ("20m,a,,1.5,\n20m,c,,1.5,\n", FOUR, 1),
+        ("20m,a,,1.5,\n20m,c,,1.5,\n24m,a,,0,\n24m,c,,0,\n", FOUR, 0),
+        ("0,a,,1.9,\n", FOUR, 0),
+        ("0,a,,0.9,\n0,b,,0.88,\n0,c,,0.9,\n", FOUR, 0),
+        ("0,a,1,1.5,\n0,a,3,1.5,\n", "".join(f"{at},,1,a,0,\n" for at in range(4)), 2),
+    ],
+    ids=["cpu", "memory", "later", "spike", "one busy task", "no gain", "replicas"],
+)
+def test_rebalance_relieves_hot_nodes_and_then_rests(usage, tasks, moves):
+    result = run_workload(write(usage, tasks), TWO, "rebalance", horizon="3h")
+    assert (result.metrics["moves"], result.series["overloaded_time"][-1]) == (moves, 0)
+
+
+def test_rebalance_can_ignore_usage():
+    assert run(write(HOT), "rebalance", parameters={"usage": "off"})["moves"] == 0
+    with pytest.raises(api.PluginError, match="usage is 'maybe'"):
+        run("trace", "rebalance", parameters={"usage": "maybe"})
+
+
+@pytest.mark.parametrize("order", ["start-first", "stop-first"])
+def test_a_move_loads_both_nodes_and_energy_follows(order):
+    trace = write(HOT, FOUR.replace("\n", f"|swarmlab.rebalance.order={order}\n"))
+    fast, slow = (run(trace, "rebalance", move_time=time, plugins=["power"]) for time in ("0", "6m"))
+    assert slow["overloaded_time"] - fast["overloaded_time"] == pytest.approx(0.05)
+    # For six minutes, the nodes serve 2 + 1.5 CPUs instead of 3, at 10 W each.
+    assert slow["energy_kwh"] - fast["energy_kwh"] == pytest.approx(0.0005)
+    assert slow["unserved_waiting"] == 0
+
+
+def test_a_move_must_end_before_its_timeout():
+    with pytest.raises(api.InvalidSpec, match="wanted: 0 to 9m"):
+        run(write(HOT), move_time="10m")
+
+
+def test_less_overload_is_better_but_not_by_placing_fewer_tasks():
+    write(HOT)
+    assert compare("--candidate rebalance --move-time 30s")["reason"] == "better: overloaded_time, unserved_cpu"
+    lazy = plugin("def swarmlab_filter(group, nodes): return Refusals(nodes.tasks > 0, 'no')")
+    found = compare(f"--candidate-plugin {lazy} --metric overloaded_time")
+    assert (found["verdict"], "unserved_waiting" in found["undone"]) == ("worse", True)
+
+
+@pytest.mark.parametrize("flags", ["--plugin ./mine.py", "--candidate-plugin ./mine.py --metric peak_tasks_of_mine"])
+def test_a_measure_judges_both_arms(flags):
+    write("0,a,,0,\n")
+    plugin("def swarmlab_measure(nodes): return {'peak_tasks_of_mine': (nodes.tasks.max(), 'higher')}")
+    found = compare(f"--candidate first-fit {flags}")
+    assert found["verdict"] == "better"
+    assert "peak_tasks_of_mine is 4 instead of 2" in found["summary"]
+
+
+@pytest.mark.parametrize(
+    ("result", "words"),
+    [
+        ("{'x': float('nan')}", "a finite number"),
+        ("{f'x{view.now}': 1}", "has given 33 names"),
+        ("{'x': (1, 'up')}", '"lower" or "higher"'),
+        ("{'x': (1, 'lower' if view.now % 2 else 'higher')}", "as before"),
+        ("{'moves': 1}", "gave moves, which exists"),
+        ("3", "dict"),
+    ],
+)
+def test_a_bad_measure_ends_the_run(result, words):
+    with pytest.raises(api.PluginError, match=words):
+        run(write(HOT), plugins=[plugin(f"def swarmlab_measure(view): return {result}")])
+
+
+def test_scenarios_have_metrics_of_plugins():
+    Path("s.yml").write_text("description: x\nnodes: [{name: w, count: 2}]\nservices: {a: {replicas: 3}}\nuntil: 1m\n")
+    plugins = [
+        plugin("def swarmlab_metrics(view, jobs): return {'last': len(view.all_tasks()) + len(jobs)}"),
+        plugin("def swarmlab_measure(nodes): return {'mean': nodes.tasks.sum()}", "other"),
+    ]
+    metrics = run_workload("s.yml", plugins=plugins, warmup="30s").metrics
+    assert (metrics["last"], metrics["mean"]) == (3, 3)
+
+
+def test_broken_affinity_is_the_share_of_tasks_whose_weighted_term_fails():
+    trace = write("0,db,,0,\n", "0,,1,db,1,\n1,,3,app,1,swarmlab.affinity.db=service!=db weight=5\n")
+    assert run(trace, warmup="1m")["broken_affinity"] == pytest.approx(1 / 3)
+
+
+def test_long_names_of_workloads_get_different_labels():
+    workloads = [f"poisson:tasks={tasks},rate=1/s,lifetime=exponential:2m,cpu=0.5" for tasks in (3, 4)]
+    flags = [word for workload in workloads for word in ("--workload", workload)]
+    run_command(["ab", *flags, *f"--cluster {TWO} --candidate binpack --seeds 2 --jobs 1 --html out.html".split()])
+    page = Path("out.html").read_text()
+    assert all(f"tasks={tasks},rate=1/s...</text>" in page for tasks in (3, 4))
+    assert f"<td class=name>{workloads[0]}" in page
