@@ -103,7 +103,7 @@ def lines(
     `empty` is its text if they have no value.
     """
     # A quantile or a mean of nothing is NaN. Without it, Grafana shows the text in place of an empty graph.
-    numbers = [(f"({expr}) >= 0", legend) for expr, legend in queries]
+    numbers = [(f"({expr}) >= {'-Inf' if low is None else 0}", legend) for expr, legend in queries]
     panel = (
         _panel(timeseries.Panel(), title, about, unit, numbers, width, 8)
         .line_width(1)
@@ -119,10 +119,10 @@ def lines(
     return panel.stacking(StackingConfig().mode(StackingMode.NORMAL)) if stacked else panel
 
 
-def steps_by_arm(title: str, about: str, expr: str, soft_max: float = 1) -> timeseries.Panel:
+def steps_by_arm(title: str, about: str, expr: str, soft_max: float = 1, low: float | None = 0) -> timeseries.Panel:
     """Return a graph with a line for each arm. Their order gives them the same colours in all graphs."""
     return (
-        lines(title, about, "short", (expr, "{{title}}"))
+        lines(title, about, "short", (expr, "{{title}}"), low=low)
         .line_width(2)
         .fill_opacity(0)
         .axis_soft_max(soft_max)
@@ -252,7 +252,14 @@ def rows(title: str, about: str, unit: str, expr: str, columns: Mapping[str, str
 
 
 def matrix(
-    title: str, about: str, expr: str, heading: str, first: Sequence[str], absent: Literal["null", "zero"] = "null"
+    title: str,
+    about: str,
+    expr: str,
+    heading: str,
+    first: Sequence[str],
+    absent: Literal["null", "zero"] = "null",
+    *,
+    sorts_columns: bool = False,
 ) -> table.Panel:
     """Return a table with a cell for each series, by its labels `row` and `column`.
 
@@ -263,6 +270,7 @@ def matrix(
         heading: Heading of the names of the rows.
         first: Columns that come before the others, in this order.
         absent: Value of a cell without a series.
+        sorts_columns: Order the other columns by their names, not by their first cells.
     """
     names = "row\\column"
     steps = {
@@ -274,7 +282,9 @@ def matrix(
             "excludeByName": {"Position": "Position" in first},
         },
     }
-    transformations = (DataTransformerConfig(id_val=name, options=options) for name, options in steps.items())
+    transformations = [DataTransformerConfig(id_val=name, options=options) for name, options in steps.items()]
+    if sorts_columns:
+        transformations.insert(0, DataTransformerConfig(id_val="sortBy", options={"sort": [{"field": "column"}]}))
     panel = _table(title, about, f"max by (row, column) ({expr})", 24, *transformations).min_width(70)
     return panel.override_by_field_type("number", [setting("unit", "short"), setting("noValue", " ")])
 

@@ -3,12 +3,13 @@
 from grafana_foundation_sdk.builders import heatmap, stat
 from grafana_foundation_sdk.builders.dashboard import QueryVariable
 from panels import node_heatmap, ordered_variable, repeated, sentences, with_all
-from promql import any_of, final, first_of, number_sentence, sampled, sentence, with_label
+from promql import ALWAYS, any_of, final, first_of, number_sentence, sampled, sentence, with_label
 
 #: Matchers of the selected arms, and of the arm of a repeated panel.
 CHOSEN, THIS = 'title=~"$arm"', "title=${arm:doublequote}"
 #: Most empty nodes that are named.
 _NAMED = 5
+_LOADS = "swarmlab_arm_node_load_ratio"
 ENDED = "This arm has ended"
 
 
@@ -17,6 +18,20 @@ def arm_variable(scope: str) -> QueryVariable:
     earlier = f"last_over_time(swarmlab_arm_position{{{scope}}}[$__range])"
     present = first_of(final("swarmlab_arm_position", scope), earlier)
     return with_all(ordered_variable("arm", "Arm", f"sort(max by (title) ({present}))", "title"))
+
+
+def load_variable(scope: str) -> QueryVariable:
+    """Return the variable `load`: what the heat maps can show. A stored run with usage begins with that."""
+
+    def choice(name: str, matchers: str, position: int) -> str:
+        series = f'last_over_time({_LOADS}{{{matchers},load="{name.lower()}"}}[$__range])'
+        return with_label(f"group({series}) * {position}", "load", name)
+
+    first = choice("Usage", f'{scope},run!="live"', -1)
+    choices = any_of(
+        first, with_label(ALWAYS, "load", "Tasks"), choice("Reservation", scope, 1), choice("Usage", scope, 2)
+    )
+    return ordered_variable("load", "Heat maps", f"sort({choices})", "load")
 
 
 def node_tasks(matchers: str, offset: str = "") -> str:
@@ -63,18 +78,25 @@ def empty_nodes(scope: str) -> stat.Panel:
 
 def placements(scope: str) -> heatmap.Panel:
     """Return a heat map for each arm. They share a cell with the maximum, and with it one scale of colours."""
-    highest = f"max(max_over_time(swarmlab_arm_node_tasks{{{scope}}}[$__range] @ end()) >= 0)"
+    is_tasks = f"({with_label(ALWAYS, 'load', '$load')} and {with_label(ALWAYS, 'load', 'Tasks')})"
+    chosen = f'{scope},load=~"(?i)$load"'
+    highest = any_of(
+        f"max(max_over_time(swarmlab_arm_node_tasks{{{scope}}}[$__range] @ end()) >= 0) and on () {is_tasks}",
+        f"100 * max(max_over_time({_LOADS}{{{chosen}}}[$__range] @ end()) >= 0)",
+    )
+    shares = f"100 * max by (hostname) ({sampled(_LOADS, f'{chosen},{THIS}')} >= 0)"
     is_last_step = "vector(time()) >= max_over_time(vector(time())[$__interval:$__interval] @ end())"
     # The further label puts this row first, and keeps it apart from a node of the same name.
     most = with_label(with_label(f"{highest} and on () {is_last_step}", "hostname", "(max)"), "all", "arms")
     return repeated(
         node_heatmap(
-            "Tasks on each node: $arm",
+            "$load on each node: $arm",
             "A row for each node, time from left to right. An empty node has the colour of 0, and one that is away has "
             "a gap. The single cell (max) has the highest value of all arms, so all pictures have one scale. "
-            "Of a larger cluster, a sample of 200 nodes is drawn.",
+            "Of a larger cluster, a sample of 200 nodes is drawn. Reservation and usage are in per cent of the CPU or "
+            "the memory, whichever is fuller.",
             "short",
-            any_of(most, node_tasks(f"{scope},{THIS}")),
+            any_of(most, f"{node_tasks(f'{scope},{THIS}')} and on () {is_tasks}", shares),
         ),
         "arm",
     )

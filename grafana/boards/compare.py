@@ -32,7 +32,17 @@ from promql import (
     with_label,
 )
 
-from boards.arms import CHOSEN, ENDED, THIS, arm_variable, empty_nodes, final_node_tasks, node_tasks, placements
+from boards.arms import (
+    CHOSEN,
+    ENDED,
+    THIS,
+    arm_variable,
+    empty_nodes,
+    final_node_tasks,
+    load_variable,
+    node_tasks,
+    placements,
+)
 
 RUN = "run=${run:doublequote}"
 ARMS = f"{RUN},{CHOSEN}"
@@ -75,7 +85,12 @@ _MEASURES = {
 
 def create_board() -> Dashboard:
     """Return the dashboard."""
-    variables = [label_variable("run", "Run", "swarmlab_arm_position", "run"), arm_variable(RUN), _judged_variable()]
+    variables = [
+        label_variable("run", "Run", "swarmlab_arm_position", "run"),
+        arm_variable(RUN),
+        _judged_variable(),
+        load_variable(RUN),
+    ]
     return (
         board(
             "compare",
@@ -121,9 +136,15 @@ def create_board() -> Dashboard:
 
 def _judged_variable() -> QueryVariable:
     judged = stored(_MEASURE_POSITION, f'{RUN},judged="yes"')
-    not_zero = f"max_over_time(swarmlab_arm_measure{{{RUN}}}[$__range]) > 0"
+    not_zero = any_of(*(f"{end}_over_time(swarmlab_arm_measure{{{RUN}}}[$__range]) != 0" for end in ("max", "min")))
     drawn = f"min by (measure) ({judged} and on (measure) {not_zero})"
-    found = first_of(drawn, with_label(ALWAYS, "measure", "packing"))
+    # A metric of the whole run has no samples.
+    has_value = f"{stored('swarmlab_experiment_outcome', RUN)} != 0"
+    deciding = f"bottomk(1, min by (measure) ({judged} and on (measure) {has_value}))"
+    gated = "min by (measure) (" + stored(_MEASURE_POSITION, f'{RUN},gate!=""') + f" and on (measure) {has_value})"
+    others = f'last_over_time(swarmlab_arm_measure{{{RUN},measure!~"{"|".join(_MEASURES)}"}}[$__range])'
+    unjudged = f"(group by (measure) ({others}) unless on () {judged})"
+    found = first_of(any_of(drawn, deciding, gated), unjudged, with_label(ALWAYS, "measure", "packing"))
     return with_all(ordered_variable("measure", "Measure", f"sort({found})", "measure"))
 
 
@@ -309,8 +330,9 @@ def scorecard(unjudged: str) -> table.Panel:
     ).height(6)
     return (
         _with_verdicts(panel, [(text, colour) for _, _, text, colour in _CELLS])
-        .override_by_name("Measure", [setting("custom.minWidth", 480)])
-        .override_by_regexp("Baseline|Candidate|Cand[.] .*|Interval .*|Diff.*", [setting("custom.width", 108)])
+        .override_by_name("Measure", [setting("custom.minWidth", 260), _WRAPPED])
+        .override_by_regexp("Baseline|Candidate|Cand[.] .*|Diff.*", [setting("custom.width", 94)])
+        .override_by_regexp("Interval .*", [setting("custom.width", 108)])
         .override_by_name(_CHANGE[0], [setting("custom.width", 136)])
         .override_by_regexp("|".join(_CHANGE), [setting("unit", "percentunit"), setting("decimals", 1)])
     )
@@ -329,6 +351,7 @@ def _services() -> table.Panel:
         "Node",
         ["all tasks"],
         absent="zero",
+        sorts_columns=True,
     ).no_value(ENDED)
 
 
@@ -347,10 +370,18 @@ def _judged_over_time() -> timeseries.Panel:
         stored(_MEASURE_POSITION, f'{RUN},measure="$measure",percent="yes"'),
         sampled("swarmlab_arm_measure", f'{RUN},measure="$measure",measure="packing"'),
     )
-    values = _by_arm("$measure")
+    outcomes = stored("swarmlab_experiment_outcome", f'{RUN},measure="$measure"')
+    whole = f"max by (title) ({outcomes} + on (arm) group_left (title) 0 * {stored('swarmlab_arm_position', ARMS)})"
+    has_curve = stored("swarmlab_arm_measure", f'{RUN},measure="$measure"')
+    values = any_of(
+        _by_arm("$measure"), with_label(f"{whole} unless on () {has_curve}", "title", "whole run: $1", "title")
+    )
     shares = with_label(f"{values} and on () {is_share}", "title", "$1, in %", "title")
-    about = "A judged measure that is not always 0, or else packing. docs/reference/placement-metrics.md defines them."
-    panel = steps_by_arm("$measure", about, first_of(shares, values), 0.01)
+    about = (
+        "A judged measure that is not always 0, the deciding one first. A metric of the whole run is a level line. "
+        "Without a verdict: overload and the measures of plugins, or else packing."
+    )
+    panel = steps_by_arm("$measure", about, first_of(shares, values), 0.01, None).axis_soft_min(0)
     return panel.override_by_regexp(".*, in %", [setting("unit", "percentunit")])
 
 

@@ -5,14 +5,19 @@ from grafana_foundation_sdk.builders.dashboard import Dashboard, QueryVariable, 
 from panels import bars, board, label_variable, matrix, ordered_variable, repeated, setting, with_all
 from promql import any_of, sentence, stored, with_label
 
-from boards.arms import THIS, arm_variable, placements
+from boards.arms import THIS, arm_variable, load_variable, placements
 from boards.compare import ARMS, JOB_SHARES, RUN, all_verdicts, conditions, over_time, runs, scorecard, verdict
 from swarmlab.metrics.catalogue import NEVER_STARTED, WAIT_QUANTILES, WAIT_RANGES
 
 
 def create_board() -> Dashboard:
     """Return the dashboard."""
-    variables = [label_variable("run", "Run", JOB_SHARES, "run"), arm_variable(RUN), _resource_variable()]
+    variables = [
+        label_variable("run", "Run", JOB_SHARES, "run"),
+        arm_variable(RUN),
+        _resource_variable(),
+        load_variable(RUN),
+    ]
     about = "How long do jobs wait under each queue or strategy? It shows simulations of workloads with jobs."
     alone = sentence(
         stored(JOB_SHARES, ARMS), "blue", "$1 is the only arm. 'swarmlab ab' compares it with another queue.", "title"

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from http.client import HTTPException
 from pathlib import Path
+from string import Template
 from typing import Any, NamedTuple
 
 import pytest
@@ -145,7 +146,7 @@ class OpenBoard:
         for panel in panels(self.board):
             over = panel.get("repeat")
             for local in [{over: value} for value in self.options[over] or [""]] if over else [{}]:
-                self.panels[panel["title"].replace(f"${over}", local.get(over, ""))] = panel, local
+                self.panels[Template(panel["title"]).safe_substitute(self._values | local)] = panel, local
 
     @classmethod
     def of_link(cls, server: Prometheus, link: str) -> "OpenBoard":

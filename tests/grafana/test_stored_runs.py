@@ -366,3 +366,19 @@ def test_wrong_flags_store_nothing(words: str, error: str) -> None:
     assert result.code == 2
     assert error in result.err
     assert not list(Path().iterdir())
+
+
+@needs_prometheus
+def test_the_board_draws_usage_and_the_metrics_of_plugins(tmp_path: Path) -> None:
+    hooks = "measure(): return {'cold': (-2, 'lower')}", "metrics(): return {'whole': 7}"
+    Path("mine.py").write_text(
+        "from swarmlab.plugin import *" + "".join(f"\n@hookimpl\ndef swarmlab_{one}" for one in hooks)
+    )
+    workload = "services:count=1,replicas=2,cpu=1 | usage:cpu=3,daily=0,bursts=0,span=1h"
+    flags = "--cluster", "2x4cpu/64GiB", "--plugin", "./mine.py", "--gate=cold <= +0", "--gate=whole <= +0"
+    link = store(*AB, "--candidate", "binpack", "--workload", workload, *flags)
+    with compose_prometheus(tmp_path) as server:
+        board = open_link(server, link)
+        assert board.options["load"] == ["Usage", "Tasks", "Reservation"]
+        assert sorted(board.last("Usage on each node: binpack").values()) == [0, 150, 150]
+        assert (board.last("cold")["binpack"], board.last("whole")["whole run: binpack"]) == (-2, 7)
