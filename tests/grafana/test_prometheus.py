@@ -156,7 +156,9 @@ def check_rules_and_series(server: Prometheus) -> None:
     found = server.ask("query", query='count by (arm) ({job="swarmlab"})')["result"]
     counts = {one["metric"].get("arm", ""): int(one["value"][1]) for one in found}
     scraping = 8 * 5  # up, scrape_duration_seconds ...
-    assert counts.pop("") - scraping <= 60 + 20 * 7 + 10 * 6
+    usage = len(server.ask("query", query='{__name__=~"swarmlab_(node|service)_used_.*"}')["result"])
+    assert usage <= 2 * 7 + 2 * 6
+    assert counts.pop("") - scraping - usage <= 60 + 20 * 7 + 10 * 6
     assert len(counts) == 2
     assert max(counts.values()) <= 15 + 3 * 7 + 4 * 6
 
