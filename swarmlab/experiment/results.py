@@ -20,6 +20,7 @@ import re
 import shutil
 from collections.abc import Iterable, Mapping, Sequence
 from importlib.metadata import PackageNotFoundError, version
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +32,7 @@ from swarmlab.experiment.runs import JobClassResult, Run, RunNode, RunResult, Us
 from swarmlab.manager.move_obstacles import MoveObstacles
 from swarmlab.plugin import JobPeriod, JobResult
 from swarmlab.plugin.hosting.loading import is_file
+from swarmlab.traces.csv_cells import unescape_cell, write_csv_rows
 from swarmlab.traces.sources import path_of
 
 MANIFEST, METRICS, SERIES, HEAT, DECISIONS = "manifest.json", "metrics.csv", "series.csv", "heat.csv", "decisions.jsonl"
@@ -247,9 +249,7 @@ def _move_log(log: Path, directory: Path) -> None:
 def write_rows(path: Path, head: Sequence[str], rows: Iterable[Sequence[Any]]) -> None:
     """Write a CSV file. Raises OSError."""
     with path.open("w", newline="", encoding="utf-8", errors="backslashreplace") as file:
-        writer = csv.writer(file, lineterminator="\n")
-        writer.writerow(head)
-        writer.writerows(rows)
+        write_csv_rows(file, chain([head], rows))
 
 
 def read_rows(path: Path) -> list[list[str]]:
@@ -258,6 +258,6 @@ def read_rows(path: Path) -> list[list[str]]:
     limit = csv.field_size_limit(_LONGEST_CELL)
     try:
         with path.open(newline="", encoding="utf-8") as file:
-            return list(csv.reader(file))
+            return [list(map(unescape_cell, row)) for row in csv.reader(file)]
     finally:
         csv.field_size_limit(limit)

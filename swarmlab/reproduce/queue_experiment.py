@@ -21,6 +21,7 @@ from swarmlab.experiment.simulate import simulate, simulate_trace
 from swarmlab.plugin import ClusterView, Group, Host, NodeTable, Scores, Strategy
 from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.traces import ENDLESS
+from swarmlab.traces.csv_cells import unescape_cell
 from swarmlab.traces.machines import parse_machines
 from swarmlab.traces.sources import open_trace
 from swarmlab.traces.text_files import read_text
@@ -130,7 +131,7 @@ def read_expected(path: Path, columns: Sequence[str]) -> dict[str, list[float]] 
     if not set(columns) <= set(reader.fieldnames or ()):
         return None
     try:
-        return {row["job"]: [float(row[column]) for column in columns] for row in reader}
+        return {unescape_cell(row["job"] or ""): [float(row[column]) for column in columns] for row in reader}
     except (TypeError, ValueError) as error:
         raise api.InvalidSpec(f"{path}:{reader.line_num}: wanted: numbers in {', '.join(columns)}") from error
 

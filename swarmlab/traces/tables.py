@@ -19,6 +19,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.traces.cells import EMPTY, CellError, parse_seconds
 from swarmlab.traces.column_names import NO_SETTINGS, TableSettings, squeeze
+from swarmlab.traces.csv_cells import unescape_cell
 from swarmlab.traces.text_files import open_lines, read_text
 from swarmlab.traces.trace import SkippedRows
 
@@ -341,6 +342,7 @@ def read_table(
     headers, columns, start = _header(path, rows, lines, wanted, headless, rename, numbered=numbered)
     cells: list[list[str]] = [[] for _ in columns]
     kept: list[int] = []
+    may_be_escaped = share < 1 or "'" in text
     for some, numbers in itertools.chain([(rows[start:], lines[start:])], chunks):
         if any(len(row) != len(columns) for row in some):
             for row, line in zip(some, numbers, strict=True):
@@ -355,7 +357,7 @@ def read_table(
             some, numbers = [some[place] for place in fine], [numbers[place] for place in fine]
         kept += numbers
         for column, more in zip(cells, zip(*some, strict=True), strict=False):
-            column += more
+            column += map(unescape_cell, more) if may_be_escaped else more
     spaces = any(sign in text for sign in ('"' if has_words else " \t\xa0"))
     comma = delimiter not in ", " and _COMMA.search(text) is not None
     # Further columns may have the same header, or none.

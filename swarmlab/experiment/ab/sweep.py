@@ -1,6 +1,5 @@
 """Comparisons of the same arms on several workloads."""
 
-import csv
 import io
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -8,6 +7,7 @@ from typing import NamedTuple
 from swarmlab import api
 from swarmlab.experiment.ab.comparison import MetricChange
 from swarmlab.experiment.ab.trial import TrialReport
+from swarmlab.traces.csv_cells import write_csv_rows
 
 
 class SweepRow(NamedTuple):
@@ -45,8 +45,7 @@ def runs_csv(workloads: Sequence[str], reports: Sequence[TrialReport]) -> str:
     """Return a table with a row for each run, and a column for each metric."""
     names = sorted({name for report in reports for run in report.runs for name in run.metrics})
     text = io.StringIO()
-    writer = csv.writer(text, lineterminator="\n")
-    writer.writerow(("workload", "arm", "seed", *names))
+    write_csv_rows(text, [("workload", "arm", "seed", *names)])
     for workload, report in zip(workloads, reports, strict=True):
-        writer.writerows((workload, run.arm, run.seed, *map(run.metrics.get, names)) for run in report.runs)
+        write_csv_rows(text, ((workload, run.arm, run.seed, *map(run.metrics.get, names)) for run in report.runs))
     return text.getvalue()

@@ -58,7 +58,7 @@ class TrialFolder:
         directory, runs = self._directory, sorted(self._folders.items())
         keys = {folder: (self._workloads[workload], self._arms[arm], seed) for (workload, arm, seed), folder in runs}
         try:
-            write_rows(directory / RUNS, TRIAL_COLUMNS[RUNS], [(*key, folder) for folder, key in keys.items()])
+            write_rows(directory / RUNS, TRIAL_COLUMNS[RUNS], [(*key, str(folder)) for folder, key in keys.items()])
             (directory / JOBS).unlink(missing_ok=True)
             if with_jobs := [folder for folder in keys if (directory / folder / JOBS).exists()]:
                 rows = (

@@ -4,7 +4,6 @@ A folder has one or more of `tasks.csv`, `machines.csv`, `events.csv` and `usage
 lists the columns, and `column_names.py` other usual names of them. "|" separates constraints or labels.
 """
 
-import csv
 import gzip
 import io
 import re
@@ -14,6 +13,7 @@ from pathlib import Path
 from swarmlab import api
 from swarmlab.traces.cells import EMPTY, LEAST_BYTES, parse_cpu, parse_devices, parse_instant, parse_size
 from swarmlab.traces.column_names import MACHINE_NAMES, TASK_NAMES, ColumnNames, TableSettings, squeeze
+from swarmlab.traces.csv_cells import write_csv_rows
 from swarmlab.traces.detail_columns import DETAIL_COLUMNS, detail_cells
 from swarmlab.traces.elastic_jobs import SIZE_COLUMNS
 from swarmlab.traces.formats.detection import TraceReader
@@ -208,9 +208,7 @@ def _tables(trace: Trace) -> dict[str, str]:
         found = list(rows)
         if found:
             file = io.StringIO(newline="")
-            writer = csv.writer(file, lineterminator="\n")
-            writer.writerow(columns)
-            writer.writerows(found)
+            write_csv_rows(file, [columns, *found])
             texts[name] = file.getvalue()
     return texts
 

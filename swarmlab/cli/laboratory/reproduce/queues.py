@@ -1,7 +1,6 @@
 """`reproduce queues`: compares queues with published figures, and each job with the results of other simulators."""
 
 import argparse
-import csv
 from pathlib import Path
 from typing import NamedTuple
 
@@ -23,6 +22,7 @@ from swarmlab.reproduce.queue_experiment import (
     run_batch_log,
     run_gpu_log,
 )
+from swarmlab.traces.csv_cells import write_csv_rows
 from swarmlab.traces.formats.detection import locate_trace
 
 #: {file in the public data: its nodes, if it has GPU jobs}
@@ -175,6 +175,6 @@ def _run(case: RuleCase) -> tuple[RuleResult, tuple[str, ...], str]:
 def _write_jobs(result: RunResult, path: Path) -> None:
     try:
         with path.open("w", newline="", encoding="utf-8") as file:
-            csv.writer(file, lineterminator="\n").writerows([result.jobs[0]._fields, *result.jobs])
+            write_csv_rows(file, [result.jobs[0]._fields, *result.jobs])
     except OSError as error:
         raise api.StateError(f"{path}: cannot write the results: {error.strerror}") from error

@@ -1,0 +1,25 @@
+"""Writes CSV in which no text is a formula for a spreadsheet, and restores such texts.
+
+A text that begins like a formula gets an apostrophe before it. So does one that already looks like the result, so that
+reading removes exactly what writing has added.
+"""
+
+import csv
+import re
+from collections.abc import Iterable
+from typing import IO
+
+#: Negative numbers and a lone "-" are none.
+_FORMULA = re.compile(r"'*\s*(?:[=+@]|-(?!(?:[0-9]+(?:\.[0-9]*)?(?:e[+-]?[0-9]+)?|inf|)\Z))")
+
+
+def write_csv_rows(file: IO[str], rows: Iterable[Iterable[object]]) -> None:
+    """Write rows of texts and numbers."""
+    csv.writer(file, lineterminator="\n").writerows(
+        [f"'{cell}" if isinstance(cell, str) and _FORMULA.match(cell) else cell for cell in row] for row in rows
+    )
+
+
+def unescape_cell(cell: str) -> str:
+    """Return the text that `write_csv_rows` has written as this cell."""
+    return cell[1:] if cell.startswith("'") and _FORMULA.match(cell) else cell

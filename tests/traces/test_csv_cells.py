@@ -1,0 +1,45 @@
+"""Users' texts are no formulas in any table, and are read back unchanged."""
+
+import csv
+import io
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from swarmlab.cli.main import main
+from swarmlab.experiment.ab.trial_folder import load_runs
+from swarmlab.traces.csv_cells import unescape_cell, write_csv_rows
+from swarmlab.traces.sources import open_trace
+
+
+def written(cell):
+    file = io.StringIO()
+    write_csv_rows(file, [[cell, 1]])
+    return next(csv.reader(io.StringIO(file.getvalue())))[0]
+
+
+@given(st.text("'=+-@ \t\n1e.,\"a", max_size=6))
+def test_each_text_is_read_back(text):
+    assert unescape_cell(written(text)) == text
+
+
+@pytest.mark.parametrize("cell", ["ann", "a=b", "'t Hooft", "-", "", "-3", "-1.5e-07", "-inf", -2, -0.5])
+def test_ordinary_cells_stay(cell):
+    assert written(cell) == str(cell)
+
+
+def test_no_table_has_a_formula(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    names, out = ["=2*3", "+A1", "-1+B2", "@SUM(1)"], tmp_path / "out"
+    rows = [f"{name},{name},{name},{at},60,1" for at, name in enumerate(names)]
+    (tmp_path / "=log.csv").write_text("\n".join(["job,user,queue,arrival,lifetime,cpus", *rows]))
+    flags = "--workload =log.csv --cluster 2x1cpu/1GiB --candidate binpack --seeds 2 --jobs 1 --output out"
+    assert main(["ab", *flags.split(), "--csv", "out/all.csv"]) == 0
+    assert main(["trace", "import", "=log.csv", "out/trace.csv"]) == 0
+    cells = {cell for path in out.rglob("*.csv") for row in csv.reader(path.read_text().splitlines()) for cell in row}
+    assert {f"'{name}" for name in [*names, "=log.csv"]} <= cells
+    assert not [cell for cell in cells if cell.startswith(("=", "+", "-1+", "@"))]
+    run = next(load_runs(out))
+    assert (run.workload, [job.user for job in run.result.jobs]) == ("=log.csv", names)
+    assert [job.name for job in open_trace("out/trace.csv").jobs] == names
