@@ -1,6 +1,7 @@
 """Metrics of runs: their better directions, smallest relevant differences, and words."""
 
-from collections.abc import Collection, Iterable, Mapping
+import math
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from difflib import get_close_matches
 from types import MappingProxyType
 from typing import Literal, NamedTuple
@@ -31,6 +32,10 @@ _PRICES_OF_SIZES = {
     **dict.fromkeys(("wait", "waiting", "queued", "pending", "preemptions", "size"), "completion_seconds_mean"),
     **dict.fromkeys(("use", "allocation", "share", "packing", "fragmentation", "stranded"), "size_efficiency"),
 }
+#: First words of the metrics that improve if the same jobs hold their nodes for longer.
+_OF_HELD_NODES = frozenset(
+    {"allocation", "share", "packing", "fragmentation", "stranded", "imbalance", "peak", "fairness"}
+)
 
 Direction = Literal["lower", "higher", ""]
 
@@ -185,16 +190,23 @@ def is_bought_by_moves(metric: str, aim: str) -> bool:
     return metric.partition("_")[0] == ("packing" if aim == "pack" else "imbalance")
 
 
-def prices_of_sizes(
-    metrics: Iterable[str], pairs: Iterable[tuple[Mapping[str, float], Mapping[str, float]]]
+def hidden_prices(
+    metrics: Iterable[str], pairs: Sequence[tuple[Mapping[str, float], Mapping[str, float]]]
 ) -> list[str]:
-    """Return the metrics that get worse if a queue improves these ones only through the sizes of jobs.
+    """Return the metrics that get worse if an arm improves these ones only through the sizes or speeds of jobs.
 
-    There are none unless the sizes of elastic jobs differ in one of the pairs of runs.
+    There are none unless the sizes of elastic jobs, or the times of jobs on their nodes, differ in a pair of runs.
     """
-    if not any("size_efficiency" in old and old.get("size_mean") != new.get("size_mean") for old, new in pairs):
-        return []
-    return sorted({price for name in metrics if (price := _PRICES_OF_SIZES.get(name.partition("_")[0]))})
+    words = {name.partition("_")[0] for name in metrics}
+    if any("size_efficiency" in old and old.get("size_mean") != new.get("size_mean") for old, new in pairs):
+        return sorted({_PRICES_OF_SIZES[word] for word in words & _PRICES_OF_SIZES.keys()})
+    is_as_long = all(math.isclose(_seconds_on_nodes(old), _seconds_on_nodes(new), rel_tol=1e-6) for old, new in pairs)
+    return [] if is_as_long or words.isdisjoint(_OF_HELD_NODES) else ["completion_seconds_mean"]
+
+
+def _seconds_on_nodes(metrics: Mapping[str, float]) -> float:
+    queued = metrics.get("queued_seconds_mean")
+    return 0.0 if queued is None else metrics["completion_seconds_mean"] - queued
 
 
 def require_comparable(name: str, text: str) -> None:

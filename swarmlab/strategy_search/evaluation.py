@@ -15,7 +15,7 @@ from swarmlab.experiment.ab.comparison import WORSE, ComparisonRules, compare_ar
 from swarmlab.experiment.ab.summary import describe_change
 from swarmlab.experiment.backends import Backend, ProcessPoolBackend, RunJob, SerialBackend
 from swarmlab.experiment.candidate_process import fork_server, open_catalog
-from swarmlab.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, Measure, parse_measures, prices_of_sizes
+from swarmlab.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, Measure, hidden_prices, parse_measures
 from swarmlab.experiment.paired_runs import PairedRuns
 from swarmlab.experiment.runs import NO_COST, Arm, CandidateLimits, FailedRun, Run, RunResult, name_arms
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
@@ -245,10 +245,11 @@ def _check_gain(score: CandidateScore, pairs: RunPairs) -> tuple[CandidateScore,
         score = replace(score, combined=EQUAL * (1.0 - effect.difference), interval=None)
         return score, [f"It leaves more work undone, so its gains do not count: {describe_change(effect)}."]
     judged = [part.metric for part in score.parts]
-    for measure in parse_measures(name for name in prices_of_sizes(judged, metrics) if name not in judged):
+    for measure in parse_measures(name for name in hidden_prices(judged, metrics) if name not in judged):
         price = score_candidate([measure], [old for old, _ in metrics], [new for _, new in metrics]).combined
         if price < _LOWEST_PRICE:
-            why = f"The sizes of its jobs pay for its gains: {describe_change(effects[measure.name])}."
+            cause = "sizes" if "size_mean" in effects else "running times"
+            why = f"The {cause} of its jobs pay for its gains: {describe_change(effects[measure.name])}."
             return replace(score, combined=price, interval=None), [why]
     caveats = find_caveats(replace(comparison, undone=()), pairs)
     return score, [f"In spite of the score, {'; '.join(caveats)}."] if caveats else []

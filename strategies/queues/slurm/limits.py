@@ -61,6 +61,7 @@ class SlurmLimits:
         self._claims: dict[SlurmJob, JobClaims] = {}
         #: Set when a limit on run minutes holds a job back. Such a hold ends without any event.
         self.has_timed_hold = False
+        self._has_held = False
 
     def add(self, job: SlurmJob) -> None:
         """Find the limits of a job.
@@ -99,22 +100,27 @@ class SlurmLimits:
         claims = self._claims[job]
         for counter, amount, most in claims.running:
             if counter.held + amount > most and counter.held:
+                self._note_hold()
                 return True
         for counter, amount, most in claims.run_minutes:
             remaining = counter.weighted_ends - counter.held * now
             if remaining > 0 and remaining + amount * job.queued.estimate > most * MINUTE:
                 self.has_timed_hold = True
+                self._note_hold()
                 return True
         return False
 
     def restrict(self, job: SlurmJob, nodes: Ints) -> Ints:
         """Return those of these nodes that the limits on nodes leave to a job, in the same order."""
+        offered = len(nodes)
         if most_cpus := job.partition.max_cpus_per_node:
             nodes = nodes[self._on_nodes[job.partition][nodes] <= max(0, most_cpus - _cpus_per_node(job))]
         for jobs, most in self._claims[job].nodes:
             if (spare := most - np.count_nonzero(jobs)) < job.queued.tasks:
                 is_new = jobs[nodes] == 0
                 nodes = nodes[~is_new | (is_new.cumsum() <= spare)]
+        if len(nodes) < job.tres["node"] <= offered:
+            self._note_hold()
         return nodes
 
     def lacks_nodes(self, job: SlurmJob) -> bool:
@@ -158,6 +164,12 @@ class SlurmLimits:
                 yield owner, column, tres, np.inf if key in defined else most * factor
                 if owner in classes or LIMITS[column][0] != "group":
                     defined.add(key)
+
+    def _note_hold(self) -> None:
+        """Add the note from which a comparison concludes that other queues have an advantage."""
+        if not self._has_held:
+            self._has_held = True
+            self._accounting.notes.append("Limits of the site held back some jobs")
 
     def _note_excess(self, limit: str, owner: str) -> None:
         self.unmodelled.append(f"Some jobs break {limit} of {owner}. They run here, but Slurm would refuse them")

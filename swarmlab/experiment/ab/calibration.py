@@ -2,17 +2,18 @@
 
 Two arms run the same strategy and workload with different random choices. Each comparison uses a random sample of these
 pairs and assigns the two runs of a pair to the arms at random. For the detection rate, one metric of the candidate is
-made worse.
+made worse. A light workload, on which two queues seldom differ, shows how often a real loss passes as "same".
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from random import Random
+from statistics import fmean
 
 from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.component import derived_rng
-from swarmlab.experiment.ab.comparison import BETTER, WORSE
+from swarmlab.experiment.ab.comparison import BETTER, SAME, WORSE, MetricChange
 from swarmlab.experiment.ab.trial import Trial, TrialPlan
 from swarmlab.experiment.backends import Backend, JobResult, RunJob
 from swarmlab.experiment.measures import measure_of
@@ -20,6 +21,15 @@ from swarmlab.experiment.paired_runs import PairedRuns
 from swarmlab.experiment.runs import Arm, FailedRun, Run, RunResult
 
 Pair = tuple[RunResult, RunResult]
+#: At four seeds in five, `fcfs` and `easy` give the same waits here. Over all seeds, those of `fcfs` are three times as
+#: long.
+LIGHT = Run(
+    cluster="1x16cpu/256GiB",
+    workload="poisson:rate=2/h,lifetime=lognormal:3m:1.8,tasks=40,cpu=choice:1:1:2:2:4:12 | jobs:request=2",
+    strategy="spread",
+    queue="easy",
+)
+_ARMS = Arm(name="baseline", strategy=""), Arm(name="candidate", strategy="")
 
 
 class Calibration(api.Value, frozen=True, kw_only=True):
@@ -41,6 +51,20 @@ class Calibration(api.Value, frozen=True, kw_only=True):
     seeds_taken: float
 
 
+class LossCalibration(api.Value, frozen=True, kw_only=True):
+    """Results of comparisons with a candidate that is worse."""
+
+    workload: str
+    #: Number of seeds that were run. Their means count as the truth.
+    pairs: int
+    #: Shares of the comparisons with this verdict.
+    same: float
+    worse: float
+    #: Numbers of comparisons with intervals of judged metrics, and of those in which all cover the true change.
+    with_intervals: int
+    covered: int
+
+
 class _RecordedBackend(Backend[RunResult]):
     """Backend that returns recorded results: seed n is the n-th pair."""
 
@@ -60,32 +84,30 @@ class _RecordedBackend(Backend[RunResult]):
 
 
 def run_pairs(
-    setting: Run, backend: Backend[RunResult], count: int, progress: Callable[[float], None] | None = None
+    setting: Run,
+    backend: Backend[RunResult],
+    count: int,
+    progress: Callable[[float], None] | None = None,
+    queue: str = "",
 ) -> list[Pair]:
-    """Run each of `count` seeds twice, with different random choices.
+    """Run each of `count` seeds twice, with different random choices; the second time with `queue` if given.
 
     Raises:
         InvalidSpec: A run failed.
     """
-    lucks = ("0", "1")
-    runs = PairedRuns[RunResult](
-        lucks, lambda arm, seed: RunJob(arm=arm, run=replace(setting, seed=seed, luck=int(arm)))
-    )
+    arms = {"0": setting, "1": replace(setting, luck=1, queue=queue or setting.queue)}
+    runs = PairedRuns[RunResult](arms, lambda arm, seed: RunJob(arm=arm, run=replace(arms[arm], seed=seed)))
     for done, (job, result) in enumerate(runs.run(range(1, count + 1), backend), 1):
         if isinstance(result, FailedRun):
             raise api.InvalidSpec(f"seed {job.run.seed}: {result.error}")
         if progress is not None:
-            progress(done / (len(lucks) * count))
-    return list(runs.pairs(*lucks).values())
+            progress(done / (len(arms) * count))
+    return list(runs.pairs(*arms).values())
 
 
 def calibrate(pairs: Sequence[Pair], *, seeds: int, comparisons: int, change: float, trials: int) -> Calibration:
     """Run random comparisons of the pairs, and return their error rates."""
-    plan = TrialPlan(
-        arms=(Arm(name="baseline", strategy=""), Arm(name="candidate", strategy="")),
-        setting=pairs[0][0].run,
-        seeds=seeds,
-    )
+    plan = TrialPlan(arms=_ARMS, setting=pairs[0][0].run, seeds=seeds)
     rng = derived_rng(0, "calibration")
     verdicts = [Trial(plan).run(_RecordedBackend(_sample_pairs(pairs, seeds, rng))).verdict for _ in range(comparisons)]
     found: dict[str, float] = {}
@@ -113,6 +135,31 @@ def calibrate(pairs: Sequence[Pair], *, seeds: int, comparisons: int, change: fl
         trials=trials,
         found=found,
         seeds_taken=sum(taken) / len(taken) if taken else 0.0,
+    )
+
+
+def calibrate_loss(pairs: Sequence[Pair], *, seeds: int, comparisons: int) -> LossCalibration:
+    """Run comparisons of random pairs, whose second runs are worse on average."""
+    plan, rng = TrialPlan(arms=_ARMS, setting=pairs[0][0].run, seeds=seeds), derived_rng(0, "calibration")
+
+    def covers(effect: MetricChange) -> bool:
+        old, new = (fmean(run.metrics[effect.metric] for run in arm) for arm in zip(*pairs, strict=True))
+        low, high = effect.change_low, effect.change_high
+        return (low is None or old * low <= new - old) and (high is None or new - old <= old * high)
+
+    verdicts, covered = [], []
+    for _ in range(comparisons):
+        [comparison] = Trial(plan).run(_RecordedBackend(rng.choices(pairs, k=seeds))).comparisons
+        verdicts.append(comparison.verdict)
+        if effects := [effect for effect in comparison.judged if effect.low or effect.high]:
+            covered.append(all(map(covers, effects)))
+    return LossCalibration(
+        workload=plan.setting.workload,
+        pairs=len(pairs),
+        same=verdicts.count(SAME) / comparisons,
+        worse=verdicts.count(WORSE) / comparisons,
+        with_intervals=len(covered),
+        covered=sum(covered),
     )
 
 

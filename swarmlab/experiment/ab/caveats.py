@@ -10,7 +10,7 @@ from typing import TypeAlias
 
 from swarmlab.experiment.ab.comparison import SAME, WORSE, Comparison, MetricChange
 from swarmlab.experiment.ab.summary import describe_change, format_amount
-from swarmlab.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, metric_info, prices_of_sizes
+from swarmlab.experiment.measures import UNDONE_FLOOR, UNDONE_WORK, hidden_prices, metric_info
 from swarmlab.experiment.runs import JobClassResult, RunResult
 from swarmlab.manager.move_obstacles import MoveObstacles
 
@@ -47,8 +47,8 @@ def find_caveats(comparison: Comparison, pairs: RunPairs) -> tuple[str, ...]:
         losses += [effects[name] for name in names if name in effects and _is_much_worse(effects[name], pairs)][:1]
     if comparison.gates:
         gated = (one.effect.metric for one in comparison.gate_figures)
-        metrics = ((old.metrics, new.metrics) for old, new in pairs)
-        prices = [effects[name] for name in prices_of_sizes(gated, metrics) if name in effects]
+        metrics = [(old.metrics, new.metrics) for old, new in pairs]
+        prices = [effects[name] for name in hidden_prices(gated, metrics) if name in effects]
         losses += [
             price
             for price in prices

@@ -10,7 +10,14 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
-from swarmlab.experiment.ab.intervals import Interval, change_interval, difference_interval, intervals
+from swarmlab.experiment.ab.intervals import (
+    Interval,
+    change_interval,
+    count_rare,
+    difference_interval,
+    intervals,
+    unseen_range,
+)
 from swarmlab.experiment.measures import (
     ADVISORY,
     JUDGED_BESIDE_PURPOSES,
@@ -22,10 +29,10 @@ from swarmlab.experiment.measures import (
     better_direction,
     find_metric,
     has_jobs,
+    hidden_prices,
     is_bought_by_moves,
     measure_of,
     metric_order,
-    prices_of_sizes,
     purpose_metrics,
     require_comparable,
 )
@@ -124,6 +131,12 @@ class MetricChange(api.Value, frozen=True, kw_only=True):
     verdict: str = ""
     #: Whether it is the measure of a plugin.
     is_own: bool = False
+    #: Number of seeds at which the arms differ, if they are too few for an interval; otherwise 0.
+    rare_seeds: int = 0
+
+    def without_interval(self) -> "MetricChange":
+        """Return a copy with the means and the verdict alone."""
+        return replace(self, low=None, high=None, change_low=None, change_high=None)
 
 
 class GateResult(api.Value, frozen=True, kw_only=True):
@@ -139,6 +152,10 @@ class GateResult(api.Value, frozen=True, kw_only=True):
     #: Interval of the figure that the gate limits: a share, a difference or a value.
     figure_low: float | None = None
     figure_high: float | None = None
+
+    def without_interval(self) -> "GateResult":
+        """Return a copy with the mean and the verdict alone."""
+        return replace(self, low=None, high=None, figure_low=None, figure_high=None)
 
 
 class GateFigure(api.Value, frozen=True, kw_only=True):
@@ -173,8 +190,10 @@ class Comparison(api.Value, frozen=True, kw_only=True):
     gates: tuple[GateResult, ...] = ()
     #: Metrics of undone work that decide the verdict, whatever the other metrics and the gates are.
     undone: tuple[str, ...] = ()
-    #: Large losses that the verdict does not reflect, in words. They are in the first sentence of `summary`.
+    #: What the verdict does not reflect, in words. All but the `losses` are in the first sentence of `summary`.
     caveats: tuple[str, ...] = ()
+    #: Those caveats that are large losses of the candidate. Each has a sentence at the end of `summary`.
+    losses: tuple[str, ...] = ()
     #: In a question about a site: the mean waits, with "all jobs", "account NAME" or "user NAME" as their `metric`.
     waits: tuple[MetricChange, ...] = ()
 
@@ -196,11 +215,8 @@ class Comparison(api.Value, frozen=True, kw_only=True):
 
     def without_intervals(self) -> "Comparison":
         """Return a copy with the means and verdicts alone."""
-        ends = {"low": None, "high": None}
-        return replace(
-            self._with_changes(lambda effect: replace(effect, **ends, change_low=None, change_high=None)),
-            gates=tuple(replace(gate, **ends, figure_low=None, figure_high=None) for gate in self.gates),
-        )
+        gates = tuple(gate.without_interval() for gate in self.gates)
+        return replace(self._with_changes(MetricChange.without_interval), gates=gates)
 
     def without_gains(self) -> "Comparison":
         """Return a copy in which no metric is better, since gains may come from work that was left out."""
@@ -244,7 +260,7 @@ def compare_arms(
         candidates: Number of candidates with this baseline. They share the allowed error.
         identical: Whether the decision logs are equal.
         has_horizon: Whether the runs end at a set time, when any arm may have work left.
-        waits: As `pairs`, with the mean waits of groups of jobs. Their intervals hold together.
+        waits: As `pairs`, with the mean wait of all jobs, then those of groups, whose intervals hold together.
 
     Raises:
         InvalidSpec: A run lacks a metric that the verdict needs.
@@ -282,8 +298,12 @@ def compare_arms(
         effects=tuple(effects),
         gates=tuple(gates),
         undone=deciding,
-        waits=tuple(_effects(waits, groups, seen, planned, error, rules.floor)),
-    )
+        waits=tuple(
+            wait
+            for some in (groups[:1], groups[1:])
+            for wait in _effects(waits, some, seen, planned, error, rules.floor)
+        ),
+    )._with_changes(lambda effect: effect.without_interval() if effect.rare_seeds else effect)
     return comparison.without_gains() if deciding and verdict == WORSE else comparison
 
 
@@ -324,7 +344,7 @@ def _classify_metrics(
     shared = [name for name in pairs[0][0] if all(name in metrics for pair in pairs for metrics in pair)]
     shared.sort(key=metric_order)
     requested = {find_metric(measure.name, pairs[0][0]): measure for measure in rules.measures}
-    requested = {name: price for name in prices_of_sizes(requested, pairs) if (price := measure_of(name))} | requested
+    requested = {name: price for name in hidden_prices(requested, pairs) if (price := measure_of(name))} | requested
     moves_differ = any(one.get("moves") != other.get("moves") for one, other in pairs)
     counted, others, others_without_direction = list[Measure](), list[Measure](), list[str]()
     purposes = purpose_metrics(shared, rules.directions)
@@ -394,6 +414,10 @@ def _effect(
     change_low, change_high = change_interval(base, other, interval)
     low, high = difference_interval(other - base, interval)
     interval, scale = replace(interval, low=low, high=high), abs(baseline)
+    if rare_seeds := count_rare(other - base):
+        # The test of signs is exact with any number of them, so an interval that excludes 0 still does.
+        below, above = unseen_range(other - base)
+        interval = replace(interval, low=low if low > 0.0 else low + below, high=high if high < 0.0 else high + above)
     least = max(floor * scale, measure.floor)
     return MetricChange(
         metric=measure.name,
@@ -409,6 +433,7 @@ def _effect(
         change_high=_finite(change_high),
         floor=least,
         verdict=_verdict(interval, measure.better, least),
+        rare_seeds=rare_seeds,
     )
 
 
@@ -464,7 +489,11 @@ def _gate_result(gate: Gate, base: NDArray[np.float64], other: NDArray[np.float6
         # Only the allowance for skew reaches the limit.
         ends = [(end - gate.limit) * (scale or 1.0) * (1 if gate.above else -1) for end in (low, high)]
         excess = replace(excess, low=min(ends), high=max(ends))
-    return GateResult(
+    is_rare = gate.of != "value" and count_rare(other - base)
+    if is_rare:
+        losses = other - base if gate.above else base - other
+        excess = replace(excess, high=excess.high + unseen_range(losses)[1])
+    result = GateResult(
         gate=gate.text,
         verdict="kept" if excess.high <= 0.0 else "failed" if excess.low > 0.0 else INCONCLUSIVE,
         excess=excess.mean,
@@ -473,6 +502,7 @@ def _gate_result(gate: Gate, base: NDArray[np.float64], other: NDArray[np.float6
         figure_low=_finite(low),
         figure_high=_finite(high),
     )
+    return result.without_interval() if is_rare else result
 
 
 def _gate_figure(result: GateResult, effects: Mapping[str, MetricChange]) -> GateFigure:
@@ -508,6 +538,8 @@ def _overall_verdict(effects: Sequence[MetricChange]) -> tuple[str, str]:
     if by[BETTER]:
         return BETTER, parts[0]
     maybe = [effect.metric for effect in effects if effect.verdict == INCONCLUSIVE]
+    if any(effect.rare_seeds for effect in effects if effect.metric in maybe):  # A few gains rule out no loss.
+        return INCONCLUSIVE, f"inconclusive: {', '.join(maybe)}"
     return SAME, f"not worse; may be better: {', '.join(maybe)}" if maybe else "no relevant difference"
 
 

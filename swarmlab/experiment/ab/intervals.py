@@ -21,10 +21,14 @@ FLIPS = 5_000
 FIRST_LOOK = 8
 #: Fixed seed of the flips, so that results are reproducible.
 _SEED = 20_260_101
-#: The skewness of few seeds is about half the true one, since they seldom include the tail.
-_SKEWNESS_FACTOR = 2.0
+#: The skewness of few seeds can be a third of the true one, since they seldom include the tail.
+_SKEWNESS_FACTOR = 3.0
 #: An interval that reaches further than this factor from a ratio has no useful bound.
 _LARGEST_FACTOR = 100.0
+#: An effect that many seeds lack has a long tail. Its interval holds from about so many seeds that show it.
+_ENOUGH_DIFFERING = 50
+#: Rule of three: with 95 % confidence, what no seed of a sample shows occurs at fewer than three in such a sample.
+_UNSEEN_SEEDS = 3
 
 
 class Interval(api.Value, frozen=True):
@@ -47,7 +51,19 @@ def interim_looks(seeds: int, *, early: bool = True) -> tuple[int, ...]:
 
 def needs_normality(planned: int, error: float) -> bool:
     """Return whether there are too few seeds for the sign test at this error."""
-    return 2.0 ** (planned - 1) * error < 1.0
+    return error < 0.5 ** (planned - 1)
+
+
+def count_rare(differences: NDArray[np.float64]) -> int:
+    """Return the number of seeds that differ, if they are too few for a confidence interval; otherwise 0."""
+    count = int(np.count_nonzero(differences))
+    return count if count < min(_ENOUGH_DIFFERING, 0.8 * len(differences)) else 0
+
+
+def unseen_range(differences: NDArray[np.float64]) -> tuple[float, float]:
+    """Return how far down and up the mean of a rare effect moves with a few more seeds like its extreme ones."""
+    share = _UNSEEN_SEEDS / len(differences)
+    return share * float(differences.min()), share * float(differences.max())
 
 
 def intervals(differences: NDArray[np.float64], seen: Sequence[int], planned: int, error: float) -> list[Interval]:
@@ -60,14 +76,15 @@ def intervals(differences: NDArray[np.float64], seen: Sequence[int], planned: in
         error: Probability that any interval at any analysis misses the true value.
     """
     count, skew_quantile = seen[-1], 0.0
+    error_of_each = error / max(int(differences.any(axis=0).sum()), 1)
     if needs_normality(planned, error):
-        quantile = _student(error / max(int(differences.any(axis=0).sum()), 1), count - 1) if count > 1 else math.inf
+        quantile = _student(error_of_each, count - 1) if count > 1 else math.inf
         # Convert the quantile to the statistic that `_critical` returns.
         critical = math.sqrt(count / (1 + (count - 1) / quantile**2)) if quantile < math.inf else math.inf
     else:
         critical = _critical(differences, seen, planned, error)
         if count > 2:
-            skew_quantile = _student(error * (count - max(seen[:-1], default=0)) / planned, count - 1)
+            skew_quantile = _student(error_of_each * (count - max(seen[:-1], default=0)) / planned, count - 1)
     room = count - critical**2
     # Without room, no statistic can exceed the critical value.
     factor = critical / math.sqrt(count * room) if count > 1 and room > 1e-6 * count else math.inf

@@ -14,7 +14,7 @@ def verdict_sentence(
 ) -> str:
     """Return a text such as `new is worse than old: the number of moved tasks is 12 instead of 3`.
 
-    Its first sentence has the verdict, its reason and all caveats.
+    Its first sentence has the verdict, its reason and what weakens the comparison. Each large loss has a further one.
     """
     if not comparison.effects:
         return f"{comparison.candidate} cannot be compared with {baseline}: no seed has results of both."
@@ -27,12 +27,23 @@ def verdict_sentence(
             subject = "For that, it" if comparison.verdict == BETTER and effect.difference > 0 else "It"
             new, old = format_amount(effect.candidate), format_amount(effect.baseline)
             sentences.insert(1, f"{subject} moves {new} task{'s' * (new != '1')} instead of {old}")
-    return f"{'. '.join(sentences)}."
+    return " ".join([f"{'. '.join(sentences)}.", *_loss_sentences(comparison)])
 
 
-def describe_objection(comparison: Comparison, baseline: str) -> str:
+def summary_lines(comparison: Comparison) -> list[str]:
+    """Return the summary with a line for the verdict, and one for each large loss."""
+    losses = _loss_sentences(comparison)
+    return [comparison.summary.removesuffix(" ".join(losses)).rstrip(), *losses]
+
+
+def _loss_sentences(comparison: Comparison) -> list[str]:
+    return [f"Caveat: {loss}." for loss in comparison.losses]
+
+
+def describe_objection(comparison: Comparison, baseline: str, advice: str) -> str:
     """Return the sentence of a verdict whose reason is a clause, and not a list of metrics."""
-    return f"{_describe_verdict(comparison, baseline)}: {comparison.reason}{_describe_caveats(comparison)}."
+    first = f"{_describe_verdict(comparison, baseline)}: {comparison.reason}{_describe_caveats(comparison)}.{advice}"
+    return " ".join([first, *_loss_sentences(comparison)])
 
 
 def _describe_verdict(comparison: Comparison, baseline: str) -> str:
@@ -43,7 +54,10 @@ def _describe_verdict(comparison: Comparison, baseline: str) -> str:
 
 def _describe_caveats(comparison: Comparison) -> str:
     word = "but" if comparison.verdict in (BETTER, SAME) else "also,"
-    return f"; {word} {_join(comparison.caveats, ', and ')}" if comparison.caveats else ""
+    clauses = [caveat for caveat in comparison.caveats if caveat not in comparison.losses]
+    if comparison.losses and comparison.verdict in (BETTER, SAME):
+        clauses.append(f"it has {'large losses' if comparison.losses[1:] else 'a large loss'}")
+    return f"; {word} {_join(clauses, ', and ')}" if clauses else ""
 
 
 def _undone_sentences(comparison: Comparison, baseline: str, more: str) -> list[str]:
@@ -68,6 +82,10 @@ def _metric_sentences(comparison: Comparison, baseline: str, more: str) -> list[
     reasons = [effect for effect in judged if effect.verdict == comparison.verdict]
     if comparison.verdict == INCONCLUSIVE:
         names = ", ".join(effect.metric for effect in reasons) or "the judged metrics"
+        if reasons and all(effect.rare_seeds for effect in reasons):
+            names += (
+                f", since only {max(effect.rare_seeds for effect in reasons)} of {comparison.seeds} showed a difference"
+            )
         return [f"{_describe_verdict(comparison, baseline)}: more {more} are needed for {names}"]
     first = f"{_describe_verdict(comparison, baseline)}: {_describe_changes(reasons)}"
     gains = [effect for effect in judged if effect.verdict == BETTER]

@@ -1,6 +1,7 @@
 """Runs a comparison of arms, from the first seed to the verdict."""
 
 from collections.abc import Callable, Collection, Iterable, Mapping
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -22,6 +23,7 @@ from swarmlab.experiment.ab.site_replay import (
     ReplayGap,
     RunWaits,
     describe_blind_spot,
+    is_limited,
     measure_gap,
     summarize_waits,
     to_mean_waits,
@@ -50,7 +52,7 @@ class TrialPlan(api.Value, frozen=True, kw_only=True):
     seeds: int = 30
     first_seed: int = 1
     rules: ComparisonRules = ComparisonRules()
-    #: Stop as soon as every verdict is clear.
+    #: Stop as soon as each candidate is better or worse.
     early: bool = True
     #: Each seed runs the next part of the workload, of this length in whole seconds; 0: all of it.
     window: api.Duration = api.Duration(0)
@@ -212,8 +214,11 @@ class Trial:
         return replace(result, periods=(), jobs=() if self.plan.same_tasks else result.jobs)
 
     def _is_final(self, comparison: Comparison) -> bool:
-        """Return whether more seeds are of no use. An arm without any result until now will not get one."""
-        return comparison.verdict != INCONCLUSIVE or not comparison.seeds or bool(self._chance(comparison.candidate))
+        """Return whether more seeds are of no use. An arm without any result until now will not get one.
+
+        "Same" is never final: the seeds so far may lack the rare situation in which the arms differ.
+        """
+        return comparison.verdict in (BETTER, WORSE) or not comparison.seeds or bool(self._chance(comparison.candidate))
 
     def _chance(self, candidate: str) -> str:
         """Return how the candidate or the baseline uses chance, if all seeds run the same tasks; otherwise nothing."""
@@ -320,7 +325,11 @@ class Trial:
             *describe_obstacles(candidate.name, [new for _, new in runs]),
             *describe_obstacles(baseline.name, [old for old, _ in runs]),
         )
-        comparison = replace(comparison, caveats=(*held_back, *describe_setting(runs), *find_caveats(comparison, runs)))
+        losses, setting = find_caveats(comparison, runs), describe_setting(runs)
+        if baseline.is_site_model != candidate.is_site_model and any(map(is_limited, chain(*runs))):
+            bound = baseline if baseline.is_site_model else candidate
+            held_back += (f"the site's limits held back jobs only under {bound.name}",)
+        comparison = replace(comparison, caveats=(*held_back, *setting, *losses), losses=losses)
         if self.plan.missing:
             caveat = f"{self.plan.missing}, so the baseline ran the working copy, and any verdict passes"
             comparison = replace(comparison, caveats=(caveat, *comparison.caveats))
@@ -360,7 +369,7 @@ class Trial:
             comparison = replace(comparison, verdict=INCONCLUSIVE, reason=reason)
         else:
             return None
-        return replace(comparison, summary=describe_objection(comparison, baseline) + advice)
+        return replace(comparison, summary=describe_objection(comparison, baseline, advice))
 
     def _analysed_pairs(self, seeds: Collection[int]) -> list[int]:
         """Return the number of pairs at each analysis, without failed seeds. The last one is the current number."""

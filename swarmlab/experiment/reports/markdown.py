@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, MetricChange
+from swarmlab.experiment.ab.summary import summary_lines
 from swarmlab.experiment.ab.trial import TrialReport
 from swarmlab.experiment.reports.report_text import (
     WAITS_TITLE,
@@ -45,7 +46,8 @@ def _text(report: TrialReport, *, details: bool, rows: int | None) -> str:
     lines = [MARKER, f"### {_sign(report.verdict, *report.comparisons)} {_headline(report)}", ""]
     lines += [report.replay.describe(), ""] if report.replay else []
     for comparison in report.comparisons:
-        lines += [_escaped(comparison.summary[:1000]), ""]
+        for line in summary_lines(comparison):
+            lines += [_escaped(line[:1000]), ""]
     lines += [_code(describe_conditions(report)), ""]
     for comparison in report.comparisons:
         if len(report.comparisons) > 1:

@@ -1,13 +1,14 @@
 """Texts that all reports of a comparison share."""
 
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Iterator
 from itertools import groupby, islice
 
 from swarmlab.api.quantities import format_duration
 from swarmlab.edges.terminal import printable
 from swarmlab.experiment.ab.comparison import INCONCLUSIVE, WORSE, Comparison, GateFigure, MetricChange
 from swarmlab.experiment.ab.intervals import interim_looks, needs_normality
-from swarmlab.experiment.ab.trial import TrialPlan, TrialReport
+from swarmlab.experiment.ab.trial import TrialReport
 from swarmlab.experiment.runs import Arm, is_about_site
 from swarmlab.traces.sources import is_scenario
 
@@ -15,9 +16,11 @@ from swarmlab.traces.sources import is_scenario
 NOTES = 5
 #: The same in a question about a site, where they name what the replay assumes or leaves out.
 _SITE_NOTES = 40
+#: Notes that nearly each replay of a site has, or that its tables repeat.
+_ROUTINE = re.compile("times count from|became eligible|ran longer than|The mean wait is|Limits of the site held")
 #: Most accounts, and most users, in a short table.
 MOST_GROUPS = 20
-WAITS_TITLE = "mean waits in seconds, not part of the verdict"
+WAITS_TITLE = "mean waits in seconds"
 
 
 def format_number(value: float) -> str:
@@ -47,13 +50,20 @@ def format_change(effect: MetricChange) -> str:
     else:
         middle = f"{format_percent(effect.change)}%"
         ends = _format_ends(effect.change_low, effect.change_high, format_percent)
+    ends = _format_rare(effect) or ends
     return middle + ends if effect.verdict else middle
 
 
 def format_gate_figure(figure: GateFigure) -> str:
     """Format the figure that a gate limits, as `format_change` does."""
     formatted = {"share": format_percent, "difference": format_difference, "value": format_number}[figure.of]
-    return formatted(figure.mean) + "%" * (figure.of == "share") + _format_ends(figure.low, figure.high, formatted)
+    rare = "" if figure.of == "value" else _format_rare(figure.effect)
+    ends = rare or _format_ends(figure.low, figure.high, formatted)
+    return formatted(figure.mean) + "%" * (figure.of == "share") + ends
+
+
+def _format_rare(effect: MetricChange) -> str:
+    return f" (from {effect.rare_seeds} seed{'s' * (effect.rare_seeds > 1)})" if effect.rare_seeds else ""
 
 
 def _format_ends(low: float | None, high: float | None, formatted: Callable[[float], str]) -> str:
@@ -117,23 +127,17 @@ def _why_stopped(report: TrialReport) -> str:
     return "the verdict was clear" if is_clear else "more seeds would repeat the same tasks"
 
 
-def reader_notes(report: TrialReport) -> list[str]:
-    """Return the notes that explain the results."""
+def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
+    """Return the notes that explain the results. `is_short`: an answer about a site must fit a screen."""
     plan = report.plan
     found = [
         f"{comparison.candidate} did less work, which can flatter any metric or gate. So its gains are inconclusive."
         for comparison in report.comparisons
         if comparison.undone and comparison.verdict == WORSE
     ]
-    found += _interval_notes(plan)
+    found += _interval_notes(report)
     if plan.seeds == 1:
         found.append("One seed does not show how much the metrics vary by chance.")
-    elif plan.has_intervals and needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / (len(plan.arms) - 1)):
-        word = "windows" if plan.window else "seeds"
-        found.append(
-            f"With {plan.seeds} {word}, the intervals assume normally distributed differences. "
-            f"More {word} need no such assumption."
-        )
     found += [
         f"{comparison.candidate} and {plan.arms[0].name} made the same decisions at every seed."
         for comparison in report.comparisons
@@ -149,15 +153,44 @@ def reader_notes(report: TrialReport) -> list[str]:
     if report.interrupted:
         found.append("The comparison was interrupted: these are partial results.")
     # Notes of the runs, such as tasks that fit on no machine.
-    most = _SITE_NOTES if is_about_site(plan.arms) else NOTES
-    found += [f"{note}." for note in report.notes[:most]]
-    if len(report.notes) > most:
-        found.append(f"{len(report.notes) - most} more notes are not shown.")
+    shown, more = list(report.notes[:NOTES]), "are not shown"
+    if is_about_site(plan.arms) and is_short:
+        shown = [note for note in report.notes if not _ROUTINE.search(note)]
+        shown, more = sorted(shown, key=lambda note: "not modelled" not in note)[:NOTES], "are in -o wide"
+    elif is_about_site(plan.arms):
+        shown = list(report.notes[:_SITE_NOTES])
+    found += [f"{note}." for note in shown]
+    if hidden := len(report.notes) - len(shown):
+        found.append(f"{hidden} more notes {more}.")
     return found
 
 
-def _interval_notes(plan: TrialPlan) -> list[str]:
+def _confidence_notes(report: TrialReport, sure: str) -> Iterator[str]:
+    """Yield how far the intervals of the judged metrics can be trusted."""
+    plan, word = report.plan, "windows" if report.plan.window else "seeds"
+    judged = [effect for comparison in report.comparisons for effect in comparison.judged]
+    if rare := max((effect.rare_seeds for effect in judged), default=0):
+        yield (
+            f"Some judged metrics differ at only {rare} of {report.seeds} {word}, too few for an interval: "
+            "the true change may be far larger."
+        )
+    if not any(effect.low or effect.high for effect in judged):
+        if judged and not rare and not any(effect.difference for effect in judged):
+            yield f"No judged metric differed at these {word}. A rare difference needs more of them to show."
+    elif needs_normality(plan.seeds, (1.0 - plan.rules.confidence) / (len(plan.arms) - 1)):
+        yield (
+            f"With {plan.seeds} {word}, the intervals assume normally distributed differences, and are too narrow for "
+            f"others. More {word} need no such assumption."
+        )
+    else:
+        early = " They allow for stopping early." * (len(interim_looks(plan.seeds, early=plan.early)) > 1)
+        which = "the other" if rare else "all"
+        yield f"The intervals of {which} judged metrics hold together with {sure} confidence.{early}"
+
+
+def _interval_notes(report: TrialReport) -> list[str]:
     """Return what the intervals are about, or why there are none."""
+    plan = report.plan
     sure = f"{100 * plan.rules.confidence:g} %"
     if not plan.has_intervals:
         return [
@@ -165,9 +198,7 @@ def _interval_notes(plan: TrialPlan) -> list[str]:
             "--windows N compares on N parts of a trace, with intervals.",
             f"The verdicts hold for these tasks alone. Their {sure} confidence covers only the chance within a run.",
         ]
-    found = [f"The intervals of all judged metrics hold together with {sure} confidence."]
-    if len(interim_looks(plan.seeds, early=plan.early)) > 1:
-        found[0] += " They allow for stopping early."
+    found = list(_confidence_notes(report, sure))
     if plan.window:
         length = format_duration(plan.window)
         found.append(f"Each seed ran another {length} of the workload: the intervals are about periods like these.")

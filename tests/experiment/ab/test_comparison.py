@@ -21,7 +21,7 @@ from swarmlab.experiment.ab.intervals import interim_looks, intervals
 from swarmlab.experiment.ab.summary import verdict_sentence
 from swarmlab.experiment.ab.trial import FailedSeed, Trial
 from swarmlab.experiment.measures import parse_measures
-from swarmlab.experiment.reports.report_text import describe_conditions, format_change, format_gate_figure
+from swarmlab.experiment.reports.report_text import describe_conditions, format_change, format_gate_figure, reader_notes
 from swarmlab.experiment.runs import FailedRun
 
 
@@ -77,7 +77,9 @@ def test_metric_that_is_better_or_the_same_does_not_delay_the_verdict() -> None:
     candidate = [value - step for value, step in zip(BASE, (0, -20, 30, 0, 25, -15, 0, 0), strict=True)]
     found = _compare(BASE, candidate)
     assert (found.effects[0].verdict, found.verdict) == ("inconclusive", "inconclusive")
-    found = _compare(BASE, [value - step for value, step in zip(BASE, (0, 0, 9, 0, 0, 8, 0, 0), strict=True)])
+    found = _compare(
+        BASE, [value - step for value, step in zip(BASE, (-0.1, 0.1, 9, -0.1, 0.1, 8, -0.1, 0.1), strict=True)]
+    )
     assert (found.effects[0].verdict, found.verdict) == ("inconclusive", "same")
     assert found.reason == "not worse; may be better: moves"
     gain = f"moves by up to {-100 * found.effects[0].change_low:.1f} %"
@@ -157,7 +159,7 @@ def test_difference_at_few_seeds_may_be_chance(seeds: int, verdict: str) -> None
         candidate = [amount * (place < seeds) for place in range(30)]
         found = _compare([0.0] * 30, candidate, "unmet")
         assert found.verdict == verdict
-        assert (found.effects[0].low == 0.0) == (verdict == "inconclusive")
+        assert found.effects[0].low is None
 
 
 @settings(max_examples=3)
@@ -308,3 +310,43 @@ def test_a_candidate_that_never_ends_at_one_seed_has_no_gain_at_the_others() -> 
     assert comparison.seeds > 8
     assert comparison.verdict == "worse"
     assert "better" not in {effect.verdict for effect in comparison.effects}
+
+
+@pytest.mark.parametrize(
+    ("changes", "verdict", "gate"),
+    [
+        ([0.1, -0.2], "same", "kept"),
+        ([12], "inconclusive", "inconclusive"),
+        ([-40, -9, -70], "inconclusive", "kept"),
+        ([30, 25, 40, 35, 20, 50, 45, 30, 30], "worse", "failed"),
+    ],
+)
+def test_few_differing_seeds_give_their_number_and_no_interval(changes, verdict, gate) -> None:
+    old, new = [100.0] * 30, [100.0 + change for change in changes] + [100.0] * (30 - len(changes))
+    found = _compare(old, new)
+    assert (found.verdict, found.effects[0].low, found.effects[0].change_high) == (verdict, None, None)
+    assert f"(from {len(changes)} seed" in format_change(found.effects[0])
+    [figure] = _compare(old, new, gates=(parse_gate("moves <= +1.5%"),)).gate_figures
+    assert (figure.verdict, figure.high) == (gate, None)
+
+
+@pytest.mark.parametrize(("first_loss", "verdict"), [(21, "worse"), (31, "same")])
+def test_seeds_that_show_nothing_stop_no_comparison(first_loss, verdict) -> None:
+    backend = SyntheticBackend(lambda seed, old: old | {"moves": old["moves"] + 50 * (seed >= first_loss)}, noise=0)
+    report = Trial(a_plan()).run(backend)
+    assert (report.seeds, report.verdict) == (30, verdict)
+    assert "95 %" not in " ".join(reader_notes(report))
+
+
+@pytest.mark.parametrize("metric", ["allocation_gpu", "packing", "share_user_min"])
+@pytest.mark.parametrize(("queued", "verdict"), [(10.0, "worse"), (30.0, "better")])
+def test_longer_runs_pay_for_fuller_nodes(metric, queued, verdict) -> None:
+    old = {metric: 0.5, "completion_seconds_mean": 110.0, "queued_seconds_mean": 10.0}
+    new = {metric: 0.6, "completion_seconds_mean": 130.0, "queued_seconds_mean": queued}
+    rules = ComparisonRules(measures=parse_measures([metric]))
+    assert compare_arms("new", [(old, new)] * 8, seen=[8], planned=8, rules=rules).verdict == verdict
+
+
+def test_thousands_of_planned_seeds() -> None:
+    [interval] = intervals(np.arange(1.0, 401.0)[:, None], [400], 1200, 0.05)
+    assert 180 < interval.low < interval.high < 220

@@ -156,7 +156,7 @@ def test_no_metric_and_no_gate_hides_it(compare, policy: str, is_complete: bool)
         code, out = compare(policy, *flags)
         sentence = out.splitlines()[0].split(". ")[0]
         assert code in ([Exit.ERROR] if wanted == UNDONE else [Exit.OK, Exit.ERROR, Exit.INCONCLUSIVE]), sentence
-        assert re.search(wanted, sentence), flags
+        assert re.search(wanted, out.partition("\n\n")[0]), flags
         assert (UNDONE in sentence) == (wanted == UNDONE), flags
 
 
@@ -178,7 +178,8 @@ def test_work_that_never_ran_is_no_use(compare) -> None:
 def test_a_short_start_does_not_hide_the_time_in_the_queue(compare, tmp_path: Path) -> None:
     code, out = compare("start for an instant", "--gate", "wait_mean <= 5", "--markdown", str(tmp_path / "comment"))
     assert code == Exit.OK
-    assert re.search(r"; but .* the mean time of a job in the queue is [\d,]{3,} s", out.splitlines()[0])
+    assert re.search(r"\nCaveat: .*the mean time of a job in the queue is [\d,]{3,} s", out)
+    assert out.splitlines()[0].endswith("; but it has large losses.")
     assert "### ⚠️ cheat" in (tmp_path / "comment").read_text()
     for run in json.loads(compare("start for an instant", "-o", "json")[1])["runs"]:
         metrics = run["metrics"]

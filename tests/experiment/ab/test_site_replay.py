@@ -155,3 +155,24 @@ def test_the_settings_of_a_queue_that_is_a_class_have_its_name(tmp_path):
 def test_a_setting_without_the_name_of_its_queue(tmp_path):
     error = compare(tmp_path, "--queue", "slurm", "--candidate-set", "priorityweightage=0").err
     assert "did you mean slurm.PriorityWeightAge?" in error
+
+
+@pytest.mark.parametrize(("limit", "is_named"), [("cpu=1", True), ("node=1", True), ("cpu=3", False)])
+@pytest.mark.parametrize("queues", [("slurm", "easy"), ("easy", "slurm")])
+def test_the_verdict_names_limits_that_bind_one_arm(tmp_path, queues, limit, is_named):
+    site = write_site(tmp_path / "site.conf", "\nNodeName=b[1-3] CPUs=1\nAccountingStorageEnforce=limits")
+    (tmp_path / "qos").write_text(f"Name|MaxTRESPU\nnormal|{limit}\n")
+    flags = "--baseline-queue", queues[0], "--candidate-queue", queues[1], "--set", f"slurm.qos={tmp_path}/qos"
+    summary = json.loads(compare(tmp_path, *flags, "-o", "json", cluster=site).out)["comparisons"][0]["summary"]
+    assert ("limits held back jobs only under slurm" in summary.partition(". ")[0]) == is_named
+
+
+def test_the_answer_about_a_site_judges_the_wait_on_one_screen(tmp_path):
+    flags = "--queue", "slurm", "--candidate-cluster", write_site(tmp_path / "new.conf", "\nNodeName=b CPUs=1")
+    short, wide = (
+        compare(tmp_path, *flags, *more, cluster=write_site(tmp_path / "old.conf")).out for more in ((), ("-o", "wide"))
+    )
+    assert "verdict: better (better: wait_seconds_mean" in short
+    assert "not modelled" in short
+    assert len(short.splitlines()) <= 25
+    assert ("packing" in short, "packing" in wide) == (False, True)

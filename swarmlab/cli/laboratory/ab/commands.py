@@ -31,6 +31,7 @@ from swarmlab.experiment.ab.comparison import (
     MetricChange,
     parse_gate,
 )
+from swarmlab.experiment.ab.summary import summary_lines
 from swarmlab.experiment.ab.sweep import SweepReport, SweepRow, runs_csv
 from swarmlab.experiment.ab.trial import Trial, TrialPlan, TrialReport, worst_verdict
 from swarmlab.experiment.ab.trial_folder import TRIAL_COLUMNS, TrialFolder
@@ -80,6 +81,9 @@ MOVE_WORKLOAD = (
 #: It leaves time for the moves after the last return.
 MOVE_HORIZON = api.Duration(4 * api.HOUR)
 SEEDS = 30
+#: Most accounts, and most users, without `-o wide`.
+_GROUPS = 3
+_MEAN_WAIT = "wait_seconds_mean"
 #: Flags that write a report to a file.
 FILES = ("markdown", "html", "junit", "json", "csv")
 #: {verdict: its colour}
@@ -88,7 +92,7 @@ _STYLES = {BETTER: "green", "kept": "green", WORSE: "red", "failed": "red", INCO
 
 def _describe_reason(comparison: Comparison) -> str:
     has_caveats = bool(comparison.caveats) and comparison.verdict != WORSE
-    return comparison.reason + "; but see the caveats in the first sentence" * has_caveats
+    return comparison.reason + "; but see the caveats above" * has_caveats
 
 
 EFFECTS: tuple[Column[MetricChange], ...] = (
@@ -238,6 +242,8 @@ def _plan(
     elif not cluster and any(arm.queue for arm in arms) and not all(arm.cluster for arm in arms):
         workload = as_pool(workload)  # Also for an arm without a queue, so that all have the same machines.
     _check_sites([arm.cluster or cluster for arm in arms if arm.is_site_model])
+    if all(arm.is_site_model for arm in arms):  # Another queue could shorten the first waits by preempting jobs.
+        metrics = metrics or [_MEAN_WAIT]
     if options.windows and not is_recorded(workload):
         raise UsageError("--windows needs a --workload with recorded tasks; for others, use --seeds", "swarmlab ab")
     rules = ComparisonRules(
@@ -470,7 +476,7 @@ def _print(report: TrialReport, output: str) -> None:
         if report.replay is not None:
             print(report.replay.describe(), end="\n\n")
         for comparison in report.comparisons:
-            print(comparison.summary)
+            print(*summary_lines(comparison), sep="\n")
         print(describe_conditions(report))
         for comparison in report.comparisons:
             print()
@@ -479,7 +485,7 @@ def _print(report: TrialReport, output: str) -> None:
             print()
             show(report.comparisons, CANDIDATES, output=output)
         print()
-        for note in reader_notes(report):
+        for note in reader_notes(report, is_short=output != "wide"):
             print(note)
 
 
@@ -490,10 +496,13 @@ def _print_comparison(report: TrialReport, comparison: Comparison, output: str) 
         show(comparison.gate_figures, GATES, output=output)
     if comparison.waits:
         _print_waits(report, comparison, output)
-    others = comparison.others
-    shown = others if output == "wide" else list(filter(_is_notable, others))
+    judged, shown = comparison.judged, comparison.others
+    if output != "wide" and comparison.waits:
+        judged, shown = [effect for effect in judged if effect.metric != _MEAN_WAIT], []
+    elif output != "wide":
+        shown = list(filter(_is_notable, shown))
     heading = "\nmetrics; only the gates and undone work decide the verdict:" if comparison.gates else ""
-    for title, effects in ((heading, comparison.judged), ("\nother metrics, not part of the verdict:", shown)):
+    for title, effects in ((heading, judged), ("\nother metrics, not part of the verdict:", shown)):
         if effects:
             print(title)
             show(effects, EFFECTS, output=output)
@@ -502,7 +511,7 @@ def _print_comparison(report: TrialReport, comparison: Comparison, output: str) 
 
 
 def _print_waits(report: TrialReport, comparison: Comparison, output: str) -> None:
-    waits = list(comparison.waits) if output == "wide" else largest_groups(comparison)
+    waits = list(comparison.waits) if output == "wide" else largest_groups(comparison, _GROUPS)
     recorded: list[Column[MetricChange]] = [Column("LOG", partial(format_recorded, report))] if report.replay else []
     print(f"\n{WAITS_TITLE}:")
     show(waits, (Column("OF", lambda wait: wait.metric), *recorded, *EFFECTS[1:]), output=output)

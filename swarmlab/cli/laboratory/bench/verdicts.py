@@ -9,10 +9,13 @@ from swarmlab.cli.laboratory.ab.commands import CLUSTER, SEEDS, WORKLOAD
 from swarmlab.cli.laboratory.bench.commands import show_result
 from swarmlab.cli.output.formats import progress_bar
 
+#: The light workload gets so many times the seeds: its runs are short, and few of them differ.
+_LIGHT_FACTOR = 10
+
 
 def verdicts(options: argparse.Namespace) -> None:
     """Run a strategy twice for each seed, and draw comparisons from the results."""
-    from swarmlab.experiment.ab.calibration import calibrate, run_pairs
+    from swarmlab.experiment.ab.calibration import LIGHT, calibrate, calibrate_loss, run_pairs
     from swarmlab.experiment.backends import create_backend
     from swarmlab.experiment.runs import Run
     from swarmlab.plugin import Host
@@ -33,13 +36,17 @@ def verdicts(options: argparse.Namespace) -> None:
     try:
         with progress_bar(f"{strategy} twice", quiet=bool(options.quiet)) as progress:
             found = run_pairs(setting, backend, pairs, progress)
+        light = []
+        if not options.workload:
+            with progress_bar("easy / fcfs", quiet=bool(options.quiet)) as progress:
+                light = run_pairs(LIGHT, backend, _LIGHT_FACTOR * pairs, progress, queue="fcfs")
     finally:
         backend.close()
     change = 0.05 if options.change is None else options.change
     result = calibrate(
         found, seeds=seeds, comparisons=options.comparisons or 200, change=change, trials=options.trials or 100
     )
-    show_result(
-        {"bench": "verdicts", "strategy": strategy, "workload": setting.workload, **structs.asdict(result)},
-        options.output,
-    )
+    fields = {"bench": "verdicts", "strategy": strategy, "workload": setting.workload, **structs.asdict(result)}
+    if light:
+        fields["light"] = structs.asdict(calibrate_loss(light, seeds=seeds, comparisons=result.comparisons))
+    show_result(fields, options.output)
