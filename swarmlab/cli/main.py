@@ -9,12 +9,13 @@ import signal
 import sys
 from argparse import Namespace
 from collections.abc import Callable, Coroutine, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from swarmlab.cli.commands import BY_WORDS, Command, find, group_help, overview
 from swarmlab.cli.exit_codes import MEANING, CommandError, Exit, UsageError, exit_of, exit_table, quote
+from swarmlab.cli.laboratory.ending_signals import interrupt_on_signals
 from swarmlab.cli.parser import Parser
 
 _ABOUT = """\
@@ -114,7 +115,8 @@ def _run(words: list[str], on_loaded: Callable[[], None] | None) -> int:
     if on_loaded is not None:
         on_loaded()
     try:
-        result = function(call.options)
+        with interrupt_on_signals() if function.__module__.startswith("swarmlab.cli.laboratory") else nullcontext():
+            result = function(call.options)
     except Exception as error:
         if getattr(call.options, "debug", None) and error.__cause__ is not None:
             _print_cause(error)

@@ -256,6 +256,11 @@ def ratio(text: str) -> float:
     return _number(text, 0, 1, "a number from 0 to 1")
 
 
+def seed_count(text: str) -> int:
+    """Parse the number of seeds of a comparison, whose statistics take 40 kB for each."""
+    return whole_number(1, 5000)(text)
+
+
 def percentage(text: str) -> float:
     """Parse a percentage from 0 to 100, with or without `%`, to a share from 0 to 1."""
     return _number(text, 0, 100, "a percentage from 0 to 100", "%") / 100

@@ -88,15 +88,20 @@ class ProcessPool:
         for child in multiprocessing.active_children():
             if child.pid not in self._before:
                 child.terminate()
+        # A process may have sent half of a result. The executor waits for the rest while its own end of the pipe is
+        # open, and has no public way to close that.
+        if results := getattr(self._pool, "_result_queue", None):
+            results._writer.close()
         self._pool.shutdown(cancel_futures=True)
 
 
 def _prepare_process(progress: "Synchronized[float]") -> None:
-    """Ignore Ctrl-C, which a terminal sends to all processes. The parent process handles it, and ends this one."""
+    """Ignore the signals that a terminal sends to all processes. The parent handles them, and ends this one."""
     global _pool_progress
     _pool_progress = progress
     gc.freeze()  # In a fork, a collection would write to all objects of the parent, and so copy its memory.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
 
 

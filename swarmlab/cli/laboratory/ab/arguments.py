@@ -14,8 +14,9 @@ from swarmlab.cli.parser import (
     add_preemption_cost,
     count,
     percentage,
-    positive,
+    seed_count,
     span,
+    whole_number,
 )
 
 BACKENDS = ("local", "ray")
@@ -86,9 +87,9 @@ def ab_arguments(parser: Parser) -> None:
     parser.value("--baseline-ref", "GITREF", "run the baseline with the code of this commit, tag or branch")
     parser.value("--candidate-ref", "GITREF", "run the candidates with the code of this commit, tag or branch")
     parser.switch("--allow-new", "if --baseline-ref lacks a strategy or plugin, run the working copy, and only report")
-    parser.value("--seeds", "N", "maximum number of seeds (default 30)", positive)
+    parser.value("--seeds", "N", "maximum number of seeds (default 30)", seed_count)
     parser.value(
-        "--windows", "N", "cut a recorded workload into N periods, one for each seed: gives intervals", positive
+        "--windows", "N", "cut a recorded workload into N periods, one for each seed: gives intervals", seed_count
     )
     parser.value("--first-seed", "N", "first seed (default 1)", count)
     parser.switch("--all-seeds", "run all seeds, even if the verdict is clear earlier")
@@ -105,7 +106,7 @@ def ab_arguments(parser: Parser) -> None:
     parser.value("--floor", "PERCENT", "smallest change that counts (default 1)", percentage)
     parser.value("--confidence", "PERCENT", "confidence level of all intervals together (default 95)", percentage)
     add_limits(parser)
-    parser.value("--jobs", "N", "number of processes (default: one for each processor)", positive)
+    parser.value("--jobs", "N", "number of processes (default: one for each processor)", whole_number(1, 10_000))
     parser.value("--backend", BACKENDS, "local (processes on this machine) or ray (a Ray cluster) (default local)")
     parser.value("--markdown", "FILE", "write a report for a pull request to this file")
     parser.value(

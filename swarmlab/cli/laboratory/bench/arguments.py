@@ -1,6 +1,16 @@
 """Flags of the benchmarks."""
 
-from swarmlab.cli.parser import Parser, add_output, add_results, count, percentage, positive, positive_seconds
+from swarmlab.cli.parser import (
+    Parser,
+    add_output,
+    add_results,
+    count,
+    percentage,
+    positive,
+    positive_seconds,
+    seed_count,
+    whole_number,
+)
 from swarmlab.cli.run.arguments import EXECUTORS
 
 
@@ -252,8 +262,8 @@ def verdicts_arguments(parser: Parser) -> None:
     parser.value("--strategy", "NAME|FILE:CLASS", "placement strategy (default spread)")
     parser.value("--cluster", "MACHINES", "machines, as for 'ab'")
     parser.value("--workload", "TRACE", "workload, as for 'ab'")
-    parser.value("--seeds", "N", "number of seeds of each comparison (default 30)", positive)
-    parser.value("--pairs", "N", "number of seeds to run (default: twice --seeds)", positive)
+    parser.value("--seeds", "N", "number of seeds of each comparison (default 30)", seed_count)
+    parser.value("--pairs", "N", "number of seeds to run (default: twice --seeds)", whole_number(1, 100_000))
     parser.value("--comparisons", "N", "number of comparisons of equal sides (default 200)", positive)
     parser.value("--change", "PERCENT", "change that makes a metric worse (default 5)", percentage)
     parser.value("--trials", "N", "number of comparisons with a worse metric, for each metric (default 100)", positive)

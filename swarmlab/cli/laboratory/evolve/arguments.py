@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from swarmlab.cli.exit_codes import Exit, UsageError
-from swarmlab.cli.parser import Parser, add_preemption_cost, add_results, memory, positive, span
+from swarmlab.cli.parser import Parser, add_preemption_cost, add_results, memory, positive, span, whole_number
 
 MODEL = "gpt-5-mini"
 API_BASE = "https://api.openai.com/v1"
@@ -53,7 +53,7 @@ def add_task(parser: Parser) -> None:
     parser.many(
         "--metric", "NAME", "metric to judge; may be repeated (default: see docs/laboratory/score-a-strategy.md)"
     )
-    parser.value("--seeds", "N", "number of runs, each with another seed (default 4)", positive)
+    parser.value("--seeds", "N", "number of runs, each with another seed (default 4)", whole_number(1, 100_000))
     parser.value("--decision-timeout", "DURATION", "maximum time of one decision (default 10s)", span)
     parser.value("--run-timeout", "DURATION", "maximum time of all decisions of a run (default 1m)", span)
     parser.value("--memory-limit", "SIZE", "maximum memory of the candidate (default 2g)", memory)

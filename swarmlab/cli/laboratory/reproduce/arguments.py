@@ -2,7 +2,7 @@
 
 from swarmlab.cli.exit_codes import Exit
 from swarmlab.cli.laboratory.bench.arguments import add_challenge
-from swarmlab.cli.parser import Parser, add_output, add_results, count, percentage, positive
+from swarmlab.cli.parser import Parser, add_output, add_results, count, percentage, positive, whole_number
 
 
 def openb_arguments(parser: Parser) -> None:
@@ -18,7 +18,7 @@ def openb_arguments(parser: Parser) -> None:
     }
     parser.value("--policies", "NAME,NAME", "policies to run (default: all six)")
     parser.many("--strategy", "NAME", "also run this strategy: a name, ./file.py or ./file.py:Class (may be repeated)")
-    parser.value("--seeds", "N", "number of seeds for each policy (default 10)", positive)
+    parser.value("--seeds", "N", "number of seeds for each policy (default 10)", whole_number(1, 100_000))
     parser.value(
         "--at",
         "PERCENT",
@@ -59,7 +59,7 @@ def bounds_arguments(parser: Parser) -> None:
     parser.many("--strategy", "NAME", "also run this strategy: a name, ./file.py or ./file.py:Class (may be repeated)")
     parser.value("--tasks", "NAME,NAME", "tasks to run (default: all three)")
     parser.switch("--held-out", "use the other half of the instances, which no search should see")
-    parser.value("--seeds", "N", "number of instances of each task (default 2)", positive)
+    parser.value("--seeds", "N", "number of instances of each task (default 2)", whole_number(1, 100_000))
     parser.value("--jobs", "N", "number of processes (default: one for each processor)", positive)
     add_results(parser)
 
@@ -77,7 +77,7 @@ def frontier_arguments(parser: Parser) -> None:
     parser.own_exits = {Exit.ERROR: "failure, or a strategy lets tasks of azure or binpacking wait"}
     parser.many("--strategy", "NAME", "also run this strategy: a name, ./file.py or ./file.py:Class (may be repeated)")
     parser.value("--tasks", "NAME,NAME", "tasks to run (default: all three)")
-    parser.value("--seeds", "N", "number of instances of each task (default: 10, 20 and 5)", positive)
+    parser.value("--seeds", "N", "number of instances of each task (default: 10, 20 and 5)", whole_number(1, 100_000))
     parser.value("--html", "FILE", "write a page with the table and the picture to this file")
     parser.value("--picture", "FILE", "write the picture of the unused GPUs of openb to this file, as SVG")
     parser.value("--jobs", "N", "number of processes (default: one for each processor)", positive)
