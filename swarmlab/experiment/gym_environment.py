@@ -26,7 +26,7 @@ from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate_trace
 from swarmlab.plugin import CallCancelled, Flags, Host, with_default_plugins
 from swarmlab.plugin.hosting.loading import load_installed
-from swarmlab.traces.sources import open_machines, open_trace
+from swarmlab.traces.sources import open_machines, open_trace, with_cluster
 
 
 class SteppedPolicy(PlacementPolicy):
@@ -57,10 +57,9 @@ class Episode:
     def play(self) -> None:
         """Run the simulation, in a greenlet of its own."""
         run = self._run
-        trace = open_trace(run.workload, run.seed)
-        machines = open_machines(run.cluster)[0] if run.cluster else trace.machines
+        trace, _ = with_cluster(open_trace(run.workload, run.seed), run.cluster, run.seed)
         with suppress(CallCancelled):
-            metrics = simulate_trace(run, trace, machines, self._host, on_sample=self._add_sample).metrics
+            metrics = simulate_trace(run, trace, trace.machines, self._host, on_sample=self._add_sample).metrics
             self.metrics = {name: value for name, value in metrics.items() if name not in ADVISORY}
             self.value = self.metrics[find_metric(self._metric, self.metrics)]
 

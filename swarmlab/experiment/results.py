@@ -72,6 +72,7 @@ class Manifest(api.Value, frozen=True, kw_only=True):
     rejected_jobs: tuple[str, ...] = ()
     job_models: Mapping[str, str] | None = None
     directions: Mapping[str, str] = {}
+    has_outages: bool | None = None
 
 
 def make_results_directory(directory: Path) -> None:
@@ -116,6 +117,7 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
             rejected_jobs=outcome.rejected_jobs,
             job_models=outcome.job_models,
             directions=outcome.directions,
+            has_outages=outcome.has_outages,
         )
         # Include default values, for readers without this program.
         manifest_fields = {**msgspec.structs.asdict(manifest), "run": msgspec.structs.asdict(outcome.run)}
@@ -176,6 +178,7 @@ def load(directory: Path) -> RunResult:
             rejected_jobs=manifest.rejected_jobs,
             job_models=manifest.job_models,
             directions=manifest.directions,
+            has_outages=manifest.has_outages,
             done=manifest.done,
             **tables,
         )

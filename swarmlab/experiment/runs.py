@@ -188,6 +188,8 @@ class RunResult(api.Value, frozen=True, kw_only=True):
     held_back: MoveObstacles = MoveObstacles()
     #: The inputs that the queue or the reader of the site ignores. The notes name them, too.
     unmodelled: tuple[str, ...] = ()
+    #: Whether its inputs let machines fail; None in results of earlier versions.
+    has_outages: bool | None = None
     #: Completed share of the run; below 1 after an interruption.
     done: float = 1.0
     #: In the order of their arrivals; empty if the workload has no jobs.

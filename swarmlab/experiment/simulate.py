@@ -61,7 +61,7 @@ from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
 from swarmlab.traces.elastic_jobs import find_elastic_jobs
 from swarmlab.traces.log_beginning import earlier_period
 from swarmlab.traces.machines import SLURM_SITE
-from swarmlab.traces.sources import as_pool, is_scenario, open_machines, open_trace
+from swarmlab.traces.sources import as_pool, is_scenario, open_trace, with_cluster
 from swarmlab.traces.trace import NO_JOB, ONLY_FOR_QUEUES, amounts, describe_late_start, is_service, report_notes
 from swarmlab.traces.usage_curves import NO_CURVE
 
@@ -152,9 +152,9 @@ def simulate(
             return simulate_scenario(run, host, log, progress, watch)[0]
         if trace is None:
             trace = open_trace(as_pool(run.workload) if run.queue and not run.cluster else run.workload, run.seed)
-        machines, notes = open_machines(run.cluster) if run.cluster else (trace.machines, [])
+        trace, notes = with_cluster(trace, run.cluster, run.seed)
         notes = [*report_notes(trace.about), *notes]
-        return simulate_trace(run, trace, machines, host, log=log, progress=progress, watch=watch, notes=notes)
+        return simulate_trace(run, trace, trace.machines, host, log=log, progress=progress, watch=watch, notes=notes)
 
 
 @contextmanager
@@ -256,7 +256,11 @@ def simulate_trace(
             result.metrics, host, _final_view(cluster), result.jobs, result.periods, node_periods
         )
         result = metrics.with_measures(replace(result, metrics=measured, job_models=_hash_job_models(run, host)))
-        result = replace(result, unmodelled=(*unmodelled, *host.unmodelled))
+        result = replace(
+            result,
+            unmodelled=(*unmodelled, *host.unmodelled),
+            has_outages=any(event.event == "stop" for event in trace.events),
+        )
         rejected = [trace.jobs[job].name for job in np.unique(trace.job[prepared.rejected]).tolist() if job != NO_JOB]
         return replace(result, notes=(*result.notes, *recorded_wait_notes(result)), rejected_jobs=tuple(rejected))
 
@@ -375,7 +379,7 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
             f"then, so completion, slowdown, makespan and any cost are too low{_USE_JOBS if is_long else ''}"
         )
         last_events = {event.machine: event.event for event in trace.events}
-        if why == "nothing could start" and not run.cluster and (down := [*last_events.values()].count("stop")):
+        if why == "nothing could start" and (down := [*last_events.values()].count("stop")):
             notes.append(
                 f"Machines that stop and do not return: {down:,}. The step `failures` repairs none after its `span`"
             )

@@ -33,7 +33,7 @@ from swarmlab.strategy_search.scoring import (
     default_measures,
     score_candidate,
 )
-from swarmlab.traces.sources import is_recorded, is_scenario, open_machines, open_trace
+from swarmlab.traces.sources import is_recorded, is_scenario, open_cluster, open_trace
 
 #: Seeds of the second stage.
 FEW_SEEDS = 2
@@ -280,7 +280,7 @@ def _select_workload(task: EvaluationTask, *, held_out: bool) -> tuple[str, list
     Without an own workload for it, the later half of a trace is held out.
     """
     text = task.held_out_workload if held_out and task.held_out_workload else task.workload
-    contents = [msgspec.json.encode(open_machines(task.cluster)[0])] if task.cluster else []
+    contents = [msgspec.json.encode(open_cluster(task.cluster)[:2])] if task.cluster else []
     if is_scenario(text):
         return text, [*contents, _read_file(text)]
     trace = open_trace(text)

@@ -10,6 +10,7 @@ needs spaces around it.
 import re
 from collections.abc import Callable
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
@@ -21,6 +22,7 @@ from swarmlab.traces.generators import GENERATORS
 from swarmlab.traces.machines import parse_machines
 from swarmlab.traces.trace import (
     NO_JOB,
+    MachineEvent,
     Trace,
     TraceMachine,
     build_trace,
@@ -90,30 +92,67 @@ def _open(text: str, seed: int, progress: Callable[[float], None] | None) -> Tra
     return found
 
 
-def open_machines(text: str) -> tuple[tuple[TraceMachine, ...], list[str]]:
-    """Return the machines that the value of `--cluster` names: `100x16cpu/64GiB`, or a source with machines.
+class ClusterSource(NamedTuple):
+    """What the value of `--cluster` names."""
 
-    The second value says what was left out of the source or assumed about it.
+    machines: tuple[TraceMachine, ...]
+    events: tuple[MachineEvent, ...]
+    #: What was left out of the source or assumed about it.
+    notes: list[str]
+
+
+def open_cluster(text: str, seed: int = 0) -> ClusterSource:
+    """Open the value of `--cluster`: `100x16cpu/64GiB`, or a source with machines. The seed is for its failures.
 
     Raises:
         NotFound: A file does not exist.
         InvalidSpec: The text is invalid, or the source has no machines.
     """
-    if text[:1].isdecimal() and not path_of(text):
-        return parse_machines(text), []
-    trace = open_trace(text)
+    (_, first), *rest = _split(text)
+    if first[:1].isdecimal() and not path_of(first):
+        if any(piece.startswith(_STEPS_WITH_NODES) for _, piece in rest):
+            raise api.InvalidSpec(f"{text!r}, wanted: a shape alone, or `| machines:{text}` at the end of the workload")
+        return ClusterSource(parse_machines(text), (), [])
+    trace = open_trace(text, seed if any(piece.startswith("failures") for _, piece in rest) else 0)
     if not trace.machines:
         raise api.InvalidSpec(
             f"{text!r} has no machines, wanted: a source with machines, or a shape such as 100x16cpu/64GiB"
         )
-    # Without the workload, its events have no meaning, but a machine that never runs is none.
     stopped = {event.machine for event in trace.events if event.event == "stop" and event.at == 0}
     stopped -= {event.machine for event in trace.events if event.event == "start"}
     found = tuple(machine for place, machine in enumerate(trace.machines) if place not in stopped)
     if not found:
         raise api.InvalidSpec(f"{text!r}: none of the {len(trace.machines)} machines runs, wanted: at least one")
-    notes = report_notes(trace.about)
-    return found, [*notes, f"{text}: machines left out that do not run: {len(stopped)}"] if stopped else notes
+    notes = report_notes(trace.about) + [f"{text}: machines left out that do not run: {len(stopped)}"] * bool(stopped)
+    return ClusterSource(found, _events_on(found, trace), notes)
+
+
+def open_machines(text: str) -> tuple[tuple[TraceMachine, ...], list[str]]:
+    """Return the machines and the notes of `open_cluster`."""
+    machines, _, notes = open_cluster(text)
+    return machines, notes
+
+
+def with_cluster(trace: Trace, text: str, seed: int) -> tuple[Trace, list[str]]:
+    """Return the workload on the machines of `--cluster`, if any, with the events of both; and notes about that."""
+    if not text:
+        return trace, []
+    machines, events, notes = open_cluster(text, seed)
+    own = _events_on(machines, trace)
+    if lost := len(trace.events) - len(own):
+        notes.append(f"Events of machines left out, since the cluster has other machines: {lost:,}")
+    # Both may be the same source.
+    merged = own if own == events else tuple(sorted((*own, *events), key=lambda event: event.at))
+    return replace(trace, machines=machines, events=merged), notes
+
+
+def _events_on(machines: tuple[TraceMachine, ...], trace: Trace) -> tuple[MachineEvent, ...]:
+    """Return the events of a trace for those of its machines that are among these, with the same name and size."""
+    if machines == trace.machines or not trace.events:
+        return trace.events
+    places = {(machine.name, machine.resources): place for place, machine in enumerate(machines)}
+    new = [places.get((machine.name, machine.resources)) for machine in trace.machines]
+    return tuple(replace(event, machine=place) for event in trace.events if (place := new[event.machine]) is not None)
 
 
 def is_scenario(workload: str) -> bool:

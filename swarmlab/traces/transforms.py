@@ -50,6 +50,7 @@ Settings = Mapping[str, Any]
 TASK_SERVICE = "task-"
 _UNKNOWN = api.Duration(0)
 _MOVABLE = {"swarmlab.rebalance.allow": "one-replica"}
+_MOST_FAILURES = 10_000_000
 
 
 class TraceTransform(NamedTuple):
@@ -296,6 +297,10 @@ def _failures(trace: Trace, settings: Settings, rng: PortableRandom) -> Trace:
             "failures: the workload has no machines, wanted: an earlier step such as machines:100x16cpu/64GiB"
         )
     label, until = settings["by"], settings["span"] or trace.span
+    if not until and not len(trace):
+        raise api.InvalidSpec("failures: the source has no tasks that set a duration, wanted: one such as span=24h")
+    if (expected := len(trace.machines) * until // max(settings["mtbf"] + settings["mttr"], 1)) > _MOST_FAILURES:
+        raise api.InvalidSpec(f"failures: about {expected:,}, wanted: at most {_MOST_FAILURES:,}; raise mtbf")
     together: dict[str, list[int]] = {}
     for place, machine in enumerate(trace.machines):
         together.setdefault(machine.labels.get(label, machine.name) if label else machine.name, []).append(place)

@@ -65,13 +65,16 @@ def find_caveats(comparison: Comparison, pairs: RunPairs) -> tuple[str, ...]:
 
 
 def describe_setting(pairs: RunPairs) -> Iterator[str]:
-    """Yield a clause if the arms have different models of jobs, and one if most of the workload ran in neither."""
+    """Yield a clause for each rule that differs between the arms, and one if most of the workload ran in neither."""
     if not pairs:
         return
     old, new = (run.job_models for run in pairs[0])
     if old is not None and new is not None and old != new:
         names = ", ".join(name for name in sorted({*old, *new}) if old.get(name) != new.get(name))
         yield f"the arms differ in how jobs run or are measured ({names})"
+    outages = [{run.has_outages for run in arm} for arm in zip(*pairs, strict=True)]
+    if {False} in outages and True in outages[0] | outages[1]:
+        yield f"machines fail only for the {'baseline' if True in outages[0] else 'candidate'}"
     share = sum(min(run.metrics.get("rejected", 0.0) for run in pair) for pair in pairs) / len(pairs)
     if share > _MOST_REJECTED:
         yield f"this says little, since {100 * share:.3g} % of the tasks fit on no machine"

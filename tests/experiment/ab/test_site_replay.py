@@ -176,3 +176,24 @@ def test_the_answer_about_a_site_judges_the_wait_on_one_screen(tmp_path):
     assert "not modelled" in short
     assert len(short.splitlines()) <= 25
     assert ("packing" in short, "packing" in wide) == (False, True)
+
+
+@pytest.mark.parametrize("flag", ["--cluster", "--workload"])
+def test_failures_are_kept_or_the_verdict_names_their_arm(tmp_path, flag):
+    failing = write_site(tmp_path / "old.conf") + " | failures:mtbf=2m,mttr=20s,span=2h"
+    jobs = "poisson:tasks=4,lifetime=10m,cpu=1,memory=1MiB | jobs"
+    inputs = ["--workload", jobs, flag, failing] if flag == "--cluster" else [flag, f"{jobs} + {failing}"]
+    more = ["--candidate-cluster", write_site(tmp_path / "new.conf", "\nNodeName=b CPUs=1 RealMemory=9")]
+    report = json.loads(run_command(["ab", *inputs, *more, "--queue=fcfs", "--seeds=2", "--jobs=1", "-o", "json"]).out)
+    restarts = [run["metrics"]["restarts"] for run in report["runs"]]
+    assert 0 < restarts[0] != restarts[1]
+    assert all(restarts[2:]) == (flag == "--workload")
+    assert ("machines fail only for the baseline" in report["comparisons"][0]["summary"]) == (flag == "--cluster")
+
+
+@pytest.mark.parametrize(
+    "cluster", ["2x1cpu/1GiB | failures:span=1h", "{} | failures", "{} | failures:mtbf=1ms,mttr=1ms,span=900h"]
+)
+def test_failures_that_cannot_occur_are_refused(tmp_path, cluster):
+    error = compare(tmp_path, *MORE_NODES, cluster=cluster.format(write_site(tmp_path / "site.conf"))).err
+    assert "failures" in error.partition("wanted")[0]
