@@ -1,5 +1,6 @@
 """Machines that a plugin switches off and on: exact results, refusals, and a search."""
 
+import inspect
 import random
 from pathlib import Path
 from types import SimpleNamespace
@@ -7,6 +8,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 from msgspec.structs import replace
+from swarmlab_strategies.queues import easy
 
 from swarmlab import api
 from swarmlab.experiment.ab.comparison import ComparisonRules, compare_arms
@@ -314,3 +316,38 @@ def test_a_job_that_waits_for_busy_nodes_wakes_no_others(table, tmp_path):
 def test_a_note_counts_the_failed_machines_that_jobs_wait_for_in_vain():
     result = simulate(a_run(f"{JOBS} | machines:{ONE} | failures:mtbf=1s,mttr=1000h", "", idle=0))
     assert any(note.startswith("Machines that stop and do not return: 1.") for note in result.notes)
+
+
+@pytest.mark.parametrize("queue", ["easy", "easy++", "conservative", "slurm", "own.py"])
+@pytest.mark.parametrize("later", [0, 40])
+def test_backfilling_keeps_the_reservation_of_a_job_whose_nodes_boot(tmp_path, monkeypatch, queue, later):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "own.py").write_text(inspect.getsource(easy))
+    rows = ["1,0,5000,5000,1,1", "2,3000,60,60,3,2", f"3,{3000 + later},20000,20000,1,1", "4,3050,90,90,1,1"]
+    (tmp_path / "log.csv").write_text("\n".join(["job,arrival,lifetime,requested,count,cpus", *rows]))
+    run = Run(
+        workload="log.csv", cluster="3x2cpu/8GiB@boot_time=5m", strategy="spread", queue=queue, plugins=("sleep",)
+    )
+    _, wide, long, short = (job.start_seconds for job in simulate(run).jobs)
+    assert short < 3200 < wide < 5100
+    assert wide < long
+
+
+NEVER_WAKES = """
+from swarmlab.plugin import PowerPlan, hookimpl
+
+@hookimpl
+def swarmlab_power(power):
+    return PowerPlan(off=[0] if power.idle[0] else [])
+"""
+
+
+@pytest.mark.parametrize("queue", ["easy", "slurm"])
+def test_a_node_that_stays_off_holds_no_reservation(tmp_path, monkeypatch, queue):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "cap.py").write_text(NEVER_WAKES)
+    (tmp_path / "log.csv").write_text("job,arrival,lifetime,requested,count,cpus\n1,50,9,9,2,1\n2,70,900,900,1,1")
+    run = Run(
+        workload="log.csv", cluster="2x1cpu/8GiB@boot_time=5m", strategy="spread", queue=queue, plugins=("cap.py",)
+    )
+    assert simulate(run).jobs[1].start_seconds < 200

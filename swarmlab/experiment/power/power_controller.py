@@ -46,6 +46,8 @@ class PowerController:
         self._idle = np.zeros(len(nodes), np.bool_)
         self._idle_since = np.zeros(len(nodes), np.int64)
         self._boot_ends = np.zeros(len(nodes), np.int64)
+        #: Nodes that the plugin has left off although tasks needed them.
+        self._withheld = np.zeros(len(nodes), np.bool_)
         #: Nodes whose state and idleness are out of date, as an ordered set.
         self._changed = dict.fromkeys(self._ids)
         self._idle_calls = self._quick_calls = 0
@@ -54,7 +56,18 @@ class PowerController:
         self._call_at(self._events.now)
         self._attempts: JobAttempts = {}
         cluster.subscribe(self._on_commit)
-        cluster.scheduler.subscribe_attempts(self._on_attempts)
+        cluster.scheduler.connect_power(self._on_attempts, self._expect_boot_ends)
+
+    def _expect_boot_ends(self) -> Ints:
+        """Return `ClusterPlacer.boot_ends`. A turn comes before the call that wakes nodes for it, so these count."""
+        self._read_states()
+        now, may_wake = self._events.now, (self._states == "off") & ~self._withheld
+        ends = np.where(may_wake, now + self._boot_time, self._boot_ends)
+        return np.where(may_wake | (self._states == "booting"), np.maximum(ends, now + api.MILLISECOND), 0)
+
+    def _read_states(self) -> None:
+        for node in filter(None, map(self._cluster.view.node, self._changed)):
+            self._states[self._places[node.id]] = power_state(node)
 
     def _on_attempts(self, attempts: JobAttempts) -> None:
         self._attempts = attempts
@@ -87,8 +100,11 @@ class PowerController:
             self._call_at(now)
             return
         self._count_call(now)
-        plan = cluster.host.power(self._read_power(now), cluster.current_view())
+        power = self._read_power(now)
+        plan = cluster.host.power(power, cluster.current_view())
+        self._withheld = power.off & (power.needed | (self._withheld & bool(power.waiting)))
         if plan is not None:
+            self._withheld &= ~plan.on
             self._carry_out(plan, now)
         if self._idle_calls < MOST_IDLE_CALLS:
             last_boot_end = int(self._boot_ends.max())
@@ -104,10 +120,11 @@ class PowerController:
     def _read_power(self, now: api.Instant) -> NodePower:
         cluster, snapshot = self._cluster, self._cluster.view
         self._idle_since[~self._idle] = now
-        for node in filter(None, map(snapshot.node, self._changed)):
-            place = self._places[node.id]
-            self._states[place] = state = power_state(node)
-            self._idle[place] = state == "on" and self._boot_time[place] >= 0 and not _is_in_use(node.id, snapshot)
+        self._read_states()
+        for node in self._changed:
+            place = self._places[node]
+            may_sleep = self._states[place] == "on" and self._boot_time[place] >= 0
+            self._idle[place] = may_sleep and not _is_in_use(node, snapshot)
         self._changed.clear()
         on, booting, off = (read_only(self._states == state) for state in ("on", "booting", "off"))
         pending, needed = cluster.scheduler.pending_tasks, np.zeros(len(on), np.bool_)

@@ -172,6 +172,11 @@ def allowed_nodes(group: Group, table: BranchNodeTable) -> Flags:
     return read_only(_common_refusals(group, table).suitable)
 
 
+def suitable_nodes(group: Group, table: BranchNodeTable) -> Flags:
+    """Return `allowed_nodes` as if all nodes were ready."""
+    return unmasked([refusal.mask for refusal in _common_refusals(group, table).unsuitable], len(table))
+
+
 def _non_empty(refused: Iterable[Refusals]) -> tuple[Refusals, ...]:
     """Return the refusals that refuse at least one node."""
     return tuple(refusal for refusal in refused if np.count_nonzero(refusal.mask))

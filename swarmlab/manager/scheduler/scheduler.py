@@ -25,6 +25,7 @@ from swarmlab.plugin import (
     Decision,
     Group,
     Host,
+    Ints,
     PlanEvaluation,
     PluginError,
     by_label,
@@ -200,10 +201,10 @@ class Scheduler:
         if self._queue is not None:
             self._queue.index.size_model = model
 
-    def subscribe_attempts(self, on_attempts: Callable[[JobAttempts], None]) -> None:
-        """Set the callback for changes of the nodes and sizes that the jobs of a queue wait for."""
+    def connect_power(self, on_attempts: Callable[[JobAttempts], None], boot_ends: Callable[[], Ints]) -> None:
+        """Set the callback for the nodes and sizes that the jobs of a queue wait for, and the source of boot times."""
         if self._queue is not None:
-            self._queue.on_attempts = on_attempts
+            self._queue.on_attempts, self._queue.index.boot_ends = on_attempts, boot_ends
 
     def _has_elastic_jobs(self) -> bool:
         return self._queue is not None and bool(self._queue.index.elastic)

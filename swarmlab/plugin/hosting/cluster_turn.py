@@ -5,7 +5,10 @@ from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from typing import Any
 
-from swarmlab.plugin.hosting.availability_profile import AvailabilityProfile
+import numpy as np
+
+from swarmlab.plugin.decisions import Ints
+from swarmlab.plugin.hosting.availability_profile import AvailabilityProfile, pack_units
 from swarmlab.plugin.hosting.counting_turn import CountingTurn
 from swarmlab.plugin.hosting.job_placer import ClusterPlacer, JobPlacer, StartAttempt, TurnReport, TurnUpdate
 from swarmlab.plugin.hosting.queue_state import QueueState
@@ -111,7 +114,11 @@ def _to_attempt(job: QueuedJob, size: int | None = None, nodes: bytes = b"") -> 
 
 
 class WakingTurn(ClusterTurn):
-    """Turn among machines that may sleep. It reports the nodes and sizes that jobs wait for, for `NodePower.needed`."""
+    """Turn among machines that may sleep. It reports the nodes and sizes that jobs wait for, for `NodePower.needed`.
+
+    For reservations, a sleeping node is busy until the end of its boot. The strategy places only on ready nodes, so a
+    first reservation that needs others holds its nodes as a whole.
+    """
 
     def __init__(self, state: QueueState, update: TurnUpdate, placer: JobPlacer, ended: list[QueuedJob]) -> None:
         super().__init__(state, update, placer, ended)
@@ -141,10 +148,40 @@ class WakingTurn(ClusterTurn):
         return has_size
 
     def reserve_nodes(self, job: QueuedJob, on: NodeChoice | None = None, **options: Any) -> bool:
+        self._read_boot_ends()
         is_reserved = super().reserve_nodes(job, on, **options)
         if job.name not in self._attempts:  # The starts show better what the job would take.
             self._add_attempt(job, None, on)
         return is_reserved
+
+    def _read_boot_ends(self) -> Ints:
+        nodes = self._state.nodes
+        if nodes.boot_ends is None:
+            nodes.boot_ends = self._placer.boot_ends()
+        return nodes.boot_ends
+
+    def _list_releases(self) -> list[tuple[int, int]]:
+        ends, releases = self._read_boot_ends(), super()._list_releases().copy()
+        for end in np.unique(ends[ends > 0]).tolist():
+            cpus, memory, gpus = self._state.nodes.free_units()[:3, ends == end].clip(0).sum(axis=1).tolist()
+            releases.append((end, pack_units((cpus, memory, gpus))))
+        return sorted(releases)
+
+    def _continue_profile(self) -> bool:
+        return False  # The ends of boots may have changed.
+
+    def _find_start(self, job: TrackedJob, duration: int, profile: AvailabilityProfile) -> int | None:
+        start, nodes, ends = super()._find_start(job, duration, profile), self._state.nodes, self._read_boot_ends()
+        nodes.release(job.name)
+        if self._bookings or not ends.any():
+            return start
+        sleeping_first = np.argsort(ends == 0, kind="stable")
+        sooner = nodes.reserve(job, sleeping_first, None if start is None else start - self.now - 1, 1)
+        if sooner is None or not ends[job.nodes].any():
+            nodes.release(job.name)
+            return start
+        self._first, self._holds_nodes = "", True
+        return sooner
 
     def _add_attempt(self, job: QueuedJob, size: int | None, on: NodeChoice | None) -> None:
         nodes = b"" if on is None else self._state.nodes.to_mask(on).tobytes()

@@ -380,8 +380,11 @@ class CountingTurn(Turn):
     def _create_profile(self) -> AvailabilityProfile:
         if self._holds_nodes:
             raise ValueError(_MIXED)
-        self._profile = AvailabilityProfile(self.now, pack_units(self._free), self._state.list_releases())
+        self._profile = AvailabilityProfile(self.now, pack_units(self._free), self._list_releases())
         return self._profile
+
+    def _list_releases(self) -> list[tuple[int, int]]:
+        return self._state.list_releases()
 
     def _keeps_reservations(self, job: TrackedJob, victims: Sequence[TrackedJob]) -> bool:
         """Return whether the job fits beside the reservations of others, once the victims have stopped."""

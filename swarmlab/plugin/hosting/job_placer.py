@@ -83,6 +83,8 @@ class TaskDemand(api.Value, frozen=True, eq=False):
     most: int
     #: The ready nodes that suit their constraints.
     allowed: Flags
+    #: Where machines may sleep: the same with the nodes that are not ready.
+    suitable: Flags | None = None
 
 
 class JobPlacer(ABC):
@@ -217,3 +219,7 @@ class ClusterPlacer(JobPlacer):
     @abstractmethod
     def report_attempts(self, attempts: JobAttempts) -> None:
         """Receive the attempts of all jobs, at the end of a turn that has changed them."""
+
+    @abstractmethod
+    def boot_ends(self) -> Ints:
+        """Return when each sleeping node is expected to be ready; 0 for all others."""

@@ -164,16 +164,18 @@ class NodeOrder(NamedTuple):
 
 
 class NodeReservations:
-    """The reservations of one turn, on `size` nodes."""
+    """The reservations of one turn, on `size` nodes. None begins before the end of a node's boot."""
 
-    def __init__(self, now: int, size: int) -> None:
+    def __init__(self, now: int, size: int, boot_ends: Ints | None = None) -> None:
         self._now, self._size = now, size
         self.bookings: dict[str, NodeBooking] = {}
-        #: A column for each gap: node, beginning, end. The first ones are those of all nodes that begin now, and may be
+        #: A column for each gap: node, beginning, end. The first ones are the earliest of each node, and may be
         #: empty. There are spare columns.
         self._gaps = np.empty((3, 2 * size), np.int64)
         self._use_gaps(size)
         self._nodes[:], self._begins[:], self._ends[:] = np.arange(size), now, FOREVER
+        if boot_ends is not None:
+            self._begins[:] = np.maximum(boot_ends, now)
 
     def _use_gaps(self, count: int) -> None:
         if count > self._gaps.shape[1]:

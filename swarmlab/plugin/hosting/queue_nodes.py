@@ -64,6 +64,8 @@ class QueueNodes:
         """Drop all that holds for one turn."""
         self._now, self._placer = now, placer
         self.reservations: NodeReservations | None = None
+        #: `ClusterPlacer.boot_ends`, if a turn among sleeping machines has set them.
+        self.boot_ends: Ints | None = None
         self._size: int | None = None
         self.on_change("")
 
@@ -76,8 +78,7 @@ class QueueNodes:
         self._rooms: dict[TaskDemand, tuple[Ints, int]] = {}
         if self._profile is not None:
             self._changed[job] = None
-        if self.reservations is not None:
-            self.reservations = self.reservations.without(job)
+        self.release(job)
 
     def table(self) -> NodeTable:
         """Return the nodes after the decisions so far."""
@@ -108,7 +109,7 @@ class QueueNodes:
     def room(self, demand: TaskDemand) -> tuple[Ints, int]:
         """Return how many of the tasks each node has room for now, reserved or not, and the sum."""
         if demand not in self._rooms:
-            room = count_room(self._free_units(), demand.units, demand.most)
+            room = count_room(self.free_units(), demand.units, demand.most)
             room *= demand.allowed
             self._rooms[demand] = read_only(room), int(np.count_nonzero(room) if demand.most == 1 else room.sum())
         return self._rooms[demand]
@@ -144,9 +145,12 @@ class QueueNodes:
     def reserve(self, job: TrackedJob, on: NodeChoice | None, within: float | None, resolution: int) -> int | None:
         """Hold nodes as `Turn.reserve_nodes` describes. Return the start, or None."""
         demand, duration = self.demand_of(job).largest, job.remaining
-        order = self._to_order(on, demand.allowed)
+        allowed = demand.allowed
+        if self.boot_ends is not None and demand.suitable is not None:
+            allowed = allowed | (demand.suitable & (self.boot_ends > 0))
+        order = self._to_order(on, allowed)
         latest = FOREVER - 1 if within is None else min(self._now + int(min(within, FOREVER)), FOREVER - 1)
-        reservations = self.reservations or NodeReservations(self._now, self._count_nodes())
+        reservations = self.reservations or NodeReservations(self._now, self._count_nodes(), self.boot_ends)
         reservations = self.reservations = reservations.without(job.name)
         earliest = reservations.find(demand, duration, latest, self._update_profile(), order)
         if earliest is None:
@@ -156,13 +160,19 @@ class QueueNodes:
         reservations.add(job.name, gaps, start - start % resolution, end if end > start else start + duration)
         return start
 
+    def release(self, job: str) -> None:
+        """Drop the reservation of a job."""
+        if self.reservations is not None:
+            self.reservations = self.reservations.without(job)
+
     def _count_nodes(self) -> int:
         """Return the number of nodes. From then on, the caches of earlier turns are valid."""
         if self._size is None:
-            self._size = self._free_units().shape[1]
+            self._size = self.free_units().shape[1]
         return self._size
 
-    def _free_units(self) -> Ints:
+    def free_units(self) -> Ints:
+        """Return a column of free units for each node."""
         if self._free is None:
             version, self._free = self._placer.free_units()
             if version != self._version:
@@ -170,7 +180,7 @@ class QueueNodes:
         return self._free
 
     def _update_profile(self) -> NodeProfile:
-        free, running = self._free_units(), self._running
+        free, running = self.free_units(), self._running
         if self._profile is None:
             self._profile, self._changed = NodeProfile(free), dict.fromkeys(running)
         elif self._has_current_profile:
@@ -222,7 +232,11 @@ def _to_bounds(demands: Sequence[TaskDemand]) -> DemandBounds:
     count, masks = sum(one.count for one in demands), np.array([one.allowed for one in demands])
     cpus, memory, gpus = zip(*(one.units for one in demands), strict=True)
     limits = [one.most for one in demands]
+    known = [one.suitable for one in demands if one.suitable is not None]
+    suitable = np.logical_and.reduce(known) if known else None
     return DemandBounds(
-        TaskDemand(count, (max(cpus), max(memory), max(gpus)), min(limits), read_only(np.logical_and.reduce(masks))),
+        TaskDemand(
+            count, (max(cpus), max(memory), max(gpus)), min(limits), read_only(np.logical_and.reduce(masks)), suitable
+        ),
         TaskDemand(count, (min(cpus), min(memory), min(gpus)), max(limits), np.logical_or.reduce(masks)),
     )

@@ -6,7 +6,7 @@ store alone.
 """
 
 from collections import Counter, deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from msgspec.structs import replace
 
@@ -29,7 +29,7 @@ from swarmlab.manager.scheduler.pending_tasks import OBSERVED, TaskBatch, to_bat
 from swarmlab.manager.scheduler.queue.node_units import to_units
 from swarmlab.manager.scheduler.room import TaskShape, shape_of
 from swarmlab.manager.task_states import created_at, has_stopped, is_live
-from swarmlab.plugin import Group, declared_run_time, parse_switch
+from swarmlab.plugin import Group, Ints, declared_run_time, parse_switch
 from swarmlab.plugin.hosting.job_placer import JobState
 from swarmlab.plugin.hosting.job_sizes import SizeModel
 from swarmlab.store import Snapshot
@@ -64,6 +64,8 @@ class JobIndex:
         #: Only a simulation has elastic jobs. These are the ones that wait or run.
         self.size_model: SizeModel | None = None
         self.elastic: set[str] = set()
+        #: Returns `ClusterPlacer.boot_ends`, in a simulation whose machines may sleep.
+        self.boot_ends: Callable[[], Ints] | None = None
         #: With elastic jobs: the jobs that have lost a task, until their client puts them back into the queue.
         self.broken: set[str] = set()
         #: Whether a service has had a job.

@@ -22,7 +22,7 @@ import numpy as np
 from swarmlab import api
 from swarmlab.manager.job_labels import preemption_times
 from swarmlab.manager.scheduler.columns.demand import occupies_node, reservation_of
-from swarmlab.manager.scheduler.filters import allowed_nodes
+from swarmlab.manager.scheduler.filters import allowed_nodes, suitable_nodes
 from swarmlab.manager.scheduler.gangs import plan_with_gangs
 from swarmlab.manager.scheduler.queue.job_index import JobIndex
 from swarmlab.manager.scheduler.queue.job_plans import (
@@ -196,6 +196,9 @@ class TurnDraft(ClusterPlacer):
     def report_attempts(self, attempts: JobAttempts) -> None:
         self.attempts = attempts
 
+    def boot_ends(self) -> Ints:
+        return self._index.boot_ends() if self._index.boot_ends else np.zeros(len(self.view.nodes), np.int64)
+
     def run_facts(self) -> RunFacts:
         return self._host.run_facts
 
@@ -226,6 +229,7 @@ class TurnDraft(ClusterPlacer):
                 to_units(group.reservation),
                 min(group.max_replicas or tasks, tasks),
                 allowed_nodes(group, table),
+                suitable_nodes(group, table) if self._index.boot_ends else None,
             )
             for group in groups
         ]
