@@ -6,6 +6,9 @@ from msgspec import Meta
 
 from swarmlab.api.value import Value
 
+#: Generic resource of simulated nodes that differ in size. Each task takes one, and that of an exclusive job all.
+NODE_SHARES = "node_shares"
+
 
 class JobDependency(Value, frozen=True):
     """Condition for the start of a job. The kinds have Slurm's names."""
@@ -41,6 +44,10 @@ class JobDetails(Value, frozen=True, kw_only=True):
     is_earlier: bool = False
     #: The nodes on which it ran then, such as `c[01-04]`.
     node_list: str = ""
+    #: The nodes, CPUs and bytes of memory that it requested, where its log shows that it got more; otherwise 0.
+    least_nodes: Annotated[int, Meta(ge=0)] = 0
+    least_cpus: Annotated[int, Meta(ge=0)] = 0
+    least_memory: Annotated[int, Meta(ge=0)] = 0
 
 
 NO_DETAILS = JobDetails()

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.api.job_details import NODE_SHARES
 from swarmlab.component import derived_rng
 from swarmlab.experiment.repacking import PackingEstimate
 from swarmlab.experiment.runs import Run, RunNode, RunResult
@@ -74,7 +75,7 @@ def resources_of(nodes: NodeTable) -> Mapping[str, ResourceTotals]:
         found[family] = ResourceTotals(nodes.family_total(family), nodes.devices_free(family))
     single = {kind for kinds in devices.values() for kind in kinds}
     for kind in nodes.generic_kinds:
-        if kind not in single:
+        if kind not in single and kind != NODE_SHARES:
             found[kind] = ResourceTotals(nodes.generic_total(kind), nodes.generic_free(kind)[None])
     return found
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.api.job_details import NODE_SHARES
 from swarmlab.api.quantities import format_duration, parse_duration
 from swarmlab.component import derived_rng
 from swarmlab.component.virtual_time import EPOCH, encode_log_line
@@ -59,6 +60,7 @@ from swarmlab.plugin.hosting.loading import (
 )
 from swarmlab.traces import ENDLESS, MachineEvent, Trace, TraceMachine
 from swarmlab.traces.elastic_jobs import find_elastic_jobs
+from swarmlab.traces.job_shapes import shape_for_machines
 from swarmlab.traces.log_beginning import earlier_period
 from swarmlab.traces.machines import SLURM_SITE
 from swarmlab.traces.sources import as_pool, is_scenario, open_trace, with_cluster
@@ -217,6 +219,8 @@ def simulate_trace(
 
         trace, machines, notes = bind_to_site(trace, machines, notes)
         unmodelled = list_unmodelled(machines)
+    else:
+        trace = shape_for_machines(trace, machines)
     prepared = _prepare(run, trace, machines, host, notes)
     trace, date = prepared.trace, trace.about.get("date")
     # The author of a trace in JSON may have put anything there.
@@ -401,6 +405,7 @@ def _with_work(result: RunResult, trace: Trace, player: WorkloadPlayer, cluster:
     for node in cluster.view.nodes():
         if node.description is not None and node.description.resources is not None:
             capacity.update(amounts(node.description.resources))
+    del capacity[NODE_SHARES]
     metrics = job_metrics(trace, player.progress.times, capacity, run.warmup, cluster.elapsed)
     metrics |= unfinished_metrics(trace, player.progress.times, capacity, cluster.elapsed, is_cut=is_cut)
     classes = class_results(trace, player.progress.times, capacity, run.warmup, cluster.elapsed, is_cut=is_cut)

@@ -1,22 +1,27 @@
 """Binds the jobs of a trace to a Slurm site: under every queue, a job runs only where and how Slurm would run it.
 
 The scheduler has no partitions, features or exclusive jobs. So each set of nodes that jobs request becomes a label of
-these nodes and a constraint of those jobs, and an exclusive job reserves all CPUs of a node.
+these nodes and a constraint of those jobs. An exclusive job reserves all CPUs of the smallest node that suits it. If it
+may get a larger one, `NODE_SHARES` keeps all other jobs off that.
 """
 
 import json
 import re
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from functools import cache
 from typing import NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
+from swarmlab.api.job_details import NODE_SHARES
 from swarmlab.traces.formats.slurm_conf import FEATURES, GPU_KINDS, PARTITIONS
 from swarmlab.traces.formats.slurm_conf_text import expand_hosts
+from swarmlab.traces.job_shapes import NodeOffer, shape_jobs, to_size_row
+from swarmlab.traces.jobs import MOST_TASKS
 from swarmlab.traces.machines import SLURM_SITE
 from swarmlab.traces.trace import (
     LISTED_IN_NOTE,
@@ -27,10 +32,12 @@ from swarmlab.traces.trace import (
     TraceMachine,
     deduplicate_names,
     factorize,
+    job_bounds,
 )
 
 #: Remarks of the readers of logs that do not hold on a site.
 _OUTDATED = re.compile("all partitions share all machines|all kinds of GPUs count as one|may run on any kind of node")
+_ANY_MEMORY = 1 << 60
 _ASSUMED = "Settings that the site does not state, and that are assumed"
 
 
@@ -52,6 +59,8 @@ def bind_to_site(
 ) -> tuple[Trace, list[TraceMachine], list[str]]:
     """Return the trace with a constraint for each job, the machines with labels for these, and the updated notes."""
     binding = SiteBinding(machines)
+    to_offer = cache(binding.to_offer)
+    trace = shape_jobs(trace, lambda job: to_offer(binding.to_request(job)._replace(recorded=())))
     request_of_job, requests = factorize(map(binding.to_request, trace.jobs))
     request_of_task = np.where(trace.job == NO_JOB, NO_JOB, request_of_job[trace.job])
     kind_of_task, pairs = factorize(zip(trace.kind.tolist(), request_of_task.tolist(), strict=True))
@@ -60,11 +69,34 @@ def bind_to_site(
         for kind, request in pairs
     )
     bound = [replace(machine, labels=labels) for machine, labels in zip(machines, binding.labels, strict=True)]
-    own = tuple(bound) if tuple(machines) == trace.machines else trace.machines
     notes = [note for note in notes if not _OUTDATED.search(note)] + binding.list_notes()
     if any(one.resources.generic for one in machines) and not any(kind.resources.generic for kind in kinds):
         notes.append("The site has GPUs, but no job has any; sacct shows them if AccountingStorageTRES has gres/gpu")
-    return replace(trace, kinds=tuple(kinds), kind=kind_of_task, machines=own), bound, notes
+    own_machines = tuple(machines) == trace.machines
+    trace = replace(trace, kinds=tuple(kinds), kind=kind_of_task)
+    if binding.needs_shares:
+        is_exclusive = [request != NO_JOB and requests[request].is_exclusive for _, request in pairs]
+        trace = _with_exclusive_tasks(trace, is_exclusive)
+        bound = [replace(machine, resources=_with_shares(machine.resources)) for machine in bound]
+    return replace(trace, machines=tuple(bound)) if own_machines else trace, bound, notes
+
+
+def _with_exclusive_tasks(trace: Trace, is_exclusive: Sequence[bool]) -> Trace:
+    """Return the trace with `NODE_SHARES`. The argument has a flag for each kind."""
+    kinds = (
+        replace(kind, resources=_with_shares(kind.resources, MOST_TASKS if is_whole else 1))
+        for kind, is_whole in zip(trace.kinds, is_exclusive, strict=True)
+    )
+    jobs = (
+        replace(job, details=replace(job.details, exclusive=is_exclusive[kind]))
+        for job, kind in zip(trace.jobs, trace.kind[job_bounds(trace)[0]].tolist(), strict=True)
+    )
+    events = (replace(one, resources=one.resources and _with_shares(one.resources)) for one in trace.events)
+    return replace(trace, kinds=tuple(kinds), jobs=tuple(jobs), events=tuple(events))
+
+
+def _with_shares(resources: api.Resources, shares: int = MOST_TASKS) -> api.Resources:
+    return replace(resources, generic=(*resources.generic, api.generic_amount(NODE_SHARES, shares)))
 
 
 def list_unmodelled(machines: Sequence[TraceMachine]) -> list[str]:
@@ -86,6 +118,8 @@ class SiteBinding:
         self._parameters = site["settings"].get("selecttypeparameters", "CR_Core_Memory")
         self._default = [name for name, one in self._partitions.items() if one.get("default", "").lower() == "yes"][-1:]
         self._indexes = {machine.name: index for index, machine in enumerate(machines)}
+        #: Whether an exclusive job may get a node with more CPUs than it reserves.
+        self.needs_shares = False
         #: The labels of each machine.
         self.labels = [dict(machine.labels) for machine in machines]
         #: {(label, an item of its list): machines}
@@ -115,17 +149,34 @@ class SiteBinding:
             with suppress(ValueError, KeyError):  # The site has changed, or the list is cut off: any nodes will do.
                 recorded = tuple(self._indexes[name] for name in expand_hosts(details.node_list))
         partitions = tuple(names or self._default)
-        return NodeRequest(partitions, details.features, details.gpu_kind.lower(), details.exclusive, recorded)
+        values = self._partitions[partitions[0]] if partitions else {}
+        is_exclusive = (
+            details.exclusive
+            or self._is_linear
+            or values.get("oversubscribe", "").lower() == "exclusive"
+            or values.get("exclusive", "").lower() in ("node", "topo")
+        )
+        return NodeRequest(partitions, details.features, details.gpu_kind.lower(), is_exclusive, recorded)
+
+    def to_offer(self, request: NodeRequest) -> NodeOffer:
+        """Return the nodes for a request."""
+        rows = [to_size_row(self._machines[node].resources) for node in sorted(self._find_nodes(request))]
+        sizes = np.array(rows, np.int64).reshape(-1, 3)
+        if not self._counts_memory(request, sizes[:, 1].tolist()):
+            sizes[:, 1] = _ANY_MEMORY
+        has_limit = any(self._partitions[name].get("maxcpuspernode", "").isdecimal() for name in request.partitions)
+        return NodeOffer(sizes, request.is_exclusive, allows_any_split=not has_limit)
+
+    def _counts_memory(self, request: NodeRequest, of_nodes: Iterable[int]) -> bool:
+        own = self._partitions.get(next(iter(request.partitions), ""), {}).get("selecttypeparameters", "none").lower()
+        # Without RealMemory, a node has 1 MB.
+        return "memory" in (self._parameters.lower() if own == "none" else own) and max(of_nodes, default=0) > 1 << 20
 
     def bind(self, kind: TaskKind, request: NodeRequest) -> TaskKind:
         """Return the kind with the constraint of the request, and with the resources that Slurm would reserve."""
         label, sizes = self._sets.get(request) or self._add_set(request)
-        name = next(iter(request.partitions), "")
-        partition, resources = self._partitions.get(name, {}), kind.resources
-        own = partition.get("selecttypeparameters", "none").lower()
-        counts_memory = "memory" in (self._parameters.lower() if own == "none" else own)
-        # Without RealMemory, a node has 1 MB.
-        if resources.memory_bytes and not (counts_memory and any(memory > 1 << 20 for _, memory in sizes)):
+        name, resources = next(iter(request.partitions), ""), kind.resources
+        if resources.memory_bytes and not self._counts_memory(request, (memory for _, memory in sizes)):
             why = "SelectTypeParameters has no Memory, or the nodes have no RealMemory"
             self._notes[f"Partitions whose jobs reserve no memory, since {why}"].add(name or "all")
             # It still excludes smaller nodes. But a job without a request may show all the memory of its node.
@@ -139,13 +190,12 @@ class SiteBinding:
             for own in (self._machines[node].resources for node in request.recorded)
         ):
             return self.bind(kind, request._replace(recorded=()))
-        if request.is_exclusive or self._is_linear or partition.get("oversubscribe", "").lower() == "exclusive":
+        if request.is_exclusive:
             enough = {
                 cpus for cpus, memory in sizes if cpus >= resources.nano_cpus and memory >= resources.memory_bytes
             }
             resources = replace(resources, nano_cpus=min(enough, default=resources.nano_cpus))
-            if len(enough) > 1:
-                self._notes["Partitions with unequal nodes, where an exclusive job may share a larger one"].add(name)
+            self.needs_shares |= len(enough) > 1
         return replace(kind, resources=resources, constraints=(*kind.constraints, f"node.labels.{label} == true"))
 
     def list_notes(self) -> list[str]:
@@ -155,7 +205,7 @@ class SiteBinding:
             for note, names in self._notes.items()
         ]
 
-    def _add_set(self, request: NodeRequest) -> tuple[str, list[tuple[int, int]]]:
+    def _find_nodes(self, request: NodeRequest) -> set[int]:
         members = [self._having[PARTITIONS, name] for name in request.partitions]
         nodes = set[int]().union(*members) if members else set(range(len(self._machines)))
         for text, matching in (
@@ -169,7 +219,10 @@ class SiteBinding:
                 self._notes[f"Features and kinds of GPUs that are ignored, since {why}"].add(text)
         if request.recorded and nodes.issuperset(request.recorded):
             nodes = set(request.recorded)
-        nodes = {node for node in nodes if self._machines[node].resources.memory_bytes >= request.least_memory}
+        return {node for node in nodes if self._machines[node].resources.memory_bytes >= request.least_memory}
+
+    def _add_set(self, request: NodeRequest) -> tuple[str, list[tuple[int, int]]]:
+        nodes = self._find_nodes(request)
         words = re.findall("[A-Za-z0-9_]+", " ".join([*request.partitions, request.features, request.gpu_kind]))
         label = ".".join([f"slurm.set{len(self._sets) + 1}", *words])
         for node in nodes:

@@ -59,13 +59,15 @@ _FLAGS = re.compile(
 _SELECT_PARAMETERS = re.compile("cr_(cpu|core)(_memory)?|cr_lln|none")
 #: Settings that are not modelled, of the cluster or of a partition.
 _NOT_MODELLED = (
-    *("BurstBufferType", "CompleteWait", "Epilog", "EpilogSlurmctld", "ExclusiveTopo", "ExclusiveUser"),
+    *("BurstBufferType", "CompleteWait", "Epilog", "EpilogSlurmctld", "Exclusive", "ExclusiveTopo", "ExclusiveUser"),
     *("FederationParameters", "JobSubmitPlugins", "Licenses", "MaxCPUsPerSocket", "MCSPlugin", "NodeFeaturesPlugins"),
     *("OverSubscribe", "OverTimeLimit", "PreemptMode", "PreemptType", "PriorityParameters", "PrioritySiteFactorPlugin"),
     *("Prolog", "PrologSlurmctld", "ReqResv", "State", "SuspendTime", "TopologyParam", "TopologyPlugin"),
 )
 #: Their values that change nothing, or that the reader of the site applies.
-_HARMLESS = re.compile(r"|no|off|up|exclusive|(\w+/)?(none|default|flat)|0( \w+)?|-1|infinite|unlimited", re.IGNORECASE)
+_HARMLESS = re.compile(
+    r"|no|off|up|exclusive|node|(\w+/)?(none|default|flat)|0( \w+)?|-1|infinite|unlimited", re.IGNORECASE
+)
 
 
 class SlurmPartition:
@@ -118,6 +120,8 @@ class SlurmConfig:
         self._settings: dict[str, str] = site["settings"] | {
             name.lower(): value for name, value in overrides.items() if name in SETTINGS
         }
+        #: Whether the machines are from a slurm.conf. On others, exclusive jobs share nodes.
+        self.is_site = bool(described)
         self._has_settings = bool(site["settings"])
         items = _parse_items(self.text("SchedulerParameters")) | overrides
         self.parameters = {

@@ -2,7 +2,7 @@
 
 import numpy as np
 
-from swarmlab.plugin import QueuedJob
+from swarmlab.plugin import Ints, QueuedJob
 
 from .accounting import SlurmAccounting
 from .config import SlurmConfig, SlurmPartition
@@ -28,10 +28,10 @@ class SlurmJob:
         }
         if kind := queued.details.gpu_kind:
             self.tres[f"gres/gpu:{kind.lower()}"] = need.gpus
-        billing = self._bill(config) if partition.billing else self.tres["cpu"]
-        self.tres["billing"] = int(billing)
-        #: Usage of each second that it runs.
-        self.usage_rate = billing * self.qos.usage_factor
+        if queued.details.least_nodes:  # It has a task for each processor.
+            fewest = int(np.sort(self._count_room())[::-1].cumsum().searchsorted(queued.tasks)) + 1
+            self.tres["node"] = max(queued.details.least_nodes, fewest)
+        self._set_billing(config)
         #: Its age counts from then; None while a limit prevents that.
         self.accrues_since: int | None = None
         #: The part of its priority that does not change, and the whole.
@@ -41,10 +41,35 @@ class SlurmJob:
 
     def can_ever_fit(self) -> bool:
         """Return whether its partition has enough nodes of its size, and its kind of GPU."""
-        partition, nodes = self.partition, self.tres["node"]
-        is_large = np.all([each >= self.tres[name] // nodes for name, each in partition.sizes.items()], axis=0)
+        room = self._count_room()
+        tasks = room.sum() if self.queued.details.least_nodes else np.count_nonzero(room)
         kinds = (name for name in self.tres if name.startswith("gres/gpu:"))
-        return bool(is_large.sum() >= nodes) and all(self.tres[name] <= partition.tres.get(name, 0) for name in kinds)
+        return bool(tasks >= self.queued.tasks) and all(
+            self.tres[name] <= self.partition.tres.get(name, 0) for name in kinds
+        )
+
+    def count_allocation(self, config: SlurmConfig) -> None:
+        """Replace the request of a job that has started with what it got."""
+        self.tres["node"] = len(self.queued.nodes)
+        if self.queued.details.exclusive and config.is_site:
+            self.tres["cpu"] = float(
+                config.cluster.sizes["cpu"][np.isin(config.cluster.nodes, self.queued.nodes)].sum()
+            )
+        self._set_billing(config)
+
+    def _count_room(self) -> Ints:
+        """Return how many of its tasks each empty node of its partition holds."""
+        tasks, room = self.queued.tasks, np.full(len(self.partition.nodes), self.queued.tasks)
+        for name, each in self.partition.sizes.items():
+            if need := self.tres[name] // tasks:
+                room = np.minimum(room, np.floor_divide(each, need)).astype(np.int64)
+        return room
+
+    def _set_billing(self, config: SlurmConfig) -> None:
+        billing = self._bill(config) if self.partition.billing else self.tres["cpu"]
+        self.tres["billing"] = int(billing)
+        #: Usage of each second that it runs.
+        self.usage_rate = billing * self.qos.usage_factor
 
     def _bill(self, config: SlurmConfig) -> float:
         parts = {name: weight * self.tres.get(name, 0) for name, weight in self.partition.billing.items()}

@@ -105,7 +105,7 @@ class SlurmJobTable:
     def start(self, turn: Turn, job: SlurmJob, nodes: Ints) -> bool:
         """Start a job on some of these nodes. Return whether it runs."""
         chosen = select_nodes(turn, job, nodes, self.config, self.limits)
-        if chosen is None and job.queued.tasks > 1:
+        if chosen is None and job.queued.tasks > 1 and not job.queued.details.least_nodes:
             # Unequal tasks may have room although not all have that of the largest one.
             chosen = self.limits.restrict(job, nodes)
         if chosen is None or not turn.start(job.queued, on=chosen):
@@ -117,6 +117,9 @@ class SlurmJobTable:
         """Count a job that has started."""
         queued = job.queued
         self.withdraw(queued, but=job)
+        if queued.details.exclusive or queued.details.least_nodes:
+            job.count_allocation(self.config)
+            self.limits.add(job, has_started=True)
         allocation = self.running[queued] = SlurmAllocation(job, queued.nodes, now - queued.ran, now + queued.remaining)
         self.limits.count_running(job, allocation.nodes, allocation.deadline, 1)
         self._fair_share.charge(job.association, job.usage_rate, now)

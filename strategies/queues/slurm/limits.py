@@ -63,8 +63,8 @@ class SlurmLimits:
         self.has_timed_hold = False
         self._has_held = False
 
-    def add(self, job: SlurmJob) -> None:
-        """Find the limits of a job.
+    def add(self, job: SlurmJob, *, has_started: bool = False) -> None:
+        """Find the limits of a job; again after its start, if it got more than it requested.
 
         One that exceeds a limit by itself did run, so it waits only until it is alone. A limit of 0 holds no job back:
         it has closed the account after its jobs ran.
@@ -77,7 +77,7 @@ class SlurmLimits:
             if measure == "TRESRunMins":
                 amount *= job.qos.usage_factor
             alone = amount * queued.estimate / MINUTE if measure == "TRESRunMins" else amount
-            if alone > most and measure != "JobsAccrue":
+            if alone > most and measure != "JobsAccrue" and not has_started:
                 self._note_excess(column, "their association" if isinstance(owner, Association) else owner.name)
             if not amount or scope == "job" or not (most or measure == "JobsAccrue"):
                 continue
@@ -88,7 +88,7 @@ class SlurmLimits:
             else:
                 kind = {"TRESRunMins": claims.run_minutes, "JobsAccrue": claims.accruing}.get(measure, claims.running)
                 kind.append(LimitClaim(self._counters[key], round(amount * 1000), most * 1000))
-        for name in list_broken_rules(job):
+        for name in () if has_started else list_broken_rules(job):
             self._note_excess(name, f"partition {job.partition.name}")
 
     def remove(self, job: SlurmJob) -> None:
@@ -126,7 +126,7 @@ class SlurmLimits:
     def lacks_nodes(self, job: SlurmJob) -> bool:
         """Return whether a limit leaves fewer further nodes than a job needs."""
         claims = self._claims[job].nodes
-        return bool(claims) and any(np.count_nonzero(jobs) + job.queued.tasks > most for jobs, most in claims)
+        return bool(claims) and any(np.count_nonzero(jobs) + job.tres["node"] > most for jobs, most in claims)
 
     def count_running(self, job: SlurmJob, nodes: Ints, end: int, sign: int) -> None:
         """Count a job that has started, or with the sign -1 one that has ended. `end` is that of its time limit."""
@@ -180,8 +180,8 @@ def list_broken_rules(job: SlurmJob) -> Iterator[str]:
     queued, partition = job.queued, job.partition
     for name, is_broken, flag in (
         ("MaxTime", 0 < partition.max_time < (queued.requested or 0), "partitiontimelimit"),
-        ("MaxNodes", 0 < partition.max_nodes < queued.tasks, "partitionmaxnodes"),
-        ("MinNodes", queued.tasks < partition.min_nodes, "partitionminnodes"),
+        ("MaxNodes", 0 < partition.max_nodes < job.tres["node"], "partitionmaxnodes"),
+        ("MinNodes", job.tres["node"] < partition.min_nodes, "partitionminnodes"),
         ("MaxCPUsPerNode", 0 < partition.max_cpus_per_node < _cpus_per_node(job), ""),
     ):
         if is_broken and flag not in job.qos.flags:

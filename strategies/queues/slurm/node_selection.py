@@ -14,7 +14,13 @@ def select_nodes(turn: Turn, job: SlurmJob, nodes: Ints, config: SlurmConfig, li
     room, tasks = turn.room(job.queued), job.queued.tasks
     if not np.count_nonzero(room):
         return None
-    nodes = limits.restrict(job, nodes[room[nodes] > 0])
+    nodes = nodes[room[nodes] > 0]
+    if job.queued.details.least_nodes:  # If it may have only some nodes, it needs those with the most room.
+        roomiest = limits.restrict(job, nodes[np.argsort(-room[nodes], kind="stable")])
+        most = job.partition.max_nodes and max(job.partition.max_nodes, int(job.tres["node"]))
+        nodes = nodes[np.isin(nodes, roomiest[: most or None])]
+    else:
+        nodes = limits.restrict(job, nodes)
     last = int(room[nodes].cumsum().searchsorted(tasks))
     if last >= len(nodes) - 1:
         return nodes if last < len(nodes) else None

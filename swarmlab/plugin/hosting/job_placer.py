@@ -18,6 +18,8 @@ from swarmlab.plugin.nodes import NodeTable
 GPU = "gpu"
 #: Nano-CPUs, bytes of memory and thousandths of GPUs. Sums of them have no rounding errors.
 Units = tuple[int, int, int]
+#: The same on one node, followed by `NODE_SHARES` if the nodes have them.
+NodeUnits = tuple[int, ...]
 
 
 class JobState(api.Value, frozen=True, kw_only=True):
@@ -78,7 +80,7 @@ class TaskDemand(api.Value, frozen=True, eq=False):
 
     count: int
     #: Of one task.
-    units: Units
+    units: NodeUnits
     #: Most tasks of the job on one node.
     most: int
     #: The ready nodes that suit their constraints.

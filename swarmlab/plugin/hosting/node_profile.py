@@ -15,7 +15,7 @@ from typing import NamedTuple
 import numpy as np
 
 from swarmlab.plugin.decisions import Flags, Ints
-from swarmlab.plugin.hosting.job_placer import TaskDemand, Units
+from swarmlab.plugin.hosting.job_placer import NodeUnits, TaskDemand
 
 #: End of the last gap of a node.
 FOREVER = 2**63 - 1
@@ -23,11 +23,11 @@ FOREVER = 2**63 - 1
 _MOST_SIZES = 512
 
 
-def count_room(free: Ints, units: Units, most: int) -> Ints:
+def count_room(free: Ints, units: NodeUnits, most: int) -> Ints:
     """Return how many tasks fit into each column of `free`, which has a row for each resource; at most `most`."""
     if most == 1:
         fits = free[0] >= (units[0] or -FOREVER)
-        for resource in (1, 2):
+        for resource in range(1, len(units)):
             if units[resource]:
                 fits &= free[resource] >= units[resource]
         return np.asarray(fits, np.int64)
@@ -68,15 +68,17 @@ class NodeLevels:
         self._first = (order < size).nonzero()[0]
         sums = np.concatenate((free, units), axis=1).take(order, axis=1).cumsum(axis=1)
         self._levels = np.maximum(sums - (sums.take(self._first, axis=1) - free).take(self._nodes, axis=1), 0)
-        self._steps: dict[tuple[Units, int], RoomSteps] = {}
+        self._steps: dict[tuple[NodeUnits, int], RoomSteps] = {}
 
     def first_room(self, sizes: Ints) -> Ints:
         """Return, for each row of units, when each node has room for such a task; `FOREVER` if it never has."""
         levels = self._levels
-        fits = (levels[0] >= sizes[:, :1]) & (levels[1] >= sizes[:, 1:2]) & (levels[2] >= sizes[:, 2:])
+        fits = (levels[0] >= sizes[:, :1]) & (levels[1] >= sizes[:, 1:2]) & (levels[2] >= sizes[:, 2:3])
+        if len(levels) > 3:
+            fits &= levels[3] >= sizes[:, 3:]
         return np.minimum.reduceat(np.where(fits, self._times, FOREVER), self._first, axis=1)
 
-    def steps(self, units: Units, most: int) -> RoomSteps:
+    def steps(self, units: NodeUnits, most: int) -> RoomSteps:
         """Return the steps up to `most` tasks on a node."""
         if (units, most) not in self._steps:
             room = count_room(self._levels, units, most)
@@ -98,11 +100,11 @@ class NodeProfile:
         self.jobs: dict[str, tuple[int, int]] = {}
         self._numbers = itertools.count()
         #: A column for each node of each of these jobs, in their order: its number, its end, the node and the units.
-        self._releases = np.zeros((6, 0), np.int64)
+        self._releases = np.zeros((3 + len(free), 0), np.int64)
         self._levels: NodeLevels | None = None
         #: {units of a task: their row in the next two}, these units, and their `NodeLevels.first_room`.
-        self._rows: dict[Units, int] = {}
-        self._sizes = np.zeros((_MOST_SIZES, 3), np.int64)
+        self._rows: dict[NodeUnits, int] = {}
+        self._sizes = np.zeros((_MOST_SIZES, len(free)), np.int64)
         self._first_room = np.empty((_MOST_SIZES, free.shape[1]), np.int64)
 
     def update(self, free: Ints, removed: Iterable[str], added: Iterable[tuple[str, int, Ints]]) -> None:
@@ -118,7 +120,7 @@ class NodeProfile:
         for job, end, held in added:
             entry = self.jobs[job] = next(self._numbers), end
             rows += [(*entry, *row) for row in held.tolist()]
-        new = np.array(rows, np.int64).reshape(-1, 6).T
+        new = np.array(rows, np.int64).reshape(-1, len(releases)).T
         is_changed[new[2]] = True
         nodes, sizes = is_changed.nonzero()[0], len(self._rows)
         if len(nodes):
@@ -134,7 +136,7 @@ class NodeProfile:
             self._levels = NodeLevels(self._free, self._releases[2], self._releases[1], self._releases[3:])
         return self._levels
 
-    def first_room(self, units: Units) -> Ints:
+    def first_room(self, units: NodeUnits) -> Ints:
         """Return when each node has room for one task."""
         if units not in self._rows:
             if len(self._rows) == _MOST_SIZES:

@@ -230,13 +230,11 @@ def _to_bounds(demands: Sequence[TaskDemand]) -> DemandBounds:
     if len(demands) == 1:
         return DemandBounds(demands[0], demands[0])
     count, masks = sum(one.count for one in demands), np.array([one.allowed for one in demands])
-    cpus, memory, gpus = zip(*(one.units for one in demands), strict=True)
+    columns = list(zip(*(one.units for one in demands), strict=True))
     limits = [one.most for one in demands]
     known = [one.suitable for one in demands if one.suitable is not None]
     suitable = np.logical_and.reduce(known) if known else None
     return DemandBounds(
-        TaskDemand(
-            count, (max(cpus), max(memory), max(gpus)), min(limits), read_only(np.logical_and.reduce(masks)), suitable
-        ),
-        TaskDemand(count, (min(cpus), min(memory), min(gpus)), max(limits), np.logical_or.reduce(masks)),
+        TaskDemand(count, tuple(map(max, columns)), min(limits), read_only(np.logical_and.reduce(masks)), suitable),
+        TaskDemand(count, tuple(map(min, columns)), max(limits), np.logical_or.reduce(masks)),
     )

@@ -35,7 +35,7 @@ _OF_OBJECTS = {
         DefMemPerGPU DefMemPerNode DenyAccounts DenyQos DisableRootJobs ExclusiveTopo ExclusiveUser GraceTime Hidden LLN
         MaxCPUsPerNode MaxCPUsPerSocket MaxMemPerCPU MaxMemPerNode MaxNodes MaxTime MinNodes Nodes OverSubscribe
         OverTimeLimit PreemptMode Priority PriorityJobFactor PriorityTier QOS ReqResv ResumeTimeout RootOnly
-        SelectTypeParameters Shared State SuspendTime SuspendTimeout TRESBillingWeights"""
+        SelectTypeParameters Shared State SuspendTime SuspendTimeout TRESBillingWeights Exclusive"""
     ),
     "nodeset": _to_keys("Feature Nodes"),
     "downnodes": _to_keys("Reason State"),

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
+from functools import cache
 from itertools import compress
 
 from swarmlab import api
@@ -44,6 +45,7 @@ def add_sizes(table: TextTable) -> None:
     table.add_column("cpus", cpus)
     table.add_column("node_count", nodes)
     table.add_column("memory", _read_memory(table, amounts("mem"), cpus, nodes))
+    _add_requests(table)
     gpus = amounts("gpu")
     for column, factors in (("allocgres", ["1"] * len(table)), ("reqgres", nodes)):
         counts = table.read(column, _parse_gres, "resources such as gpu:2 or gpu:v100:2", 0)
@@ -57,6 +59,35 @@ def add_sizes(table: TextTable) -> None:
         table.remark(f"all kinds of GPUs count as one: {', '.join(models[:10])}")
     if others := [name for name in others if not _GPU.fullmatch(name)]:
         table.remark(f"resources that no job reserves here: {', '.join(others[:10])}")
+
+
+def _add_requests(table: TextTable) -> None:
+    """Add what `ReqTRES` has, where a job got more. A job with only `--ntasks` has `node=1` there."""
+    if table.settings.split is not None or "reqtres" not in table:
+        return
+    # The parts of a heterogeneous job have a limit, and stay as they are.
+    cells = [
+        "" if limit else cell for cell, limit in zip(table.peek("reqtres"), table.peek("max_replicas"), strict=True)
+    ]
+    requests = list(map(cache(_parse_request), cells))
+    for place, (column, held) in enumerate(
+        {"least_nodes": "node_count", "least_cpus": "cpus", "least_memory": "memory"}.items()
+    ):
+        pairs = zip(
+            (request[place] for request in requests), (cell.removesuffix("b") for cell in table.peek(held)), strict=True
+        )
+        if any(less := [str(asked) if got.isdecimal() and 0 < asked < int(got) else "" for asked, got in pairs]):
+            table.add_column(column, less)
+
+
+def _parse_request(cell: str) -> tuple[int, int, int]:
+    """Return the nodes, CPUs and bytes of `ReqTRES`; 0 for what is unknown. A job can do without all of them."""
+    try:
+        tres = _parse_tres(cell)
+        nodes, cpus = (int(_to_count(tres.get(name, "0"))) for name in ("node", "cpu"))
+        return nodes, cpus, _parse_memory(tres.get("mem", ""), "1", "1")
+    except (ValueError, api.InvalidSpec):
+        return 0, 0, 0
 
 
 def _first_values(*columns: Sequence[str]) -> list[str]:

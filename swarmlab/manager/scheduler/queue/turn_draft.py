@@ -32,7 +32,7 @@ from swarmlab.manager.scheduler.queue.job_plans import (
     reserved_nodes,
     tasks_on_nodes,
 )
-from swarmlab.manager.scheduler.queue.node_units import free_units, to_held_units, to_units
+from swarmlab.manager.scheduler.queue.node_units import free_units, to_held_units, to_node_units
 from swarmlab.manager.scheduler.room import ShapeRefusals, must_displace
 from swarmlab.manager.scheduler.view import SchedulerView
 from swarmlab.plugin import Flags, Host, Ints, NodeTable, Refusals, Reservation
@@ -215,7 +215,7 @@ class TurnDraft(ClusterPlacer):
     def held_units(self, jobs: list[str]) -> list[Ints]:
         if len(set(jobs)) < len(jobs) or not all(job in self._index.states for job in jobs):
             raise InvalidResult(f"reads the nodes of the jobs {jobs!r:.200}, wanted: different ones of the queue")
-        return [to_held_units(self._locate_tasks(job)) for job in jobs]
+        return [to_held_units(self._locate_tasks(job), self.view.table) for job in jobs]
 
     def demands(self, job: str) -> list[TaskDemand]:
         if job not in self._index.states:
@@ -226,7 +226,7 @@ class TurnDraft(ClusterPlacer):
         return [
             TaskDemand(
                 group.count,
-                to_units(group.reservation),
+                to_node_units(group.reservation, table),
                 min(group.max_replicas or tasks, tasks),
                 allowed_nodes(group, table),
                 suitable_nodes(group, table) if self._index.boot_ends else None,

@@ -1,0 +1,83 @@
+"""A job requests resources, and the nodes decide what it gets."""
+
+import pytest
+from command_line import run_command
+
+from swarmlab.experiment.runs import Run
+from swarmlab.experiment.simulate import simulate
+
+SITE = """AccountingStorageEnforce=limits
+NodeName=s[1-2] CPUs=8 RealMemory=32768 Gres=gpu:1
+NodeName=t1 CPUs=40 RealMemory=65536 Gres=gpu:4
+PartitionName=p Nodes=ALL Default=YES """
+HEADER = "JobID|User|Partition|Timelimit|Submit|Start|End|ReqTRES|AllocTRES|SubmitLine"
+QUEUES = ["slurm", "easy", "conservative", ""]
+
+
+def job(asked, got="", flags="", minutes=10):
+    times = f"2026-05-04T10:00:00|2026-05-04T10:00:00|2026-05-04T10:{minutes}:00"
+    return f"ann|p|00:{minutes}:00|{times}|{asked}|{got or asked}|sbatch {flags} a.sh"
+
+
+@pytest.fixture
+def replay(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+    def run(jobs, queue="slurm", more="", limit="", cluster="slurm.conf", saved_as=""):
+        (tmp_path / "slurm.conf").write_text(SITE + more)
+        (tmp_path / "log").write_text("\n".join([HEADER, *(f"{n}|{row}" for n, row in enumerate(jobs, 1))]))
+        (tmp_path / "qos").write_text(f"Name|GrpTRES\nnormal|{limit}")
+        if saved_as:
+            run_command(["trace", "import", "log", saved_as])
+        parameters = {"slurm.qos": "qos"} if limit else {}
+        return simulate(
+            Run(workload=saved_as or "log", cluster=cluster, strategy="spread", queue=queue, parameters=parameters)
+        )
+
+    return run
+
+
+def at_once(result):
+    return [one.nodes for one in result.jobs if one.start_seconds < 300]
+
+
+@pytest.mark.parametrize("queue", QUEUES)
+@pytest.mark.parametrize("more", ["OverSubscribe=EXCLUSIVE", "Exclusive=NODE", "\nSelectType=select/linear"])
+def test_an_exclusive_job_takes_any_node_that_meets_its_request(replay, queue, more):
+    result = replay([job("cpu=2,mem=3G,node=1", "cpu=40,mem=60G,node=1")] * 7, queue, more)
+    assert sorted(at_once(result)) == ["s1", "s2", "t1"]
+    assert not [
+        name for name in (*result.metrics, *result.series, *result.unmodelled) if "shares" in name or "xcl" in name
+    ]
+
+
+@pytest.mark.parametrize("queue", QUEUES[:2])
+def test_an_exclusive_job_reserves_idle_nodes_among_jobs_that_share(replay, queue):
+    jobs = [job("cpu=9,node=1"), job("cpu=3,node=3", "cpu=56,node=3", "--exclusive"), job("cpu=1,node=1", minutes=50)]
+    first, whole, last = replay(jobs, queue).jobs
+    assert first.end_seconds <= whole.start_seconds < whole.end_seconds <= last.start_seconds
+
+
+def test_limits_count_the_node_that_an_exclusive_job_got(replay):
+    assert at_once(
+        replay([job("cpu=2,gres/gpu=2,node=1"), job("cpu=2,node=1")], more="Exclusive=NODE", limit="cpu=44")
+    ) == ["t1"]
+
+
+@pytest.mark.parametrize("queue", QUEUES)
+@pytest.mark.parametrize("more", ["", "Exclusive=NODE", "MaxCPUsPerNode=40"])
+def test_each_job_that_ran_fits(replay, queue, more):
+    sizes = ["cpu=56,mem=56G", "cpu=50,mem=96G", "cpu=6,gres/gpu=6", "cpu=3,mem=120G"]
+    result = replay([job(f"{size},node={asked}", f"{size},node=3") for size in sizes for asked in (1, 3)], queue, more)
+    assert all(one.end_seconds for one in result.jobs)
+
+
+@pytest.mark.parametrize("how", [{}, {"saved_as": "a.csv"}, {"saved_as": "a.json"}, {"cluster": "2x24cpu/8GiB"}])
+def test_a_job_without_a_number_of_nodes_takes_any_processors(replay, how):
+    assert len(at_once(replay([job("cpu=16,node=1", "cpu=16,node=3")] * 3, **how))) == 3
+
+
+@pytest.mark.parametrize("how", [{"limit": "node=1"}, {"more": "MaxNodes=1"}])
+def test_its_processors_do_not_count_as_nodes(replay, how):
+    result = replay([job("cpu=16,node=1", "cpu=16,node=2")], **how)
+    assert (at_once(result), result.unmodelled) == (["t1"], ())
