@@ -182,7 +182,8 @@ class DetailColumns:
                 else:
                     # Spreadsheets write 7.0, and PBS 7.server or 7[].server.
                     number_only = re.sub(r"(?<=[0-9\]])[.@].*", "", need.job).removesuffix("[]")
-                    needs.append(need if need.job in members else need._replace(job=number_only))
+                    known = filter(members.__contains__, (need.job, number_only, f"{number_only}.0"))
+                    needs.append(need._replace(job=next(known, number_only)))
             namesakes.setdefault(key, []).append(job.name)
             if needs:
                 yield number, list(dict.fromkeys(needs))

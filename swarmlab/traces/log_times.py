@@ -61,7 +61,7 @@ def leave_out_unstarted(table: TextTable, times: LogTimes, lifetime: NDArray[np.
             may_not_have_run = np.array([state.startswith((*_WAITING, *_CANCELLED)) for state in states], np.bool_)
             unstarted |= may_not_have_run & never_ran
     if "cancel_after" in table:
-        unstarted &= ~(np.array(list(map(bool, table.peek("cancel_after")))) & (lifetime > 0))
+        unstarted &= ~(np.array(list(map(bool, table.peek("cancel_after"))), np.bool_) & (lifetime > 0))
     table.leave_out(unstarted.tolist(), NOT_STARTED)
 
 

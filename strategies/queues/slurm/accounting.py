@@ -26,7 +26,10 @@ _NOT_MODELLED = (
     *("GrpCPUs", "GrpMem", "GrpNodes", "MaxCPUs", "MaxCPUsPU", "MaxNodes", "MaxNodesPU"),
 )
 _KNOWN = {column.lower() for column in (*LIMITS, *_NOT_MODELLED)}
-_QOS_FLAGS = ("denyonlimit", "noreserve", "overpartqos", "partitionmaxnodes", "partitionminnodes", "partitiontimelimit")
+_QOS_FLAGS = (
+    *("denyonlimit", "noreserve", "overpartqos", "relative"),
+    *("partitionmaxnodes", "partitionminnodes", "partitiontimelimit"),
+)
 #: Maximum depth of the tree.
 MOST_LEVELS = 100
 _NO_ROW = ExportRow("", {})
@@ -63,6 +66,17 @@ class SlurmQos(LimitOwner):
         self.flags = parse_list(row.get("Flags"))
         flags = filter(None, row.get("Flags").split(","))
         self.unmodelled += [f"Flags={flag}" for flag in flags if flag.lower() not in _QOS_FLAGS]
+
+    def resolve_percentages(self, totals: Mapping[str, float]) -> None:
+        """Convert the limits of a QOS with the flag Relative to amounts. Drop those of which no total is known."""
+        for column, tres in [key for key in self.limits if key[1]]:
+            if LIMITS[column][1] == "TRES" and tres in totals:
+                # A limit of 0 would hold no job back.
+                percent = self.limits[column, tres]
+                self.limits[column, tres] = percent and max(percent * totals[tres] // 100, 1)
+            else:
+                del self.limits[column, tres]
+                self.unmodelled.append(f"{column} of {tres} with Flags=Relative")
 
 
 class Association(LimitOwner):

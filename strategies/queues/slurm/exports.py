@@ -1,5 +1,6 @@
-"""Reads the tables that `sacctmgr -P` and `sshare -P` print."""
+"""Reads the tables that `sacctmgr -P` and `sshare -P` print, also after a spreadsheet has saved them."""
 
+import csv
 from pathlib import Path
 from typing import NamedTuple
 
@@ -30,19 +31,20 @@ def read_export(file: str, command: str, *columns: str) -> list[ExportRow]:
     if not file:
         return []
     try:
-        text = Path(file).expanduser().read_text("utf-8-sig", errors="replace")
+        text = _decode(Path(file).expanduser().read_bytes())
     except OSError as error:
         raise InvalidSpec(f"{file}: {error.strerror}, wanted: the output of `{command}`") from error
     lines = [(number, line) for number, line in enumerate(text.splitlines(), 1) if line.strip()]
     header = lines[0][1].lower() if lines else ""
     for long, short in _SHORT.items():
         header = header.replace(long, short)
-    headers = header.split("|")
+    delimiter = max("|\t;,", key=header.count)
+    headers = _split(header, delimiter)
     if missing := [column for column in columns if column.lower() not in headers]:
         raise InvalidSpec(f"{file}: no column {missing[0]}, wanted: the output of `{command}`")
     rows = []
     for number, line in lines[1:]:
-        if len(parts := line.split("|")) != len(headers):
+        if len(parts := _split(line, delimiter)) != len(headers):
             raise InvalidSpec(f"{file}:{number}: {len(parts)} cells, wanted: {len(headers)}, as in the header")
         cells = dict(zip(headers, parts, strict=True))
         account = cells.get("account", "")
@@ -51,3 +53,16 @@ def read_export(file: str, command: str, *columns: str) -> list[ExportRow]:
     if len(clusters := sorted({row.get("Cluster") for row in rows})) > 1:
         raise InvalidSpec(f"{file}: rows of the clusters {', '.join(clusters)}, wanted: one, as with cluster=NAME")
     return rows
+
+
+def _decode(data: bytes) -> str:
+    if data.startswith((b"\xff\xfe", b"\xfe\xff")):
+        return data.decode("utf-16", "replace")
+    return data.decode({0: "utf-16-be", 1: "utf-16-le"}.get(data[:2].find(0), "utf-8-sig"), "replace")
+
+
+def _split(line: str, delimiter: str) -> list[str]:
+    try:
+        return next(csv.reader([line], delimiter=delimiter, strict=True))
+    except csv.Error:  # Slurm itself quotes nothing, so a description may have a single quotation mark.
+        return line.split(delimiter)

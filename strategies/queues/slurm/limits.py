@@ -50,6 +50,10 @@ class SlurmLimits:
 
     def __init__(self, config: SlurmConfig, accounting: SlurmAccounting) -> None:
         self._accounting = accounting
+        for name, qos in accounting.classes.items():
+            if "relative" in qos.flags:
+                partition = next((one for one in config.partitions.values() if one.qos == name), config.cluster)
+                qos.resolve_percentages(partition.tres)
         enforced = parse_list(config.text("AccountingStorageEnforce"))
         self._is_enforced = bool({"limits", "safe", "all", "2"} & set(enforced))
         if not self._is_enforced and any(owner.limits for owner in accounting.list_owners()):

@@ -58,8 +58,10 @@ class MultifactorPriority:
     def _size_factor(self, job: SlurmJob) -> float:
         cluster = self._config.cluster.tres
         of_cpus = job.tres["cpu"] / (cluster["cpu"] or 1)
+        of_nodes = min(1, job.tres["node"] / cluster["node"])
         if "small_relative_to_time" in self._config.flags:
-            size = of_cpus / max(1, job.queued.estimate / MINUTE)
+            # Slurm counts at least a mean node's CPUs for each node; its manual omits that.
+            size = max(of_cpus, of_nodes) / max(1, job.queued.estimate / MINUTE)
         else:
-            size = (of_cpus + min(1, job.tres["node"] / cluster["node"])) / 2
+            size = (of_cpus + of_nodes) / 2
         return 1 - size if self._favors_small else size

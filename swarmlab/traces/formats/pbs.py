@@ -1,7 +1,8 @@
 """Reads the accounting logs of OpenPBS, PBS Professional and Torque: a file, or a folder with one for each day.
 
 A line is `DATE TIME;TYPE;JOB;NAME=VALUE NAME=VALUE ...`. The type S is the start of a run, E its end, R a requeue, D a
-deletion and A an abort. Times in the values are Unix times; the one at the beginning of the line is local.
+deletion, A an abort, z a suspension and r its end.
+Times in the values are Unix times; the one at the beginning of the line is local.
 """
 
 import io
@@ -44,6 +45,8 @@ class PbsRun(NamedTuple):
     written: str
     #: The names are in lower case.
     attributes: dict[str, str]
+    #: Seconds for which it was suspended.
+    paused: int = 0
 
 
 class NodeShare(NamedTuple):
@@ -89,8 +92,16 @@ def read_pbs(path: Path, settings: TableSettings) -> Trace:
     table.add_column("max_replicas", limits)
     for column, amounts in zip(("gpu", "cpus", "memory"), zip(*sizes, strict=True), strict=True):
         table.add_column(column, list(map(str, amounts)), "b" if column == "memory" else "")
+    if paused := sum(run.paused > 0 for run in runs):
+        table.add_column("lifetime", list(map(_to_lifetime, of_row)))
+        table.remark(f"jobs that were suspended, and run without that pause: {paused:,}")
     keys = [(run.job, run.attributes["start"]) for run in of_row]
     return read_tasks(path, "pbs", table, job_keys=keys)
+
+
+def _to_lifetime(run: PbsRun) -> str:
+    end = run.attributes.get("end")
+    return str(max(int(end) - int(run.attributes["start"]) - run.paused, 0)) if end else ""
 
 
 def _read_records(path: Path, left_out: SkippedRows) -> Iterator[tuple[str, PbsRun]]:
@@ -107,7 +118,7 @@ def _read_records(path: Path, left_out: SkippedRows) -> Iterator[tuple[str, PbsR
                     left_out.add(file, line, f"{text[:40]!r}, wanted: MM/DD/YYYY HH:MM:SS;TYPE;JOB;ATTRIBUTES")
             elif record[2] == "B":
                 left_out.note(f"{path}: reservations are not used: no nodes are set aside")
-            elif record[2] in "QSERDA":
+            elif record[2] in "QSERDAzr":
                 attributes = {name.lower(): value.strip("\"'") for name, value in _ATTRIBUTE.findall(record[4])}
                 yield record[2], PbsRun(file, line, record[3], record[1], attributes)
 
@@ -118,6 +129,8 @@ def _read_runs(path: Path, share: float, left_out: SkippedRows) -> list[PbsRun]:
     jobs: dict[str, dict[int, PbsRun]] = {}
     #: {job or array: those of its attributes that the records of its runs may lack}
     conditions: dict[str, dict[str, str]] = {}
+    #: {suspended job: since when}
+    suspended: dict[str, int] = {}
     for kind, record in _read_records(path, left_out):
         for name in ("depend", "max_run_subjobs"):
             if name in record.attributes:
@@ -129,8 +142,13 @@ def _read_runs(path: Path, share: float, left_out: SkippedRows) -> list[PbsRun]:
         try:
             start, _, _ = (int(attributes.get(name) or 0) for name in ("start", "end", "etime"))
             if start and kind in "SER" and ("exec_host" in attributes or int(attributes.get("end") or 0) != start):
-                before = runs[start].attributes if start in runs else {}
-                runs[start] = record._replace(attributes=before | attributes)
+                before = runs.get(start, record)
+                runs[start] = record._replace(attributes=before.attributes | attributes, paused=before.paused)
+            if kind == "z" and runs:
+                suspended.setdefault(record.job, _to_seconds(record.written))
+            elif (since := suspended.pop(record.job, None)) is not None and kind != "S":
+                latest, run = next(reversed(runs.items()))
+                runs[latest] = run._replace(paused=run.paused + max(_to_seconds(record.written) - since, 0))
             if kind in "RDAE" and runs and "end" not in (last := runs[next(reversed(runs))]).attributes:
                 ran = _to_seconds(record.written) - _to_seconds(last.written)
                 last.attributes["end"] = str(int(last.attributes["start"]) + max(ran, 0))

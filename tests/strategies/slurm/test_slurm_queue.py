@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 from swarmlab_strategies.queues.slurm.accounting import SlurmAccounting
+from swarmlab_strategies.queues.slurm.exports import read_export
 from swarmlab_strategies.queues.slurm.fair_share import FairShare
 from swarmlab_strategies.queues.slurm.job_table import SlurmJobTable
 
@@ -388,3 +389,30 @@ def test_notes_name_what_is_assumed_or_not_modelled(replay):
 def test_invalid_settings_are_refused(replay, settings, error):
     with pytest.raises(api.PluginError, match=error):
         replay(ONE, [job()], **settings)
+
+
+@pytest.mark.parametrize(
+    ("more", "limit", "count"), [("", "cpu=75", 6), (" Nodes=n1 QOS=normal", "cpu=75", 3), ("", "billing=2", 8)]
+)
+def test_relative_limits_are_percentages_or_dropped(replay, more, limit, count):
+    result = replay(
+        f"{TWO}{more};PartitionName=q", [job(cpus=1)] * 8, qos=f"Name|Flags|GrpTRES;normal|Relative|{limit}"
+    )
+    assert sum(start < 300 for start in starts(result)) == count
+    assert ("Relative" in str(result.unmodelled)) == ("billing" in limit)
+
+
+def test_size_relative_to_time_counts_whole_nodes(replay):
+    conf = f"{ONE};PriorityFlags=SMALL_RELATIVE_TO_TIME;PriorityWeightJobSize=10000"
+    assert last_passes(replay(conf, [job(), job(10), job(20, cpus=1, seconds=300)]))
+
+
+def test_nodes_for_one_user_are_not_modelled(replay):
+    assert "Exclusive=USER" in str(replay(f"{ONE} Exclusive=USER", [job()]).unmodelled)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be"])
+@pytest.mark.parametrize("delimiter", "|\t;,")
+def test_exports_from_spreadsheets(tmp_path, encoding, delimiter):
+    (tmp_path / "qos").write_text('"Name"|GrpTRES\r\nlow|"cpu=1,node=2"\r\n'.replace("|", delimiter), encoding)
+    assert read_export(str(tmp_path / "qos"), "", "Name")[0].cells == {"name": "low", "grptres": "cpu=1,node=2"}

@@ -8,8 +8,10 @@ from typing import Any
 
 import pytest
 
+from swarmlab import api
 from swarmlab.api import InvalidSpec
 from swarmlab.traces import Trace
+from swarmlab.traces.detail_columns import DETAIL_COLUMNS
 from swarmlab.traces.formats.csv_format import write_csv
 from swarmlab.traces.formats.json_format import write_json
 from swarmlab.traces.formats.slurm import COMMAND
@@ -464,3 +466,28 @@ def test_sequences_of_batsim(read: Read) -> None:
     profiles["old"]["seq"] = ["new"]
     with pytest.raises(InvalidSpec, match="wanted: a workload of Batsim"):
         read(json.dumps(workload))
+
+
+@pytest.mark.parametrize("column", [*DETAIL_COLUMNS, "state", "start", "end", "min_size", "node_count"])
+@pytest.mark.parametrize("setting", ["", "?cancelled=keep"])
+def test_a_table_without_rows_is_refused_with_any_column(tmp_path, column, setting):
+    (tmp_path / "log.csv").write_text(f"job,arrival,lifetime,cpus,{column}\n")
+    with pytest.raises(api.InvalidSpec, match="no row"):
+        open_trace(f"{tmp_path}/log.csv{setting}")
+
+
+def test_jobs_saved_as_floats_keep_their_dependents(tmp_path):
+    (tmp_path / "log.csv").write_text("job,arrival,lifetime,cpus,dependencies\n7.0,0,9,1,\n8.0,0,9,1,afterok:7\n")
+    assert open_trace(f"{tmp_path}/log.csv").jobs[1].details.needs[0].job == "7.0"
+
+
+@pytest.mark.parametrize(("records", "minutes"), [("zr", 40), ("zrzr", 30), ("zzr", 30), ("z", 10), ("r", 50)])
+def test_a_suspended_job_of_pbs_runs_without_its_pauses(tmp_path, records, minutes):
+    run = "1.s;ctime=1000 start=1000 exec_host=a/0"
+    lines = [
+        f"00:00;S;{run}",
+        *(f"{n}0:00;{kind};1.s;" for n, kind in enumerate(records, 1)),
+        f"50:00;E;{run} end=4000",
+    ]
+    (tmp_path / "log").write_text("".join(f"05/04/2026 10:{line}\n" for line in lines))
+    assert open_trace(f"{tmp_path}/log").lifetime.tolist() == [minutes * api.MINUTE]
