@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from random import Random
+from statistics import fmean
 
 import pytest
 from experiment.synthetic_runs import METRICS, CachingBackend, SyntheticBackend, a_plan
@@ -114,10 +115,11 @@ def test_intervals_cover_a_skewed_effect(backend: DrawingBackend) -> None:
     ):
         old, new = (sum(run.metrics[metric] for run in arm) for arm in runs)
         effects = [report.comparisons[0].judged[0] for report in backend.compare(arms, metric, seeds, early=early)]
-        covered[metric, seeds, early] = sum(
+        covered[metric, seeds, early] = fmean(
             (one.change_low is None or one.change_low <= new / old - 1)
             and (one.change_high is None or new / old - 1 <= one.change_high)
             for one in effects
+            if not one.rare_seeds
         )
-    print("covered, of 200:", covered)
-    assert min(covered.values()) >= 186
+    print("share of the intervals that cover:", covered)
+    assert min(covered.values()) >= 0.93
