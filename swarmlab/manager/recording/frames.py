@@ -54,7 +54,7 @@ class PluginHostConfig(api.Value, frozen=True, kw_only=True):
         queue = next((hook.plugin for hook in host.hooks.queues), "")
         return cls(
             strategy=sources.strategy or host.registry.initial.name,
-            parameters=dict(sources.parameters),
+            parameters={**sources.parameters, **sources.rebalance_parameters},
             plugins=tuple(sources.plugins.get(name, name) for name in host.hooks.plugins if name != queue),
             queue=sources.plugins.get(queue, queue),
             preemption_budget=host.preemption_budget,

@@ -164,7 +164,7 @@ class Host(HookCalls):
                 moves tasks.
             plugins: Names of plugins, "./file.py" or "./file.py:Class"; called in this order.
             parameters: {"parameter": value} of the strategy, {"plugin.option": value} of the plugins; strings are
-                converted.
+                converted. `mover` gets those that only it has.
             strict: Raise faults.
             fallback: Strategy that decides if the selected one fails.
             catalog: Catalog for names; by default the installed one.
@@ -193,10 +193,14 @@ class Host(HookCalls):
         def create(name: str) -> Strategy:
             return create_strategy(load_strategy_class(name, catalog)[0], {}, name)
 
-        if unknown := [name for name in own if name not in constructor_parameters(chosen, strategy)]:
+        moving = load_strategy_class(mover, catalog)[0] if mover and mover != strategy else None
+        known = constructor_parameters(chosen, strategy)
+        of_moves = constructor_parameters(moving, mover) if moving else {}
+        for_moves = {name: own.pop(name) for name in list(own) if name in of_moves and name not in known}
+        if unknown := [name for name in own if name not in known]:
             check_missing_prefix(chosen.name, unknown[0], loaded)
         placing = create_strategy(chosen, own, strategy)
-        rebalancing = create(mover) if mover and mover != strategy else None
+        rebalancing = create_strategy(moving, for_moves, mover) if moving else None
         if rebalancing is not None:
             check_rebalance_strategy(rebalancing, placing)
         evaluator = load_evaluator(yardstick, measure or {}, sample, placing, catalog) if yardstick else None
@@ -212,7 +216,7 @@ class Host(HookCalls):
             mover=rebalancing,
             watch=watch,
             limits=limits,
-            sources=PluginSources(strategy if is_file(strategy) else "", own, files, mover),
+            sources=PluginSources(strategy if is_file(strategy) else "", own, files, mover, for_moves),
         )
         queues = [hook.plugin for hook in host.hooks.queues]
         if others := [name for name in queues if name != queue]:
@@ -255,11 +259,13 @@ class Host(HookCalls):
         if strategy:  # It overrides the cluster's choice.
             cls, origin = load_strategy_class(strategy, own.catalog)
             initial = create_strategy(cls, parameters or {}, strategy if isinstance(strategy, str) else cls.name)
-            sources = PluginSources(parameters=dict(parameters or {}))
+            sources = PluginSources(
+                parameters=dict(parameters or {}), rebalance_parameters=sources.rebalance_parameters
+            )
         else:
             initial = renew(own.initial, sources.parameters)
-        rebalancing = own.configured_rebalance_strategy and renew(own.configured_rebalance_strategy, {})
-        if rebalancing is not None:
+        if (rebalancing := own.configured_rebalance_strategy) is not None:
+            rebalancing = renew(rebalancing, sources.rebalance_parameters)
             check_rebalance_strategy(rebalancing, initial)
         clone = type(self)(
             initial,

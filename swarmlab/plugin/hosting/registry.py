@@ -156,8 +156,9 @@ class PluginSources(NamedTuple):
     parameters: Mapping[str, Any] = {}
     #: {plugin: "./file.py" or "./file.py:Class"}
     plugins: Mapping[str, str] = {}
-    #: Name of the configured rebalance strategy.
+    #: Name and parameters of the configured rebalance strategy.
     rebalance_strategy: str = ""
+    rebalance_parameters: Mapping[str, Any] = {}
 
 
 NO_SOURCES = PluginSources()

@@ -213,7 +213,8 @@ def _to_flags(host: Host, settings: Mapping[str, str]) -> Iterator[str]:
     if sources.rebalance_strategy:
         yield f"--rebalance={sources.rebalance_strategy}"
     yield from (f"--plugin={sources.plugins.get(name, name)}" for name in plugins)
-    yield from (f"--set={key}={value}" for key, value in {**sources.parameters, **options}.items())
+    given = {**sources.parameters, **sources.rebalance_parameters, **options}
+    yield from (f"--set={key}={value}" for key, value in given.items())
     yield from (f"--set={SETTING_PREFIX}{key}={text}" for key, text in settings.items())
 
 

@@ -19,11 +19,12 @@ HOTTEST = "{'hottest': view.usage().nano_cpus.max() / 1e9}"
 def record(tmp_path):
     """Return a function that records a cluster in which the two replicas of one node use 1.5 CPUs each."""
 
-    def play(usage, measure=HOTTEST):
+    def play(usage, measure=HOTTEST, strategy="rebalance"):
         (tmp_path / "s.yml").write_text(SCENARIO)
         file = tmp_path / "mine.py"
         file.write_text(f"from swarmlab.plugin import *\n@hookimpl\ndef swarmlab_measure(view): return {measure}")
-        recorder, busy = ScenarioRecorder(Host.load("rebalance", [str(file)], {"usage": usage})), set()
+        host = Host.load(strategy, [str(file)], {"usage": usage}, mover="rebalance")
+        recorder, busy = ScenarioRecorder(host), set()
 
         def follow(cluster):
             manager, receive = cluster.manager, cluster.manager.receive
@@ -63,8 +64,9 @@ def test_samples_move_nothing_by_default_but_a_shadow_shows_the_gain(record):
     assert (arm.measures["hottest"], arm.loads["usage"]) == (1.5, {"w1": 0.75, "w2": 0.75})
 
 
-def test_moves_by_usage_are_replayed(record):
-    recorder = record("on")
+@pytest.mark.parametrize("strategy", ["rebalance", "spread"])
+def test_moves_by_usage_are_replayed(record, strategy):
+    recorder = record("on", strategy=strategy)
     assert (measures_of(recorder)["moves"], measures_of(recorder)["hottest"]) == (2, 1.5)
     found = replay(recorder.frames)
     assert (found.differences, found.moves) == ((), 2)
