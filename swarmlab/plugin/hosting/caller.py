@@ -173,8 +173,10 @@ class PluginCaller:
 
     @property
     def has_faults(self) -> bool:
-        """Whether any hook is blocked because of a fault."""
-        return bool(self._blocked or (self._breakers and self.blocked_hooks))
+        """Whether any hook is blocked because of a fault, except for measures, on which no decision depends."""
+        if not self._blocked and not self._breakers:
+            return False
+        return any(hook != "swarmlab_measure" for _, hook in (*self._blocked, *self.blocked_hooks))
 
     @property
     def blocked_hooks(self) -> tuple[tuple[str, str], ...]:

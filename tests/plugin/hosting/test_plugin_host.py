@@ -166,6 +166,14 @@ def test_swarmlab_measure() -> None:
     assert host.measure_names.directions == {"heat": "lower"}
 
 
+def test_a_failed_measure_holds_back_no_decision() -> None:
+    """A queue preempts nothing while `has_faults` is set."""
+    host = Host(PlainStrategy(), {"a": plugin(measure=lambda: {"heat": float("nan")}, usage=lambda: 3)})
+    assert (host.sample_measures(None), host.caller.has_faults) == ({}, False)
+    assert (host.usage(Instant(0)), host.caller.has_faults) == (None, True)
+    assert len(host.caller.pop_faults()) == 2
+
+
 def test_swarmlab_add_options() -> None:
     own = plugin(add_options=lambda: [Option("size", 3, "how many"), Option("on", False)])
     host = Host(PlainStrategy(), {"own": own}, parameters={"own.size": "7"}, strict=True)
