@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 
 import pytest
+from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.agent.exec import TaskRecord
@@ -93,3 +94,14 @@ def test_a_slot_keeps_its_samples_over_a_short_gap():
         history.add(now, [], [[], []])
         known.append(history.read([api.Task(id="t")], now, api.MINUTE)[0, 0, 0] == 1)
     assert known == [True, True, False]
+
+
+@pytest.mark.parametrize(("state", "desired"), [(api.TaskState.FAILED, RUNNING), (RUNNING, api.TaskState.SHUTDOWN)])
+def test_a_node_does_not_report_for_the_successor_of_its_task(state, desired):
+    web, history = a_service("web", 1), UsageHistory()
+    old = replace(a_task("old", web, node="a", slot=1, state=state), desired_state=desired)
+    view = a_view(a_node("a"), a_node("b"), web, old, a_task("new", web, node="b", slot=1, state=RUNNING))
+    collector, own = UsageCollector(history), api.TaskSample("new", 1, 1)
+    collector.on_heartbeat("b", api.UsageReport((own,)), view, api.seconds(100))
+    collector.on_heartbeat("a", api.UsageReport((api.TaskSample("old", 9, 9),)), view, api.seconds(110))
+    assert LatestUsage(history, view, api.seconds(110)).to_samples() == (own,)

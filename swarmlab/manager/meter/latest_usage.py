@@ -7,6 +7,7 @@ from itertools import compress
 import numpy as np
 
 from swarmlab import api
+from swarmlab.manager.task_states import is_live
 from swarmlab.metrics.registry import Labels
 from swarmlab.plugin.hosting.usage_history import UsageHistory
 from swarmlab.store import Snapshot
@@ -21,7 +22,8 @@ class LatestUsage:
         self._amounts = np.zeros((2, 0), np.int64)
         if history is not None and history.samples:
             ready = {node.id for node in view.nodes() if node.status.state is api.NodeState.READY}
-            tasks = [one for one in view.tasks() if one.status.state is api.TaskState.RUNNING and one.node_id in ready]
+            live = filter(is_live, view.tasks())  # A task that stops would get the sample of its successor.
+            tasks = [one for one in live if one.status.state is api.TaskState.RUNNING and one.node_id in ready]
             for amounts in history.read(tasks, now):
                 is_known = ~np.isnan(amounts[0])
                 self._tasks, self._amounts = list(compress(tasks, is_known)), amounts[:, is_known].astype(np.int64)

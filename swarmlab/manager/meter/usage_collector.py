@@ -1,6 +1,7 @@
 """Usage collector: joins the reports in the workers' heartbeats to the samples of a history. Nothing is stored."""
 
 from swarmlab import api
+from swarmlab.manager.task_states import has_stopped, is_live
 from swarmlab.plugin.hosting.usage_history import SlotSamples, UsageHistory, slot_key
 from swarmlab.store import Snapshot
 
@@ -36,8 +37,9 @@ class UsageCollector:
             slot_key(task): sample
             for sender, (_, own) in self._reports.items()
             for sample in own.samples
-            # A node reports only about its own tasks.
+            # A node reports only about its own tasks. The slot of one that has ended may be on another node now.
             if (task := view.task(sample.task_id)) is not None and task.node_id == sender
+            if is_live(task) and not has_stopped(task)
             if 0 <= sample.nano_cpus <= _LARGEST and 0 <= sample.memory_bytes <= _LARGEST
         }
         amounts = [one.nano_cpus for one in found.values()], [one.memory_bytes for one in found.values()]
