@@ -1,6 +1,7 @@
 """Measured usage of the nodes: percentiles of samples, and the tasks that came after them."""
 
 from collections.abc import Mapping, Sequence
+from functools import cached_property
 from itertools import compress
 from typing import NamedTuple, TypeAlias
 
@@ -172,16 +173,25 @@ class BranchUsage:
 
     def __init__(self, measured: MeasuredUsage, table: NodeTable, snapshot: Snapshot) -> None:
         self._measured, self._table, self._snapshot = measured, table, snapshot
-        self.tasks = measured.tasks
         self._at_root = np.array([measured.nano_cpus, measured.memory_bytes])
         #: Cache of the last branch, which the next one usually continues.
         self._last: tuple[PlacementChain, Ints] = None, self._at_root
+
+    @cached_property
+    def tasks(self) -> Mapping[api.TaskId, TaskUsage]:
+        """The usage of each task that has a node; an estimate if that node is no longer in the cluster."""
+        measured = self._measured
+        return {
+            task.id: measured.tasks.get(task.id)
+            or TaskUsage(*_expected_usage(measured, task.service_annotations.name, reservations(task.spec)))
+            for task in filter(occupies_node, self._snapshot.tasks())
+        }
 
     def compute(self, group: Group | None, placed: PlacementChain, moved: Mapping[api.TaskId, api.NodeId]) -> Usage:
         """Return the usage of the nodes after these placements and moves, and that of a task of `group`."""
         measured, amounts = self._measured, self._add_placements(placed).copy()
         for name, target in moved.items():
-            if (task := self._snapshot.task(name)) is not None and (own := self.tasks.get(name)) is not None:
+            if (task := self._snapshot.task(name)) is not None and (own := measured.tasks.get(name)) is not None:
                 amounts[:, self._table.index(task.node_id)] -= own.nano_cpus, own.memory_bytes
                 amounts[:, self._table.index(target)] += own.nano_cpus, own.memory_bytes
         need = _expected_usage(measured, group.service_name, group.reservation) if group else measured.average
