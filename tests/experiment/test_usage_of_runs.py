@@ -180,3 +180,13 @@ def test_long_names_of_workloads_get_different_labels():
     page = Path("out.html").read_text()
     assert all(f"tasks={tasks},rate=1/s...</text>" in page for tasks in (3, 4))
     assert f"<td class=name>{workloads[0]}" in page
+
+
+@pytest.mark.parametrize(("call", "plans"), [("view.usage()", 6), ("pass", 0)])
+def test_a_plugin_with_samples_repeats_only_plans_that_read_them(call, plans):
+    file = plugin(
+        "def swarmlab_usage(): return None\ntimes = []\n"
+        f"@hookimpl\ndef swarmlab_rebalance(view): times.append(view.now); {call}\n"
+        "@hookimpl\ndef swarmlab_metrics(): return {'late': sum(at - times[0] > 28 * MINUTE for at in times)}"
+    )
+    assert run("services:count=1,replicas=2,cpu=1", plugins=[file])["late"] == plans

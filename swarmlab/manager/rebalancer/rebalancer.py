@@ -163,7 +163,7 @@ class Rebalancer:
         self._waiting = RoomQueue()
         #: The proposers of moves at the last event.
         self._proposers = self._host.registry.proposers
-        #: Whether they have read the usage that the cluster measures.
+        #: Whether they have read measured usage.
         self._reads_usage = False
         self._timing = PlanTiming(self._settle)
         #: Nodes and services that blocked moves of the last plan. If a task ends there, a new plan may succeed.
@@ -607,8 +607,8 @@ class Rebalancer:
         context = self.vetting_context(trigger, now)
         reads = self._host.usage_reads
         plan = plan_moves(context, self._host, proposers)
-        self._reads_usage |= self._host.usage_history is not None and self._host.usage_reads > reads
-        has_usage = self._reads_usage or bool(self._host.hooks.usages)
+        has_source = bool(self._host.usage_history or self._host.hooks.usages)
+        self._reads_usage |= has_source and self._host.usage_reads > reads
         if self._on_plan is not None and not plan.again:
             self._on_plan(PlanWithContext(context, plan))
         yield from fault_records(self._host, plan.faults)
@@ -616,9 +616,9 @@ class Rebalancer:
             yield self._timing.defer(trigger, api.after(now, plan.again))
             return
         self._blocking = self._blocking_objects(plan, trigger)
-        if plan.faults or self._host.caller.has_faults or (has_usage and self.repeats_plans):
+        if plan.faults or self._host.caller.has_faults or (self._reads_usage and self.repeats_plans):
             yield from self._plan_after_drift(now)
-        is_timed = bool(self._every or has_usage)
+        is_timed = bool(self._every or self._reads_usage or self._host.hooks.usages)
         halted = "" if self.mode == TRIAL else self._oscillation.check(plan, context, is_timed=is_timed)
         begins = bool(plan.moves) and not halted and self.mode != TRIAL
         if (
