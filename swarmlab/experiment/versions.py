@@ -144,9 +144,13 @@ def simulate_in(python: str, run: Run) -> RunResult | FailedRun:
     if "error" in response:
         return msgspec.convert(response, FailedRun)
     result = msgspec.convert(response["outcome"], RunResult)
-    if result.run.rebalance != run.rebalance:
-        error = f"the other version of swarmlab ignores --rebalance {run.rebalance}, wanted: a later one"
-        return FailedRun(error=error, hopeless=True)
+    for what, is_ignored in (
+        (f"--rebalance {run.rebalance}", result.run.rebalance != run.rebalance),
+        ("--move-time", result.run.move_time != run.move_time),
+        (f"the measures of {', '.join(run.measures)}", result.run.measures != run.measures),
+    ):
+        if is_ignored:
+            return FailedRun(error=f"the other version of swarmlab ignores {what}, wanted: a later one", hopeless=True)
     return result
 
 
