@@ -24,6 +24,8 @@ from swarmlab.cli.output.table import Column
 
 #: Timeout for a connection to a metrics endpoint.
 _ANSWER_SECONDS = 3.0
+#: Timeout of the Docker Engine. One that hangs still accepts connections.
+_ENGINE_SECONDS = 15.0
 _STYLES = {"ok": "green", "warning": "yellow", "error": "bold red"}
 _COLUMNS: tuple[Column[Finding], ...] = (
     Column("", lambda one: one.level.name.lower(), style=lambda text: _STYLES[text]),
@@ -176,7 +178,11 @@ async def _engine(control: Path) -> Finding:
 
     engine = Engine(f"unix://{control.with_name(DOCKER_SOCKET)}")
     try:
-        await engine.request("GET", "/containers/json", {"limit": "1"})
+        async with asyncio.timeout(_ENGINE_SECONDS):
+            await engine.request("GET", "/containers/json", {"limit": "1"})
+    except TimeoutError:  # The process has just answered the other checks, so it waits for its Engine.
+        text = f"the Engine does not answer within {_ENGINE_SECONDS:g} s"
+        return Finding(check="engine", level=Level.ERROR, text=text, remedy="restart it ('systemctl restart docker')")
     except EngineApiError as error:
         remedy = "start it ('systemctl start docker'), or start the node with another DOCKER_HOST"
         return Finding(check="engine", level=Level.ERROR, text=f"the Engine does not answer: {error}", remedy=remedy)

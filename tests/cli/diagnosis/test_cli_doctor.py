@@ -3,6 +3,7 @@
 import asyncio
 import json
 import os
+import socket
 from pathlib import Path
 
 import pytest
@@ -28,6 +29,7 @@ from swarmlab.api import (
     SwarmInitRequest,
     TaskState,
 )
+from swarmlab.cli.diagnosis.doctor import _engine
 from swarmlab.cli.diagnosis.doctor_checks import ClusterFacts, Finding, Level, run_checks
 from swarmlab.cli.main import main
 from swarmlab.daemon import Daemon, DaemonConfig
@@ -166,6 +168,15 @@ async def test_the_engine_is_that_of_the_node(tmp_path: Path, monkeypatch: pytes
             assert await engine_level() == "ok"
             engine.refusals["/containers"] = 500, "layer does not exist"
             assert await engine_level() == "error"
+
+
+async def test_an_engine_that_hangs_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("swarmlab.cli.diagnosis.doctor._ENGINE_SECONDS", 0.05)
+    with socket.socket(socket.AF_UNIX) as silent:
+        silent.bind(str(tmp_path / "docker.sock"))
+        silent.listen()
+        finding = await _engine(tmp_path / "control.sock")
+    assert (finding.level, finding.remedy) == (Level.ERROR, "restart it ('systemctl restart docker')")
 
 
 def test_each_problem_needs_a_remedy() -> None:
