@@ -149,6 +149,9 @@ def _task_problems(
         return [ServiceProblem(name, text, remedy, severe=False)]
     if late and len(running) < total and (missing or len(wanted) < total):
         first = missing[0][0] if missing else None
+        if first is not None and first.node_id in lost:
+            text = f"{len(running)} of {total} tasks run; {slot_name(first)} is on a node that is not ready"
+            return [ServiceProblem(name, text, f"'swarmlab service ps {name}' shows the node", waits=True)]
         state = "" if first is None else f"; {slot_name(first)} is {first.status.state.name.lower()}"
         state += f": {first.status.err}" if first is not None and first.status.err else ""
         remedy = f"'swarmlab explain {name}' shows the cause"

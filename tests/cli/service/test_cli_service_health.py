@@ -74,7 +74,7 @@ def test_failures_on_a_lost_node_are_no_crash_loop() -> None:
 
 
 def test_tasks_on_a_lost_node_do_not_serve() -> None:
-    assert _texts(*RUNS, lost=frozenset({W1.id})) == ["web: 0 of 2 tasks run; web.1 is running"]
+    assert _texts(*RUNS, lost=frozenset({W1.id})) == ["web: 0 of 2 tasks run; web.1 is on a node that is not ready"]
 
 
 @pytest.mark.parametrize(
