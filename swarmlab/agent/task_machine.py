@@ -114,6 +114,8 @@ class TaskMachine:
         self.status = _to_known_state(status)
         #: True while secrets or configs of the task may still arrive: no PREPARE and START until then.
         self.held = False
+        #: True while an earlier task may still write to its mounts: it stays READY until then.
+        self.has_predecessor = False
         self.removing = False
         self.gone = False
         self.in_hand: ControllerOperation | None = None
@@ -130,6 +132,12 @@ class TaskMachine:
         self._unsaved = not kept
         self._has_changed = False
         self._effects: list[Effect] = []
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether the task should end, and its program may still run."""
+        is_unwanted = self.removing or self.task.desired_state >= api.TaskState.SHUTDOWN
+        return is_unwanted and api.TaskState.STARTING <= self.status.state <= api.TaskState.RUNNING
 
     def pop_changed(self) -> bool:
         """Return whether the status has changed since the last call."""
@@ -216,6 +224,8 @@ class TaskMachine:
             stop = _STOP[state]
             return replace(stop, operation=ControllerOperation.TERMINATE) if self._terminating else stop
         if state in PAUSES and state >= self.task.desired_state:
+            return None
+        if state is api.TaskState.READY and self.has_predecessor:
             return None
         transition = _NEXT[state]
         if self.held and transition.operation in (ControllerOperation.PREPARE, ControllerOperation.START):

@@ -61,6 +61,8 @@ class Worker:
         self._again: dict[api.TaskId, api.Task] = {}
         self._secrets: dict[api.SecretId, api.Secret] = {}
         self._configs: dict[api.ConfigId, api.Config] = {}
+        #: Tasks that wait for the end of an earlier task of their slot.
+        self._successors: set[api.TaskId] = set()
         self._leaving = False
 
     @property
@@ -150,7 +152,8 @@ class Worker:
 
     def _advance(self, task_ids: Iterable[api.TaskId], now: api.Instant) -> list[Effect]:
         """Advance these tasks. The records come first, so that one write can store them all."""
-        effects = self._advance_each(task_ids, now)
+        successors, self._successors = sorted(self._successors), set()
+        effects = self._advance_each([*task_ids, *successors], now)
         return sorted(effects, key=lambda effect: not isinstance(effect, Persist))
 
     def _advance_each(self, task_ids: Iterable[api.TaskId], now: api.Instant) -> list[Effect]:
@@ -159,6 +162,9 @@ class Worker:
             machine = self._machines.get(task_id)
             if machine is None:
                 continue
+            machine.has_predecessor = self._has_predecessor(machine)
+            if machine.has_predecessor:
+                self._successors.add(task_id)
             effects += machine.advance(now)
             if machine.gone:
                 del self._machines[task_id]
@@ -171,6 +177,20 @@ class Worker:
             elif machine.pop_changed():
                 self._reporter.report(task_id, machine.status)
         return effects
+
+    def _has_predecessor(self, machine: TaskMachine) -> bool:
+        """Return whether a task with mounts is due to start while an earlier task of its slot is still stopping.
+
+        The managers do not wait for the tasks of a node that is down. If it returns, it may get their replacements.
+        """
+        task = machine.task
+        is_due = machine.status.state is api.TaskState.READY and task.desired_state > api.TaskState.READY
+        if not is_due or task.spec.container is None or not task.spec.container.mounts:
+            return False
+        return any(
+            (other.task.service_id, other.task.slot) == (task.service_id, task.slot) and other.is_stopping
+            for other in self._machines.values()
+        )
 
     def _apply_dependencies(self, changes: Sequence[api.AssignmentChange]) -> list[Effect]:
         effects: list[Effect] = []
