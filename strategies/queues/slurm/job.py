@@ -32,6 +32,8 @@ class SlurmJob:
             fewest = int(np.sort(self._count_room())[::-1].cumsum().searchsorted(queued.tasks)) + 1
             self.tres["node"] = max(queued.details.least_nodes, fewest)
         self._set_billing(config)
+        #: Whether the whole nodes that it was last offered exceeded a limit.
+        self.is_held_on_nodes = False
         #: Its age counts from then; None while a limit prevents that.
         self.accrues_since: int | None = None
         #: The part of its priority that does not change, and the whole.
@@ -48,13 +50,12 @@ class SlurmJob:
             self.tres[name] <= self.partition.tres.get(name, 0) for name in kinds
         )
 
-    def count_allocation(self, config: SlurmConfig) -> None:
-        """Replace the request of a job that has started with what it got."""
-        self.tres["node"] = len(self.queued.nodes)
+    def count_allocation(self, config: SlurmConfig, nodes: Ints) -> None:
+        """Replace its request with what it gets on these nodes."""
+        self.tres = self.tres | {"node": len(nodes)}
         if self.queued.details.exclusive and config.is_site:
-            self.tres["cpu"] = float(
-                config.cluster.sizes["cpu"][np.isin(config.cluster.nodes, self.queued.nodes)].sum()
-            )
+            is_own = np.isin(config.cluster.nodes, nodes)
+            self.tres |= {name: float(config.cluster.sizes[name][is_own].sum()) for name in ("cpu", "gres/gpu")}
         self._set_billing(config)
 
     def _count_room(self) -> Ints:

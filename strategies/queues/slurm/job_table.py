@@ -7,6 +7,7 @@ each one that leaves brings in the next. So a pass costs no more for an array of
 
 from bisect import bisect_left, insort
 from collections import Counter, OrderedDict, defaultdict
+from copy import copy
 from itertools import product
 from operator import attrgetter
 from typing import NamedTuple
@@ -105,6 +106,9 @@ class SlurmJobTable:
     def start(self, turn: Turn, job: SlurmJob, nodes: Ints) -> bool:
         """Start a job on some of these nodes. Return whether it runs."""
         chosen = select_nodes(turn, job, nodes, self.config, self.limits)
+        job.is_held_on_nodes = chosen is not None and self._is_held_on(job, chosen, turn.now)
+        if job.is_held_on_nodes:
+            return False
         if chosen is None and job.queued.tasks > 1 and not job.queued.details.least_nodes:
             # Unequal tasks may have room although not all have that of the largest one.
             chosen = self.limits.restrict(job, nodes)
@@ -113,12 +117,24 @@ class SlurmJobTable:
         self._allocate(job, turn.now)
         return True
 
+    def _is_held_on(self, job: SlurmJob, nodes: Ints, now: int) -> bool:
+        """Return whether an exclusive job would exceed a limit with all resources of these nodes."""
+        details = job.queued.details
+        if not details.exclusive or details.node_list:  # With a list, it already ran when the log began.
+            return False
+        whole = copy(job)
+        whole.count_allocation(self.config, nodes)
+        self.limits.add(whole, has_started=True)
+        is_held = self.limits.is_held(whole, now)
+        self.limits.remove(whole)
+        return is_held
+
     def _allocate(self, job: SlurmJob, now: int) -> None:
         """Count a job that has started."""
         queued = job.queued
         self.withdraw(queued, but=job)
         if queued.details.exclusive or queued.details.least_nodes:
-            job.count_allocation(self.config)
+            job.count_allocation(self.config, queued.nodes)
             self.limits.add(job, has_started=True)
         allocation = self.running[queued] = SlurmAllocation(job, queued.nodes, now - queued.ran, now + queued.remaining)
         self.limits.count_running(job, allocation.nodes, allocation.deadline, 1)

@@ -35,7 +35,7 @@ def run_main_scheduler(turn: Turn, table: SlurmJobTable, depth: float = math.inf
         is_held = table.limits.is_held(job, turn.now)
         if not is_held and table.start(turn, job, partition.nodes[is_open[partition.nodes]]):
             starts_left -= 1
-        elif parameters["assoc_limit_stop"] if is_held else table.can_reserve(job, turn.now):
+        elif parameters["assoc_limit_stop"] if is_held or job.is_held_on_nodes else table.can_reserve(job, turn.now):
             closed.add(partition)
             is_open[partition.nodes] = False
             if not is_open.any():

@@ -81,3 +81,9 @@ def test_a_job_without_a_number_of_nodes_takes_any_processors(replay, how):
 def test_its_processors_do_not_count_as_nodes(replay, how):
     result = replay([job("cpu=16,node=1", "cpu=16,node=2")], **how)
     assert (at_once(result), result.unmodelled) == (["t1"], ())
+
+
+def test_an_exclusive_job_waits_if_its_whole_node_would_exceed_a_limit(replay):
+    result = replay([job("cpu=2,node=1", "cpu=8,node=1")] * 3, more="Exclusive=NODE", limit="cpu=44")
+    assert sorted(at_once(result)) == ["s1", "s2"]
+    assert all(one.end_seconds for one in result.jobs)
