@@ -48,6 +48,8 @@ class JobDetails(Value, frozen=True, kw_only=True):
     least_nodes: Annotated[int, Meta(ge=0)] = 0
     least_cpus: Annotated[int, Meta(ge=0)] = 0
     least_memory: Annotated[int, Meta(ge=0)] = 0
+    #: The GPUs that it got beyond its request, as an exclusive job does.
+    spare_gpus: Annotated[int, Meta(ge=0)] = 0
 
 
 NO_DETAILS = JobDetails()

@@ -48,7 +48,9 @@ _DETAILS: Mapping[str, Callable[[str], Any]] = {
     **dict.fromkeys(("account", "qos", "features", "gpu_kind"), _to_text),
     **dict.fromkeys(("exclusive", "is_earlier"), _to_switch),
     "array": lambda cell: "" if cell in ("0", "0.0") else _to_text(cell).removesuffix(".0"),
-    **dict.fromkeys(("throttle", "least_nodes", "least_cpus", "least_memory"), lambda cell: max(_to_number(cell), 0)),
+    **dict.fromkeys(
+        ("throttle", "least_nodes", "least_cpus", "least_memory", "spare_gpus"), lambda cell: max(_to_number(cell), 0)
+    ),
     "nice": _to_number,
     "queues": lambda cell: tuple(cell.split(",")) if "," in cell else (),
 }

@@ -63,7 +63,8 @@ def shape_jobs(trace: Trace, offer_for: Callable[[TraceJob], NodeOffer | None]) 
             # The jobs that ran when the log began stay on their nodes.
             may_split = bool(details.least_nodes) and not details.node_list and len(trace) + len(rows) < MAX_TASKS
             held = tuple((kinds[kind].resources, count) for kind, count in own.items())
-            shape = choose(held, (details.least_cpus * PROCESSOR, details.least_memory), offer, may_split=may_split)
+            request = details.least_cpus * PROCESSOR, details.least_memory, details.spare_gpus
+            shape = choose(held, request, offer, may_split=may_split)
         if details.least_nodes and not (shape and shape.is_by_processor):
             jobs[number] = replace(job, details=replace(details, least_nodes=0))
         if shape is not None:
@@ -88,9 +89,12 @@ def shape_for_machines(trace: Trace, machines: Sequence[TraceMachine]) -> Trace:
 
 
 def _choose_shape(
-    held: tuple[tuple[api.Resources, int], ...], request: tuple[int, int], offer: NodeOffer, *, may_split: bool
+    held: tuple[tuple[api.Resources, int], ...], request: tuple[int, int, int], offer: NodeOffer, *, may_split: bool
 ) -> JobShape | None:
-    """Return the first shape that fits on the empty nodes; None if the job keeps its tasks."""
+    """Return the first shape that fits on the empty nodes; None if the job keeps its tasks.
+
+    `request` has the least nano-CPUs, the least memory and the spare GPUs.
+    """
     rows = np.array([to_size_row(size) for size, count in held for _ in range(count)])
     if (rows[:, :2] != rows[0, :2]).any() or any(_to_resources(to_size_row(size)) != size for size, _ in held):
         return None  # Its parts differ on purpose, or need further resources.
@@ -98,7 +102,10 @@ def _choose_shape(
     if -total[0] % PROCESSOR < nodes:  # The equal parts were rounded down.
         total[0] += -total[0] % PROCESSOR
     if offer.is_exclusive and any(request):
-        total[:2] = [min(amount, least or amount) for amount, least in zip(total[:2], request, strict=True)]
+        total[:2] = [min(amount, least or amount) for amount, least in zip(total[:2], request[:2], strict=True)]
+        # It keeps the GPUs that it would get on any node with enough of them.
+        gpus, asked = offer.sizes[:, 2], max(total[2] - request[2], 0)
+        total[2] = max(asked, (gpus[gpus >= asked // nodes] * nodes).min(initial=total[2]))
         equal = dict(split_job(_to_resources(total.tolist()), nodes, NODES))
     if may_split and offer.allows_any_split and not offer.is_exclusive:
         tasks = split_job(_to_resources(total.tolist()), nodes, PROCESSORS)

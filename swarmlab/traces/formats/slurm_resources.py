@@ -45,8 +45,8 @@ def add_sizes(table: TextTable) -> None:
     table.add_column("cpus", cpus)
     table.add_column("node_count", nodes)
     table.add_column("memory", _read_memory(table, amounts("mem"), cpus, nodes))
-    _add_requests(table)
     gpus = amounts("gpu")
+    _add_requests(table, gpus)
     for column, factors in (("allocgres", ["1"] * len(table)), ("reqgres", nodes)):
         counts = table.read(column, _parse_gres, "resources such as gpu:2 or gpu:v100:2", 0)
         totals = [
@@ -61,7 +61,7 @@ def add_sizes(table: TextTable) -> None:
         table.remark(f"resources that no job reserves here: {', '.join(others[:10])}")
 
 
-def _add_requests(table: TextTable) -> None:
+def _add_requests(table: TextTable, gpus: Sequence[str]) -> None:
     """Add what `ReqTRES` has, where a job got more. A job with only `--ntasks` has `node=1` there."""
     if table.settings.split is not None or "reqtres" not in table:
         return
@@ -78,16 +78,19 @@ def _add_requests(table: TextTable) -> None:
         )
         if any(less := [str(asked) if got.isdecimal() and 0 < asked < int(got) else "" for asked, got in pairs]):
             table.add_column(column, less)
+    spare = [int(got) - asked if got and cpus else 0 for (_, cpus, _, asked), got in zip(requests, gpus, strict=True)]
+    if any(count > 0 for count in spare):
+        table.add_column("spare_gpus", list(map(str, spare)))
 
 
-def _parse_request(cell: str) -> tuple[int, int, int]:
-    """Return the nodes, CPUs and bytes of `ReqTRES`; 0 for what is unknown. A job can do without all of them."""
+def _parse_request(cell: str) -> tuple[int, int, int, int]:
+    """Return the nodes, CPUs, bytes and GPUs of `ReqTRES`; 0 for what is unknown. A job can do without all of them."""
     try:
         tres = _parse_tres(cell)
         nodes, cpus = (int(_to_count(tres.get(name, "0"))) for name in ("node", "cpu"))
-        return nodes, cpus, _parse_memory(tres.get("mem", ""), "1", "1")
+        return nodes, cpus, _parse_memory(tres.get("mem", ""), "1", "1"), int(tres.get("gpu", 0))
     except (ValueError, api.InvalidSpec):
-        return 0, 0, 0
+        return 0, 0, 0, 0
 
 
 def _first_values(*columns: Sequence[str]) -> list[str]:

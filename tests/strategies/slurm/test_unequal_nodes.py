@@ -87,3 +87,10 @@ def test_an_exclusive_job_waits_if_its_whole_node_would_exceed_a_limit(replay):
     result = replay([job("cpu=2,node=1", "cpu=8,node=1")] * 3, more="Exclusive=NODE", limit="cpu=44")
     assert sorted(at_once(result)) == ["s1", "s2"]
     assert all(one.end_seconds for one in result.jobs)
+
+
+@pytest.mark.parametrize("saved_as", ["", "a.csv"])
+@pytest.mark.parametrize(("asked", "gpus"), [("", [1, 1, 1]), ("gres/gpu=1,", [1, 1, 1]), ("gres/gpu=2,", [4])])
+def test_an_exclusive_job_needs_only_the_gpus_that_it_requested(replay, saved_as, asked, gpus):
+    result = replay([job(f"cpu=2,{asked}node=1", "cpu=40,gres/gpu=4,node=1", "--exclusive")] * 3, saved_as=saved_as)
+    assert [one.gpus for one in result.jobs if one.start_seconds < 300] == gpus
