@@ -7,6 +7,7 @@ and unequal nodes have held unequal parts.
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache
+from itertools import product
 from typing import NamedTuple
 
 import numpy as np
@@ -20,6 +21,9 @@ from swarmlab.traces.trace import Trace, TraceJob, TraceMachine, amounts, dedupl
 
 #: {resources of a task: number of such tasks}
 Tasks = Mapping[api.Resources, int]
+#: Weights of CPUs, memory and GPUs. The last ones are equal.
+_WEIGHTS = np.array(list(product((0, 1, 2, 5), repeat=3)))
+_MOST_BRANCHES = 100_000
 
 
 class NodeOffer(api.Value, frozen=True, eq=False):
@@ -124,27 +128,49 @@ def _has_nodes(tasks: Tasks, sizes: NDArray[np.int64]) -> bool:
 
 
 def _divide_unequally(total: NDArray[np.int64], nodes: int, sizes: NDArray[np.int64]) -> Tasks:
-    """Return parts that are as equal as so many large nodes allow; none if these are too small.
-
-    The nodes are chosen one by one: each covers the largest share of what the job still lacks.
-    """
-    if len(sizes) < nodes:
+    """Return parts that are as equal as so many large nodes allow; none if these are too small."""
+    if (parts := _find_covering_nodes(total, nodes, sizes)) is None:
         return {}
-    chosen, lacking = list[int](), total
-    for _ in range(nodes):
-        covered = (np.minimum(sizes, lacking) / np.maximum(lacking, 1)).sum(axis=1)
-        covered[chosen] = -1
-        chosen.append(int(covered.argmax()))
-        lacking = np.maximum(lacking - sizes[chosen[-1]], 0)
-    if lacking.any():
-        return {}
-    parts = sizes[chosen]
     for column, amount in zip(parts.T, total.tolist(), strict=True):
         rest = amount
         for done, node in enumerate(np.argsort(column, kind="stable")):
             column[node] = min(column[node], rest // (nodes - done))
             rest -= column[node]
+    # A remainder of one nano-CPU or byte must not decide which part chooses its node first.
+    for column in parts.T[:2]:
+        if (level := column.max() - 1) in column:
+            np.minimum(column, level, out=column)
     return Counter(map(_to_resources, parts.tolist()))
+
+
+def _find_covering_nodes(total: NDArray[np.int64], nodes: int, sizes: NDArray[np.int64]) -> NDArray[np.int64] | None:
+    """Return the sizes of so many nodes that together have the total; None if the search finds none.
+
+    It decides how many nodes to take of each size, large ones first. It leaves a branch if even the best of the
+    remaining nodes lack some weighted sum of the resources.
+    """
+    kinds, counts = np.unique(np.minimum(sizes, total), axis=0, return_counts=True)
+    weights = _WEIGHTS / np.maximum(total, 1)
+    order = np.argsort(-(kinds * weights[-1]).sum(axis=1), kind="stable")
+    kinds, counts = kinds[order], counts[order]
+
+    @cache
+    def sum_best(first_kind: int) -> NDArray[np.float64]:
+        worth = np.repeat(kinds[first_kind:] @ weights.T, counts[first_kind:], axis=0)
+        return np.sort(worth, axis=0)[::-1][:nodes].cumsum(axis=0)
+
+    branches: list[tuple[tuple[int, ...], NDArray[np.int64]]] = [((), total)]
+    for _ in range(_MOST_BRANCHES):
+        if not branches:
+            break
+        taken, lacking = branches.pop()
+        kind, left = len(taken), nodes - sum(taken)
+        if not left and not lacking.any():
+            return np.repeat(kinds[:kind], taken, axis=0)
+        if 0 < left <= len(best := sum_best(kind)) and (best[left - 1] + 1e-9 >= weights @ lacking).all():
+            for count in range(max(left - counts[kind + 1 :].sum(), 0), min(left, counts[kind]) + 1):
+                branches.append(((*taken, count), np.maximum(lacking - count * kinds[kind], 0)))
+    return None
 
 
 def _largest_first(tasks: Tasks) -> Tasks:
