@@ -28,7 +28,7 @@ from swarmlab.traces.dependencies import (
 )
 from swarmlab.traces.log_times import UNKNOWN, LogTimes
 from swarmlab.traces.tables import TextTable
-from swarmlab.traces.trace import ENDLESS, ONLY_FOR_QUEUES, TraceJob
+from swarmlab.traces.trace import ENDLESS, ONLY_FOR_QUEUES, ONLY_FOR_SITES, TraceJob
 
 
 def _to_text(cell: str) -> str:
@@ -58,7 +58,8 @@ _DETAILS: Mapping[str, Callable[[str], Any]] = {
 _DURATIONS = ("cancel_after", "held_for")
 DETAIL_COLUMNS = (*_DETAILS, "dependencies", *_DURATIONS, "earlier_nodes")
 #: {field that the simulation itself does not act on: number of different values from which on it matters}
-_FOR_QUEUES = {"account": 2, "qos": 2, "nice": 1, "exclusive": 1, "features": 1}
+_FOR_QUEUES = {"account": 2, "qos": 2, "nice": 1}
+_FOR_SITES = {"exclusive": 1, "features": 1}
 #: A scheduler notices within this time that a dependency is met. A job that became eligible later had another reason.
 _NOTICED = 2 * api.MINUTE
 _FAILED = ("FAIL", "CANCEL", "TIMEOUT", "OUT_OF", "NODE_FAIL")
@@ -107,12 +108,10 @@ class DetailColumns:
             # A job that is cancelled at once still has its chance to start.
             durations = {name: max(column[row], 1) for name, column in self._durations.items() if column[row] >= 0}
             jobs[number] = replace(jobs[number], details=known.setdefault(details, details), **durations)
-        values = {name: {getattr(one, name) for one in known} - {"", 0} for name in _FOR_QUEUES}
-        if names := [
-            table.headers.get(name, name) for name, least in _FOR_QUEUES.items() if len(values[name]) >= least
-        ]:
-            verb = "are" if names[1:] else "is"
-            table.remark(f"{', '.join(names)} {verb} {ONLY_FOR_QUEUES}")
+        for fields, remark in ((_FOR_QUEUES, ONLY_FOR_QUEUES), (_FOR_SITES, ONLY_FOR_SITES)):
+            values = {name: {getattr(one, name) for one in known} - {"", 0} for name in fields}
+            if names := [table.headers.get(name, name) for name, least in fields.items() if len(values[name]) >= least]:
+                table.remark(f"{', '.join(names)} {'are' if names[1:] else 'is'} {remark}")
         if any(one.throttle and not one.array for one in known):
             table.remark(f"{table.headers.get('throttle', 'throttle')} is not used for jobs without an array")
         arrays: dict[tuple[str, int], list[int]] = {}

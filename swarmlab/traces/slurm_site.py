@@ -26,6 +26,7 @@ from swarmlab.traces.machines import SLURM_SITE
 from swarmlab.traces.trace import (
     LISTED_IN_NOTE,
     NO_JOB,
+    ONLY_FOR_SITES,
     TaskKind,
     Trace,
     TraceJob,
@@ -36,7 +37,9 @@ from swarmlab.traces.trace import (
 )
 
 #: Remarks of the readers of logs that do not hold on a site.
-_OUTDATED = re.compile("all partitions share all machines|all kinds of GPUs count as one|may run on any kind of node")
+_OUTDATED = re.compile(
+    f"all partitions share all machines|all kinds of GPUs count as one|may run on any kind of node|{ONLY_FOR_SITES}"
+)
 _ANY_MEMORY = 1 << 60
 _ASSUMED = "Settings that the site does not state, and that are assumed"
 

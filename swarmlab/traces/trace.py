@@ -259,6 +259,7 @@ MAX_LISTED = 100
 LISTED_IN_NOTE = 5
 #: End of the note about columns that the simulation itself does not act on.
 ONLY_FOR_QUEUES = "not used, except by a queue such as slurm"
+ONLY_FOR_SITES = "not used, except on the nodes of a slurm.conf"
 
 
 class BadRow(api.Value, frozen=True):

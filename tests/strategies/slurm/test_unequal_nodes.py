@@ -109,3 +109,10 @@ def test_a_job_fits_where_some_nodes_have_more_cpus_and_others_more_memory(repla
     lines = [f"NodeName=n{n} CPUs={cpus} RealMemory={memory * 1024}" for n, (cpus, memory) in enumerate(nodes)]
     (tmp_path / "other.conf").write_text("\n".join([*lines, "PartitionName=p Nodes=ALL"]))
     assert replay([job(size)], queue, cluster="other.conf").jobs[0].end_seconds
+
+
+@pytest.mark.parametrize("queue", QUEUES[:2])
+@pytest.mark.parametrize("cluster", ["slurm.conf", "1x8cpu/8GiB"])
+def test_a_note_tells_whether_exclusive_jobs_share_nodes(replay, queue, cluster):
+    result = replay([job("cpu=2,node=1", flags="--exclusive")] * 2, queue, cluster=cluster)
+    assert any("exclusive is not used" in note for note in result.notes) == (len(set(at_once(result))) == 1)

@@ -167,7 +167,7 @@ def test_recorded_waits_are_saved_and_scaled(read: Read, tmp_path: Path) -> None
     [
         ("QOS", "normal", "high", "is not used, except by a queue"),
         ("Reservation", "", "course", "is not used: no nodes are set aside"),
-        ("Constraints", "", "a100&ib", "is not used, except by a queue"),
+        ("Constraints", "", "a100&ib", "is not used, except on the nodes"),
     ],
 )
 def test_unused_columns_that_matter_have_a_note(column: str, harmless: str, cell: str, effect: str, read: Read) -> None:
