@@ -39,6 +39,7 @@ def ab_arguments(parser: Parser) -> None:
         Exit.ERROR: "failure, or a candidate is worse; with --gate: a gate failed, or more work is undone",
         Exit.INCONCLUSIVE: "inconclusive: more seeds or windows are needed",
         Exit.INVALID: "a strategy, plugin or workload is invalid, or a run failed",
+        Exit.INTERRUPTED: "stopped by Ctrl-C, SIGTERM or SIGHUP; the reports have the finished seeds",
     }
     parser.value("--baseline", "NAME|FILE:CLASS", "strategy to compare with (default spread)")
     parser.many("--candidate", "NAME|FILE:CLASS", "strategy to evaluate; may be repeated")
