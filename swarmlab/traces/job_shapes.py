@@ -129,17 +129,15 @@ def _has_nodes(tasks: Tasks, sizes: NDArray[np.int64]) -> bool:
 
 def _divide_unequally(total: NDArray[np.int64], nodes: int, sizes: NDArray[np.int64]) -> Tasks:
     """Return parts that are as equal as so many large nodes allow; none if these are too small."""
-    if (parts := _find_covering_nodes(total, nodes, sizes)) is None:
+    if (chosen := _find_covering_nodes(total, nodes, sizes)) is None:
         return {}
-    for column, amount in zip(parts.T, total.tolist(), strict=True):
-        rest = amount
-        for done, node in enumerate(np.argsort(column, kind="stable")):
-            column[node] = min(column[node], rest // (nodes - done))
-            rest -= column[node]
-    # A remainder of one nano-CPU or byte must not decide which part chooses its node first.
-    for column in parts.T[:2]:
-        if (level := column.max() - 1) in column:
-            np.minimum(column, level, out=column)
+    # Each resource fills the nodes to one level, which is rounded down.
+    ordered = np.sort(chosen, axis=0)
+    levels = ((total - ordered.cumsum(axis=0) + ordered) // np.arange(nodes, 0, -1)[:, None]).max(axis=0)
+    parts = np.minimum(chosen, levels)
+    # The remaining GPUs go to the largest parts, since these must choose their nodes first.
+    with_room = [node for node in np.lexsort((-parts[:, 1], -parts[:, 0])) if chosen[node, 2] > parts[node, 2]]
+    parts[with_room[: total[2] - parts[:, 2].sum()], 2] += 1
     return Counter(map(_to_resources, parts.tolist()))
 
 

@@ -103,10 +103,11 @@ def test_an_exclusive_job_needs_only_the_gpus_that_it_requested(replay, saved_as
         ([(24, 256), (24, 256), (64, 128), (64, 128), (64, 512)], "cpu=176,mem=1152G,node=4"),
         ([(64, 512), (24, 512), (24, 512), (64, 64), (64, 64)], "cpu=224,mem=928G,node=5"),
         ([(64, 64), (65, 64), (64, 512), (24, 512)], "cpu=199,mem=928G,node=4"),
+        ([(48, 256), (16, 512), (16, 512), (16, 64), (16, 64)], "cpu=80,mem=608G,gres/gpu=8,node=5"),
     ],
 )
 def test_a_job_fits_where_some_nodes_have_more_cpus_and_others_more_memory(replay, tmp_path, queue, nodes, size):
-    lines = [f"NodeName=n{n} CPUs={cpus} RealMemory={memory * 1024}" for n, (cpus, memory) in enumerate(nodes)]
+    lines = [f"NodeName=n{n} CPUs={cpus} RealMemory={gib * 1024} Gres=gpu:2" for n, (cpus, gib) in enumerate(nodes)]
     (tmp_path / "other.conf").write_text("\n".join([*lines, "PartitionName=p Nodes=ALL"]))
     assert replay([job(size)], queue, cluster="other.conf").jobs[0].end_seconds
 
