@@ -166,8 +166,8 @@ def _find_covering_nodes(total: NDArray[np.int64], nodes: int, sizes: NDArray[np
         if not left and not lacking.any():
             return np.repeat(kinds[:kind], taken, axis=0)
         if 0 < left <= len(best := sum_best(kind)) and (best[left - 1] + 1e-9 >= weights @ lacking).all():
-            for count in range(max(left - counts[kind + 1 :].sum(), 0), min(left, counts[kind]) + 1):
-                branches.append(((*taken, count), np.maximum(lacking - count * kinds[kind], 0)))
+            choices = range(max(left - counts[kind + 1 :].sum(), 0), min(left, counts[kind]) + 1)
+            branches += [((*taken, count), np.maximum(lacking - count * kinds[kind], 0)) for count in choices]
     return None
 
 
