@@ -5,6 +5,7 @@ from functools import partial
 
 import numpy as np
 from msgspec.structs import replace
+from numpy.typing import NDArray
 
 from swarmlab import api
 from swarmlab.traces.cells import EMPTY, parse_cpu, parse_instant, parse_size
@@ -46,12 +47,17 @@ def read_usage(trace: Trace, table: TextTable, names: Sequence[str]) -> Trace:
     memory = table.read_amounts("memory", partial(_parse_amount, parse_size), "a size such as 2GiB, 0 or more")
     amounts = np.array([cpus, memory], np.int64)
     table.leave_out((amounts == UNCHANGED).all(axis=0), "they have neither cpus nor memory")
-    table.report()
     rows, services = np.flatnonzero(table.good), table.texts("service")
+    of_rows, keys = factorize((numbers[row], services[row]) for row in rows.tolist())
+    if len(replaced := rows[_find_replaced(at[rows], of_rows, amounts[:, rows])]):
+        table.remark(
+            f"rows that a later one for the same tasks and time replaces: {len(replaced):,}; the first is for "
+            f"{services[replaced[0]]} at {table.texts('at')[replaced[0]]}; rows of single tasks need the column task"
+        )
+    table.report()
     if (at[rows].min() < LATEST_START) != (trace.at[0] < LATEST_START):
         seen = table.texts("at")[rows[0]]
         raise api.InvalidSpec(f"{table.path}: at is {seen!r}, wanted: dates here and in tasks.csv, or in neither")
-    of_rows, keys = factorize((numbers[row], services[row]) for row in rows.tolist())
     curve = np.full(len(trace), NO_CURVE, np.int32)
     for (number, name), place in sorted((key, place) for place, key in enumerate(keys)):
         curve[tasks[name][number - 1] if number else tasks[name]] = place
@@ -59,6 +65,15 @@ def read_usage(trace: Trace, table: TextTable, names: Sequence[str]) -> Trace:
     return replace(
         trace, usage=usage, curve=curve, about={**trace.about, **merge_reports((trace.about, table.left_out.about()))}
     )
+
+
+def _find_replaced(at: NDArray[np.int64], curve: NDArray[np.int32], amounts: NDArray[np.int64]) -> NDArray[np.bool_]:
+    """Return for each row whether a later one gives another amount for the same curve and time."""
+    order, replaced = np.lexsort((at, curve)), np.zeros(len(at), np.bool_)
+    for amount in amounts:
+        rows = order[amount[order] != UNCHANGED]
+        replaced[rows[:-1]] |= (np.diff(at[rows]) == 0) & (np.diff(curve[rows]) == 0) & (np.diff(amount[rows]) != 0)
+    return replaced
 
 
 def _parse_amount(parse: Callable[[str, str], int], cell: str, unit: str) -> int:

@@ -70,6 +70,14 @@ def test_a_bad_row_is_named_and_left_out(folder, row, words):
         open_trace(folder(f"{USAGE.split()[0]}\n{row}"))
 
 
+def test_only_rows_that_contradict_each_other_get_a_note(folder):
+    harmless = USAGE + "60,web,,2,\n60,web,,,2GiB\n60,db,,1,\n"
+    assert not report_notes(open_trace(folder(harmless)).about)
+    trace = open_trace(folder(harmless + "1m,web,,4,\n"))
+    assert "replaces: 1; the first is for web at 60" in report_notes(trace.about)[0]
+    assert cpus_of(trace)[0] == {0: 1, 60: 4}
+
+
 def test_dates_count_from_the_first_arrival(folder):
     usage = "at,service,cpus\n2026-03-01 07:59,a,1\n2026-03-01 08:01,a,2\n"
     assert cpus_of(open_trace(folder(usage, "arrival,service,cpus\n2026-03-01 08:00,a,1\n"))) == [{0: 1, 60: 2}]
