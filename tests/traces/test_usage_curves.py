@@ -78,6 +78,14 @@ def test_only_rows_that_contradict_each_other_get_a_note(folder):
     assert cpus_of(trace)[0] == {0: 1, 60: 4}
 
 
+def test_usage_without_tasks_is_not_taken_for_another_format(folder, tmp_path):
+    with pytest.raises(api.InvalidSpec, match="name its folder"):
+        open_trace(f"{folder()}/usage.csv")
+    (tmp_path / "percent.csv").write_text("7,1,10,4,2,9,3,8,6,5,0\n" * 3)
+    with pytest.raises(api.InvalidSpec, match="unknown format"):
+        open_trace(str(tmp_path / "percent.csv"))
+
+
 def test_dates_count_from_the_first_arrival(folder):
     usage = "at,service,cpus\n2026-03-01 07:59,a,1\n2026-03-01 08:01,a,2\n"
     assert cpus_of(open_trace(folder(usage, "arrival,service,cpus\n2026-03-01 08:00,a,1\n"))) == [{0: 1, 60: 2}]

@@ -4,6 +4,7 @@ The columns 1, 2, 3 ... are minutes. Source: the Azure Functions trace of 2019 i
 more tables beside, for the durations of functions and the memory of apps.
 """
 
+import re
 from itertools import count, takewhile
 from pathlib import Path
 
@@ -21,6 +22,8 @@ from swarmlab.traces.trace import SkippedRows, TaskKind, Trace, build_trace
 CALLS, DURATIONS, MEMORY = "invocations_per_function", "function_durations_percentiles", "app_memory_percentiles"
 #: Fewer minutes may be numbers for something else.
 _SURE = tuple(str(minute) for minute in range(1, 11))
+#: A long row of small numbers has them all, too, but not in order.
+_IN_ORDER = re.compile(r'(?:\W+|":[^"]*")'.join(_SURE))
 #: What a call needs if no table says it.
 _SECONDS, _MEGABYTES = 1.0, 256
 #: Sizes are rounded up to multiples, so that there are few kinds of tasks.
@@ -99,7 +102,7 @@ READERS = {
         "Calls of serverless functions in each minute, as in the Azure Functions trace of 2019",
         read_calls,
         lambda names: has_prefix(names, CALLS),
-        lambda start: has_columns(start, _SURE),
+        lambda start: has_columns(start, _SURE) and _IN_ORDER.search(start) is not None,
         (),
     )
 }

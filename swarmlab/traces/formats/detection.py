@@ -80,6 +80,8 @@ def find_reader(name: str) -> TraceReader:
 
 def table_hint(path: Path) -> str:
     """Return how to read a table of an unknown format, as the end of an error."""
+    if plain_name(path) in ("usage.csv", "usage.jsonl"):
+        return "; a table of usage is read if you name its folder, which also needs tasks.csv"
     return f"; a table is read if you name its columns: csv:{path}?arrival=COLUMN&cpus=COLUMN"
 
 
