@@ -55,6 +55,13 @@ def test_overload_equals_an_independent_count():
         assert metrics["unserved_cpu"] == pytest.approx((load - 2).clip(0).sum() / load.sum())
 
 
+@pytest.mark.parametrize("call", ["usage(None, 50)", "task_usage(50)"])
+def test_a_percentile_above_one_is_refused(call):
+    mine = plugin(f"def swarmlab_measure(view):\n    view.{call}\n")
+    done = run_command(["sim", "run", "--workload", write(HOT), "--cluster", TWO, "--plugin", mine])
+    assert "percentile is 50, wanted: at most 1" in str(done)
+
+
 def test_a_machine_without_power_serves_nothing_at_once():
     write("0,a,,1,\n", "0,,1,a,0,\n")
     Path("trace/machines.csv").write_text("name,cpus,memory\nm,2,4GiB\n")

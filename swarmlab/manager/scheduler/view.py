@@ -533,6 +533,8 @@ class SchedulerView(ClusterView):
         root, host = self._root, self._root.host
         host.usage_reads += 1
         if root.has_usage and (percentile, window) not in root.measured:
+            if not percentile <= 1:
+                raise api.InvalidSpec(f"percentile is {percentile:g}, wanted: at most 1, such as 0.5 for the median")
             arguments = root.table, self.snapshot, self.now, percentile, window
             if not host.hooks.usages and host.usage_history is not None:
                 measured = add_up_usage(host.usage_history, *arguments)
