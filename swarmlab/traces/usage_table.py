@@ -110,7 +110,12 @@ def to_usage_rows(trace: Trace) -> Iterator[Sequence[object]]:
         curves = trace.curve[tasks[kind.name]].tolist()
         for number, curve in enumerate(curves, 1) if len(set(curves)) > 1 else [(0, curves[0])]:
             owners.setdefault(curve, []).append((kind.name, number or ""))
+    # A recording or a slice may have several rows for one time.
+    merged: dict[tuple[int, int], list[str]] = {}
     for at, curve, cpu, memory in zip(usage.at.tolist(), usage.curve.tolist(), *usage.amounts.tolist(), strict=True):
-        cells = "" if cpu == UNCHANGED else api.format_cpus(cpu), "" if memory == UNCHANGED else f"{memory}B"
+        cells = merged.setdefault((at, curve), ["", ""])
+        cells[0] = cells[0] if cpu == UNCHANGED else api.format_cpus(cpu)
+        cells[1] = cells[1] if memory == UNCHANGED else f"{memory}B"
+    for (at, curve), cells in merged.items():
         for owner in owners.get(curve, ()):
             yield api.format_cpus(at), *owner, *cells

@@ -86,6 +86,11 @@ def test_usage_without_tasks_is_not_taken_for_another_format(folder, tmp_path):
         open_trace(str(tmp_path / "percent.csv"))
 
 
+def test_a_written_table_has_one_row_for_a_task_and_time(folder, tmp_path):
+    write_csv(open_trace(f"{folder()} | first:1 | slice:90s-,running=keep"), tmp_path / "copy")
+    assert (tmp_path / "copy/usage.csv").read_text().split()[1:] == [f"0,web,,2,{1 << 30}B"]
+
+
 def test_dates_count_from_the_first_arrival(folder):
     usage = "at,service,cpus\n2026-03-01 07:59,a,1\n2026-03-01 08:01,a,2\n"
     assert cpus_of(open_trace(folder(usage, "arrival,service,cpus\n2026-03-01 08:00,a,1\n"))) == [{0: 1, 60: 2}]
