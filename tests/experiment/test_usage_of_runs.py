@@ -62,6 +62,14 @@ def test_a_percentile_above_one_is_refused(call):
     assert "percentile is 50, wanted: at most 1" in str(done)
 
 
+def test_the_advice_for_single_replicas_lets_them_move():
+    write(HOT, FOUR.replace("swarmlab.rebalance.allow=one-replica", ""))
+    line = f"ab --workload trace --cluster {TWO} --horizon 1h --seeds 2 --jobs 1 --candidate rebalance"
+    advice = "--set rebalancer.allow=one-replica"
+    assert advice in run_command(line.split()).out
+    assert "verdict: better" in run_command(f"{line} {advice}".split()).out
+
+
 def test_a_machine_without_power_serves_nothing_at_once():
     write("0,a,,1,\n", "0,,1,a,0,\n")
     Path("trace/machines.csv").write_text("name,cpus,memory\nm,2,4GiB\n")
