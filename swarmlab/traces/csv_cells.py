@@ -7,6 +7,7 @@ reading removes exactly what writing has added.
 import csv
 import re
 from collections.abc import Iterable
+from types import SimpleNamespace
 from typing import IO
 
 #: Negative numbers and a lone "-" are none.
@@ -15,7 +16,9 @@ _FORMULA = re.compile(r"'*\s*(?:[=+@]|-(?!(?:[0-9]+(?:\.[0-9]*)?(?:e[+-]?[0-9]+)
 
 def write_csv_rows(file: IO[str], rows: Iterable[Iterable[object]]) -> None:
     """Write rows of texts and numbers."""
-    csv.writer(file, lineterminator="\n").writerows(
+    # The writer quotes a carriage return only if lines end with one. Unquoted, it would begin a new row.
+    lines = SimpleNamespace(write=lambda line: file.write(f"{line[:-2]}\n"))
+    csv.writer(lines, lineterminator="\r\n").writerows(
         [f"'{cell}" if isinstance(cell, str) and _FORMULA.match(cell) else cell for cell in row] for row in rows
     )
 

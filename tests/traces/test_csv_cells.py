@@ -4,7 +4,7 @@ import csv
 import io
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from swarmlab.cli.main import main
@@ -19,7 +19,8 @@ def written(cell):
     return next(csv.reader(io.StringIO(file.getvalue())))[0]
 
 
-@given(st.text("'=+-@ \t\n1e.,\"a", max_size=6))
+@given(st.text("'=+-@ \t\r\n1e.,\"a", max_size=6))
+@example("a\r=1+1")
 def test_each_text_is_read_back(text):
     assert unescape_cell(written(text)) == text
 
@@ -43,3 +44,12 @@ def test_no_table_has_a_formula(tmp_path, monkeypatch):
     run = next(load_runs(out))
     assert (run.workload, [job.user for job in run.result.jobs]) == ("=log.csv", names)
     assert [job.name for job in open_trace("out/trace.csv").jobs] == names
+
+
+def test_usage_finds_its_service_again(tmp_path):
+    (tmp_path / "tasks.csv").write_text("arrival,service,cpus\n0,=web,1\n")
+    (tmp_path / "usage.csv").write_text("at,service,cpus\n0,=web,2\n60,=web,3\n")
+    (out := tmp_path / "out").mkdir()
+    assert main(["trace", "import", str(tmp_path), str(out)]) == 0
+    assert ",=" not in (out / "usage.csv").read_text()
+    assert open_trace(str(out)).usage.amounts[0].tolist() == [2e9, 3e9]
