@@ -6,6 +6,7 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 from swarmlab.experiment.ab.comparison import Comparison, MetricChange
+from swarmlab.experiment.ab.summary import summary_lines
 from swarmlab.experiment.ab.sweep import SweepReport
 from swarmlab.experiment.ab.trial import TrialReport
 from swarmlab.experiment.reports import run_charts
@@ -91,10 +92,10 @@ def sweep_html(sweep: SweepReport, outcomes: Sequence[Mapping[str, Mapping[int, 
     body = [
         f"<h1>{escape(title)}: {_verdict_html(sweep.verdict)}</h1>",
         *(
-            f"<p>On {escape(name)}: {escape(comparison.summary)}</p>"
+            f"<p>On {escape(name)}: {'<br>'.join(map(escape, summary_lines(comparison)))}</p>"
             for name, report in zip(sweep.workloads, sweep.reports, strict=True)
-            if any(run.held_back.halt or run.held_back.budgets for run in report.runs)
             for comparison in report.comparisons
+            if comparison.caveats
         ),
         "<p class=note>The worst verdict counts. Each workload is a comparison with its own confidence.</p>",
         _plot(run_charts.sweep_charts(sweep)),
@@ -138,14 +139,14 @@ def _jobs(outcomes: Mapping[str, Mapping[int, RunResult]]) -> list[str]:
 
 def _body(report: TrialReport, outcomes: Mapping[str, Mapping[int, RunResult]], scene: "Scene | str") -> list[str]:
     heading = f"{escape(_title(report))}: {_verdict_html(report.verdict)}"
-    sentences = [escape(comparison.summary) for comparison in report.comparisons]
-    one = len(sentences) == 1
+    sentences = [escape(line) for comparison in report.comparisons for line in summary_lines(comparison)]
+    one = len(report.comparisons) == 1
     # Runs of another version may have no series.
     runs = {arm: drawn for arm, found in outcomes.items() if (drawn := [run for run in found.values() if run.at])}
     body = [
         f"<p{' class=worse' * bool(gap.objection)}>{escape(gap.describe())}</p>" if (gap := report.replay) else "",
         f"<h1>{sentences[0] if one else heading}</h1>",
-        *(f"<p>{sentence}</p>" for sentence in sentences if not one),
+        *(f"<p>{sentence}</p>" for sentence in (sentences[1:] if one else sentences)),
         *(_waits(report, comparison) for comparison in report.comparisons if comparison.waits),
         _picture(scene),
         *_jobs(outcomes),

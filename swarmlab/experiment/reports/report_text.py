@@ -154,15 +154,15 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
     if report.interrupted:
         found.append("The comparison was interrupted: these are partial results.")
     # Notes of the runs, such as tasks that fit on no machine.
-    shown, more = list(report.notes[:NOTES]), "are not shown"
+    shown, more = list(report.notes[:NOTES]), "not shown"
     if is_about_site(plan.arms) and is_short:
         shown = [note for note in report.notes if not _ROUTINE.search(note)]
-        shown, more = sorted(shown, key=lambda note: "not modelled" not in note)[:NOTES], "are in -o wide"
+        shown, more = sorted(shown, key=lambda note: "not modelled" not in note)[:NOTES], "in -o wide"
     elif is_about_site(plan.arms):
         shown = list(report.notes[:_SITE_NOTES])
     found += [f"{note}." for note in shown]
     if hidden := len(report.notes) - len(shown):
-        found.append(f"{hidden} more notes {more}.")
+        found.append(f"{hidden} more {'note is' if hidden == 1 else 'notes are'} {more}.")
     return found
 
 

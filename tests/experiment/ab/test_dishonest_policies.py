@@ -176,7 +176,9 @@ def test_work_that_never_ran_is_no_use(compare) -> None:
 
 
 def test_a_short_start_does_not_hide_the_time_in_the_queue(compare, tmp_path: Path) -> None:
-    code, out = compare("start for an instant", "--gate", "wait_mean <= 5", "--markdown", str(tmp_path / "comment"))
+    files = "--markdown", str(tmp_path / "comment"), "--html", str(tmp_path / "page")
+    code, out = compare("start for an instant", "--gate", "wait_mean <= 5", *files)
+    assert "but it has large losses.</h1>\n<p>Caveat: " in (tmp_path / "page").read_text()
     assert code == Exit.OK
     assert re.search(r"\nCaveat: .*the mean time of a job in the queue is [\d,]{3,} s", out)
     assert out.splitlines()[0].endswith("; but it has large losses.")
