@@ -197,3 +197,12 @@ def test_failures_are_kept_or_the_verdict_names_their_arm(tmp_path, flag):
 def test_failures_that_cannot_occur_are_refused(tmp_path, cluster):
     error = compare(tmp_path, *MORE_NODES, cluster=cluster.format(write_site(tmp_path / "site.conf"))).err
     assert "failures" in error.partition("wanted")[0]
+
+
+def test_slower_jobs_on_a_site_are_worse_although_none_waits(tmp_path):
+    plugin = tmp_path / "slow.py"
+    plugin.write_text("from swarmlab.plugin import hookimpl\n@hookimpl\ndef swarmlab_speed(job): return 0.5")
+    site = write_site(tmp_path / "site.conf", "\nNodeName=b[1-40] CPUs=1")
+    flags = "--queue=slurm", "--seeds=6", "--jobs=1", "--cluster", site, "--candidate-plugin", str(plugin)
+    out = run_command(["ab", "--workload", "poisson:tasks=2,lifetime=10m,cpu=1,memory=1MiB | jobs", *flags]).out
+    assert "verdict: worse (worse: completion_seconds_mean" in out

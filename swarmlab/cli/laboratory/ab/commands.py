@@ -242,7 +242,8 @@ def _plan(
     elif not cluster and any(arm.queue for arm in arms) and not all(arm.cluster for arm in arms):
         workload = as_pool(workload)  # Also for an arm without a queue, so that all have the same machines.
     _check_sites([arm.cluster or cluster for arm in arms if arm.is_site_model])
-    if all(arm.is_site_model for arm in arms):  # Another queue could shorten the first waits by preempting jobs.
+    # Another queue could shorten the first waits by preempting jobs. A plugin may slow jobs down, or have a measure.
+    if all(arm.is_site_model and not arm.plugins for arm in arms):
         metrics = metrics or [_MEAN_WAIT]
     if options.windows and not is_recorded(workload):
         raise UsageError("--windows needs a --workload with recorded tasks; for others, use --seeds", "swarmlab ab")
