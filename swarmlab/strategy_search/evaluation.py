@@ -288,6 +288,8 @@ def _select_workload(task: EvaluationTask, *, held_out: bool) -> tuple[str, list
         contents.append(msgspec.json.encode((trace.kinds, trace.machines, trace.events)))
         contents += [column.tobytes() for column in (trace.at, trace.kind, trace.lifetime, trace.batch)]
         contents += [msgspec.json.encode(trace.jobs), trace.job.tobytes()] if trace.jobs else []
+        if usage := trace.usage:
+            contents += [column.tobytes() for column in (trace.curve, usage.at, usage.curve, usage.amounts)]
     return text if task.held_out_workload else part_of_workload(text, trace, held_out=held_out), contents
 
 

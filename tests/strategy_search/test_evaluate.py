@@ -190,3 +190,13 @@ def test_sizes_and_cancellations_buy_no_score(tmp_path, columns, rows, objection
     assert result.score.parts[0].score >= 0.5
     assert (result.score.combined < 0.5) == bool(objection)
     assert result.feedback[0].startswith(objection)
+
+
+def test_other_usage_does_not_read_the_cached_baseline(tmp_path, cache):
+    (trace := tmp_path / "trace").mkdir()
+    (trace / "tasks.csv").write_text("arrival,service,cpus\n0,web,1\n")
+    flags = "--workload", str(trace), "--cluster", "2x4cpu/8GiB", "--seeds", "1", "--jobs", "1"
+    for cpus in (1, 2):
+        (trace / "usage.csv").write_text(f"at,service,cpus\n0,web,{cpus}\n60,web,1\n")
+        run_command(["evaluate", "binpack", *flags])
+        assert len(list((cache / "baselines").iterdir())) == cpus
