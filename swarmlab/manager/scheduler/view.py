@@ -290,6 +290,8 @@ class SchedulerView(ClusterView):
     def register_group(self, group: Group) -> Group:
         """Store the group under its id. Of groups that differ only in their count, the largest is kept."""
         stored = self._root.groups.get(group.id)
+        if stored is group:
+            return group
         # A plan is checked with the stored object, which must have the refusals that the strategy has seen.
         if stored is None or stored.count < group.count or replace(stored, arrived=group.arrived) == group:
             self._root.groups[group.id] = group
