@@ -50,14 +50,25 @@ class BalanceSearch:
 
     def level_services(self) -> ClusterView | None:
         """Swap tasks of full nodes, so that services get more level."""
-        problem = self._problem
-        problem.squares[problem.OBJECTIVE] = np.array([plan.is_flat for plan in self._plans], np.float64)
-        problem.rules += [rule._replace(tier=problem.OBJECTIVE) for rule in problem.rules if rule.form == "square"]
-        problem.price = 0.1
+        self._add_skew([1.0] * len(self._plans))
+        self._problem.price = 0.1
         return self._descend(None)
 
-    def relieve_nodes(self, load: NodeLoadModel, price: float, *, tries_all: bool = False) -> ClusterView | None:
-        """Lower the sum of the nodes' excess, with this price for each move. `tries_all` is for single replicas."""
+    def _add_skew(self, weights: Sequence[float]) -> None:
+        problem, tier = self._problem, SearchProblem.OBJECTIVE
+        problem.squares[tier] = np.multiply(weights, [plan.is_flat for plan in self._plans])
+        squares = [rule for rule in problem.rules if rule.form == "square"]
+        problem.rules += [rule._replace(tier=tier, weight=weights[rule.counted[0]]) for rule in squares]
+
+    def relieve_nodes(
+        self, load: NodeLoadModel, price: float, *, tries_all: bool = False, weights: Sequence[float] = ()
+    ) -> ClusterView | None:
+        """Lower the sum of the nodes' excess, with this price for each move. `tries_all` is for single replicas.
+
+        With `weights`, the excess of each service counts, too.
+        """
+        if weights:
+            self._add_skew(weights)
         problem, needs = self._problem, np.array([load.need(plan.group) for plan in self._plans]).T
         others = load.amounts - np.einsum("rg,ng->rn", needs, self._numbers)
         problem.loads, problem.price = list(needs), price

@@ -45,6 +45,8 @@ LEAST_GAIN = 0.012
 MOVE_PRICE = 0.002
 #: Up to so many single replicas and nodes, these tasks are evened out beyond the slack, if most tasks are such.
 MOST_TASKS, MOST_NODES = 60, 16
+#: Nodes are of equal size if each has this share of the CPUs and memory of the largest.
+EQUAL = 0.9
 #: Shares are rounded to so many digits, which are equal on all machines.
 DIGITS = 6
 #: {parameter `usage`: the sources whose measured CPU and memory are balanced}
@@ -77,6 +79,8 @@ class Rebalance(Spread):
     4. Tasks move and swap until the nodes have equal shares of memory, CPU and each generic kind, as long as every
        service stays as level as it is. Memory is measured, else reserved, else by the number of tasks. All tasks count,
        also those that may not move.
+
+    If that would raise the imbalance of nodes of unequal size, only moves that lower it are made for 3 and 4.
 
     A node that accepts no new tasks (paused, drained, down) keeps its tasks, except for 1. The newest tasks of a
     crowded node move, because they lose least. The plan says where tasks end; the rebalancer finds the order of the
@@ -126,8 +130,8 @@ class Rebalance(Spread):
             f"{super().formula()}; moves: least imbalance + {stop * price:g} x restarted share of the tasks, where "
             "imbalance = sum over services of (their share of the tasks) x n (sum of tasks^2 - least) / tasks^2 "
             f"+ {overall:g} x mean over nodes of (max(0, |share of memory / mean - 1| - {slack:g})^2 "
-            f"+ sum over other resources of max(0, |share - mean| / max({LEAST_SCALE:g}, all means) - {slack:g})^2), "
-            "now or once the services are level, whichever is more, + share of tasks out of place"
+            f"+ sum over other resources of max(0, |share - mean| / max({LEAST_SCALE:g}, all means) - {slack:g})^2) "
+            "+ share of tasks out of place"
         )
 
     def rebalance(self, view: ClusterView, trigger: Trigger) -> Moves:
@@ -175,7 +179,7 @@ class _BalancePlan:
         self._restored, self._rules = restored, rules
         self._view = restored.view
         self._group_of = cache(self._view.group_of)
-        self._latest_load: tuple[ClusterView, bool, NodeLoadModel] | None = None
+        self._loads: dict[tuple[ClusterView, bool], NodeLoadModel] = {}
         self._running = int(self._view.nodes.tasks.sum())
         #: Services in hard terms of others that placement does not enforce.
         self._constrained = constrained_services(self._view)
@@ -202,11 +206,47 @@ class _BalancePlan:
         branch = self._improve(branch)
         if (found := self._even_single_replicas(levelled, branch)) is not None:
             branch = self._improve(found)
+        wanted = {plan: plan.numbers for plan in self._plans.values()}
+        if not self._levels_first and self._measure_change(branch) > NOTHING:
+            branch = self._level_where_it_pays()
         self._result = branch
         for plan in self._plans.values():
             reason = "" if not plan.forbidden and _is_level(branch, plan.group) else plan.reason(branch)
+            if reason and plan.skew.excess(plan.numbers) > plan.skew.excess(wanted.get(plan, plan.numbers)):
+                reason = "levelling it would make the loads of the nodes too uneven"
             if reason:
                 self._restored.keep(plan.service, reason)
+
+    @cached_property
+    def _levels_first(self) -> bool:
+        """Whether services are levelled whatever that does to the loads. That is so on nodes of equal size."""
+        sizes = (each[self._open] for each in (self._view.nodes.cpu_total, self._view.nodes.memory_total))
+        return not self._rules.overall or all((each >= EQUAL * each.max(initial=0)).all() for each in sizes)
+
+    def _measure_change(self, branch: ClusterView) -> float:
+        """Return what the moves for balance add to the imbalance."""
+        state = self._restored.state
+        change = self._rules.overall * (self._load_of(branch).excess - self._load_of(state).excess)
+        for plan in self._plans.values():
+            if plan.has_moves and not _is_level(state, plan.group):
+                change += (plan.skew.excess(plan.numbers) - plan.skew.excess(plan.start)) * plan.weight(self._running)
+        return change
+
+    def _level_where_it_pays(self) -> ClusterView:
+        """Begin again, and return the branch after only those moves that lower the whole imbalance."""
+        branch = self._restored.state
+        for plan in self._plans.values():
+            plan.numbers = plan.start
+        plans, load = self._movable_plans(branch), self._load_of(branch)
+        weights = [plan.weight(self._running) * load.width / self._rules.overall for plan in plans]
+        for _ in range(TRIES):
+            relieve = partial(
+                BalanceSearch.relieve_nodes, load=self._load_of(branch), price=self._move_price, weights=weights
+            )
+            if (found := _search(plans, branch, relieve)) is None:
+                break
+            branch = found
+        return branch
 
     def _improve(self, branch: ClusterView) -> ClusterView:
         """Return the branch after all moves that relieve nodes, and all swaps that level services."""
@@ -245,8 +285,8 @@ class _BalancePlan:
 
     def _load_of(self, branch: ClusterView, *, has_slack: bool = True) -> NodeLoadModel:
         """Return the loads of the nodes on a branch that has the moves of the plans."""
-        if self._latest_load and self._latest_load[:2] == (branch, has_slack):
-            return self._latest_load[2]
+        if known := self._loads.get((branch, has_slack)):
+            return known
         view, taken = self._view, self._memory.used.copy()
         moved = (view.task(task) for task in self._restored.moved)
         for service in dict.fromkeys((*self._plans, *(task.service for task in moved if task is not None))):
@@ -254,7 +294,7 @@ class _BalancePlan:
                 change = branch.nodes.tasks_of(service) - view.nodes.tasks_of(service)
                 taken += change * self._memory.of_task(self._group_of(service))
         load = NodeLoadModel(branch.nodes, self._open, self._rules.slack * has_slack, self._memory, taken)
-        self._latest_load = branch, has_slack, load
+        self._loads[branch, has_slack] = load
         return load
 
     def _even_single_replicas(self, levelled: ClusterView, branch: ClusterView) -> ClusterView | None:
@@ -336,16 +376,20 @@ class _BalancePlan:
     def _least_gain(self) -> float:
         return max(MOVE_PRICE * self._memory.is_measured, LEAST_GAIN * int(self._open.sum()) / max(1, self._running))
 
+    @property
+    def _move_price(self) -> float:
+        rules, width = self._rules, int(self._open.sum())
+        return max(self._least_gain, rules.stop * rules.price / max(1, self._running) * width / rules.overall)
+
     def _movable_plans(self, branch: ClusterView) -> list[ServicePlan]:
         plans = (self._plan_of(service, branch) for service in self._in_play if service.id not in self._constrained)
         return [plan for plan in plans if plan.settles]
 
     def _relieve_nodes(self, branch: ClusterView) -> ClusterView | None:
         """Return the branch after moves and swaps that even out the loads; None if there are none."""
-        rules = self._rules
-        if not rules.overall or (load := self._load_of(branch)).excess <= NOTHING:
+        if not self._rules.overall or (load := self._load_of(branch)).excess <= NOTHING:
             return None
-        price = max(self._least_gain, rules.stop * rules.price / max(1, self._running) * load.width / rules.overall)
+        price = self._move_price
         if load.highest_excess <= (4 * price if len(branch.nodes) > LocalSearch.LARGE else price / 2):
             return None
         return _search(self._movable_plans(branch), branch, lambda search: search.relieve_nodes(load, price))
@@ -379,9 +423,6 @@ class _BalancePlan:
         sources, targets = (np.array([step[at] for step in steps], np.int64) for at in (1, 2))
         shifts = load.changes(np.array([needs[step[0]] for step in steps]), sources, targets)
         bound = sum(plan.count_fewest_moves() for plan in uneven if plan.has_moves and (plan.start == held[plan]).all())
-        if bound:
-            # Level services come first. The load that they need belongs to the imbalance before the moves, too.
-            before += rules.overall * max(0.0, float(shifts.sum()))
         moves = []
         for (plan, source, target, move), shift in zip(steps, shifts.tolist(), strict=True):
             numbers = held[plan]

@@ -188,6 +188,19 @@ def test_levelling_does_not_fill_a_small_node() -> None:
     assert "much fuller than the larger nodes" in moves.kept[0].reason
 
 
+@pytest.mark.parametrize("start", [[12, 4], [13, 3]])
+def test_unequal_nodes_are_levelled_only_as_far_as_the_imbalance_falls(start: list[int]) -> None:
+    nodes = [(8, 100), (8, 40)]
+    strategy = Rebalance(overall=20.0, slack=0.1)
+    moves = strategy.rebalance(view := running(nodes, (0, 4, start)), JOIN)
+    assert view.after(moves).nodes.tasks.tolist() == [11, 5]
+    assert "too uneven" in moves.kept[0].reason
+    again = strategy.rebalance(running(nodes, (0, 4, [11, 5])), JOIN)
+    assert again.moves == ()
+    assert again.imbalance_before == pytest.approx(moves.imbalance_after, abs=1e-5)
+    assert moves.imbalance_after < moves.imbalance_before
+
+
 @pytest.mark.search(20)
 def test_unlike_services_get_level_and_stay_where_they_are(seed: int) -> None:
     rng = random.Random(seed)
@@ -201,7 +214,7 @@ def test_unlike_services_get_level_and_stay_where_they_are(seed: int) -> None:
         moves = host.rebalance(view := running(nodes, *services), JOIN)
         after = [(*each[:2], view.after(moves).nodes.tasks_of(f"s{at}").tolist()) for at, each in enumerate(services)]
         assert not is_equal or all(max(counts) - min(counts) <= 1 for _, _, counts in after)
-        assert moves.imbalance_after <= moves.imbalance_before
+        assert is_equal or moves.imbalance_after <= moves.imbalance_before
         assert host.rebalance(running(nodes, *after), JOIN).moves == ()
 
 
