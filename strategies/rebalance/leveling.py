@@ -25,6 +25,7 @@ rank (a tier) is levelled separately: no task changes its tier here.
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cached_property
+from operator import attrgetter
 
 import numpy as np
 
@@ -49,6 +50,7 @@ from .skew import ServiceSkew, codes_of_pairs
 
 #: Filters that refuse a node for lack of room, or refuse moves to it for a time.
 ROOM_FILTERS = frozenset({"resources", "host-ports", "max-replicas", "topology-spread", "moves"})
+_NEWEST_FIRST = attrgetter("age", "id")
 
 
 def spread_branches(group: Group, nodes: NodeTable) -> Iterator[Ints]:
@@ -86,8 +88,8 @@ class ServiceTasks:
         movable_tasks = self._movable.get(node)
         if movable_tasks is None:
             here = self._view.tasks_on(node, self._service.id)
-            tasks = (task for task in here if task.active and not self._check(task))
-            movable_tasks = self._movable[node] = sorted(tasks, key=lambda task: (task.age, task.id))
+            movable_tasks = self._movable[node] = [task for task in here if task.active and not self._check(task)]
+            movable_tasks.sort(key=_NEWEST_FIRST)
         return movable_tasks
 
     def why_staying(self, nodes: Iterable[NodeId]) -> str:
@@ -126,6 +128,7 @@ class ServicePlan:
         self.tiers = state.ranks(group)
         if (domains := state.move_domains(group)).any():
             self.tiers = self.tiers * (int(domains.max()) + 1) + domains
+        self._has_tiers = bool(np.count_nonzero(self.tiers))
         self._preferences = state.spread_preferences(group)
         #: Tasks on each node, at the start and planned.
         self.start = self.numbers = state.nodes.tasks_of(service.id).astype(np.int64)
@@ -136,7 +139,7 @@ class ServicePlan:
     @cached_property
     def is_flat(self) -> bool:
         """Whether the tasks are levelled over nodes only."""
-        return not self._levels and not self.tiers.any()
+        return not self._levels and not self._has_tiers
 
     @cached_property
     def _levels(self) -> tuple[Counts, ...]:
@@ -160,12 +163,12 @@ class ServicePlan:
         return self._skew_over(self.suited)
 
     def _skew_over(self, usable: Flags) -> ServiceSkew:
-        return ServiceSkew(usable, self._levels, self.tiers if self.tiers.any() else None)
+        return ServiceSkew(usable, self._levels, self.tiers if self._has_tiers else None)
 
     @property
     def has_moves(self) -> bool:
         """Whether any task leaves its node."""
-        return self.numbers is not self.start and bool((self.numbers != self.start).any())
+        return self.numbers is not self.start and bool(np.count_nonzero(self.numbers != self.start))
 
     @property
     def settles(self) -> bool:
@@ -199,11 +202,10 @@ class ServicePlan:
 
     def moves(self) -> Iterator[tuple[TaskView, int, int]]:
         """Yield each task that moves, with its source and target: those of the fullest nodes first."""
-        leaving: dict[int, Iterator[TaskView]] = {}
+        gone, ids = dict[int, int](), self._state.nodes.ids
         for source, target in self._match_steps(self.start, self.numbers):
-            if source not in leaving:
-                leaving[source] = iter(self.tasks.movable(self._state.nodes.ids[source]))
-            yield next(leaving[source]), source, target
+            gone[source] = gone.get(source, 0) + 1
+            yield self.tasks.movable(ids[source])[gone[source] - 1], source, target
 
     def weight(self, running: int) -> float:
         """Return the imbalance for each unit of excess, with `running` tasks in the cluster."""
@@ -241,9 +243,9 @@ class ServicePlan:
         return most
 
     def _is_balanced(self, branch: ClusterView) -> bool:
-        now = branch.nodes.tasks_of(self.service.id).astype(np.int64)
-        if self.is_flat and now.max(initial=0) <= 1:
+        if self.is_flat and not np.count_nonzero(self.numbers > 1):
             return True
+        now = branch.nodes.tasks_of(self.service.id).astype(np.int64)
         suited = now[self.suited]
         if self.is_flat and (not len(suited) or np.ptp(suited) <= 1):
             return True
@@ -267,7 +269,7 @@ class ServicePlan:
 
     def _solve(self, distribution: ServiceDistribution) -> Ints:
         """Return the balanced numbers, for each choice separately; pending tasks go to the first choice with room."""
-        if not self.tiers.any():
+        if not self._has_tiers:
             return level_counts(distribution, self.tasks.pending)
         numbers = distribution.have.copy()
         missing = self.tasks.pending
@@ -312,7 +314,7 @@ class ServicePlan:
         return steps
 
     def _match_in_tiers(self, have: Ints, numbers: Ints) -> list[tuple[int, int]]:
-        if not self.tiers.any():
+        if not self._has_tiers:
             return balancing_steps(have, numbers)
         steps = []
         for tier in np.unique(self.tiers).tolist():
@@ -361,12 +363,12 @@ def capacity_for(branch: ClusterView, group: Group, tiers: Ints) -> Ints:
 
     A worse choice accepts none while a better one has room for a single task.
     """
-    nodes = branch.nodes
+    nodes, has_tiers = branch.nodes, np.count_nonzero(tiers)
     # Moves within the domains of hard spread use none of their room.
-    is_within = tiers.any() and branch.move_domains(group).any()
+    is_within = has_tiers and branch.move_domains(group).any()
     room = branch.capacity_without_affinity(group) if is_within else branch.capacity(group)
     room = np.where(nodes.ready & ~nodes.on_hold, room, 0)
-    if tiers.any():
+    if has_tiers:
         room = np.where(branch.capacity(branch.group_of(group.service)) > 0, room, 0)
     return room
 

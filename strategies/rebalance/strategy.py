@@ -207,7 +207,7 @@ class _BalancePlan:
         if (found := self._even_single_replicas(levelled, branch)) is not None:
             branch = self._improve(found)
         wanted = {plan: plan.numbers for plan in self._plans.values()}
-        if not self._levels_first and self._measure_change(branch) > NOTHING:
+        if not self._levels_first and self._is_worse(branch):
             branch = self._level_where_it_pays()
         self._result = branch
         for plan in self._plans.values():
@@ -223,14 +223,14 @@ class _BalancePlan:
         sizes = (each[self._open] for each in (self._view.nodes.cpu_total, self._view.nodes.memory_total))
         return not self._rules.overall or all((each >= EQUAL * each.max(initial=0)).all() for each in sizes)
 
-    def _measure_change(self, branch: ClusterView) -> float:
-        """Return what the moves for balance add to the imbalance."""
+    def _is_worse(self, branch: ClusterView) -> bool:
+        """Return whether the moves for balance raise the imbalance. None of them makes a service less level."""
         state = self._restored.state
         change = self._rules.overall * (self._load_of(branch).excess - self._load_of(state).excess)
         for plan in self._plans.values():
-            if plan.has_moves and not _is_level(state, plan.group):
+            if change > NOTHING and plan.has_moves:
                 change += (plan.skew.excess(plan.numbers) - plan.skew.excess(plan.start)) * plan.weight(self._running)
-        return change
+        return change > NOTHING
 
     def _level_where_it_pays(self) -> ClusterView:
         """Begin again, and return the branch after only those moves that lower the whole imbalance."""
@@ -414,8 +414,9 @@ class _BalancePlan:
         before = rules.overall * load.excess + (violations + len(moved)) / running
         uneven = [plan for plan in self._plans.values() if not _is_level(view, plan.group)]
         plans = dict.fromkeys([*(step[0] for step in steps), *uneven])
-        held = {plan: nodes.tasks_of(plan.service.id).astype(np.int64) for plan in plans}
-        weights = {plan: plan.weight(running) for plan in plans}
+        # The moves of a service that is level, and stays so, gain nothing for it.
+        weights = {plan: plan.weight(running) for plan in (plans if moved else uneven)}
+        held = {plan: nodes.tasks_of(plan.service.id).astype(np.int64) for plan in weights}
         for plan in uneven:
             before += plan.skew.excess(held[plan]) * weights[plan]
         now, cost = before, round(rules.price / running, DIGITS)
@@ -425,11 +426,11 @@ class _BalancePlan:
         bound = sum(plan.count_fewest_moves() for plan in uneven if plan.has_moves and (plan.start == held[plan]).all())
         moves = []
         for (plan, source, target, move), shift in zip(steps, shifts.tolist(), strict=True):
-            numbers = held[plan]
-            gain = (move.task in moved) / running - plan.change(numbers, source, target) * weights[plan]
-            gain -= rules.overall * shift
-            numbers[source] -= 1
-            numbers[target] += 1
+            gain = (move.task in moved) / running - rules.overall * shift
+            if (numbers := held.get(plan)) is not None:
+                gain -= plan.change(numbers, source, target) * weights[plan]
+                numbers[source] -= 1
+                numbers[target] += 1
             now -= gain
             share = max(0.0, gain) / before if before > 0 else 0.0
             moves.append(replace(move, gain=round(share, DIGITS), cost=cost))

@@ -134,7 +134,7 @@ class LocalSearch:
                 order = order[prices[order] <= prices[order[0]] * (0.9 if listed else 0.1)]
             swaps = swaps.select(self._find_independent(swaps, order))
             if accepts is not None:
-                answers = {tuple(each): accepts(*each) for each in np.transpose(swaps).tolist()}
+                answers = {each: accepts(*each) for each in zip(*(column.tolist() for column in swaps), strict=True)}
                 refused.update(each for each, answer in answers.items() if not answer)
                 swaps = swaps.select(np.flatnonzero([*answers.values()]))
             state.swap(swaps)

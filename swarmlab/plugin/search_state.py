@@ -4,7 +4,7 @@ A *cell* is a node and a group as one number. The last group stands for "no task
 move is a swap with no task, and one formula serves both.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -47,8 +47,8 @@ def _to_factors(tier: int | None) -> tuple[float, float]:
 
 def _with_column(values: NDArray[Any], last: int = 0) -> NDArray[Any]:
     """Return the array with an entry for "no task"."""
-    wider = np.full((*values.shape[:-1], values.shape[-1] + 1), last, values.dtype)
-    wider[..., :-1] = values
+    wider = np.empty((*values.shape[:-1], values.shape[-1] + 1), values.dtype)
+    wider[..., :-1], wider[..., -1] = values, last
     return wider
 
 
@@ -260,12 +260,17 @@ class LocalSearchState:
         if self.rules:
             self.rules.add(nodes, groups, sign)
 
+    def _to_moves(self, swaps: TaskSwaps) -> Iterator[tuple[Ints, Ints, Ints]]:
+        """Yield the groups, old cells and new cells of the tasks that are sent, and of those that return, if any."""
+        source, target = swaps.source * self.width, swaps.target * self.width
+        yield swaps.sent, source + swaps.sent, target + swaps.sent
+        if np.count_nonzero(swaps.returned != self.none):
+            yield swaps.returned, target + swaps.returned, source + swaps.returned
+
     def allows(self, swaps: TaskSwaps) -> Flags:
         """Return which swaps change something, and keep the floors and limits of their cells."""
-        source, target = swaps.source * self.width, swaps.target * self.width
-        allowed: Flags = (source != target) & (swaps.sent != swaps.returned)
-        for group, old, new in ((swaps.sent, source, target), (swaps.returned, target, source)):
-            old, new = old + group, new + group
+        allowed: Flags = (swaps.source != swaps.target) & (swaps.sent != swaps.returned)
+        for group, old, new in self._to_moves(swaps):
             here, there = self.counts.take(old), self.counts.take(new)
             allowed &= (here > self.floor.take(old)) & (there < self.limit.take(new))
             if self.problem.keeps_level:
@@ -275,9 +280,7 @@ class LocalSearchState:
     def price_swaps(self, swaps: TaskSwaps) -> Floats:
         """Return what each swap adds above the objective, and up to it, without the costs of the nodes."""
         sums = self.rules.price_swaps(swaps) if self.rules else np.zeros((2, len(swaps.source)))
-        source, target = swaps.source * self.width, swaps.target * self.width
-        for group, old, new in ((swaps.sent, source, target), (swaps.returned, target, source)):
-            old, new = old + group, new + group
+        for group, old, new in self._to_moves(swaps):
             here, there = self.counts.take(old), self.counts.take(new)
             for row, costs in self._linear:
                 sums[row] += costs.take(new) - costs.take(old)

@@ -96,6 +96,7 @@ class SharedViewState:
         #: {group id: the group of one of its tasks} of the groups that are placed one by one.
         self.singles: dict[str, Group] = {}
         self.task_views: dict[api.TaskId, TaskView] = {}
+        self.node_tasks: dict[api.NodeId, tuple[api.Task, ...]] = {}
         self.batched: tuple[Group, ...] = ()
         #: {group id: (group, terms that apply to it)}
         self.binding_terms: dict[str, tuple[Group, tuple[ResolvedTerm, ...]]] = {}
@@ -254,8 +255,10 @@ class SchedulerView(ClusterView):
     def tasks_on(self, node: api.NodeId, service: api.ServiceId) -> tuple[TaskView, ...]:
         if self._moved_tasks:
             return super().tasks_on(node, service)
-        tasks = (task for task in self.snapshot.tasks_on(node) if task.service_id == service and occupies_node(task))
-        return tuple(map(self._to_task_view, tasks))
+        tasks = self._root.node_tasks.get(node)
+        if tasks is None:
+            tasks = self._root.node_tasks[node] = self.snapshot.tasks_on(node)
+        return tuple([self._to_task_view(task) for task in tasks if task.service_id == service and occupies_node(task)])
 
     def all_tasks(self) -> tuple[TaskView, ...]:
         return tuple(self._to_task_view(task) for task in self.snapshot.tasks() if occupies_node(task))

@@ -367,6 +367,8 @@ def to_moves(given: object) -> Moves:
 
 def _to_plain_move(move: Move) -> Move:
     """Return the move without scalars of numpy, which the log cannot encode."""
+    if type(move.task) is type(move.to) is type(move.reason) is str and type(move.gain) is type(move.cost) is float:
+        return move
     for name in ("task", "to", "reason", "gain", "cost"):
         if isinstance(value := getattr(move, name), np.generic):
             move = replace(move, **{name: value.item()})

@@ -176,7 +176,7 @@ class BaseColumns:
         def compute() -> tuple[Counts, tuple[str, ...]]:
             name = canonical_key(key)
             codes, texts = self.attribute(name) if name is not None else (self.zeros, ("",))
-            order = sorted(np.unique(codes).tolist(), key=lambda code: texts[code])
+            order = sorted(np.bincount(codes).nonzero()[0].tolist(), key=texts.__getitem__)
             rank = np.zeros(len(texts), np.int32)
             rank[order] = np.arange(len(order))
             return read_only(rank[codes]), tuple(texts[code] for code in order)
