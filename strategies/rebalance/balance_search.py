@@ -54,11 +54,12 @@ class BalanceSearch:
         self._problem.price = 0.1
         return self._descend(None)
 
-    def _add_skew(self, weights: Sequence[float]) -> None:
+    def _add_skew(self, weights: Sequence[float], depth: int | None = None) -> None:
         problem, tier = self._problem, SearchProblem.OBJECTIVE
         problem.squares[tier] = np.multiply(weights, [plan.is_flat for plan in self._plans])
-        squares = [rule for rule in problem.rules if rule.form == "square"]
-        problem.rules += [rule._replace(tier=tier, weight=weights[rule.counted[0]]) for rule in squares]
+        for at, plan in enumerate(self._plans):
+            for branches in () if plan.is_flat else plan.skew.branches[:depth]:
+                problem.rules.append(DomainRule("square", branches, [], [at], 0, 0, tier, weights[at]))
 
     def relieve_nodes(
         self, load: NodeLoadModel, price: float, *, tries_all: bool = False, weights: Sequence[float] = ()
@@ -67,8 +68,8 @@ class BalanceSearch:
 
         With `weights`, the excess of each service counts, too.
         """
-        if weights:
-            self._add_skew(weights)
+        if weights:  # The squares of inner domains may fall by more than the excess does.
+            self._add_skew(weights, depth=1)
         problem, needs = self._problem, np.array([load.need(plan.group) for plan in self._plans]).T
         others = load.amounts - np.einsum("rg,ng->rn", needs, self._numbers)
         problem.loads, problem.price = list(needs), price
