@@ -29,8 +29,8 @@ FEWEST, MOST = 2000, 30_000
 IDLE = 6
 #: Most numbers in all placements together for which `try_all` lists them.
 MOST_LISTED = 1_500_000
-#: Weight of the tiers above the objective in the price of a swap.
-_ABOVE = 1e12
+#: Weight of the tiers above the objective in the price of a swap: at least, and in costs of the costliest node.
+_ABOVE, _ABOVE_NODES = 1e12, 1e6
 
 
 class LocalSearch:
@@ -48,6 +48,7 @@ class LocalSearch:
         #: `LocalSearchState.measure` of the best placement so far.
         self.values: list[float] = self.state.measure()[0].tolist()
         self._best, self._seed, self._rng = self.state.cells, seed, Random(seed)
+        self._above = max(_ABOVE, _ABOVE_NODES * np.abs(self.state.node_costs()).max(initial=0.0))
         self._unit = np.maximum(problem.free.mean(axis=1, keepdims=True), 1.0)
         self._task_sizes = (problem.need / self._unit).sum(axis=0)
         #: Groups that close a node to other ones.
@@ -146,7 +147,7 @@ class LocalSearch:
         """Make random swaps for so many steps, also with losses, which get smaller (Kirkpatrick et al., 1983)."""
         state, rng, end = self.state, self._rng, self.steps - steps
         prices = self._price(self._sample_swaps(*self._draw_nodes(FEWEST, rng), rng))[1]
-        changes = np.abs(prices[(np.abs(prices) > 1e-7) & (np.abs(prices) < _ABOVE / 2)])
+        changes = np.abs(prices[(np.abs(prices) > 1e-7) & (np.abs(prices) < self._above / 2)])
         size, lowest, total = min(FEWEST, max(16, 3 * len(state.nodes))), 0.0, 0.0
         best, heat = state.cells, float(changes.mean()) if len(changes) else 0.0
         while self.steps > end and heat:
@@ -432,7 +433,7 @@ class LocalSearch:
             nodes, np.concatenate((swaps.sent, swaps.returned)), np.concatenate((swaps.returned, swaps.sent))
         )
         prices += (costs - state.node_costs()[nodes]).reshape(2, -1).sum(axis=0)
-        return swaps, above * _ABOVE + prices.round(DIGITS), costs.reshape(2, -1)
+        return swaps, above * self._above + prices.round(DIGITS), costs.reshape(2, -1)
 
     def _pay_rules(self, swaps: TaskSwaps) -> None:
         if rules := self.state.rules:
