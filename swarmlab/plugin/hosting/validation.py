@@ -41,6 +41,7 @@ _METRIC_NAME = re.compile(r"[a-z][a-z0-9_]*")
 _T = TypeVar("_T")
 _NAME = re.compile(r"[a-z0-9][a-z0-9._-]*")
 _NUMBER = (int, float)
+_PLAIN_MOVE: tuple[type, ...] = (str, str, str, float, float)
 _FLOAT64 = np.dtype(np.float64)
 #: Arguments of the methods of a strategy that decide.
 _METHODS = {
@@ -367,7 +368,7 @@ def to_moves(given: object) -> Moves:
 
 def _to_plain_move(move: Move) -> Move:
     """Return the move without scalars of numpy, which the log cannot encode."""
-    if type(move.task) is type(move.to) is type(move.reason) is str and type(move.gain) is type(move.cost) is float:
+    if (type(move.task), type(move.to), type(move.reason), type(move.gain), type(move.cost)) == _PLAIN_MOVE:
         return move
     for name in ("task", "to", "reason", "gain", "cost"):
         if isinstance(value := getattr(move, name), np.generic):
