@@ -18,6 +18,7 @@ from swarmlab.plugin import (
     Plan,
     SearchProblem,
     Trigger,
+    UnmovedService,
 )
 
 from ..rebalance.level_counts import balancing_steps, count_levelling_moves
@@ -88,6 +89,14 @@ class MoveProblem:
         if not (rules.check_service(service, trigger) or tasks.pending or tasks.doubled):
             for node in np.flatnonzero(view.nodes.ready & (self._home[:, at] > 0)).tolist():
                 self._floor[node, at] -= len(tasks.movable(view.nodes.ids[node]))
+
+    def list_unmoved(self, trigger: Trigger) -> Iterator[UnmovedService]:
+        """Yield the services with tasks that the search may not move."""
+        view = self._view
+        for group, tasks, floor in zip(self._groups, self._tasks, self._floor.T, strict=True):
+            why = view.move_rules.service_exclusion(view.services[group.service], trigger)
+            if why := why or tasks.why_staying(view.nodes.ids[at] for at in floor.nonzero()[0]):
+                yield UnmovedService(group.service, why)
 
     def _keep_present_room(self, at: int) -> None:
         view, group, problem = self._view, self._groups[at], self._problem

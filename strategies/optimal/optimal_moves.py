@@ -100,7 +100,10 @@ class OptimalMoves(Optimal):
                 counts, "" if run.is_proven else NO_GAIN if run.is_done else "the search has not ended"
             )
             if not moves.moves or problem.fits(counts, moves):
-                return replace(moves, kept=levelling.kept, again=again)
+                # Which task would lower a user's cost is unknown, so a requested plan names all that must stay.
+                unmoved = problem.list_unmoved(trigger) if objective == COST and trigger.kind == "manual" else ()
+                kept = {each.service: each for each in (*unmoved, *levelling.kept)}
+                return replace(moves, kept=tuple(kept.values()), again=again)
             why = "better moves would break a rule that the search has no model of"
         return replace(levelling, proof=Proof(goal=NOT_SEARCHED, value=0, start=0, outcome="greedy", why=why))
 
