@@ -82,6 +82,9 @@ def _use_cheap_nodes(search: LocalSearch) -> Iterator[None]:
     patience = min(60.0, search.steps / 50)
     count = max(count_needed(state.free[:, order], demand), int((fees[order] == 0).sum()))
     yield from search.pack(order, count, patience)
+    if max(state.tiers) > state.problem.OBJECTIVE:  # Packing ignores earlier goals, and would lose by them.
+        search.open[:] = True
+        yield from search.descend()
     search.return_to_best()
     tried, failures = (fees == 0) | state.floor.any(axis=1), 0
     while (
@@ -101,12 +104,14 @@ def _use_cheap_nodes(search: LocalSearch) -> Iterator[None]:
 def _find_fees(search: LocalSearch) -> Floats:
     """Return how much more the first task of the first group costs on each node than its second one."""
     problem, nodes = search.state.problem, search.state.nodes
+    size = np.outer([row[0] for row in problem.loads], np.ones(len(nodes)))
+    # A goal may have no value for a full node, so the CPUs and the memory of large tasks shrink.
+    size[1:] = np.minimum(size[1:], problem.free[: len(size) - 1] / 3)
 
     def cost_with(tasks: int) -> Floats:
         assert problem.node_cost is not None
         counts = np.zeros(len(problem.groups), np.int32)
         counts[0] = tasks
-        load = np.outer([row[0] * tasks for row in problem.loads], np.ones(len(nodes)))
-        return problem.node_cost(nodes, load, lambda part: np.tile(counts, (len(nodes[part]), 1)))
+        return problem.node_cost(nodes, size * tasks, lambda part: np.tile(counts, (len(nodes[part]), 1)))
 
     return np.maximum(2 * cost_with(1) - cost_with(0) - cost_with(2), 0.0).round(9)

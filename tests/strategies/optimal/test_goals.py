@@ -13,7 +13,7 @@ from swarmlab.api import TaskState
 from swarmlab.experiment.runs import Run
 from swarmlab.experiment.simulate import simulate
 from swarmlab.plugin import Host, PluginError, Trigger, hookimpl, local_search
-from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
+from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task, tasks_of
 
 ROOT = Path(__file__).parents[3]
 NAMES = ("web", "cache", "db", "encode", "backup")
@@ -131,3 +131,30 @@ def test_a_run_measures_the_goal_and_counts_its_proofs():
     plain, best = (simulate(Run(strategy=name, **settings)) for name in ("spread", "optimal"))
     assert (plain.series["goal_cost"][-1], best.series["goal_cost"][-1]) == (6, 3)
     assert "Batches: 1 proven best, 0 improved, 0 not improved, 0 not searched" in best.notes
+
+
+@pytest.mark.parametrize("resource", ["cpu", "memory"])
+def test_a_goal_is_not_asked_about_overfull_nodes(resource):
+    def delay(contents, nodes):
+        return -np.log(1 - getattr(contents, resource) / getattr(nodes, f"{resource}_total")[contents.node])
+
+    web = a_service("web", 12, cpus=5, memory=5 << 30)
+    nodes = [a_node(f"n{at}", cpus=size, memory=size << 30) for at, size in enumerate([2, 8, 64] * 6)]
+    host = Host(Host.load("optimal").strategy, {"mine": SimpleNamespace(swarmlab_cost=hookimpl(delay))}, strict=True)
+    placed = SchedulerHarness(nodes, web, tasks_of(web, 12), host=host).seen().nodes
+    assert placed.tasks[placed.memory_total == 64 << 30].tolist() == [2] * 6
+
+
+def test_a_plan_says_which_services_cannot_follow_the_goal():
+    made, host = [a_node("n0"), a_node("n1")], load("optimal-moves", "noise")
+    for name, count, state in (
+        ("db", 1, TaskState.RUNNING),
+        ("encode", 2, TaskState.STARTING),
+        ("web", 2, TaskState.RUNNING),
+    ):
+        made.append(service := a_service(name, count))
+        made += [a_task(f"{name}.{at}", service, slot=at + 1, node="n0", state=state) for at in range(count)]
+    plan = host.rebalance(SchedulerHarness(made, host=host).seen(), Trigger("manual"))
+    assert (plan.moves, plan.imbalance_after) == ((), 20)
+    assert [each.service for each in plan.kept] == ["db", "encode"]
+    assert "replica" in plan.kept[0].reason

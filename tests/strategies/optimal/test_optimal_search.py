@@ -107,3 +107,15 @@ def test_a_large_batch_is_packed_under_its_rules(more: dict[str, object]) -> Non
     harness = SchedulerHarness(complementary_tasks(60, **more), host=host)
     assert harness.pending() == {}
     assert sum(map(bool, harness.on().values())) <= 61
+
+
+def test_a_preference_does_not_defeat_packing() -> None:
+    """Only the first zone has a large node. It takes all but one task of `web` for each other zone."""
+    nodes = [a_node(f"n{at:02}", cpus=4, labels={"zone": str(at % 3)}) for at in range(18)]
+    nodes.append(a_node("n18", cpus=64, labels={"zone": "0"}))
+    web, api = a_service("web", 3, cpus=1, preferences=["node.labels.zone"]), a_service("api", 20, cpus=2)
+    host = Host.load("optimal", parameters={"objective": "pack", "cells": 0}, strict=True)
+    harness = SchedulerHarness(nodes, web, api, tasks_of(web, 3), tasks_of(api, 20), host=host)
+    assert harness.pending() == {}
+    assert {int(name[1:]) % 3 for name, count in harness.on("web").items() if count} == {0, 1, 2}
+    assert sum(map(bool, harness.on().values())) == 3
