@@ -82,7 +82,8 @@ def _use_cheap_nodes(search: LocalSearch) -> Iterator[None]:
     patience = min(60.0, search.steps / 50)
     count = max(count_needed(state.free[:, order], demand), int((fees[order] == 0).sum()))
     yield from search.pack(order, count, patience)
-    if max(state.tiers) > state.problem.OBJECTIVE:  # Packing ignores earlier goals, and would lose by them.
+    # Packing ignores earlier goals, and would lose by them. But room for tasks that still wait counts more.
+    if max(state.tiers) > state.problem.OBJECTIVE and (state.placed[:-1] == state.wanted).all():
         search.open[:] = True
         yield from search.descend()
     search.return_to_best()
