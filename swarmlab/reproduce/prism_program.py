@@ -90,10 +90,9 @@ class PrismProgram(Strategy):
         ]
         try:
             gpus = _gpus_of(self._function(gpu_num=len(view.nodes), models=list(models)), models)
-        except api.InvalidSpec:
-            raise
         except Exception as error:
-            raise api.InvalidSpec(api.summarize_exception(error, self._path)) from error
+            why = str(error) if isinstance(error, api.InvalidSpec) else api.summarize_exception(error, self._path)
+            raise api.PluginError(self._path, "", why) from error
         return Plan(
             placements=tuple(
                 Placement(group.id, np.array([gpu]), np.ones(1, np.int64))
