@@ -16,7 +16,7 @@ from swarmlab.edges.tls.ca_client import request_certificate
 HOUR = 60 * MINUTE
 #: Found in every module that reads the wall clock. The others need not be parsed.
 MAYBE_A_CALL = re.compile(r"\b(time|datetime|date)\s*\.\s*(time|now|utcnow|today)")
-#: Modules that read the wall clock, with the reason. In none of them does it affect leaders, sessions or restarts.
+#: Modules that read the wall clock, with the reason. In none of them does it affect leaders or sessions.
 READ_THE_WALL_CLOCK = {
     "swarmlab/edges/docker/engine.py": "since when the Engine is asked for events; its clock is the same",
     "swarmlab/edges/kubernetes/lease.py": "the time in a Lease, for people and for `doctor`, not for contenders",
@@ -25,6 +25,7 @@ READ_THE_WALL_CLOCK = {
     "swarmlab/edges/tls/terminator.py": "whether a certificate that is shown has ended",
     "swarmlab/docker_api/events.py": "the time of a removal, and until when a docker client requests events",
     "swarmlab/docker_api/networks.py": "the age of networks that a prune leaves",
+    "swarmlab/executors/docker/engine_events.py": "to compare with times of the Engine, whose clock is the same",
     "swarmlab/relay/process.py": "the time of a cause that `doctor` shows",
     "swarmlab/docker_api/system.py": "the time that `docker info` shows",
 }

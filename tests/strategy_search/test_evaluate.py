@@ -196,7 +196,8 @@ def test_other_usage_does_not_read_the_cached_baseline(tmp_path, cache):
     (trace := tmp_path / "trace").mkdir()
     (trace / "tasks.csv").write_text("arrival,service,cpus\n0,web,1\n")
     flags = "--workload", str(trace), "--cluster", "2x4cpu/8GiB", "--seeds", "1", "--jobs", "1"
+    before = set(cache.glob("baselines/*"))
     for cpus in (1, 2):
         (trace / "usage.csv").write_text(f"at,service,cpus\n0,web,{cpus}\n60,web,1\n")
         run_command(["evaluate", "binpack", *flags])
-        assert len(list((cache / "baselines").iterdir())) == cpus
+        assert len(set(cache.glob("baselines/*")) - before) == cpus
