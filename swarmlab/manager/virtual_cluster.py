@@ -286,7 +286,7 @@ class VirtualCluster(VirtualManager):
         The regular plans of `rebalance_every` and for usage stop: they never end, and are no effect of a change.
         """
         if self.rebalancer is not None:
-            self.rebalancer.repeats_plans = False
+            self.rebalancer.automatic.repeats_plans = False
         if self.rebalancer is not None and any(one.every for one in self.host.registry.proposers):
             from swarmlab.manager.rebalancer.plan_timing import RebalancerTimer
 

@@ -252,7 +252,7 @@ class DecisionCore(ManagerWiring, ABC):
             debounce=config.debounce,
             latency=config.latency,
             settle=config.settle,
-            planning=self._rebalancer.memory,
+            planning=self._rebalancer.automatic.memory,
         )
 
     def rebalance_plan(self, order: api.RebalanceOrder) -> api.RebalancePlan:
@@ -281,7 +281,7 @@ class DecisionCore(ManagerWiring, ABC):
         if not move_plan.moves:
             return plan
         self.runner.post(Rebalancer.name, PlanRequested(move_plan))
-        return replace(plan, number=self._rebalancer.plan_executor.last_number)
+        return replace(plan, number=self._rebalancer.term.executor.last_number)
 
     def rebalance_status(self) -> api.RebalanceStatus:
         """Return the state of the rebalancer. Raises NotLeader if another manager leads."""

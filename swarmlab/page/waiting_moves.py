@@ -2,10 +2,11 @@
 
 from swarmlab import api
 from swarmlab.manager.rebalancer.plan_execution import UNDER_WAY
-from swarmlab.manager.rebalancer.planner import PlanScope, plan_moves
+from swarmlab.manager.rebalancer.planner import plan_moves
 from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.settings import AUTO, PLAN
 from swarmlab.manager.rebalancer.state import load_state
+from swarmlab.manager.rebalancer.vetted_plan import PlanScope
 from swarmlab.plugin import Host, MoveRules, Trigger, choices_of
 from swarmlab.store import Snapshot
 

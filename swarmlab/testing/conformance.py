@@ -11,7 +11,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.planner import VettedPlan
+from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.plugin import Catalog, Host, Move, Strategy, with_default_plugins
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.hook_implementations import require_hooks

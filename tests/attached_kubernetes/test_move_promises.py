@@ -282,7 +282,7 @@ def test_the_old_pod_counts_for_its_own_anti_affinity() -> None:
     harness = uneven(replicas=2, affinity=affinity)
     for name, zone in (("n1", "a"), ("n2", "b"), ("n3", "a")):
         harness.model.patch("Node", name, {"metadata": {"labels": {"zone": zone}}})
-    context = harness.start().core._rebalancer.vetting_context(Trigger("manual"), harness.model.now)
+    context = harness.start().core._rebalancer.term.vetting_context(Trigger("manual"), harness.model.now)
     [task] = context.snapshot.tasks_on(api.NodeId("n1"))
 
     class WithinTheZone(Rebalance):

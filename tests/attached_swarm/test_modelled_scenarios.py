@@ -6,7 +6,7 @@ from attached_swarm.modelled_scenarios import ModelledScenario
 from swarmlab.attached_swarm import copied_updates, promises, side_effects, spec_edits
 from swarmlab.attached_swarm.node_marks import NodeMarks
 from swarmlab.manager import bystanders
-from swarmlab.manager.rebalancer import rebalancer
+from swarmlab.manager.rebalancer import past_moves
 
 
 @pytest.mark.search(10)
@@ -47,8 +47,8 @@ RULES = {
     "overlay networks": ("a bystander restarts", 24, (bystanders, "_to_overlays")),
     "marks are removed": ("bystanders wait", 4, (NodeMarks, "release")),
     "specs are restored": ("something is left", 14, (spec_edits, "_restore_setting")),
-    "late failures": ("a replica is lost", 14, (rebalancer, "find_held_moves")),
-    "failures after a kill": ("a replica is lost", 43, (rebalancer, "find_lost_replicas")),
+    "late failures": ("a replica is lost", 14, (past_moves, "find_held_moves")),
+    "failures after a kill": ("a replica is lost", 43, (past_moves, "find_lost_replicas")),
     "rollbacks are reported": ("a stop is not reported", 153, (side_effects, "is_cut_short")),
 }
 

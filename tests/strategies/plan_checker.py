@@ -8,9 +8,10 @@ from collections.abc import Iterable, Mapping
 
 from swarmlab.api import Availability, Duration, Node, NodeState, Service, Task, TaskState
 from swarmlab.manager.rebalancer import RebalancerState
-from swarmlab.manager.rebalancer.planner import VettedPlan, plan_moves
+from swarmlab.manager.rebalancer.planner import plan_moves
 from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.settings import RebalancerSettings
+from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.plugin import Move, Trigger
 from swarmlab.store import Snapshot
 from swarmlab.testing import SchedulerHarness

@@ -326,7 +326,7 @@ class ManagerMeter:
         self.registry.set_gauges("swarmlab_strategy_info", used)
 
     def _fill_rebalancer(self, now: api.Instant) -> None:
-        state = self._rebalancer.state
+        state = self._rebalancer.term.state
         left = MoveBudget(state.made, state.settings, now).moves_left
         self.registry.set_gauge("swarmlab_rebalance_budget_left_moves", left)
         stopped: dict[Labels, float] = {
@@ -361,7 +361,7 @@ class ManagerMeter:
         self.registry.set_gauges(
             "swarmlab_rebalance_score", {("before",): fields["before"], ("after",): fields["after"]}
         )
-        blocked = self._rebalancer.blocked_moves
+        blocked = self._rebalancer.term.blocked_moves
         self.registry.set_gauges("swarmlab_rebalance_blocked_moves", {(code,): n for code, n in blocked.items()})
 
     def _on_move(self, fields: Mapping[str, Any]) -> None:

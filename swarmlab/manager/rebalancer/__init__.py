@@ -12,8 +12,9 @@ Records: `rebalance-plan` (also for plans that are not begun), `rebalance-move` 
 `rebalance-settings`, `rebalance-refused`, `node-flapping`, `plugin-failed`.
 """
 
+from swarmlab.manager.rebalancer.automatic_plans import PlanningMemory, PlanWithContext
 from swarmlab.manager.rebalancer.manual_plans import ManualPlans, to_api_plan
-from swarmlab.manager.rebalancer.rebalancer import PlanningMemory, PlanRequested, PlanWithContext, Rebalancer
+from swarmlab.manager.rebalancer.rebalancer import PlanRequested, Rebalancer
 from swarmlab.manager.rebalancer.settings import KEYS
 from swarmlab.manager.rebalancer.state import RebalancerState, configure, load_state, pause, resume
 

@@ -16,19 +16,15 @@ from swarmlab.kubernetes.rules import to_label_name
 from swarmlab.kubernetes.store_labels import is_kubernetes, is_node_bound
 from swarmlab.manager.moves import PROMISE_EXTENSION, STOP_FIRST, load_promise
 from swarmlab.manager.node_availability import shown_availability
+from swarmlab.manager.rebalancer.hard_rules import list_parted
 from swarmlab.manager.rebalancer.move_checks import MoveChecks
 from swarmlab.manager.rebalancer.notes import format_names, write_notes, write_shared_note
-from swarmlab.manager.rebalancer.planner import (
-    PlanScope,
-    VettedPlan,
-    create_view,
-    list_parted,
-    with_task,
-)
+from swarmlab.manager.rebalancer.proposer_rules import create_view
+from swarmlab.manager.rebalancer.room import waits_for_room
 from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.target_hints import propose_targets
 from swarmlab.manager.rebalancer.target_search import TargetChoice, TargetSearch
-from swarmlab.manager.rebalancer.triggers import waits_for_room
+from swarmlab.manager.rebalancer.vetted_plan import PlanScope, VettedPlan
 from swarmlab.manager.rebalancer.vetting import MoveVetting
 from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node
 from swarmlab.manager.scheduler.view import SchedulerView
@@ -48,7 +44,7 @@ def plan_emptying(context: VettingContext, host: Host, scope: PlanScope) -> Vett
     checks = MoveChecks(context)
     view = create_view(context, host, scope, checks.rules)
     nodes = sorted(filter(None, map(snapshot.node, scope.empty)), key=api.node_name)
-    wanted = {node.id: _to_moves(node, find_guests(snapshot, node), snapshot, checks) for node in nodes}
+    wanted = {node.id: _to_moves(node, find_guests(snapshot, node), checks) for node in nodes}
     targets = TargetSearch(view, checks.rules)
     wanted = {node: [*map(targets.check_alone, moves)] for node, moves in wanted.items()}
     movable = [move for moves in wanted.values() for move in moves if not move.why]
@@ -73,7 +69,7 @@ def plan_emptying(context: VettingContext, host: Host, scope: PlanScope) -> Vett
         version=snapshot.version,
         moves=vetting.moves,
         bound=len(vetting.moves),
-        parted=list_parted(view, context, vetting.moves),
+        parted=list_parted(view, context.state.parted, vetting.moves),
         faults=host.caller.pop_faults(),
         scope=scope,
         notes=tuple(notes),
@@ -87,9 +83,7 @@ def plan_spare(context: VettingContext, host: Host, scope: PlanScope) -> VettedP
     checks = MoveChecks(context)
     view = create_view(context, host, scope, checks.rules)
     nodes = sorted(snapshot.nodes(), key=api.node_name)
-    wanted = {
-        node.id: _to_moves(node, filter(is_active, find_guests(snapshot, node)), snapshot, checks) for node in nodes
-    }
+    wanted = {node.id: _to_moves(node, filter(is_active, find_guests(snapshot, node)), checks) for node in nodes}
     targets = TargetSearch(view, checks.rules)
     wanted = {node: [*map(targets.check_alone, moves)] for node, moves in wanted.items()}
     candidates = [node for node in nodes if not _find_duty(node) and not any(move.why for move in wanted[node.id])]
@@ -263,11 +257,11 @@ def _find_duty(node: api.Node) -> str:
     return "it belongs to the control plane" if _CONTROL_PLANE in node.spec.annotations.labels else ""
 
 
-def _to_moves(node: api.Node, tasks: Iterable[api.Task], snapshot: Snapshot, checks: MoveChecks) -> list[Move]:
+def _to_moves(node: api.Node, tasks: Iterable[api.Task], checks: MoveChecks) -> list[Move]:
     """Return a move without a target for each task. It has `why` if the task must stay."""
     reason = f"empties {api.node_name(node)}"
     ordered = sorted(tasks, key=lambda task: (task.service_annotations.name, task.slot, task.id))
-    moves = (with_task(Move(task.id, api.NodeId(""), reason), snapshot, checks.rules) for task in ordered)
+    moves = (checks.with_task(Move(task.id, api.NodeId(""), reason)) for task in ordered)
     return [replace(move, why=checks.check_departure(move) or "") for move in moves]
 
 

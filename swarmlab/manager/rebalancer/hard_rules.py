@@ -15,11 +15,7 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.manager.scheduler.pod_violations import find_pod_violations
 from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.plugin import (
-    Flags,
-    Move,
-    Moves,
-)
+from swarmlab.plugin import Flags, Move, Moves
 
 #: Most nodes of partners that are tried for a task that has lost its own.
 MOST_PARTNERS = 4
@@ -112,6 +108,14 @@ def sort_together(view: SchedulerView, moves: Sequence[Move]) -> list[Move]:
 def find_parted(view: SchedulerView, services: Collection[api.ServiceId]) -> list[api.Violation]:
     """Return the tasks of these services that lack those that they must be with."""
     return [each for each in view.term_violations(services) if _find_partners(view, each)]
+
+
+def list_parted(
+    view: SchedulerView, earlier: Collection[api.ServiceId], moves: Sequence[Move]
+) -> tuple[api.ServiceId, ...]:
+    """Return the services whose tasks still lack their partners, or might after these moves."""
+    still = {each.service_id for each in find_parted(view, earlier)}
+    return tuple(sorted(still.union(*(view.dependents.get(move.service, ()) for move in moves))))
 
 
 def find_reunions(view: SchedulerView, broken: api.Violation) -> Iterator[list[Move]]:

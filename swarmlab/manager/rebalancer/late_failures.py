@@ -5,16 +5,9 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.moves import (
-    is_being_updated,
-    is_healthy,
-    load_promise,
-)
+from swarmlab.manager.moves import is_being_updated, is_healthy, load_promise
 from swarmlab.manager.rebalancer.rules import VettingContext, is_server
-from swarmlab.manager.rebalancer.state import (
-    MoveRecord,
-    find_move_of,
-)
+from swarmlab.manager.rebalancer.state import MoveRecord, find_move_of
 from swarmlab.manager.task_states import age_key, created_at, newest_task
 from swarmlab.store import Snapshot
 

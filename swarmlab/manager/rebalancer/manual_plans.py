@@ -12,13 +12,13 @@ from swarmlab.manager.mount_order import write_mount_order_note
 from swarmlab.manager.moves import is_healthy, load_promise
 from swarmlab.manager.rebalancer.empty_nodes import format_pause, is_open, plan_emptying, plan_spare, write_paused_note
 from swarmlab.manager.rebalancer.plan_execution import FAILED, MOVED, PlanExecution
-from swarmlab.manager.rebalancer.planner import PlanScope, VettedPlan, join_names, plan_moves
+from swarmlab.manager.rebalancer.planner import join_names, plan_moves
 from swarmlab.manager.rebalancer.rebalancer import Rebalancer
-from swarmlab.manager.rebalancer.room import MAKE_ROOM, plan_room
+from swarmlab.manager.rebalancer.room import MAKE_ROOM, find_waiting, plan_room
 from swarmlab.manager.rebalancer.rules import UNREADABLE_IMAGE, SlotRules, is_closed
 from swarmlab.manager.rebalancer.settings import AUTO, format_settings
 from swarmlab.manager.rebalancer.state import MoveBudget, PlanRecord
-from swarmlab.manager.rebalancer.triggers import find_waiting
+from swarmlab.manager.rebalancer.vetted_plan import PlanScope, VettedPlan
 from swarmlab.manager.scheduler.object_views import to_service_view, to_task_view
 from swarmlab.manager.task_states import is_live
 from swarmlab.plugin import Host, Move, ServiceView, Trigger
@@ -86,16 +86,16 @@ class ManualPlans(Struct, eq=False):
             Precondition: The rebalancer is paused, halted or busy; or as for `plan`.
             NotFound, PluginError: As for `plan`.
         """
-        rebalancer = self.rebalancer
-        if rebalancer.state.blocking_reason:
-            halted = "paused" if rebalancer.state.paused else "halted"
+        term = self.rebalancer.term
+        if term.state.blocking_reason:
+            halted = "paused" if term.state.paused else "halted"
             raise api.Precondition(
-                f"the rebalancer is {halted}: {rebalancer.state.blocking_reason}; 'swarmlab rebalance resume' ends that"
+                f"the rebalancer is {halted}: {term.state.blocking_reason}; 'swarmlab rebalance resume' ends that"
             )
-        if rebalancer.plan_executor.execution is not None:
-            number = rebalancer.plan_executor.execution.number
+        if term.executor.execution is not None:
+            number = term.executor.execution.number
             raise api.Precondition(f"plan {number} is under way; 'swarmlab rebalance status' shows how far it is")
-        if rebalancer.plan_executor.is_busy:
+        if term.executor.is_busy:
             raise api.Precondition("moves of an earlier leader's plan are under way; they end by themselves")
         strategy, scope = order.strategy, _scope(view, order)
         wanted: tuple[tuple[api.TaskId, api.NodeId], ...] | None = None
@@ -115,7 +115,7 @@ class ManualPlans(Struct, eq=False):
         if wanted is not None and wanted != _pairs(plan):
             why = "; ".join(_differences(wanted, plan, view))
             raise api.OutOfSequence(f"the plan is stale, and nothing was done: {why}")
-        for node in filter(None, map(view.node, scope.empty if plan.moves and rebalancer.mode == AUTO else ())):
+        for node in filter(None, map(view.node, scope.empty if plan.moves and term.mode == AUTO else ())):
             if is_open(node) and not is_closed(node):
                 name, remedy = api.node_name(node), format_pause(view, node)
                 raise api.Precondition(f"automatic moves would fill {name} again; type {remedy} first")
@@ -123,11 +123,11 @@ class ManualPlans(Struct, eq=False):
 
     def status(self, now: api.Instant) -> api.RebalanceStatus:
         """Return the status of the rebalancer."""
-        rebalancer = self.rebalancer
-        state = rebalancer.state
+        term = self.rebalancer.term
+        state, nodes = term.state, term.triggers.arrivals
         executions = {
             execution.number: execution
-            for execution in (*rebalancer.plan_executor.executions, rebalancer.plan_executor.execution)
+            for execution in (*term.executor.executions, term.executor.execution)
             if execution is not None
         }
         strategy, conflict = "", ""
@@ -136,19 +136,17 @@ class ManualPlans(Struct, eq=False):
         except api.PluginError as error:
             conflict = str(error)
         return api.RebalanceStatus(
-            mode=rebalancer.mode,
+            mode=term.mode,
             strategy=strategy,
             conflict=conflict,
             paused=state.paused,
             halted=state.halted,
             settings=format_settings(state.settings),
             budgets=MoveBudget(state.made, state.settings, now).usage(),
-            suspects=rebalancer.flapping,
-            flapping=tuple(api.FlappingNode(node, rebalancer.released_at(node)) for node in rebalancer.flapping),
-            under_way=rebalancer.plan_executor.execution.number
-            if rebalancer.plan_executor.execution is not None
-            else 0,
-            pending=rebalancer.has_pending_plan,
+            suspects=nodes.flapping,
+            flapping=tuple(api.FlappingNode(node, nodes.released_at(node)) for node in nodes.flapping),
+            under_way=term.executor.execution.number if term.executor.execution is not None else 0,
+            pending=self.rebalancer.automatic.has_pending_plan,
             plans=tuple(
                 _report(record, executions.get(record.number)) for record in _all_records(state.plans, executions)
             ),
@@ -158,7 +156,8 @@ class ManualPlans(Struct, eq=False):
 
     def _find_unknown_images(self, now: api.Instant) -> tuple[api.ServiceId, ...]:
         """Return the services that plans leave alone only because of their images."""
-        context = self.rebalancer.vetting_context(Trigger("drift" if self.rebalancer.is_automatic else "manual"), now)
+        term = self.rebalancer.term
+        context = term.vetting_context(Trigger("drift" if term.is_automatic else "manual"), now)
         view, rules = context.snapshot, SlotRules(context)
 
         def is_held(service: ServiceView) -> bool:
@@ -180,7 +179,9 @@ class ManualPlans(Struct, eq=False):
                 yield f"with --allow {ONE_REPLICA}, {moves} would lower the imbalance to {wider.after:.3g}"
 
     def _make_plan(self, view: Snapshot, now: api.Instant, name: str, scope: PlanScope) -> VettedPlan:
-        context = self.rebalancer.vetting_context(Trigger("repair" if scope.repair else "manual", scope.nodes), now)
+        context = self.rebalancer.term.vetting_context(
+            Trigger("repair" if scope.repair else "manual", scope.nodes), now
+        )
         if scope.empty or scope.spare:
             plan = (plan_spare if scope.spare else plan_emptying)(context, self.host, scope)
             if plan.faults:

@@ -14,9 +14,7 @@ from swarmlab.manager.orchestrator.slots import ServiceContexts
 from swarmlab.manager.rebalancer.rules import SlotRules, VettingContext
 from swarmlab.manager.scheduler.object_views import to_service_view, to_task_view
 from swarmlab.manager.task_states import SlotKey, created_at, is_live, tasks_at
-from swarmlab.plugin import (
-    Move,
-)
+from swarmlab.plugin import Move
 from swarmlab.plugin.move_rules import ONE_REPLICA, ONLY_REPLICA
 
 _NONE_UNAVAILABLE = api.Reason("policy", "it would have to stop first, but the service allows no unavailable replica")
@@ -37,6 +35,24 @@ class MoveChecks:
         self.rules = SlotRules(context)
         replicated = [service.id for service in self._snapshot.services() if service.spec.replicated is not None]
         self._service_contexts = ServiceContexts(self._snapshot, frozenset(replicated), context.now)
+
+    def with_task(self, move: Move) -> Move:
+        """Return the move with the service, slot and node of its task, and with its order."""
+        task = self._snapshot.task(move.task)
+        assert task is not None, f"task {move.task} is gone in the middle of a plan"
+        service = self._snapshot.service(task.service_id)
+        return replace(
+            move,
+            order=self.rules.order_of(service) if service is not None else "",
+            service=task.service_id,
+            slot=task.slot,
+            source=task.node_id,
+            round=1,
+            releases=False,
+            goes_ahead=False,
+            outcome="waits",
+            why="",
+        )
 
     def permanent_objection(self, move: Move) -> api.Reason | None:
         """Return why neither this task nor an equal one may make the move; None if one may."""

@@ -19,8 +19,8 @@ from collections.abc import Iterable
 
 from swarmlab import api
 from swarmlab.manager.rebalancer.plan_execution import MOVED, PlanExecution
-from swarmlab.manager.rebalancer.planner import VettedPlan
 from swarmlab.manager.rebalancer.rules import VettingContext
+from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.manager.task_states import is_live
 from swarmlab.plugin import Move
 from swarmlab.store import Snapshot

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from swarmlab import api
 from swarmlab.component import Effect, Record
-from swarmlab.manager.rebalancer.planner import PlanScope, VettedPlan
 from swarmlab.manager.rebalancer.state import PlanRecord
+from swarmlab.manager.rebalancer.vetted_plan import PlanScope, VettedPlan
 from swarmlab.plugin import Move, Trigger
 
 #: Outcomes of moves; see `Move.outcome`.

@@ -45,15 +45,9 @@ from swarmlab.manager.rebalancer.plan_execution import (
     PlanExecution,
 )
 from swarmlab.manager.rebalancer.plan_timing import RebalancerTimer
-from swarmlab.manager.rebalancer.planner import VettedPlan
 from swarmlab.manager.rebalancer.rules import VettingContext
-from swarmlab.manager.rebalancer.state import (
-    MoveBudget,
-    MoveRecord,
-    PlanRecord,
-    RebalancerState,
-    StateWriter,
-)
+from swarmlab.manager.rebalancer.state import MoveBudget, MoveRecord, PlanRecord, RebalancerState, StateWriter
+from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.manager.task_states import has_stopped, is_live
 from swarmlab.plugin import Move, MoveRules, Trigger
 from swarmlab.store import Snapshot

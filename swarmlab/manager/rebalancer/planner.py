@@ -1,35 +1,20 @@
 """Makes a plan: calls each proposer of moves with what may move, and joins the moves that pass the checks."""
 
-import random
 from collections.abc import Iterable, Iterator, Sequence
 from types import MappingProxyType
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.node_losses import NodeLosses
-from swarmlab.manager.rebalancer.hard_rules import (
-    find_parted,
-    find_reunions,
-)
+from swarmlab.manager.rebalancer.hard_rules import find_parted, find_reunions, list_parted
 from swarmlab.manager.rebalancer.move_checks import MoveChecks
 from swarmlab.manager.rebalancer.notes import write_notes, write_shared_note, write_usage_note
-from swarmlab.manager.rebalancer.preference_guard import PreferenceGuard
-from swarmlab.manager.rebalancer.proposer_rules import ProposerRules
+from swarmlab.manager.rebalancer.proposer_rules import ProposerRules, create_view
 from swarmlab.manager.rebalancer.rules import ExcludedTasks, SlotRules, VettingContext
-from swarmlab.manager.rebalancer.settings import with_settings
 from swarmlab.manager.rebalancer.state import MoveBudget
+from swarmlab.manager.rebalancer.vetted_plan import EVERYTHING, PlanScope, VettedPlan
 from swarmlab.manager.rebalancer.vetting import MoveVetting
-from swarmlab.manager.scheduler.scheduler import SchedulerColumns
-from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.plugin import (
-    Host,
-    Move,
-    Moves,
-    Strategy,
-    UnmovedService,
-)
+from swarmlab.plugin import Host, Move, Moves, Strategy, UnmovedService
 from swarmlab.plugin.hosting.registry import MoveProposer, to_proposer
 from swarmlab.store import Snapshot, apply
 
@@ -38,69 +23,6 @@ MOST_CALLS = 8
 #: Most groups of parted tasks that one plan tries to join again.
 MOST_REUNIONS = 16
 _MOVED_ALREADY = api.Reason("other", "the plan moves it already")
-
-
-class PlanScope(NamedTuple):
-    """The services and nodes that a plan may touch; if empty, all."""
-
-    #: Move only tasks of these services.
-    services: tuple[api.ServiceId, ...] = ()
-    #: Move tasks only to or from these nodes.
-    nodes: tuple[api.NodeId, ...] = ()
-    #: Only repair violations of constraints.
-    repair: bool = False
-    #: Only make room for the waiting tasks of these services.
-    room_for: tuple[api.ServiceId, ...] = ()
-    #: In addition to the settings of these names.
-    allow: tuple[str, ...] = ()
-    shared: tuple[str, ...] = ()
-    #: Only empty these nodes; or only find the nodes that could go.
-    empty: tuple[api.NodeId, ...] = ()
-    spare: bool = False
-
-    def widen(self, context: VettingContext) -> VettingContext:
-        """Return the context with the rules of this scope. Raises `InvalidSpec` for a wrong `allow` or `shared`."""
-        context = context._replace(emptied=frozenset(self.empty), finds_spare=self.spare)
-        if not self.allow and not self.shared:
-            return context
-        before = context.state.settings
-        more = {"allow": ",".join((before.allow, *self.allow)), "shared": ",".join((before.shared, *self.shared))}
-        return context._replace(state=replace(context.state, settings=with_settings(before, more)))
-
-
-EVERYTHING = PlanScope()
-
-
-class VettedPlan(NamedTuple):
-    """A plan after all checks, with the moves and services left out. Nothing of it has begun."""
-
-    #: The names of its proposers.
-    strategy: str
-    version: int
-    #: In the order in which they begin.
-    moves: tuple[Move, ...] = ()
-    #: Services that the strategy leaves unbalanced.
-    kept: tuple[UnmovedService, ...] = ()
-    #: Moves of the strategy that are not made, with the reason.
-    refused: tuple[Move, ...] = ()
-    #: As `Moves.bound`.
-    bound: int = 0
-    #: The imbalance before and after the moves, in the strategy's own unit.
-    before: float = 0.0
-    after: float = 0.0
-    #: When the first task that had to stay for now may move; None if there is none.
-    next_movable: api.Instant | None = None
-    #: Errors of plugins and of the strategy.
-    faults: tuple[api.PluginError, ...] = ()
-    #: If more than 0, the strategy is still computing: request the plan again after this time.
-    again: api.Duration = api.Duration(0)
-    scope: PlanScope = EVERYTHING
-    #: What a user has to know before the moves are made.
-    notes: tuple[str, ...] = ()
-    #: Of a plan that empties nodes, or finds spare ones.
-    nodes: tuple[api.RebalanceNode, ...] = ()
-    #: `RebalancerState.parted` once the plan has begun.
-    parted: tuple[api.ServiceId, ...] = ()
 
 
 def plan_moves(
@@ -138,7 +60,7 @@ def plan_moves(
         next_movable=min(filter(None, (*draft.movable_at, rules.next_movable)), default=None),
         faults=host.caller.pop_faults(),
         again=api.Duration(0) if has_final_moves else max(answer.again for answer in answers),
-        parted=list_parted(draft.view, context, moves),
+        parted=list_parted(draft.view, context.state.parted, moves),
         scope=scope,
         notes=(
             *write_notes(moves, snapshot, rules, context.now),
@@ -146,12 +68,6 @@ def plan_moves(
             *write_usage_note(draft.view),
         ),
     )
-
-
-def list_parted(view: SchedulerView, context: VettingContext, moves: Iterable[Move]) -> tuple[api.ServiceId, ...]:
-    """Return the services whose tasks earlier plans have left without their partners, or these moves might."""
-    still = {each.service_id for each in find_parted(view, context.state.parted)}
-    return tuple(sorted(still.union(*(view.dependents.get(move.service, ()) for move in moves))))
 
 
 def join_names(proposers: Iterable[MoveProposer]) -> str:
@@ -220,7 +136,7 @@ class _PlanDraft:
     def _add(self, proposed: Iterable[Move], placing: Strategy | None) -> list[Move]:
         """Add those of the moves that pass the checks together with the earlier ones. Return the refused ones."""
         scope, moved = self._scope, {move.task for move in self.moves}
-        moves = [with_task(move, self._context.snapshot, self.checks.rules) for move in proposed]
+        moves = [self.checks.with_task(move) for move in proposed]
         moves = [move for move in moves if not scope.nodes or {move.to, move.source} & set(scope.nodes)]
         moves = [move for move in moves if not scope.services or move.service in scope.services]
         if not moves:
@@ -253,43 +169,6 @@ def _find_unreplicated(
             and (why := rules.promise_of(service.id).objection)
         ):
             yield UnmovedService(service.id, why)
-
-
-def create_view(context: VettingContext, host: Host, scope: PlanScope, rules: SlotRules) -> SchedulerView:
-    """Return the cluster with what may move: flapping nodes are `on_hold`, and `move_rules` has all rules."""
-    columns = SchedulerColumns()
-    columns.reset(context.snapshot)
-    columns.losses, columns.on_hold = NodeLosses(context.losses), context.flapping
-    # The version of the view is the seed: a plan that was shown is made again when it is requested.
-    rng = random.Random(context.snapshot.version)
-    view = columns.cluster_view(context.snapshot, context.now, rng, host, scope.services or None)
-    view.set_move_rules(rules)
-    closed = rules.closed_nodes(view.nodes)
-    if view.table.base.pod_services and not context.is_emptying:
-        guard = PreferenceGuard(view)
-        view.close_nodes(lambda group: [*(closed(group) if closed is not None else ()), *guard.refusals(group)])
-    elif closed is not None:
-        view.close_nodes(closed)
-    return view
-
-
-def with_task(move: Move, snapshot: Snapshot, rules: SlotRules) -> Move:
-    """Return the move with the service, slot and node of its task, and with its order."""
-    task = snapshot.task(move.task)
-    assert task is not None, f"task {move.task} is gone in the middle of a plan"
-    service = snapshot.service(task.service_id)
-    return replace(
-        move,
-        order=rules.order_of(service) if service is not None else "",
-        service=task.service_id,
-        slot=task.slot,
-        source=task.node_id,
-        round=1,
-        releases=False,
-        goes_ahead=False,
-        outcome="waits",
-        why="",
-    )
 
 
 def _imbalance_after(

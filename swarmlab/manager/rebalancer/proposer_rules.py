@@ -1,27 +1,43 @@
-"""The guards as a proposer of moves sees them: behind `view.movable_tasks` and `view.move_targets`.
+"""The cluster as a proposer of moves gets it, with the guards behind `view.movable_tasks` and `view.move_targets`.
 
 Some refusals depend on the whole plan, or cost too much to compute for each node. These are added once a move has got
 them, so that the proposer chooses another move in its next call.
 """
 
+import random
 from collections.abc import Iterable
 
 import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.hard_rules import (
-    find_breaking_targets,
-)
+from swarmlab.manager.node_losses import NodeLosses
+from swarmlab.manager.rebalancer.hard_rules import find_breaking_targets
 from swarmlab.manager.rebalancer.move_checks import MoveChecks
+from swarmlab.manager.rebalancer.preference_guard import PreferenceGuard
 from swarmlab.manager.rebalancer.rules import ExcludedTasks, SlotRules, VettingContext
+from swarmlab.manager.rebalancer.vetted_plan import PlanScope
+from swarmlab.manager.scheduler.scheduler import SchedulerColumns
 from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.plugin import (
-    Flags,
-    Move,
-    ServiceView,
-    TaskView,
-)
+from swarmlab.plugin import Flags, Host, Move, ServiceView, TaskView
+
+
+def create_view(context: VettingContext, host: Host, scope: PlanScope, rules: SlotRules) -> SchedulerView:
+    """Return the cluster with what may move: flapping nodes are `on_hold`, and `move_rules` has all rules."""
+    columns = SchedulerColumns()
+    columns.reset(context.snapshot)
+    columns.losses, columns.on_hold = NodeLosses(context.losses), context.flapping
+    # The version of the view is the seed: a plan that was shown is made again when it is requested.
+    rng = random.Random(context.snapshot.version)
+    view = columns.cluster_view(context.snapshot, context.now, rng, host, scope.services or None)
+    view.set_move_rules(rules)
+    closed = rules.closed_nodes(view.nodes)
+    if view.table.base.pod_services and not context.is_emptying:
+        guard = PreferenceGuard(view)
+        view.close_nodes(lambda group: [*(closed(group) if closed is not None else ()), *guard.refusals(group)])
+    elif closed is not None:
+        view.close_nodes(closed)
+    return view
 
 
 class ProposerRules(SlotRules):

@@ -1,21 +1,60 @@
 """Plans that make room: other tasks move so that waiting ones fit."""
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.planner import EVERYTHING, PlanScope, VettedPlan, plan_moves
+from swarmlab.component import Effect
+from swarmlab.manager.rebalancer.plan_execution import to_trial_records
+from swarmlab.manager.rebalancer.plan_timing import MAX_SETTLE_PERIODS, RebalancerTimer
+from swarmlab.manager.rebalancer.planner import plan_moves
+from swarmlab.manager.rebalancer.rebalancer_term import RebalancerTerm
 from swarmlab.manager.rebalancer.rules import VettingContext
+from swarmlab.manager.rebalancer.settings import TRIAL
 from swarmlab.manager.rebalancer.state import MoveBudget
-from swarmlab.manager.rebalancer.triggers import RoomRequest
-from swarmlab.plugin import Host, Strategy, UnmovedService
+from swarmlab.manager.rebalancer.vetted_plan import EVERYTHING, PlanScope, VettedPlan
+from swarmlab.manager.scheduler.columns.demand import group_of_service
+from swarmlab.manager.scheduler.scheduler import fault_records
+from swarmlab.manager.task_states import is_live
+from swarmlab.plugin import Host, Strategy, Trigger, UnmovedService
 from swarmlab.plugin.hosting.registry import MoveProposer
+from swarmlab.store import Snapshot
 
 #: The strategy that plans these moves.
 MAKE_ROOM = "make-room"
 #: Most plans that are requested for the same tasks, each without the refused moves of those before.
 ATTEMPTS = 8
+
+
+class RoomRequest(NamedTuple):
+    """Tasks without a node: those of one service, or of one gang."""
+
+    #: {service: its waiting tasks}
+    counts: Mapping[api.ServiceId, int]
+    #: Name of the gang; empty if each task may start alone.
+    gang: str = ""
+
+
+def waits_for_room(task: api.Task) -> bool:
+    """Return whether the scheduler has found no node for the task."""
+    return task.status.state == api.TaskState.PENDING and not task.node_id and bool(task.status.err) and is_live(task)
+
+
+def find_waiting(view: Snapshot, host: Host, services: Iterable[api.ServiceId] = ()) -> list[RoomRequest]:
+    """Return the tasks that wait for room, by service or gang: those of `services` and their gangs, by default all."""
+    counts = Counter(task.service_id for task in view.tasks() if waits_for_room(task))
+    wanted = frozenset(services) or counts.keys()
+    found: dict[str, RoomRequest] = {}
+    for each in sorted(counts):
+        service = view.service(each)
+        if service is not None:
+            gang = host.gang(group_of_service(service, counts[each])) if host.hooks.gangs else ""
+            key = f"gang {gang}" if gang else each
+            found[key] = RoomRequest({**(found[key].counts if key in found else {}), each: counts[each]}, gang)
+    return [waiting for waiting in found.values() if not wanted.isdisjoint(waiting.counts)]
 
 
 def plan_room(
@@ -47,3 +86,72 @@ def plan_room(
         kept = plan.kept or tuple(UnmovedService(each, str(why)) for each in counts)
         return plan._replace(moves=(), notes=(), kept=kept, bound=0, after=plan.before)
     return plan
+
+
+class RoomPlans:
+    """Makes room automatically, for the waiting tasks of one service or gang at a time. Lives for one leader term."""
+
+    def __init__(self, term: RebalancerTerm, settle: api.Duration) -> None:
+        self._term, self._host, self._settle = term, term.host, settle
+        #: Services whose tasks had their turn.
+        self._tried: set[api.ServiceId] = set()
+        #: When the next turn is; None if no task waits.
+        self._next_turn: api.Instant | None = None
+        #: When tasks may move that had to stay in these turns.
+        self._movable_at: list[api.Instant] = []
+
+    @property
+    def _makes_room(self) -> bool:
+        """Whether tasks that wait for room get it automatically."""
+        strategy = self._host.registry.rebalance_strategy
+        return self._term.state.settings.make_room or (strategy is not None and strategy.name == MAKE_ROOM)
+
+    def is_new(self, task: api.Task) -> bool:
+        """Return whether the task waits for room, and its service had no turn yet."""
+        return waits_for_room(task) and task.service_id not in self._tried
+
+    def plan_soon(self, now: api.Instant) -> Iterator[Effect]:
+        return self._set_timer(api.after(now, self._settle))
+
+    def _set_timer(self, at: api.Instant) -> Iterator[Effect]:
+        """Set the time of the next turn, unless there is an earlier one."""
+        if self._makes_room and (self._next_turn is None or at < self._next_turn):
+            self._next_turn = at
+            yield RebalancerTimer.ROOM.set_at(at)
+
+    def on_timer(self, now: api.Instant) -> Iterator[Effect]:
+        """Make room for the next waiting tasks. After the last ones, begin again later."""
+        term, self._next_turn = self._term, None
+        settings, soon = term.state.settings, api.Instant(now + MAX_SETTLE_PERIODS * self._settle)
+        if not self._makes_room or term.state.blocking_reason:
+            return
+        if term.executor.is_busy:
+            yield from self._set_timer(soon)
+        elif not settings.is_open(now):
+            yield from self._set_timer(settings.next_opening(now))
+        elif due := [each for each in find_waiting(term.view, self._host) if not self._tried.issuperset(each.counts)]:
+            yield from self._plan(due[0], now, soon)
+        else:
+            times = [api.after(now, settings.drift), *(max(at, soon) for at in self._movable_at)]
+            self._tried, self._movable_at = set(), []
+            if any(map(waits_for_room, term.view.tasks())):
+                yield from self._set_timer(min(times))
+
+    def _plan(self, waiting: RoomRequest, now: api.Instant, next_turn: api.Instant) -> Iterator[Effect]:
+        term, host = self._term, self._host
+        context = term.vetting_context(Trigger("room"), now)
+        plan = plan_room(waiting, context, host, host.registry.find_rebalance_strategy(MAKE_ROOM))
+        yield from fault_records(host, plan.faults)
+        if plan.again:
+            self._tried.difference_update(waiting.counts)
+            yield from self._set_timer(api.after(now, plan.again))
+            return
+        self._tried.update(waiting.counts)
+        begins = bool(plan.moves) and term.mode != TRIAL
+        yield term.record_plan(plan, context.trigger, begins=begins)
+        if begins:
+            yield from term.executor.begin(plan, context)
+        else:
+            yield from to_trial_records(plan)
+            self._movable_at += [] if plan.next_movable is None else [plan.next_movable]
+        yield from self._set_timer(next_turn)

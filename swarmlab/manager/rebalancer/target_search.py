@@ -15,9 +15,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.hard_rules import (
-    find_broken_rule,
-)
+from swarmlab.manager.rebalancer.hard_rules import find_broken_rule
 from swarmlab.manager.rebalancer.move_checks import LEAVES_GAP
 from swarmlab.manager.rebalancer.rules import SlotRules
 from swarmlab.manager.rebalancer.target_hints import propose_targets

@@ -1,19 +1,16 @@
-"""Triggers of plans: new nodes, changed labels and resources, the schedule, drift, and tasks that wait for room.
+"""Triggers of plans: new nodes, changed labels and resources, the schedule, and drift.
 
 Triggers that come while a plan is pending are merged into one. It has the kind of the strongest and the nodes of all.
 """
 
-from collections import Counter
-from collections.abc import Iterable, Mapping
-from typing import NamedTuple
+from collections.abc import Iterable
 
 from swarmlab import api
 from swarmlab.kubernetes.rules import NODE_LABEL, NodeTraits, parse_label
 from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, NodeLosses
 from swarmlab.manager.rebalancer.settings import RebalancerSettings
-from swarmlab.manager.scheduler.columns.demand import group_of_service, is_active, occupies_node
-from swarmlab.manager.task_states import is_live
-from swarmlab.plugin import Host, Trigger
+from swarmlab.manager.scheduler.columns.demand import is_active, occupies_node
+from swarmlab.plugin import Trigger
 from swarmlab.store import Snapshot
 
 
@@ -266,65 +263,3 @@ def _resources(node: api.Node) -> object:
 def _placement_rules(spec: api.ServiceSpec) -> tuple[object, object]:
     """Return the parts of a service that decide which nodes its tasks may use."""
     return spec.annotations.labels, spec.task.placement
-
-
-class RoomRequest(NamedTuple):
-    """Tasks without a node: those of one service, or of one gang."""
-
-    #: {service: its waiting tasks}
-    counts: Mapping[api.ServiceId, int]
-    #: Name of the gang; empty if each task may start alone.
-    gang: str = ""
-
-
-def waits_for_room(task: api.Task) -> bool:
-    """Return whether the scheduler has found no node for the task."""
-    return task.status.state == api.TaskState.PENDING and not task.node_id and bool(task.status.err) and is_live(task)
-
-
-def find_waiting(view: Snapshot, host: Host, services: Iterable[api.ServiceId] = ()) -> list[RoomRequest]:
-    """Return the tasks that wait for room, by service or gang: those of `services` and their gangs, by default all."""
-    counts = Counter(task.service_id for task in view.tasks() if waits_for_room(task))
-    wanted = frozenset(services) or counts.keys()
-    found: dict[str, RoomRequest] = {}
-    for each in sorted(counts):
-        service = view.service(each)
-        if service is not None:
-            gang = host.gang(group_of_service(service, counts[each])) if host.hooks.gangs else ""
-            key = f"gang {gang}" if gang else each
-            found[key] = RoomRequest({**(found[key].counts if key in found else {}), each: counts[each]}, gang)
-    return [waiting for waiting in found.values() if not wanted.isdisjoint(waiting.counts)]
-
-
-class RoomQueue:
-    """The tasks that wait for room, in turn. Lives for one leader term."""
-
-    def __init__(self) -> None:
-        #: Services whose tasks had their turn.
-        self._tried: set[api.ServiceId] = set()
-        #: When the next turn is; None if no task waits.
-        self.next_turn: api.Instant | None = None
-        #: When the first task that had to stay in the last turns may move; None if there was none.
-        self.next_movable: api.Instant | None = None
-
-    def is_new(self, task: api.Task) -> bool:
-        """Return whether the task waits for room, and its service had no turn yet."""
-        return waits_for_room(task) and task.service_id not in self._tried
-
-    def pop(self, view: Snapshot, host: Host) -> RoomRequest | None:
-        """Return the tasks whose turn it is. After the last ones return None, and begin again."""
-        for waiting in find_waiting(view, host):
-            if not self._tried.issuperset(waiting.counts):
-                self._tried.update(waiting.counts)
-                return waiting
-        self._tried.clear()
-        return None
-
-    def postpone(self, at: api.Instant | None) -> None:
-        """Note when a turn without moves may succeed."""
-        if at is not None:
-            self.next_movable = at if self.next_movable is None else min(at, self.next_movable)
-
-    def put_back(self, waiting: RoomRequest) -> None:
-        """Let these tasks have the next turn."""
-        self._tried.difference_update(waiting.counts)

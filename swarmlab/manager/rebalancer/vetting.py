@@ -23,13 +23,7 @@ from swarmlab.manager.rebalancer.preference_guard import PreferenceGuard
 from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.state import MoveBudget
 from swarmlab.manager.scheduler.view import SchedulerView
-from swarmlab.plugin import (
-    Host,
-    Move,
-    Moves,
-    Placement,
-    Strategy,
-)
+from swarmlab.plugin import Host, Move, Moves, Placement, Strategy
 
 #: The most third nodes that are tried for one plan.
 DETOURS = 32

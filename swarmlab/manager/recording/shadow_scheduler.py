@@ -6,8 +6,9 @@ from typing import Any, NamedTuple
 
 from swarmlab import api
 from swarmlab.manager.rebalancer import load_state
-from swarmlab.manager.rebalancer.planner import VettedPlan, plan_moves
+from swarmlab.manager.rebalancer.planner import plan_moves
 from swarmlab.manager.rebalancer.rules import VettingContext
+from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.manager.recording.frames import MovesPlanned, RoundFrame
 from swarmlab.manager.scheduler.columns.node_columns import FailureHistory
 from swarmlab.manager.scheduler.decision_history import DecisionHistory

@@ -62,22 +62,22 @@ def test_what_a_user_does_is_no_failure_of_the_node(
         calls = len(harness.strategy.triggers)
         act(harness)
         harness.wait(2)
-        assert harness.rebalancer.flapping == ()
+        assert harness.rebalancer.term.triggers.arrivals.flapping == ()
         assert harness.strategy.triggers[calls:] == [Trigger("return", (N2,))]
 
 
 def test_the_third_loss_within_five_minutes_holds_a_node_back(harness: RebalancerHarness) -> None:
     for losses in range(1, 4):
-        assert harness.rebalancer.flapping == ()
+        assert harness.rebalancer.term.triggers.arrivals.flapping == ()
         _lose(harness)
         harness.wait(losses)
-    assert harness.rebalancer.flapping == (N2,)
-    released = harness.rebalancer.released_at(N2)
+    assert harness.rebalancer.term.triggers.arrivals.flapping == (N2,)
+    released = harness.rebalancer.term.triggers.arrivals.released_at(N2)
     assert released == Instant(harness.now + 57 * SECOND)
     [fields] = [fields for name, fields in harness.records if name == "node-flapping"]
     assert "lost 3 times within 5m; no task moves to it until it has been ready for 1m" in str(fields["reason"])
     harness.wait(58)
-    assert harness.rebalancer.flapping == ()
+    assert harness.rebalancer.term.triggers.arrivals.flapping == ()
 
 
 @pytest.mark.parametrize("act", [_stop_and_start, _drain_and_activate, _lose])
@@ -117,7 +117,7 @@ def test_a_node_that_was_never_lost_is_not_flapping_after_many_joins() -> None:
         harness.put(replace(node("n2"), status=NodeStatus(state=NodeState.UNKNOWN)))
         harness.state("n2", NodeState.READY)
         harness.drop(harness.view.node(N2))
-    assert harness.rebalancer.flapping == ()
+    assert harness.rebalancer.term.triggers.arrivals.flapping == ()
 
 
 def _plan_and_read_n2(harness: RebalancerHarness, joining: str) -> tuple[bool, bool]:
@@ -160,15 +160,15 @@ def test_the_loss_before_a_new_leader_counts_for_flapping() -> None:
     harness.become_leader()
     harness.state("n2", NodeState.READY)
     for _ in range(2):
-        assert harness.rebalancer.flapping == ()
+        assert harness.rebalancer.term.triggers.arrivals.flapping == ()
         _lose(harness)
-    assert harness.rebalancer.flapping == (N2,)
+    assert harness.rebalancer.term.triggers.arrivals.flapping == (N2,)
 
 
 def test_the_rebalancer_of_a_forecast_has_the_same_losses(harness: RebalancerHarness) -> None:
     for _ in range(3):
         _lose(harness)
-    forecast = Rebalancer(Host.load("spread"), continues=harness.rebalancer.memory)
+    forecast = Rebalancer(Host.load("spread"), continues=harness.rebalancer.automatic.memory)
     forecast.step(BecameLeader(harness.view), harness.now)
-    losses = forecast.vetting_context(Trigger("manual"), harness.now).losses
+    losses = forecast.term.vetting_context(Trigger("manual"), harness.now).losses
     assert [lost for _, lost in losses] == [N2] * 3

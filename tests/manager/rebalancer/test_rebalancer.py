@@ -191,7 +191,7 @@ def test_bad_moves_are_refused_with_the_reason(objects: list[StoreObject], wante
     harness.wait(1)
     assert harness.requested == []
     assert harness.plans()[-1]["refused"] == [{"task": "web1", "to": wanted.to, "why": why, "code": code}]
-    assert harness.rebalancer.blocked_moves == {code: 1}
+    assert harness.rebalancer.term.blocked_moves == {code: 1}
     assert harness.plans()[-1]["moves"] == []
 
 

@@ -114,7 +114,7 @@ def test_excluded_tasks_stay(objects: list[object], code: str, why: str) -> None
     ready(harness)
     assert harness.requested == []
     assert refusal_reasons(harness)["web1"].startswith(why)
-    assert harness.rebalancer.blocked_moves == {code: 1}
+    assert harness.rebalancer.term.blocked_moves == {code: 1}
 
 
 @pytest.mark.parametrize(
@@ -149,14 +149,14 @@ def test_a_plan_follows_when_young_tasks_are_old_enough() -> None:
     answers(harness, move("web1"))
     ready(harness)
     assert refusal_reasons(harness)["web1"] == "it is younger than min-age (30s)"
-    assert harness.rebalancer.blocked_moves == {"recent": 1}
-    assert harness.rebalancer.has_pending_plan
+    assert harness.rebalancer.term.blocked_moves == {"recent": 1}
+    assert harness.rebalancer.automatic.has_pending_plan
     harness.wait(60)
     assert [wanted.task for wanted in harness.requested] == ["web1"]
     assert harness.strategy.triggers[-1] == Trigger("drift")
     harness.finish(harness.requested[0])
     harness.wait(60)
-    assert not harness.rebalancer.has_pending_plan
+    assert not harness.rebalancer.automatic.has_pending_plan
 
 
 def test_a_slot_that_was_moved_stays_for_the_cool_down() -> None:
@@ -171,7 +171,7 @@ def test_a_slot_that_was_moved_stays_for_the_cool_down() -> None:
     harness.wait(1)
     assert refusal_reasons(harness)["web1+"].startswith("its slot was moved")
     assert "stays for 10m" in refusal_reasons(harness)["web1+"]
-    assert harness.rebalancer.blocked_moves == {"recent": 1}
+    assert harness.rebalancer.term.blocked_moves == {"recent": 1}
     assert len(harness.requested) == 1
 
 
@@ -201,7 +201,7 @@ def test_the_budgets_of_services_and_nodes(harness: RebalancerHarness, key: str,
     ready(harness)
     assert [wanted.task for wanted in harness.requested] == ["web1"]
     assert refusal_reasons(harness)["web2"] == f"the budget of {whose} is used up: 1 of 1 moves in 10m"
-    assert harness.rebalancer.blocked_moves == {"budget": 1}
+    assert harness.rebalancer.term.blocked_moves == {"budget": 1}
 
 
 def test_a_failed_move_counts_and_stops_the_rest_of_its_service(harness: RebalancerHarness) -> None:
@@ -252,7 +252,7 @@ def test_a_pause_cancels_waiting_moves_and_outlives_the_leader(harness: Rebalanc
     harness.put(node("n3"))
     harness.wait(600)
     assert len(harness.strategy.triggers) == 1
-    assert harness.rebalancer.state.paused == "maintenance"
+    assert harness.rebalancer.term.state.paused == "maintenance"
     harness.commit(resume(harness.view)[0])
     harness.wait(1)
     assert len(harness.strategy.triggers) == 2
@@ -443,7 +443,7 @@ def test_an_oscillation_halts_it_until_an_operator_resumes_it(harness: Rebalance
     answers(harness, Move(TaskId("web1+"), NodeId("n1"), "no, back"))
     harness.wait(2)
     assert len(harness.requested) == 1
-    assert "moves a slot back" in harness.rebalancer.state.halted
+    assert "moves a slot back" in harness.rebalancer.term.state.halted
     assert [name for name, _ in harness.records].count("rebalance-halted") == 1
     harness.put(node("n3"))
     harness.wait(600)
@@ -461,11 +461,11 @@ def test_single_moves_go_on_although_the_imbalance_is_unreported_or_stays(imbala
         answers(harness, move(f"web{number}"), before=imbalance)
     ready(harness)
     for _ in range(6):
-        if harness.rebalancer.plan_executor.execution is None:
+        if harness.rebalancer.term.executor.execution is None:
             break
         harness.finish(harness.requested[-1])
         harness.wait(1)
-    assert (len(harness.requested), harness.rebalancer.state.halted) == (6, "")
+    assert (len(harness.requested), harness.rebalancer.term.state.halted) == (6, "")
 
 
 def test_plans_with_progress_go_on(harness: RebalancerHarness) -> None:
@@ -476,7 +476,7 @@ def test_plans_with_progress_go_on(harness: RebalancerHarness) -> None:
         harness.finish(harness.requested[-1])
         harness.wait(1)
     assert len(harness.requested) == 4
-    assert harness.rebalancer.state.halted == ""
+    assert harness.rebalancer.term.state.halted == ""
 
 
 # --- state in the store
@@ -549,14 +549,14 @@ def test_flapping_nodes_survive_the_leader(harness: RebalancerHarness) -> None:
     for _ in range(3):
         harness.bounce("n2")
         harness.wait(2)
-    assert harness.rebalancer.flapping == ("n2",)
+    assert harness.rebalancer.term.triggers.arrivals.flapping == ("n2",)
     harness.become_leader()
-    assert harness.rebalancer.flapping == ("n2",)
+    assert harness.rebalancer.term.triggers.arrivals.flapping == ("n2",)
     answers(harness, move("web1"))
     harness.wait(1)
     assert refusal_reasons(harness)["web1"] == "the target is flapping"
     harness.wait(61)
-    assert harness.rebalancer.flapping == ()
+    assert harness.rebalancer.term.triggers.arrivals.flapping == ()
     assert load_state(harness.view).suspects == ()
 
 
@@ -566,7 +566,7 @@ def test_an_invalid_state_halts_it(harness: RebalancerHarness) -> None:
     harness.change(replace(current, payload=replace(current.payload, value=b"{")))
     ready(harness)
     assert harness.strategy.triggers == []
-    assert "cannot be decoded" in harness.rebalancer.state.halted
+    assert "cannot be decoded" in harness.rebalancer.term.state.halted
 
 
 # --- conflicts with the placement strategy

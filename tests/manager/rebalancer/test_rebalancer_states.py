@@ -19,19 +19,19 @@ MOVE = move("web1", "n3")
 
 
 def _store(harness: RebalancerHarness, **changes: object) -> None:
-    harness.rebalancer.plan_executor.state_writer.enqueue(lambda state: replace(state, **changes))
+    harness.rebalancer.term.executor.state_writer.enqueue(lambda state: replace(state, **changes))
     harness.commit(api.Changes.atomic(api.Update(harness.view.service(api.ServiceId("web")))))
 
 
 def _plan(harness: RebalancerHarness, **settings: str) -> None:
-    _store(harness, settings=with_settings(harness.rebalancer.state.settings, settings))
+    _store(harness, settings=with_settings(harness.rebalancer.term.state.settings, settings))
     harness.strategy.answers.append(Moves(moves=(MOVE,)))
     harness.wait(1)
 
 
 def _request(harness: RebalancerHarness) -> None:
     harness.strategy.answers.append(Moves(moves=(MOVE,)))
-    context = harness.rebalancer.vetting_context(Trigger("manual"), api.Instant(harness.now))
+    context = harness.rebalancer.term.vetting_context(Trigger("manual"), api.Instant(harness.now))
     harness.step(rebalancer.PlanRequested(plan_moves(context, Host(harness.strategy), harness.strategy)))
 
 
@@ -56,11 +56,11 @@ PATHS = {"idle": (), "due": ("a trigger",), "moving": ("a trigger", "the plan ha
 
 
 def _state_of(harness: RebalancerHarness) -> str:
-    if harness.rebalancer.state.blocking_reason:
+    if harness.rebalancer.term.state.blocking_reason:
         return "blocked"
-    if harness.rebalancer.plan_executor.is_busy:
+    if harness.rebalancer.term.executor.is_busy:
         return "moving"
-    return "due" if harness.rebalancer.has_pending_plan else "idle"
+    return "due" if harness.rebalancer.automatic.has_pending_plan else "idle"
 
 
 @pytest.mark.parametrize(("state", "event", "next_state"), ROWS)

@@ -23,7 +23,7 @@ from swarmlab.api import (
     TaskStatus,
     Update,
 )
-from swarmlab.manager.rebalancer.planner import VettedPlan
+from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
 from swarmlab.plugin import Host, TaskState, Trigger
 from swarmlab.testing import SchedulerHarness, a_node, a_service, a_task
 

@@ -7,9 +7,10 @@ import pytest
 from pod_cluster import HOST, ZONE, PodCluster, apart, near, replicas, spread, term, zoned
 
 from swarmlab import api
-from swarmlab.manager.rebalancer.planner import PlanScope, VettedPlan, plan_moves
+from swarmlab.manager.rebalancer.planner import plan_moves
 from swarmlab.manager.rebalancer.rules import VettingContext
 from swarmlab.manager.rebalancer.state import RebalancerState
+from swarmlab.manager.rebalancer.vetted_plan import PlanScope, VettedPlan
 from swarmlab.plugin import ClusterView, Host, Move, Moves, Strategy, Trigger
 
 STOPS = "stops first"

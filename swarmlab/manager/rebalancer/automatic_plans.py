@@ -1,0 +1,354 @@
+"""Decides when the rebalancer plans without a request, and begins these plans.
+
+Causes for moves come at any time, also while tasks move, and the moves are changes themselves. `PendingTriggers`
+collects the causes, and `PlanTiming` sets the timer of the next plan. Causes that come while no plan may begin are
+kept, and one later plan answers all of them.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from swarmlab import api
+from swarmlab.api.quantities import format_duration
+from swarmlab.component import Effect, Record
+from swarmlab.manager.moves import PROMISE_KIND, load_promise, promise_id
+from swarmlab.manager.node_losses import FLAPPING_WINDOW, REPEATED_LOSSES, LossTimes, NodeLosses
+from swarmlab.manager.rebalancer.oscillation import OscillationDetector
+from swarmlab.manager.rebalancer.plan_execution import MOVED, PlanExecution, to_trial_records
+from swarmlab.manager.rebalancer.plan_timing import PlanTiming, RebalancerTimer
+from swarmlab.manager.rebalancer.planner import plan_moves
+from swarmlab.manager.rebalancer.rebalancer_term import RebalancerTerm
+from swarmlab.manager.rebalancer.rules import SlotRules, VettingContext
+from swarmlab.manager.rebalancer.settings import AUTO, TRIAL, RebalancerSettings
+from swarmlab.manager.rebalancer.state import RebalancerState
+from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
+from swarmlab.manager.scheduler.object_views import to_service_view
+from swarmlab.manager.scheduler.scheduler import fault_records
+from swarmlab.plugin import PluginError, Trigger
+
+#: Time between two requests for samples of the usage.
+USAGE_INTERVAL = api.Duration(15 * api.SECOND)
+
+_UPDATING = (api.UpdateState.UPDATING, api.UpdateState.ROLLBACK_STARTED)
+
+
+class PlanWithContext(NamedTuple):
+    """A plan and the context that it was made in."""
+
+    context: VettingContext
+    plan: VettedPlan
+
+
+class PlanningMemory(NamedTuple):
+    """What decides when and how the rebalancer plans next, and is not in the store. A forecast continues from it."""
+
+    planned_at: api.Instant | None = None
+    #: Nodes and services that blocked moves of the last plan.
+    blocking: frozenset[api.NodeId | api.ServiceId] = frozenset()
+    #: When moves become allowed that a plan has postponed.
+    postponed_until: api.Instant | None = None
+    #: Recent losses of nodes.
+    losses: LossTimes = ()
+
+
+class AutomaticPlans:
+    """The automatic plans of one leader term. `settle` and `on_plan` are those of `Rebalancer`."""
+
+    def __init__(
+        self, term: RebalancerTerm, settle: api.Duration, on_plan: Callable[[PlanWithContext], None] | None
+    ) -> None:
+        self._term, self._host, self._triggers, self._on_plan = term, term.host, term.triggers, on_plan
+        self._timing = PlanTiming(settle)
+        self._oscillation = OscillationDetector()
+        #: The proposers of moves at the last event, and whether they have read measured usage.
+        self._proposers = self._host.registry.proposers
+        self._reads_usage = False
+        #: Whether plans that depend on usage are repeated every `drift`: no commit shows that a node gets hot.
+        self.repeats_plans = True
+        #: Nodes and services that blocked moves of the last plan. If a task ends there, a new plan may succeed.
+        self._blocking: frozenset[api.NodeId | api.ServiceId] = frozenset()
+
+    @property
+    def memory(self) -> PlanningMemory:
+        """What another rebalancer needs to plan at the same times as this one."""
+        losses = self._triggers.arrivals.losses.times
+        return PlanningMemory(self._timing.planned_at, self._blocking, self._timing.postponed_until, losses)
+
+    @property
+    def has_pending_plan(self) -> bool:
+        """Whether a plan is due soon. Drift does not count, because it waits for its own timer."""
+        return (
+            self._term.is_automatic
+            and not self._term.state.blocking_reason
+            and (self._triggers.has_pending or self._timing.needs_replan or self._timing.is_postponed)
+        )
+
+    # --- causes
+
+    def start(self, continues: PlanningMemory | None, now: api.Instant) -> Iterator[Effect]:
+        """Request the first plan of the term, or continue the timers of an earlier one."""
+        if continues is not None:
+            self._triggers.arrivals.losses = NodeLosses(continues.losses)
+        if continues is None:
+            yield from self.plan_again(now)
+        elif self._term.is_automatic:
+            self._timing.planned_at, self._blocking, self._timing.postponed_until, _ = continues
+            if self._timing.postponed_until is not None and self._timing.postponed_until > now:
+                yield RebalancerTimer.LATER.set_at(self._timing.postponed_until)
+        if self._term.is_automatic:
+            yield from self._set_periodic_timers(now)
+        if self._triggers.arrivals.flapping or self._triggers.arrivals.arrived:
+            yield from self._set_stable_timer()
+
+    def on_timer(self, timer: str, now: api.Instant) -> Iterator[Effect]:
+        match timer:
+            case RebalancerTimer.SETTLE | RebalancerTimer.HOURS:
+                yield from self._plan(now)
+            case RebalancerTimer.USAGE:
+                yield from self.read_usage(now)
+            case RebalancerTimer.STABLE:
+                before = self._triggers.arrivals.flapping
+                self._triggers.arrivals.release_stable_nodes(now)
+                self._save_flapping(before)
+                yield from self._set_stable_timer()
+                yield from self.start_settle_timer(now)
+            case RebalancerTimer.DRIFT:
+                if self._triggers.drifted:
+                    self._triggers.add("drift")
+                    yield from self.start_settle_timer(now)
+            case RebalancerTimer.SCHEDULE:
+                self._triggers.add("schedule")
+                yield from self._set_schedule_timer(now)
+                yield from self.start_settle_timer(now)
+            case RebalancerTimer.EVERY if self._every:
+                self._triggers.add("schedule")
+                yield from self._set_every_timer(now)
+                yield from self._plan(now)
+            case RebalancerTimer.BACKOFF if self._term.mode == AUTO:
+                self._term.save(lambda state: state.with_retries(now))
+            case RebalancerTimer.LATER:
+                yield from self.plan_again(now)
+
+    def on_task_ended(self, task: api.Task, now: api.Instant) -> Iterator[Effect]:
+        if task.node_id in self._blocking or task.service_id in self._blocking:
+            yield from self.plan_again(now)
+
+    def on_change(self, change: api.Change, now: api.Instant) -> Iterator[Effect]:
+        """Take the causes from a change of anything but a task."""
+        self._triggers.apply_change(change, now)
+        match change.object:
+            case api.Service() as service if service.id in self._blocking and _update_ended(change):
+                yield from self.plan_again(now)
+            case api.Resource() as resource if resource.kind == PROMISE_KIND:
+                self._triggers.drifted = True
+                if any(resource.id == promise_id(each) for each in self._blocking):
+                    yield from self.plan_again(now)
+            case api.Cluster():
+                yield from self.read_usage(now)
+
+    def on_state_changed(self, before: RebalancerState, now: api.Instant) -> Iterator[Effect]:
+        """Plan again if the earlier state may have held back a move."""
+        state = self._term.state
+        self._triggers.arrivals.settings = state.settings
+        is_resumed = bool(before.blocking_reason) and not state.blocking_reason
+        if is_resumed:
+            self._oscillation = OscillationDetector()
+        elif len(state.failures) < len(before.failures):
+            yield from self.plan_again(now)
+        if before.settings != state.settings:
+            yield from self._set_schedule_timer(now)
+            if before.settings.return_wait != state.settings.return_wait:
+                yield from self._set_stable_timer()
+            yield from self._set_every_timer(now)
+        if is_resumed or before.settings != state.settings:
+            self._timing.needs_replan |= self._term.is_automatic
+            yield from self.start_settle_timer(now)
+        if (before.failures, before.settings) != (state.failures, state.settings):
+            yield from self._set_backoff_timer(now)
+
+    def check_proposers(self, now: api.Instant) -> Sequence[Effect]:
+        """Plan again if there are other proposers: these may see an imbalance where the old ones saw none."""
+        before, self._proposers = self._proposers, self._host.registry.proposers
+        if before == self._proposers:
+            return ()
+        self._oscillation, self._reads_usage = OscillationDetector(), False
+        return (*self._set_periodic_timers(now), *self.plan_again(now))
+
+    def on_manual_plan(self, now: api.Instant) -> None:
+        self._timing.planned_at = now
+
+    def on_plan_ended(self, execution: PlanExecution, now: api.Instant) -> Iterator[Effect]:
+        """Request the next plan: more moves may be possible, and after a failure, other nodes or tasks may do."""
+        if self._term.is_automatic:
+            self._oscillation.on_plan_ended(execution)
+            self._timing.needs_replan |= bool(execution.count(MOVED)) or execution.has_lasting_failure
+            if not self._timing.needs_replan:
+                yield from self._plan_after_drift(now)
+
+    def report_flapping(self, before: tuple[api.NodeId, ...]) -> Iterator[Effect]:
+        yield from self._set_stable_timer()
+        for node in self._triggers.arrivals.flapping:
+            if node not in before:
+                why = (
+                    f"it was lost {REPEATED_LOSSES} times within {format_duration(FLAPPING_WINDOW)}; no task moves "
+                    f"to it until it has been ready for {format_duration(self._term.state.settings.stable)}"
+                )
+                yield Record("node-flapping", {"node": node, "reason": why})
+        self._save_flapping(before)
+
+    def _save_flapping(self, before: tuple[api.NodeId, ...]) -> None:
+        now = self._triggers.arrivals.flapping
+        if now != before:
+            self._term.save(lambda state: replace(state, suspects=now))
+
+    # --- timers
+
+    def update_timers(self, due: bool, now: api.Instant) -> Iterator[Effect]:
+        """Set the timers for new triggers. Cancel the settle timer if the triggers are gone."""
+        if self._triggers.has_pending:
+            yield from self.start_settle_timer(now)
+        elif due:
+            yield from self._timing.on_triggers_gone()
+        if self._triggers.drifted:
+            yield from self._timing.on_drift(now, self._term.state.settings.drift)
+
+    def start_settle_timer(self, now: api.Instant) -> Iterator[Effect]:
+        if self._term.is_automatic:
+            yield from self._timing.settle(now, has_triggers=self._triggers.has_pending)
+
+    def plan_again(self, now: api.Instant) -> Iterator[Effect]:
+        if self._term.is_automatic:
+            yield from self._timing.replan(now)
+
+    def _plan_after_drift(self, now: api.Instant) -> Iterator[Effect]:
+        """Request a plan for an obstacle whose end no event shows."""
+        self._triggers.drifted = True
+        yield from self._timing.on_drift(now, self._term.state.settings.drift)
+
+    def read_usage(self, now: api.Instant) -> Iterator[Effect]:
+        """Request samples now and then. A source collects them in the background, but only while they are requested."""
+        if self._host.real_time and self._host.hooks.usages:
+            self._host.usage(now)
+            yield from fault_records(self._host)
+            yield RebalancerTimer.USAGE.set_at(api.after(now, USAGE_INTERVAL))
+
+    def _set_stable_timer(self) -> Iterator[Effect]:
+        at = self._triggers.arrivals.next_release_time
+        yield RebalancerTimer.STABLE.cancel() if at is None else RebalancerTimer.STABLE.set_at(at)
+
+    def _set_periodic_timers(self, now: api.Instant) -> Iterator[Effect]:
+        yield from self._set_schedule_timer(now)
+        yield from self._set_every_timer(now)
+        yield from self._set_backoff_timer(now)
+
+    def _set_schedule_timer(self, now: api.Instant) -> Iterator[Effect]:
+        at = self._term.state.settings.next_scheduled(now) if self._term.is_automatic else None
+        if at is not None:
+            yield RebalancerTimer.SCHEDULE.set_at(at)
+        elif self._term.state.settings != RebalancerSettings():
+            yield RebalancerTimer.SCHEDULE.cancel()
+
+    @property
+    def _every(self) -> api.Duration | None:
+        """The shortest interval at which a proposer is to be called; None if there is none."""
+        intervals = (each.every for each in self._host.registry.proposers if each.every)
+        return min(intervals, default=None) if self._term.is_automatic else None
+
+    def _set_every_timer(self, now: api.Instant) -> Iterator[Effect]:
+        """Set the timer to a multiple of the interval, so that a new leader keeps the times."""
+        if every := self._every:
+            yield RebalancerTimer.EVERY.set_at(api.Instant(now - now % every + every))
+
+    def _set_backoff_timer(self, now: api.Instant) -> Iterator[Effect]:
+        if self._term.mode == AUTO and (
+            times := [*filter(None, map(self._term.state.retry_time, self._term.state.failures))]
+        ):
+            yield RebalancerTimer.BACKOFF.set_at(max(min(times), now))
+
+    # --- a plan
+
+    def _plan(self, now: api.Instant) -> Iterator[Effect]:
+        if (
+            self._term.executor.is_busy
+            or not (self._triggers.has_pending or self._timing.needs_replan)
+            or not self._term.is_automatic
+            or self._term.state.blocking_reason
+        ):
+            return
+        if not self._term.state.settings.is_open(now):
+            yield RebalancerTimer.HOURS.set_at(self._term.state.settings.next_opening(now))
+            return
+        trigger = self._timing.begin_plan(self._triggers.pop_trigger(), now)
+        self._triggers.drifted = False
+        try:
+            proposers = self._host.registry.find_proposers()
+        except PluginError as error:
+            # The mode is "auto", but the strategy in use contradicts the one that places tasks.
+            yield Record("rebalance-refused", {"trigger": trigger.kind, "reason": str(error)})
+            return
+        context = self._term.vetting_context(trigger, now)
+        reads = self._host.usage_reads
+        plan = plan_moves(context, self._host, proposers)
+        has_source = bool(self._host.usage_history or self._host.hooks.usages)
+        self._reads_usage |= has_source and self._host.usage_reads > reads
+        if self._on_plan is not None and not plan.again:
+            self._on_plan(PlanWithContext(context, plan))
+        yield from fault_records(self._host, plan.faults)
+        if plan.again:
+            yield self._timing.defer(trigger, api.after(now, plan.again))
+            return
+        self._blocking = self._blocking_objects(plan, trigger)
+        if plan.faults or self._host.caller.has_faults or (self._reads_usage and self.repeats_plans):
+            yield from self._plan_after_drift(now)
+        yield from self._begin(plan, context)
+
+    def _begin(self, plan: VettedPlan, context: VettingContext) -> Iterator[Effect]:
+        """Record the plan, and begin it, unless it is a trial or oscillates."""
+        trigger, now = context.trigger, context.now
+        is_timed = bool(self._every or self._reads_usage or self._host.hooks.usages)
+        halted = "" if self._term.mode == TRIAL else self._oscillation.check(plan, context, is_timed=is_timed)
+        begins = bool(plan.moves) and not halted and self._term.mode != TRIAL
+        if (
+            plan.moves
+            or plan.refused
+            or plan.kept
+            or not (trigger.kind == "drift" or (self._every and trigger.kind == "schedule"))
+        ):
+            yield self._term.record_plan(plan, trigger, begins=begins)
+        if halted:
+            self._term.save(lambda state: state if state.blocking_reason else replace(state, halted=halted))
+            return
+        if not (plan.moves or plan.faults) and plan.parted != self._term.state.parted:
+            self._term.save(lambda state: replace(state, parted=plan.parted))
+        if plan.next_movable is not None:
+            yield self._timing.postpone(plan.next_movable, now)
+        if begins:
+            yield from self._term.executor.begin(plan, context)
+        else:
+            yield from to_trial_records(plan)
+
+    def _blocking_objects(self, plan: VettedPlan, trigger: Trigger) -> frozenset[api.NodeId | api.ServiceId]:
+        rules = SlotRules(self._term.vetting_context(trigger, api.Instant(0)))
+        services = {kept.service for kept in plan.kept} | {move.service for move in plan.refused}
+        waiting = {
+            service.id
+            for service in map(self._term.view.service, services)
+            if service is not None
+            and (
+                load_promise(self._term.view, service.id).picks_task
+                or not rules.check_service(to_service_view(service), trigger)
+            )
+        }
+        if not waiting:
+            return frozenset()
+        return frozenset(waiting | set(trigger.nodes) | {move.to for move in plan.refused})
+
+
+def _update_ended(change: api.Change) -> bool:
+    """Return whether the change ended an update of the service."""
+    service, old = change.object, change.old
+    assert isinstance(service, api.Service)
+    status = service.update_status
+    return isinstance(old, api.Service) and old.update_status != status and not (status and status.state in _UPDATING)

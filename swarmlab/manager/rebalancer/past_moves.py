@@ -1,0 +1,83 @@
+"""Keeps the records of ended moves true: a move may still fail, lose its effect, or be allowed again."""
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+
+from swarmlab import api
+from swarmlab.component import Effect
+from swarmlab.manager.rebalancer.late_failures import (
+    find_held_moves,
+    find_lost_replicas,
+    find_unblocked_replicas,
+    has_new_spec,
+)
+from swarmlab.manager.rebalancer.rebalancer_term import RebalancerTerm
+from swarmlab.manager.rebalancer.state import RebalancerState
+
+
+class PastMoves:
+    """Updates `made` and `failures` of the stored state, and has lost replicas brought back."""
+
+    def __init__(self, term: RebalancerTerm) -> None:
+        self._term = term
+
+    def catch_up(self, now: api.Instant) -> Iterator[Effect]:
+        """Handle the deployments and failures of the time in which no rebalancer ran."""
+        for move in self._term.state.made:
+            if not move.is_superseded and has_new_spec(move, self._term.view):
+                self._term.save(partial(RebalancerState.with_new_spec, service=move.service))
+        yield from self._check_lost_replicas(now)
+
+    def on_change(self, change: api.Change) -> None:
+        if isinstance(change.object, api.Node):
+            self._undo_moves(change, change.object)
+        if isinstance(change.object, api.Node | api.Service):
+            self._forget_failures(change)
+
+    def on_nodes_changed(self, changes: Sequence[api.Change], now: api.Instant) -> Iterator[Effect]:
+        if self._term.state.failures and any(map(_opens_node, changes)):
+            yield from self._check_lost_replicas(now)
+
+    def on_task_ended(self, task: api.Task, now: api.Instant) -> Iterator[Effect]:
+        yield from self._check_held_moves(task, now)
+        for lost in find_unblocked_replicas(task, self._term.context(now)) if self._term.state.failures else ():
+            yield from self._check_held_moves(lost, now)
+
+    def _check_lost_replicas(self, now: api.Instant) -> Iterator[Effect]:
+        """Bring back the replicas that failed while no rebalancer ran, or while no node could take them."""
+        for task in find_lost_replicas(self._term.context(now)):
+            yield from self._check_held_moves(task, now)
+
+    def _check_held_moves(self, task: api.Task, now: api.Instant) -> Iterator[Effect]:
+        """Fail the earlier move whose slot has lost this task on the target, if its cool-down is not over."""
+        if not self._term.executor.is_part(task):
+            context = self._term.context(now)
+            if held := find_held_moves(task, context):
+                yield from self._term.executor.on_late_failure(task, held, context)
+
+    def _undo_moves(self, change: api.Change, node: api.Node) -> None:
+        """Drop the effect of earlier moves to and from a node that has lost its tasks: their slots may move again."""
+        before, present = (node, None) if change.kind == api.ChangeKind.REMOVED else (change.old, node)
+        if api.hosts_tasks(present) or not isinstance(before, api.Node) or not api.hosts_tasks(before):
+            return
+        if any(node.id in (move.source, move.target) and not move.undone for move in self._term.state.made):
+            stopped = api.is_stopped_by_user(node)
+            self._term.save(lambda state: state.with_lost_node(node.id, stopped=stopped))
+
+    def _forget_failures(self, change: api.Change) -> None:
+        """Drop the failed moves of a service or node that is gone, and of a service whose tasks have a new spec."""
+        new, old = change.object, change.old
+        has_failed = any(
+            new.id in (each.service, each.target) for each in (*self._term.state.failures, *self._term.state.retried)
+        )
+        is_updated = isinstance(new, api.Service) and isinstance(old, api.Service) and new.spec.task != old.spec.task
+        if is_updated and (has_failed or any(each.service == new.id for each in self._term.state.made)):
+            self._term.save(lambda state: state.with_new_spec(new.id))
+        elif has_failed and change.kind == api.ChangeKind.REMOVED:
+            self._term.save(lambda state: state.without_failures(new.id))
+
+
+def _opens_node(change: api.Change) -> bool:
+    """Return whether a node takes tasks after the change, and took none before."""
+    new, old = (isinstance(node, api.Node) and api.node_takes_tasks(node) for node in (change.object, change.old))
+    return new and not old

@@ -1,0 +1,56 @@
+"""What the parts of the rebalancer share during one leader term."""
+
+from collections import Counter
+from collections.abc import Callable
+
+from swarmlab import api
+from swarmlab.component import Record
+from swarmlab.manager.rebalancer.plan_execution import to_plan_record
+from swarmlab.manager.rebalancer.plan_executor import PlanExecutor
+from swarmlab.manager.rebalancer.rules import VettingContext
+from swarmlab.manager.rebalancer.settings import AUTO, PLAN, TRIAL
+from swarmlab.manager.rebalancer.state import RebalancerState, load_state
+from swarmlab.manager.rebalancer.triggers import PendingTriggers
+from swarmlab.manager.rebalancer.vetted_plan import VettedPlan
+from swarmlab.plugin import Host, Trigger
+from swarmlab.store import Snapshot
+
+
+class RebalancerTerm:
+    """The cluster, the stored state, and the executor of all plans. `number` and `mover` are for that executor."""
+
+    def __init__(self, host: Host, view: Snapshot, now: api.Instant, number: int, mover: str) -> None:
+        self.host, self.view, self.number = host, view, number
+        self.state = load_state(view)
+        self.triggers = PendingTriggers(view, self.state.suspects, self.state.settings, now)
+        self.executor = PlanExecutor(number, mover)
+        #: Moves of the last plan that are not made, by reason.
+        self.blocked_moves: Counter[api.ReasonCode] = Counter()
+
+    @property
+    def mode(self) -> str:
+        """The mode: "auto", "trial" or "plan". If it is not set, "auto" if a strategy or plugin moves tasks."""
+        return self.state.settings.mode or (AUTO if self.host.registry.proposers else PLAN)
+
+    @property
+    def is_automatic(self) -> bool:
+        """Whether plans are made without a request."""
+        return self.mode in (AUTO, TRIAL)
+
+    def vetting_context(self, trigger: Trigger, now: api.Instant) -> VettingContext:
+        """Return the context in which a plan is vetted now."""
+        nodes = self.triggers.arrivals
+        return VettingContext(self.view, self.state, trigger, nodes.flapping, now, nodes.arrived, nodes.losses.times)
+
+    def context(self, now: api.Instant) -> VettingContext:
+        """Return the context for the executor, which takes the trigger from its own plan."""
+        return self.vetting_context(Trigger("drift"), now)
+
+    def save(self, change: Callable[[RebalancerState], RebalancerState]) -> None:
+        """Change the stored state. `state` has the change once it is committed."""
+        self.executor.state_writer.enqueue(change)
+
+    def record_plan(self, plan: VettedPlan, trigger: Trigger, *, begins: bool) -> Record:
+        """Return the event record of a plan, and count its blocked moves."""
+        self.blocked_moves = Counter(api.to_reason(move.why).code for move in plan.refused)
+        return to_plan_record(plan, trigger, self.executor.next_number(self.state) if begins else 0)
