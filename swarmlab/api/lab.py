@@ -596,3 +596,5 @@ class RebalanceStatus(Value, frozen=True, kw_only=True):
     failures: tuple[FailedMove, ...] = ()
     #: Services whose tasks do not move, because their image cannot be read.
     unknown_images: tuple[ServiceId, ...] = ()
+    #: Whether a move, or a repair after one, is under way. None: another instance moves, or the release is before 0.5.
+    moving: bool | None = None

@@ -150,6 +150,11 @@ class KubernetesCore(AttachedCore):
             raise api.Precondition(f"this process moves no pod: {self.why_not_acting}")
         return super().rebalance_apply(order)
 
+    def rebalance_status(self) -> api.RebalanceStatus:
+        """Return the status. It does not include the moves of another instance."""
+        status = super().rebalance_status()
+        return status if self.is_acting else replace(status, moving=None)
+
     @property
     def has_open_moves(self) -> bool:
         """Whether this process has moves to end or to monitor, so that no plan can begin."""

@@ -71,6 +71,11 @@ class AttachedCore(DecisionCore):
         """Whether anything of a move is left to do."""
         return not self._mover.is_idle
 
+    def rebalance_status(self) -> api.RebalanceStatus:
+        """Return the status. The mover also works outside of plans: it repairs, and brings replicas back."""
+        status = super().rebalance_status()
+        return replace(status, moving=status.moving or self.is_moving)
+
     def rebalance_plan(self, order: api.RebalanceOrder) -> api.RebalancePlan:
         """Return the moves, as a manager does. Their check index follows from them, so it holds in another process."""
         plan = super().rebalance_plan(order)

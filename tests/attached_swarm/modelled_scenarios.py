@@ -11,6 +11,7 @@ from interop.stock_invariants import StockInvariants, SwarmHistory, SwarmReading
 from interop.stock_scenarios import BROKEN, FIRST, WORKERS, MovingService, ScenarioEvent, draw_scenario
 
 from swarmlab import api
+from swarmlab.manager.rebalancer import pause, resume
 
 #: A scenario ends so long after the last write or event: if all is well, and if not.
 QUIET, LAST = api.seconds(15), api.seconds(90)
@@ -22,10 +23,11 @@ class _ScenarioModel(SwarmKitModel):
 
 
 class ModelledScenario:
-    """The scenario of one seed."""
+    """The scenario of one seed. `pauses` is as in `StockScenario`."""
 
-    def __init__(self, seed: int) -> None:
-        self.scenario, self._swarm = draw_scenario(seed), _ScenarioModel(*WORKERS, seed=seed)
+    def __init__(self, seed: int, *, pauses: bool = False) -> None:
+        self.scenario = draw_scenario(seed)._replace(pauses=pauses)
+        self._swarm = _ScenarioModel(*WORKERS, seed=seed)
         for service in self.scenario.services:
             self._create(service)
         self._create_bystanders()
@@ -144,7 +146,23 @@ class ModelledScenario:
             invariants.crashed.add(task["ID"])
             swarm.crash(swarm.tasks[task["ID"]])
         elif event.kind in ("update", "deploy"):
-            invariants.deployed[event.written] = event.argument
-            spec = copy.deepcopy((swarm if event.kind == "update" else self._first).services[event.written]["Spec"])
-            spec["TaskTemplate"]["ContainerSpec"]["Env"] = [f"VERSION={event.argument}"]
-            swarm.write(event.written, swarm.services[event.written]["Version"]["Index"], spec)
+            (self._deploy_during_pause if self.scenario.pauses else self._deploy)(event)
+
+    def _deploy_during_pause(self, event: ScenarioEvent) -> None:
+        """Do what `rebalance pause --wait` does, again if swarmlab is killed. Then deploy, and resume at once."""
+        if self._attached is not None:
+            core = self._attached.core
+            if not core.rebalance_status().paused:
+                core.store.commit(pause(core.view, "")[0])
+            if not core.rebalance_status().moving:
+                self._deploy(event)
+                core.store.commit(resume(core.view)[0])
+                return
+        self._later(0.1, partial(self._deploy_during_pause, event))
+
+    def _deploy(self, event: ScenarioEvent) -> None:
+        swarm = self._swarm
+        self._invariants.deployed[event.written] = event.argument
+        spec = copy.deepcopy((swarm if event.kind == "update" else self._first).services[event.written]["Spec"])
+        spec["TaskTemplate"]["ContainerSpec"]["Env"] = [f"VERSION={event.argument}"]
+        swarm.write(event.written, swarm.services[event.written]["Version"]["Index"], spec)

@@ -1,10 +1,16 @@
 """The scenarios of the search on real Engines do no harm in the model; and without any one of the rules, some do."""
 
+from pathlib import Path
+
 import pytest
 from attached_swarm.modelled_scenarios import ModelledScenario
+from interop import stock_limits
+from interop.stock_invariants import Excuse
+from msgspec.structs import replace
 
 from swarmlab.attached_swarm import copied_updates, promises, side_effects, spec_edits
 from swarmlab.attached_swarm.node_marks import NodeMarks
+from swarmlab.attached_swarm.swarm_core import SwarmCore
 from swarmlab.manager import bystanders
 from swarmlab.manager.rebalancer import past_moves
 
@@ -13,6 +19,26 @@ from swarmlab.manager.rebalancer import past_moves
 def test_no_scenario_does_harm(seed: int) -> None:
     run = ModelledScenario(seed)
     assert run.run() == [], "\n".join(run.history.lines)
+
+
+@pytest.mark.search(10)
+def test_a_deployment_during_a_pause_needs_no_excuse(seed: int) -> None:
+    run = ModelledScenario(seed, pauses=True)
+    assert run.run() == [], "\n".join(run.history.lines)
+
+
+def test_a_pause_that_does_not_wait_costs_replicas(monkeypatch: pytest.MonkeyPatch) -> None:
+    status = SwarmCore.rebalance_status
+    monkeypatch.setattr(SwarmCore, "rebalance_status", lambda core: replace(status(core), moving=False))
+    assert any("costs replicas" in harm for seed in range(200) for harm in ModelledScenario(seed, pauses=True).run())
+
+
+@pytest.mark.parametrize("excuse", Excuse, ids=lambda each: each.name)
+def test_an_excuse_is_in_the_contract_or_needs_no_move(excuse: Excuse) -> None:
+    page = (Path(__file__).parents[2] / "docs/your-cluster/docker-swarm.md").read_text()
+    contract = " ".join(page.partition("## The contract")[2].partition("\n## ")[0].split())
+    assert excuse.sources
+    assert all(each in contract or hasattr(stock_limits, each) for each in excuse.sources)
 
 
 #: {what happens: its seed}

@@ -1,7 +1,7 @@
 """The invariants of `stock_search`. They are judged on Docker's JSON alone, and none of them has a time in seconds.
 
 The tasks of a lost node do not count. A move and an update that stop first may lack one replica each. Anything else
-needs an `Excuse`, which names the chapter of `stock_limits` in which Docker does the same without swarmlab.
+needs an `Excuse`. A deployment during a pause has none of those for a change during a move.
 """
 
 import json
@@ -17,33 +17,35 @@ from interop.stock_scenarios import BROKEN, FIRST, GOOD, MovingService, StockSce
 MARK_READINGS = 12
 #: Bystanders that no update replaces.
 _STURDY = ("db", "cache")
+#: Rows of the contract's table.
+_CHANGE, _FAILURE = (
+    "You change the service, its registry login or the old node.",
+    "The leader changes, or a node fails.",
+)
 
 
 class Excuse(Enum):
-    """Where an invariant does not hold. The search counts each use."""
+    """Where an invariant does not hold, and why that is accepted. The search counts each use."""
 
-    # a_rollback_keeps_a_task_that_does_not_run; only with the owner's label, and swarmlab has to halt
-    ROLLBACK = "a rollback stops the moving replica early"
-    # The same chapter. A lost node delays the rollback until the failed task of the deployment is restarted.
-    LATE_ROLLBACK = "a late rollback keeps the restart of a broken task, in a slot that does not move"
-    # an_update_does_not_count_missing_replicas; only with the owner's label
-    TWO_MISSING = "an update and a move stop one replica each"
-    # a_new_leader_begins_each_update_again
-    LEADER_STOPS = "a new leader stops one replica that is being moved or updated"
-    LEADER_RESUMES = "a new leader replaces an outdated bystander"
-    # a_lost_node_fails_an_update_and_uses_up_restarts
-    FAILED_UPDATE = "an update fails with a node"
-    NO_RESTARTS = "a lost node uses up the restarts of a replica"
-    # a_paused_update_leaves_two_tasks_in_a_slot
-    DOUBLED = "a slot keeps two tasks if a lost node pauses an update that starts first"
-    # the_version_for_rollbacks_cannot_be_written, and any_write_resumes_a_paused_update
-    PAUSED_REMAINS = "the spec for rollbacks stays temporary while a lost node has paused a deployment"
-    PAUSED_MOVE = "both tasks of a move run while a lost node has paused a deployment"
-    # only_a_pause_protects_excluded_tasks
-    PAUSE = "a node stays paused while swarmlab reaches no leader"
-    MARK_WAIT = "the restart of a bystander waits for a marked node"
-    # No limit of Docker: the scenario crashes that task. The replica has to run in the end.
-    LATE_CRASH = "a replica is missing after its task has crashed on the target"
+    def __init__(self, what: str, *sources: str) -> None:
+        self.what, self.sources = what, sources
+
+    # Within the contract. The sources are its words in docs/your-cluster/docker-swarm.md.
+    ROLLBACK = "a rollback stops the moving replica early", _CHANGE, "One more replica stops"
+    TWO_MISSING = "an update and a move stop one replica each", _CHANGE, "One more replica stops"
+    PAUSED_REMAINS = "the spec for rollbacks stays temporary in a paused deployment", _CHANGE, "its rollback is lost"
+    PAUSED_MOVE = "both tasks of a move run in a paused deployment", _CHANGE, "two tasks of a replica overlap"
+    LEADER_STOPS = "a new leader stops one replica that is being moved or updated", _FAILURE, "a second one stops early"
+    PAUSE = "a node stays paused while swarmlab reaches no leader", "or reaches no leader.", "The node stays paused"
+    MARK_WAIT = "the restart of a bystander waits for a marked node", "It may pause the old node for about two seconds"
+    LATE_CRASH = "a replica is missing after its task has crashed on the target", "it brings the replica back"
+
+    # Docker does the same without any move. The source is the chapter of `stock_limits` that shows it.
+    LATE_ROLLBACK = "a late rollback keeps the restart of a broken task", "a_rollback_keeps_a_task_that_does_not_run"
+    LEADER_RESUMES = "a new leader replaces an outdated bystander", "a_new_leader_begins_each_update_again"
+    FAILED_UPDATE = "an update fails with a node", "a_lost_node_fails_an_update_and_uses_up_restarts"
+    NO_RESTARTS = "a lost node uses up the restarts of a replica", "a_lost_node_fails_an_update_and_uses_up_restarts"
+    DOUBLED = "a lost node pauses an update, and a slot keeps two tasks", "a_paused_update_leaves_two_tasks_in_a_slot"
 
 
 class SwarmReading(NamedTuple):
@@ -161,6 +163,7 @@ class StockInvariants:
         return swarm._replace(tasks=[*self._seen.values()]).tasks_on(name, hosts)
 
     def _excuses(self, excuse: Excuse, name: str, applies: object) -> bool:
+        applies = applies and not (self._scenario.pauses and _CHANGE in excuse.sources)
         if applies:
             self.excused.add((excuse, name))
         return bool(applies)
@@ -202,7 +205,8 @@ class StockInvariants:
             if self._excuses(Excuse.LATE_ROLLBACK, name, slots and is_owners and service.order == "start-first"):
                 missing.remove(min(slots))
         stops = bool(moving) and service.move_order == "stop-first", bool(version) and service.order == "stop-first"
-        allowed = int(any(stops))
+        # No automatic move follows a deployment. After a pause, it costs only what its own order costs.
+        allowed = int(stops[1] if self._scenario.pauses and version else any(stops))
         if len(missing) > allowed:
             is_accepted = service.accepts_rollbacks or not service.has_default_order
             allowed += self._excuses(Excuse.TWO_MISSING, name, all(stops) and is_accepted)

@@ -96,6 +96,8 @@ class StockScenario(NamedTuple):
     events: tuple[ScenarioEvent, ...]
     #: swarmlab connects to this one.
     manager: str
+    #: The owners deploy between `rebalance pause --wait` and `rebalance resume`.
+    pauses: bool = False
 
 
 def draw_scenario(seed: int) -> StockScenario:
@@ -135,3 +137,14 @@ def draw_scenario(seed: int) -> StockScenario:
     ]
     services = [each._replace(has_rollback_config=rng.random() < 0.7) for each in services]
     return StockScenario(tuple(services), fragile, worker, has_loose_database, tuple(events), manager)
+
+
+def draw_paused_deployments(seed: int) -> StockScenario:
+    """Return a scenario in which nothing fails but deployments. Each is due in the first move of its service."""
+    scenario, rng = draw_scenario(seed), random.Random(f"paused {seed}")
+    services = tuple(each._replace(fatal_worker="", accepts_rollbacks=True) for each in scenario.services)
+    events = tuple(
+        ScenarioEvent(rng.choice(("update", "deploy")), rng.choice((GOOD, BROKEN)), each.name, 1, rng.choice((0, 2)))
+        for each in services
+    )
+    return scenario._replace(services=services, fragile="", has_loose_database=False, events=events, pauses=True)

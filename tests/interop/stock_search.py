@@ -4,6 +4,7 @@
 |---|---|
 | `STOCK_SEARCH_MINUTES` | New scenarios begin for this long. Default: 3. |
 | `STOCK_SEARCH_SEEDS` | These seeds instead of random ones, such as `7,12`. |
+| `STOCK_SEARCH_DEPLOYMENTS` | The second chapter makes at least so many during pauses. Default: 2. |
 | `STOCK_SEARCH_SWARMLAB` | The program of another checkout. |
 
 Events happen at chosen writes of swarmlab, which a relay holds up, so they hit the same step on a slow machine. Behind
@@ -16,6 +17,7 @@ import json
 import os
 import random
 import signal
+import subprocess
 import tempfile
 import threading
 import time
@@ -29,7 +31,15 @@ from interop.hosts import PATIENCE_SECONDS, end, until
 from interop.steps import Steps
 from interop.stock_invariants import Excuse, StockInvariants, SwarmHistory, SwarmReading, version_of
 from interop.stock_relay import DockerRelay
-from interop.stock_scenarios import FIRST, WORKERS, MovingService, ScenarioEvent, draw_scenario
+from interop.stock_scenarios import (
+    FIRST,
+    WORKERS,
+    MovingService,
+    ScenarioEvent,
+    StockScenario,
+    draw_paused_deployments,
+    draw_scenario,
+)
 from interop.stock_stage import Stage
 from interop.stock_swarm import IMAGE, QUICK, StockSwarm
 from interop.swarmlab_host import SWARMLAB
@@ -52,10 +62,10 @@ def stage(steps: Steps) -> Iterator[Stage]:
 
 
 class StockScenarioRun:
-    """The scenario of one seed, in a swarm without services."""
+    """One scenario, in a swarm without services."""
 
-    def __init__(self, swarm: StockSwarm, seed: int) -> None:
-        self._swarm, self.scenario = swarm, draw_scenario(seed)
+    def __init__(self, swarm: StockSwarm, scenario: StockScenario) -> None:
+        self._swarm, self.scenario = swarm, scenario
         #: swarmlab runs here, where the power never fails.
         self._host = swarm.hosts.add_router()
         self._folder = Path(tempfile.mkdtemp(dir=self._host.home))
@@ -63,6 +73,8 @@ class StockScenarioRun:
         engine = Path(swarm.hosts[self.scenario.manager].docker_host.removeprefix("unix://"))
         self._relay = DockerRelay(self._folder / "docker.sock", engine, self._on_write)
         self._pool, self._lock = ThreadPoolExecutor(8), threading.Lock()
+        #: Held from a pause to its end. One `resume` would end the pauses of all owners.
+        self._pause_lock = threading.Lock()
         self._waiting = list(self.scenario.events)
         self._begun: list[Future[None]] = []
         self._writes: Counter[str] = Counter()
@@ -86,7 +98,7 @@ class StockScenarioRun:
                 self._waiting.clear()
                 wait(self._begun)
                 self._kill_swarmlab()
-        self.counts.update(excuse.value for excuse, _ in self._invariants.excused)
+        self.counts.update(excuse.what for excuse, _ in self._invariants.excused)
         self.counts["default orders"] = sum(each.has_default_order for each in self.scenario.services)
         self.counts.update(
             moves=self._count("moved"), halts=self._count("rebalance-halted"), writes=self._writes.total()
@@ -255,10 +267,27 @@ class StockScenarioRun:
             # Its node may have lost its power.
             self._swarm.hosts[WORKERS[0]].docker("kill", task["Status"]["ContainerStatus"]["ContainerID"], check=False)
         else:
-            self._invariants.deployed[event.written] = event.argument
-            until(lambda: self._deploy_version(event), what="the managers accept a deployment")
+            with self._paused(has_happened) if self.scenario.pauses else contextlib.nullcontext():
+                self._invariants.deployed[event.written] = event.argument
+                self.counts[event.argument] += 1
+                until(lambda: self._deploy_version(event), what="the managers accept a deployment")
         has_happened.set()
         self._active_at = self._relay.readings
+
+    @contextlib.contextmanager
+    def _paused(self, has_happened: threading.Event) -> Iterator[None]:
+        def rebalance(*words: str) -> str:
+            command = (SWARMLAB, "rebalance", *words, "--socket", f"{self._folder}/control.sock")
+            done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=SCENARIO_SECONDS)
+            assert done.returncode == 0, done.stderr
+            self._history.note(done.stderr + done.stdout)
+            return done.stderr
+
+        has_happened.set()  # The move has to go on.
+        with self._pause_lock:
+            self.counts["pauses that waited"] += "waiting for" in rebalance("pause", "--wait")
+            yield
+            rebalance("resume")
 
     def _deploy_version(self, event: ScenarioEvent) -> bool:
         if event.kind == "update":
@@ -311,9 +340,20 @@ def _find_seeds() -> Iterator[int]:
 
 
 def no_move_does_harm(stage: Stage) -> None:
-    failed, counts = [], Counter[str]()
-    for seed in _find_seeds():
-        run = StockScenarioRun(stage.swarm, seed)
+    _search(stage, draw_scenario, _find_seeds(), Counter())
+
+
+def a_deployment_during_a_pause_costs_no_more(stage: Stage) -> None:
+    wanted, counts = int(os.environ.get("STOCK_SEARCH_DEPLOYMENTS", "2")), Counter[str]()
+    seeds = itertools.takewhile(lambda _: counts["update"] + counts["deploy"] < wanted, range(3 * wanted))
+    _search(stage, draw_paused_deployments, _find_seeds() if "STOCK_SEARCH_SEEDS" in os.environ else seeds, counts)
+    stage.steps.checked(counts["pauses that waited"] > 0, "a pause has waited for a move")
+
+
+def _search(stage: Stage, draw: Callable[[int], StockScenario], seeds: Iterator[int], counts: Counter[str]) -> None:
+    failed = []
+    for seed in seeds:
+        run = StockScenarioRun(stage.swarm, draw(seed))
         stage.steps.step(f"seed {seed}: {run.scenario}")
         if harms := run.run():
             failed.append(f"STOCK_SEARCH_SEEDS={seed}: {'; '.join(harms)}")
@@ -322,11 +362,11 @@ def no_move_does_harm(stage: Stage) -> None:
             stage.steps.checked(True, f"no harm: {dict(+run.counts)}")
         counts.update(run.counts, scenarios=1)
         run.clear()
-    uses = (f"{counts.pop(excuse.value, 0):3} {excuse.value}" for excuse in Excuse)
+    uses = (f"{counts.pop(excuse.what, 0):3} {excuse.what}" for excuse in Excuse)
     stage.steps.shown("excuses, once for each service or node of a scenario", "\n".join(uses))
     stage.steps.checked(not failed, "\n".join((f"in all: {dict(counts)}", *failed)))
     # In one scenario, all tasks may have to stay.
     stage.steps.checked(counts["scenarios"] < 5 or counts["moves"] > 0, f"{counts['moves']} tasks have moved")
 
 
-CHAPTERS: tuple[Callable[[Stage], None], ...] = (no_move_does_harm,)
+CHAPTERS: tuple[Callable[[Stage], None], ...] = (no_move_does_harm, a_deployment_during_a_pause_costs_no_more)

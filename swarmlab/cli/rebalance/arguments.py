@@ -89,7 +89,10 @@ def status_arguments(parser: Parser) -> None:
 
 
 def pause_arguments(parser: Parser) -> None:
-    """Moves that have started continue."""
+    """Moves that have started continue, and the replica of a failed move still returns. On a Docker Swarm, deploy
+    between 'rebalance pause --wait' and 'rebalance resume'.
+    """
+    parser.switch("--wait", "wait until no move or repair is under way, without a time limit")
     parser.value("--reason", "TEXT", "reason of the pause, which 'rebalance status' shows")
     add_connection(parser)
     add_kube(parser)

@@ -7,6 +7,7 @@ import shlex
 import sys
 import time
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -222,10 +223,28 @@ async def status(options: argparse.Namespace) -> None:
 
 
 async def pause(options: argparse.Namespace) -> None:
-    """Pause the rebalancer."""
+    """Pause the rebalancer; with --wait wait for the moves under way."""
     async with connect(options) as client:
         await client.rebalance_pause(options.reason or "")
+        if options.wait and (halted := (await _wait_until_idle(client)).halted):
+            print_line(f"Warning: the rebalancer is also halted, and 'resume' ends that, too: {halted}", error=True)
     print(with_kube_flag("Rebalancer paused; 'swarmlab rebalance resume' ends the pause.", options.kube))
+
+
+async def _wait_until_idle(client: Client) -> api.RebalanceStatus:
+    """Return the status of the paused rebalancer once nothing is under way."""
+    with closing(ProgressLine(quiet=False)) as progress:
+        while (found := await client.rebalance_status()).paused and found.moving:
+            progress.update(f"waiting for the end of {f'plan {found.under_way}' if found.under_way else 'a repair'}")
+            await asyncio.sleep(_PERIOD)
+    if not found.paused:
+        raise CommandError("--wait: the rebalancer was resumed meanwhile, so moves may be under way")
+    if found.moving is None:
+        raise CommandError(
+            "--wait: the running swarmlab is paused, but cannot report whether moves are under way, wanted: release "
+            "0.5.0 or later, and on Kubernetes the instance that acts"
+        )
+    return found
 
 
 async def resume(options: argparse.Namespace) -> None:

@@ -151,6 +151,7 @@ class ManualPlans(Struct, eq=False):
                 _report(record, executions.get(record.number)) for record in _all_records(state.plans, executions)
             ),
             failures=state.failures,
+            moving=term.executor.is_busy,
             unknown_images=self._find_unknown_images(now),
         )
 

@@ -1,0 +1,54 @@
+"""`rebalance pause --wait` in a cluster of swarmlab."""
+
+from unittest.mock import patch
+
+import pytest
+from msgspec.structs import replace
+
+from swarmlab.cli.exit_codes import Exit
+from swarmlab.edges.grpc.client import Client
+
+
+@pytest.fixture
+def moving(swarm):
+    """A cluster in which the first of two slow moves has begun."""
+    cluster = swarm("", workers=1)
+    cluster.type("service create --name web --replicas 4 --update-parallelism 1 nginx")
+    cluster.in_server(lambda: cluster.add_worker("w2"))
+    cluster.pass_time("10s")
+    cluster.model("web", "nginx", start="25s")
+    assert "started: 2 moves" in cluster.type("rebalance apply")
+    cluster.pass_time("1s")
+    return cluster
+
+
+def pause(cluster, **changes):
+    """Run the command, and let the time pass while it waits. `changes` are made to each status."""
+    read_status = Client.rebalance_status
+
+    async def read_later(client):
+        cluster.pass_time("10s")
+        return replace(await read_status(client), **changes)
+
+    with patch.object(Client, "rebalance_status", read_later):
+        return cluster.run("rebalance pause --wait")
+
+
+def test_it_returns_after_the_move_under_way_and_no_other_begins(moving):
+    done = pause(moving)
+    assert (done.code, done.err) == (Exit.OK, "waiting for the end of plan 1\n")
+    assert "1 of 2 moves made, 1 left" in moving.type("rebalance status")
+    assert pause(moving).err == ""
+
+
+@pytest.mark.parametrize(
+    ("changes", "code", "words"),
+    [
+        ({"paused": ""}, Exit.ERROR, "was resumed meanwhile"),
+        ({"moving": None}, Exit.ERROR, "wanted: release 0.5.0 or later"),
+        ({"halted": "db has stopped"}, Exit.OK, "'resume' ends that, too: db has stopped"),
+    ],
+)
+def test_it_reports_what_makes_a_deployment_unsafe(moving, changes, code, words):
+    done = pause(moving, **changes)
+    assert (done.code, words in done.err) == (code, True), done.err
