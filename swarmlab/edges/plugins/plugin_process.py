@@ -448,7 +448,7 @@ class _ProcessConnection(PluginConnection):
     def _read_rules(self, rules: MoveRules, method: str, call: Call) -> Any:
         """Return the result of a public method of the rules; without a method, their settings."""
         if not method:
-            return rules.allowed, rules.shared
+            return rules.allowed, rules.shared, rules.trigger
         types = types_of(members_of(MoveRules)[method][0])[0]
         return getattr(rules, method)(*self.decode(call.arguments, types))
 
@@ -500,6 +500,7 @@ def _strategy_class(loader: PluginProcess, spec: str, described: LoadedStrategy)
         def call(self: Any, *arguments: Any) -> Any:
             return (_ACTIVE.get() or loader).call(self.remote, name, arguments, result)
 
+        vars(call).update(remote_location=described.methods[name])
         return call
 
     keyword = inspect.Parameter.KEYWORD_ONLY
@@ -530,7 +531,7 @@ def _plugin_object(loader: PluginProcess, remote: RemotePlugin, described: Loade
             found = (_ACTIVE.get() or loader).call(remote, called, arguments, result)
             return _to_limits(found) if name == "swarmlab_limit" else found
 
-        vars(call).update(arguments=tuple(names), position=position, location=location)
+        vars(call).update(arguments=tuple(names), position=position, remote_location=location)
         # The arguments of a queue are not those of its hook.
         declared = () if name == "swarmlab_schedule" else names
         call.__signature__ = inspect.Signature(  # type: ignore[attr-defined]

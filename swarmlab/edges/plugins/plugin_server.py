@@ -70,7 +70,13 @@ from swarmlab.plugin.hosting.loading import (
 from swarmlab.plugin.hosting.pool import PoolLoop
 from swarmlab.plugin.hosting.registry import create_strategy
 from swarmlab.plugin.hosting.shortcuts import is_stateless, is_stateless_plugin, places_in_order, queue_needs_room
-from swarmlab.plugin.hosting.validation import check_type, constructor_parameters, to_moves
+from swarmlab.plugin.hosting.validation import (
+    check_type,
+    constructor_parameters,
+    source_location,
+    to_moves,
+    validate_result,
+)
 from swarmlab.process.message_socket import MessageSocket, connect_owner
 from swarmlab.process.resources import limit_memory
 
@@ -175,8 +181,7 @@ class PluginServer(PluginConnection):
         arguments = self.decode(call.arguments, types)
         before, self._rng = self._rng, None
         try:
-            found = function(*arguments)
-            return to_moves(found) if result is Moves else _check_object(found, result)
+            return validate_result(function, _check_object, function(*arguments), result)
         finally:
             if self._rng is not None and self._rng[1].getstate() != self._rng[2]:
                 self.call(self._rng[0], "set_rng", (self._rng[1].getstate(),), None)
@@ -240,7 +245,10 @@ class PluginServer(PluginConnection):
         return LoadedPlugin(
             name=name,
             api=getattr(plugin, "api", API),
-            hooks={hook: tuple((one.arguments, one.rank, one.location) for one in own[hook]) for hook in own},
+            hooks={
+                hook: tuple((one.arguments, one.rank, source_location(one.function)) for one in own[hook])
+                for hook in own
+            },
             rebalance_every=int(getattr(plugin, "rebalance_every", 0)),
             options=tuple(Option(option.partition(".")[2], value) for option, value in hooks.options.items()),
             is_stateless=is_stateless_plugin(plugin),
@@ -277,6 +285,8 @@ def _check_object(found: Any, result: Any) -> Any:
 
     It would be sent as {field: value}, and the manager would read it as the expected type with default values.
     """
+    if result is Moves:
+        return to_moves(found)
     wanted = _value_types(result)
     if wanted and isinstance(found, Mapping | msgspec.Struct) and not isinstance(found, wanted):
         check_type(found, wanted[0])
@@ -300,7 +310,11 @@ def _describe_strategy(cls: type[Strategy], origin: str, source: bytes = b"") ->
         places_in_order=places_in_order(cls),
         plans_priorities=bool(cls.plans_priorities),
         parameters=constructor_parameters(cls, origin),
-        methods=tuple(name for name in members_of(Strategy) if getattr(cls, name) is not getattr(Strategy, name)),
+        methods={
+            name: source_location(own)
+            for name in members_of(Strategy)
+            if (own := getattr(cls, name)) is not getattr(Strategy, name)
+        },
         origin=origin,
         source=source,
     )
@@ -413,7 +427,8 @@ class RemoteMoveRules(MoveRules):
 
     def __init__(self, view: RemoteView) -> None:
         self._view = view
-        self.allowed, self.shared = view._server.call(view.number, RULES, (), tuple[tuple[str, ...], ...])
+        settings = tuple[tuple[str, ...], tuple[str, ...], Trigger]
+        self.allowed, self.shared, self.trigger = view._server.call(view.number, RULES, (), settings)
 
     def check_service(self, service: ServiceView, trigger: Trigger) -> api.Reason | None:
         found: api.Reason | None = self._view.fetch(

@@ -84,8 +84,8 @@ class LoadedStrategy(api.Value, frozen=True, kw_only=True):
     plans_priorities: bool = False
     #: {parameter of the constructor: default}
     parameters: Mapping[str, bool | int | float | str]
-    #: The inherited methods that it overrides.
-    methods: tuple[str, ...]
+    #: {inherited method that it overrides: its `source_location`}
+    methods: Mapping[str, str]
     origin: str
     #: The file that it was loaded from; empty if it is installed.
     source: bytes = b""
@@ -96,7 +96,7 @@ class LoadedPlugin(api.Value, frozen=True, kw_only=True):
 
     name: str
     api: tuple[int, int]
-    #: {hook: (`arguments`, `rank`, `location`) of each `HookFunction`}
+    #: {hook: (`arguments`, `rank`, `source_location`) of each `HookFunction`}
     hooks: Mapping[str, tuple[tuple[tuple[str, ...], int, str], ...]]
     rebalance_every: int = 0
     options: tuple[Option, ...] = ()

@@ -42,6 +42,7 @@ from swarmlab.plugin.hosting.validation import (
     validate_moves,
     validate_power_plan,
     validate_refusals,
+    validate_result,
     validate_samples,
     validate_scores,
     validate_speed,
@@ -251,10 +252,7 @@ def _call_hook(hook: HookFunction, arguments: Mapping[str, Any], check: Callable
     if result is None:
         return None
     nodes = arguments["nodes"]
-    try:
-        return check(result, 0 if nodes is None else len(nodes), hook.plugin)
-    except InvalidResult as error:
-        raise InvalidResult(f"{error}{hook.location}") from error.__cause__
+    return validate_result(hook.function, check, result, 0 if nodes is None else len(nodes), hook.plugin)
 
 
 def _check_timer(result: object, _: int, __: str) -> int:

@@ -3,7 +3,6 @@
 import ast
 import inspect
 import textwrap
-from collections import Counter
 from collections.abc import Callable, Mapping
 from difflib import get_close_matches
 from itertools import chain
@@ -48,8 +47,6 @@ class HookFunction(NamedTuple):
     rank: int = 0
     #: Whether it is the plugin's last one for the hook. All of them share a circuit breaker.
     is_last: bool = True
-    #: For errors, if the plugin has several: " (mine.py, line 12)".
-    location: str = ""
 
 
 def create_manager(plugins: Mapping[str, Any]) -> pluggy.PluginManager:
@@ -263,7 +260,7 @@ def _find_implementations(
         return rank(one), plugins.index(one.plugin_name), line
 
     found = sorted(getattr(manager.hook, hook).get_hookimpls(), key=order)
-    last, counts = {one.plugin_name: one for one in found}, Counter(one.plugin_name for one in found)
+    last = {one.plugin_name: one for one in found}
     return tuple(
         HookFunction(
             one.plugin_name,
@@ -271,7 +268,6 @@ def _find_implementations(
             tuple(getattr(one.function, "arguments", one.argnames)),
             rank(one),
             last[one.plugin_name] is one,
-            getattr(one.function, "location", source_location(one.function)) if counts[one.plugin_name] > 1 else "",
         )
         for one in found
     )

@@ -59,6 +59,7 @@ from swarmlab.plugin.hosting.validation import (
     validate_moves,
     validate_order,
     validate_plan,
+    validate_result,
     validate_standing,
     validate_thinking,
 )
@@ -459,7 +460,7 @@ class Host(HookCalls):
             return self._call_rebalancer(source, view, trigger)
         return self._call_strategy(
             source,
-            lambda: validate_moves(source.rebalance(view, trigger), view),
+            lambda: validate_result(source.rebalance, validate_moves, source.rebalance(view, trigger), view),
             "rebalance",
             Moves(),
             timeout=self.caller.timeout_of(source),

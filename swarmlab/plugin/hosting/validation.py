@@ -3,7 +3,7 @@
 import inspect
 import math
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from difflib import get_close_matches
 from numbers import Real
 from typing import Any, TypeVar
@@ -27,6 +27,7 @@ from swarmlab.plugin.decisions import (
     Scores,
     Term,
     Terms,
+    UnmovedService,
     read_only,
 )
 from swarmlab.plugin.groups import Group
@@ -363,7 +364,8 @@ def to_moves(given: object) -> Moves:
         if move.task in moves:
             raise InvalidResult(f"moves the task {move.task} twice")
         moves[move.task] = move
-    return replace(whole, moves=tuple(moves.values()))
+    kept = tuple(check_type(each, UnmovedService, "has an entry of `kept` that is") for each in whole.kept)
+    return replace(whole, moves=tuple(moves.values()), kept=kept)
 
 
 def _to_plain_move(move: Move) -> Move:
@@ -459,6 +461,14 @@ def check_type(value: object, wanted: type[_T], what: str = "gave") -> _T:
     return value
 
 
+def validate_result(function: object, check: Callable[..., _T], *arguments: Any) -> _T:
+    """Return `check(*arguments)` for a result of `function`. An InvalidResult gets the function's file and line."""
+    try:
+        return check(*arguments)
+    except InvalidResult as error:
+        raise InvalidResult(f"{error}{source_location(function)}") from error.__cause__
+
+
 def _check_reason(reason: Any, of: str) -> None:
     if not isinstance(reason, str) or not reason.strip():
         raise InvalidResult(f"gave no reason for {of}")
@@ -535,8 +545,11 @@ def check_api(written_for: Any, origin: str, what: str, here: tuple[int, int] = 
 
 def source_location(thing: Any) -> str:
     """Return the location of a class or function: " (mine.py, line 12)", or "" if it is unknown."""
+    if hasattr(thing, "remote_location"):  # It stands for a function in another process.
+        return str(thing.remote_location)
     try:
-        file = inspect.getsourcefile(inspect.unwrap(thing) if callable(thing) else thing)
+        thing = inspect.unwrap(thing) if callable(thing) else thing
+        file = inspect.getsourcefile(thing)
         code = getattr(thing, "__code__", None)
         line = code.co_firstlineno if code is not None else inspect.getsourcelines(thing)[1]
     except (OSError, TypeError):

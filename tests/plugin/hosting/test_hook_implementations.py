@@ -134,12 +134,24 @@ def test_hooks_and_strategies_may_return_any_form_of_moves(load, write, form):
         ("return Move('web.01', nodes.tasks.argmin(), '')", "`to` is of the type int, wanted a text such as nodes.ids"),
         ("return Move('web.01', 'n9', '')", "to 'n9', which is no node"),
         ("while True: yield Move('web.01', 'n1', '')", "moves the task web.01 twice"),
+        ("return Moves(kept=['web'])", "has an entry of `kept` that is of the type str, wanted UnmovedService"),
     ],
 )
-def test_invalid_moves(load, body, message):
-    host = load(rebalancer(body))
-    with pytest.raises(PluginError, match=f"^mine: swarmlab_rebalance: .*{message}"):
-        host.rebalance(crowded(host).seen(), MANUAL)
+def test_invalid_moves_name_the_function(load, write, body, message):
+    method = f"def rebalance(self, view, trigger):\n        nodes = view.nodes\n        {body}"
+    host = load(rebalancer(body), write(f"class Own(Strategy):\n    name = 'own'\n    {method}", "own"))
+    for by, line in zip(host.registry.proposers, (4, 2), strict=True):
+        with pytest.raises(
+            PluginError, match=rf"^{by.name}: {by.hook}: .*{message}[^(]* \({by.name}.py, line {line}\)$"
+        ):
+            host.rebalance(crowded(host).seen(), MANUAL, by)
+
+
+def test_the_line_of_a_decorated_hook_is_not_that_of_its_wrapper(load):
+    wrapper = "import functools\ndef logged(f): return functools.wraps(f)(lambda: f())\n"
+    view = crowded(load(f"{wrapper}@hookimpl\n@logged\ndef swarmlab_score(): return 7")).seen()
+    with pytest.raises(PluginError, match=r"wanted Scores \(mine.py, line 4\)$"):
+        view.scores(view.group_of("web"))
 
 
 @pytest.mark.parametrize(
@@ -174,6 +186,11 @@ def test_the_view_has_the_rules_of_the_rebalancer(load):
     assert plan_rebalance(harness).kept[0].reason != "free", "the task is too young"
     harness.pass_time(MINUTE)
     assert plan_rebalance(harness).kept[0].reason == "free"
+
+
+def test_the_rules_have_the_trigger_of_the_plan(load):
+    harness = crowded(load(rebalancer("return Moves(kept=[UnmovedService('web', view.move_rules.trigger.kind)])")))
+    assert plan_rebalance(harness, Trigger("join")).kept[0].reason == "join"
 
 
 def test_proposers(load):
