@@ -8,7 +8,6 @@ import numpy as np
 from swarmlab.plugin import SECOND, ClusterView, Duration, Group, Move, Moves, Trigger, UnmovedService
 
 from ..rebalance.refusal_texts import format_count, format_names, shortage
-from ..rebalance.strategy import constrained_services
 from ..score_columns import resource_columns
 from ..spread import Spread
 from .room_problem import RoomProblem
@@ -64,7 +63,7 @@ class MakeRoom(Spread):
         `imbalance_before` and `imbalance_after` are the numbers of waiting tasks without room.
         """
         waiting = [view.group_of(service, count) for service, count in trigger.waiting.items()]
-        search = RoomSearch(view, trigger, constrained_services(view))
+        search = RoomSearch(view, trigger, frozenset(view.depended_services))
         plan, again = _search_plan(view, waiting, search), Duration(0)
         is_small = len(search.movable) * len(view.nodes) <= self._cells
         if self._solver is not None and is_small and plan.cost > plan.least:

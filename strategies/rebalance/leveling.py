@@ -44,7 +44,7 @@ from swarmlab.plugin import (
 )
 
 from .level_counts import ServiceDistribution, balancing_steps, count_levelling_moves, level_counts, moves_between
-from .node_load import free_resources
+from .node_load import free_resources, needed_resources
 from .refusal_texts import format_count, format_names, shortage
 from .skew import ServiceSkew, codes_of_pairs
 
@@ -235,9 +235,9 @@ class ServicePlan:
 
     def _max_tasks(self, branch: ClusterView) -> Ints:
         """Return `max_tasks` without the reserves of small nodes."""
-        most, wanted = max_tasks(branch, self.group, self.tiers), self.group.reservation
+        most = max_tasks(branch, self.group, self.tiers)
         for kind, reserve in self._reserves.items():
-            if need := wanted.nano_cpus if kind == "cpu" else wanted.memory_bytes:
+            if need := needed_resources(self.group)[kind]:
                 room = np.maximum(free_resources(branch.nodes, kind) - reserve, 0) // need
                 most = np.minimum(most, branch.nodes.tasks_of(self.service.id) + room)
         return most

@@ -6,7 +6,7 @@ from swarmlab.plugin import NodeTable
 
 from .leveling import ServicePlan
 from .memory_load import MemoryLoad
-from .node_load import free_resources, total_resources
+from .node_load import free_resources, needed_resources, total_resources
 from .refusal_texts import format_count
 
 
@@ -23,9 +23,8 @@ class MoveReasons:
 
     def of(self, plan: ServicePlan, steps: Sequence[tuple[int, int]]) -> list[str]:
         """Return the reason of each move of a service, from its source and target."""
-        numbers, names, name, wanted = plan.start.copy(), self._names, plan.service.name, plan.group.reservation
-        needs = {"cpu": wanted.nano_cpus, "memory": wanted.memory_bytes, **wanted.generic}
-        needs = {kind: need for kind, need in needs.items() if need and kind in self._amounts}
+        numbers, names, name = plan.start.copy(), self._names, plan.service.name
+        needs = {kind: need for kind, need in needed_resources(plan.group).items() if need and kind in self._amounts}
         reasons, rest = [], f"; {name} stays level" if plan.service.replicas > 1 else ""
         for source, target in steps:
             have, there = numbers.item(source), numbers.item(target)
@@ -52,10 +51,7 @@ class MoveReasons:
         for kind in kinds:
             total, free = self._amounts[kind]
             if total[source] and total[target] and not (kind == "memory" and memory.is_measured):
-                high, low = (
-                    round(100 - 100 * free[source] / total[source]),
-                    round(100 - 100 * free[target] / total[target]),
-                )
+                high, low = (round(100 - 100 * free[at] / total[at]) for at in (source, target))
                 if high - low > widest:
                     widest, text = high - low, f"{old} has {high} % of its {kind} reserved, {new} {low} %"
         if text:

@@ -69,7 +69,7 @@ class NodeLoadModel:
 
     def need(self, group: Group) -> Floats:
         """Return what one task of the group adds to `amounts`."""
-        amounts = {"cpu": group.reservation.nano_cpus, **group.reservation.generic}
+        amounts = needed_resources(group)
         return np.array([self._memory.of_task(group), *(amounts.get(kind, 0) for kind in self._kinds)], np.float64)
 
     def changes(self, needs: Floats, sources: Ints, targets: Ints) -> Floats:
@@ -101,6 +101,11 @@ def find_reserves(nodes: NodeTable) -> dict[str, Ints]:
             left = free_resources(nodes, kind)[nodes.ready].sum() / ready.sum() - SMALL_NODE_MARGIN
             reserves[kind] = (is_small * total * max(left, 0.0)).astype(np.int64)
     return reserves
+
+
+def needed_resources(group: Group) -> dict[str, int]:
+    """Return what a task reserves of "cpu", "memory" and each generic kind."""
+    return {"cpu": group.reservation.nano_cpus, "memory": group.reservation.memory_bytes, **group.reservation.generic}
 
 
 def total_resources(nodes: NodeTable, kind: str) -> Ints:

@@ -1,69 +1,27 @@
 """Strategy `rebalance`: places tasks as `spread` does, and restores the balance with the fewest moves."""
 
 import math
-from collections.abc import Callable, Iterator, Sequence
-from functools import cache, cached_property, partial
+from functools import partial
 from itertools import starmap
-from typing import NamedTuple
-
-import numpy as np
-from msgspec.structs import replace
 
 from swarmlab.plugin import (
     SECOND,
     ClusterView,
-    Flags,
-    Group,
-    LocalSearch,
-    Move,
     Moves,
-    Placement,
     PluginError,
     ServiceId,
-    ServiceView,
     Trigger,
     UnmovedService,
 )
 
 from ..spread import Spread
-from .balance_search import BalanceSearch
+from .balance_plan import DIGITS, BalancePlan, BalanceRules
 from .hot_nodes import HotNodeRelief
-from .leveling import ServicePlan, unsuitable_nodes
-from .memory_load import MemoryLoad
 from .misplaced_tasks import RestoringPlan, find_returns, find_violations
-from .move_reasons import MoveReasons
-from .node_load import LEAST_SCALE, NOTHING, NodeLoadModel, find_reserves
-from .refusal_texts import shortage
+from .node_load import LEAST_SCALE
 
-#: Maximum number of passes over services that make room for each other.
-PASSES = 8
-#: Maximum number of searches for one plan.
-TRIES = 32
-#: Least gain of a move in the excess of its two nodes, times the mean number of tasks on a node.
-LEAST_GAIN = 0.012
-#: Least gain with measured memory, which changes all the time: that of two nodes 3 % above and below their fair loads.
-MOVE_PRICE = 0.002
-#: Up to so many single replicas and nodes, these tasks are evened out beyond the slack, if most tasks are such.
-MOST_TASKS, MOST_NODES = 60, 16
-#: Nodes are of equal size if each has this share of the CPUs and memory of the largest.
-EQUAL = 0.9
-#: Shares are rounded to so many digits, which are equal on all machines.
-DIGITS = 6
 #: {parameter `usage`: the sources whose measured CPU and memory are balanced}
 USAGE_SOURCES = {"auto": ("workload",), "on": ("workload", "workers", "plugin"), "off": ()}
-
-
-class BalanceRules(NamedTuple):
-    """Parameters of the objective."""
-
-    #: Weight of restarting all tasks.
-    price: float
-    #: Weight of the nodes' loads, relative to the services.
-    overall: float
-    #: Minimum gain of a move, as a multiple of its cost.
-    stop: float
-    #: Allowed distance from the mean load, as a share of it.
-    slack: float
 
 
 class Rebalance(Spread):
@@ -145,7 +103,7 @@ class Rebalance(Spread):
             restored.restore(partial(find_returns, default=self._give_back))
         # This also holds while samples are missing, or a balance of reservations would undo the moves.
         by_usage = view.usage_source in self._usage_sources and self._rules.overall > 0
-        plan = _BalancePlan(restored, self._rules._replace(overall=0.0) if by_usage else self._rules)
+        plan = BalancePlan(restored, self._rules._replace(overall=0.0) if by_usage else self._rules)
         # Single replicas are always level, and plans by usage are frequent.
         if trigger.kind != "repair" and not (by_usage and all(one.replicas < 2 for one in view.services.values())):
             plan.level()
@@ -172,327 +130,6 @@ class Rebalance(Spread):
         )
 
 
-class _BalancePlan:
-    """A plan under construction that begins with the moves of misplaced tasks, and levels services and nodes."""
-
-    def __init__(self, restored: RestoringPlan, rules: BalanceRules) -> None:
-        self._restored, self._rules = restored, rules
-        self._view = restored.view
-        self._group_of = cache(self._view.group_of)
-        self._loads: dict[tuple[ClusterView, bool], NodeLoadModel] = {}
-        self._running = int(self._view.nodes.tasks.sum())
-        #: Services in hard terms of others that placement does not enforce.
-        self._constrained = constrained_services(self._view)
-        self._plans: dict[ServiceId, ServicePlan] = {}
-        self._memory = MemoryLoad(self._view)
-        self._reserves = find_reserves(self._view.nodes) if rules.overall else {}
-        #: The cluster after the moves so far.
-        self._result = restored.state
-
-    def level(self) -> None:
-        """Level the services, and then the nodes. Each pass uses the room that the one before made."""
-        state = branch = self._restored.state
-        for service in self._view.services.values():
-            if service.mode == "replicated" and not _is_level(state, self._group_of(service.id)):
-                plan = self._plan_of(service, branch)
-                plan.update(branch)
-                if why := self._restored.objection(service):
-                    why = self._restored.why_staying(service, self._view.nodes.ids[int(plan.start.argmax())])
-                plan.forbid(why)
-                if plan.has_moves and service.id in self._constrained and self._breaks_term(plan):
-                    plan.forbid("a move would violate an affinity term of another service")
-                branch = _with_numbers(branch, plan)
-        levelled = branch = self._update(branch)
-        branch = self._improve(branch)
-        if (found := self._even_single_replicas(levelled, branch)) is not None:
-            branch = self._improve(found)
-        wanted = {plan: plan.numbers for plan in self._plans.values()}
-        if not self._levels_first and self._is_worse(branch):
-            branch = self._level_where_it_pays()
-        self._result = branch
-        for plan in self._plans.values():
-            reason = "" if not plan.forbidden and _is_level(branch, plan.group) else plan.reason(branch)
-            if reason and plan.skew.excess(plan.numbers) > plan.skew.excess(wanted.get(plan, plan.numbers)):
-                reason = "levelling it would make the loads of the nodes too uneven"
-            if reason:
-                self._restored.keep(plan.service, reason)
-
-    @cached_property
-    def _levels_first(self) -> bool:
-        """Whether services are levelled whatever that does to the loads. That is so on nodes of equal size."""
-        sizes = (each[self._open] for each in (self._view.nodes.cpu_total, self._view.nodes.memory_total))
-        return not self._rules.overall or all((each >= EQUAL * each.max(initial=0)).all() for each in sizes)
-
-    def _is_worse(self, branch: ClusterView) -> bool:
-        """Return whether the moves for balance raise the imbalance. None of them makes a service less level."""
-        state = self._restored.state
-        change = self._rules.overall * (self._load_of(branch).excess - self._load_of(state).excess)
-        for plan in self._plans.values():
-            if change > NOTHING and plan.has_moves:
-                change += (plan.skew.excess(plan.numbers) - plan.skew.excess(plan.start)) * plan.weight(self._running)
-        return change > NOTHING
-
-    def _level_where_it_pays(self) -> ClusterView:
-        """Begin again, and return the branch after only those moves that lower the whole imbalance."""
-        branch = self._restored.state
-        for plan in self._plans.values():
-            plan.numbers = plan.start
-        plans, load = self._movable_plans(branch), self._load_of(branch)
-        weights = [plan.weight(self._running) * load.width / self._rules.overall for plan in plans]
-        for _ in range(TRIES):
-            relieve = partial(
-                BalanceSearch.relieve_nodes, load=self._load_of(branch), price=self._move_price, weights=weights
-            )
-            if (found := _search(plans, branch, relieve)) is None:
-                break
-            branch = found
-        return branch
-
-    def _improve(self, branch: ClusterView) -> ClusterView:
-        """Return the branch after all moves that relieve nodes, and all swaps that level services."""
-        for _ in range(TRIES):
-            found = self._swap_to_level(branch) or self._relieve_nodes(branch)
-            if found is None:
-                break
-            branch = self._update(found)
-        return branch
-
-    def keep_loading_services(self) -> None:
-        """Give the reason for each service that stays although a move of it would relieve a node."""
-        load, nodes = self._load_of(self._result), self._result.nodes
-        heights = load.heights(load.amounts)
-        heavy = (load.usable & (heights > NOTHING) & (nodes.tasks > 1)).nonzero()[0]
-        if not self._rules.overall or load.highest_excess <= 4 * self._least_gain or not len(heavy):
-            return
-        for service in self._view.services.values():
-            if service.mode.startswith("global") or service.id in self._restored.unmoved:
-                continue
-            counts = nodes.tasks_of(service.id)
-            source = int(heavy[counts[heavy].argmax()])
-            better = load.usable & (counts < counts[source])
-            better &= (
-                load.heights(load.amounts + load.need(self._group_of(service.id))[:, None]) < heights[source] - NOTHING
-            )
-            if better.any() and (why := self._why_staying(service, source, better)):
-                self._restored.keep(service, why)
-
-    def _why_staying(self, service: ServiceView, node: int, better: Flags) -> str:
-        nodes = self._view.nodes
-        refusals = [each for each in self._result.refusals(self._group_of(service.id)) if each.mask[better].any()]
-        if refusals and np.any([each.mask for each in refusals], axis=0)[better].all():
-            return f"no emptier node takes it: {'; '.join(shortage(each, better, nodes) for each in refusals)}"
-        return self._restored.why_staying(service, nodes.ids[node])
-
-    def _load_of(self, branch: ClusterView, *, has_slack: bool = True) -> NodeLoadModel:
-        """Return the loads of the nodes on a branch that has the moves of the plans."""
-        if known := self._loads.get((branch, has_slack)):
-            return known
-        view, taken = self._view, self._memory.used.copy()
-        moved = (view.task(task) for task in self._restored.moved)
-        for service in dict.fromkeys((*self._plans, *(task.service for task in moved if task is not None))):
-            if branch is not view:
-                change = branch.nodes.tasks_of(service) - view.nodes.tasks_of(service)
-                taken += change * self._memory.of_task(self._group_of(service))
-        load = NodeLoadModel(branch.nodes, self._open, self._rules.slack * has_slack, self._memory, taken)
-        self._loads[branch, has_slack] = load
-        return load
-
-    def _even_single_replicas(self, levelled: ClusterView, branch: ClusterView) -> ClusterView | None:
-        """Return the branch with the best nodes for single replicas; None if `branch` has them, or the swarm is large.
-
-        The slack decides whether they move at all, with the loads on `levelled`. If so, they go all the way.
-        """
-        rules, nodes = self._rules, self._open.nonzero()[0].tolist()
-        services = [one for one in self._in_play if one.replicas == 1 and one.id not in self._constrained]
-        if not (rules.overall and not rules.stop and 0 < len(services) <= MOST_TASKS and len(nodes) <= MOST_NODES):
-            return None
-        if 2 * len(services) <= sum(one.replicas for one in self._in_play):
-            return None
-        load, before = self._load_of(branch), self._load_of(levelled).excess
-        plans = [self._plan_of(service, branch) for service in services] if before > NOTHING else []
-        plans = [plan for plan in plans if plan.settles and not plan.tiers.any() and plan.start[nodes].sum() == 1]
-        plans = [plan for plan in plans if plan.may_leave(int(plan.start.argmax()), 1)]
-        if not plans:
-            return None
-        earlier, even = {plan: plan.numbers for plan in plans}, self._load_of(branch, has_slack=False)
-        found = _search(plans, branch, lambda search: search.relieve_nodes(even, MOVE_PRICE, tries_all=True))
-        if found is None or self._load_of(found).excess <= min(
-            load.excess + NOTHING, before - self._least_gain / load.width
-        ):
-            return found
-        for plan, numbers in earlier.items():
-            plan.numbers = numbers
-        return None
-
-    def _plan_of(self, service: ServiceView, branch: ClusterView) -> ServicePlan:
-        found = self._plans.get(service.id)
-        if found is None:
-            group = self._view.group_of(service.id, max(1, int(self._view.nodes.tasks_of(service.id).sum())))
-            tasks, least = self._restored.tasks_of(service), self._rules.stop * self._rules.price
-            found = ServicePlan(service, group, tasks, self._restored.state, branch.nodes.tasks, least, self._reserves)
-            self._plans[service.id] = found
-        return found
-
-    def _update(self, branch: ClusterView) -> ClusterView:
-        """Balance each service with the room that the others made. Return the branch after all plans."""
-        for _ in range(PASSES):
-            before = branch
-            for plan in self._plans.values():
-                if plan.update(branch):
-                    branch = _with_numbers(branch, plan)
-            if branch is before:
-                break
-        return branch
-
-    def _breaks_term(self, plan: ServicePlan) -> bool:
-        """Return whether the plan's moves would violate further terms."""
-        ids = self._view.nodes.ids
-        moves = tuple(Move(task.id, ids[target], "") for task, _, target in plan.moves())
-        return len(self._restored.state.after(Moves(moves=moves)).violations()) > len(self._restored.state.violations())
-
-    @cached_property
-    def _in_play(self) -> list[ServiceView]:
-        return [service for service in self._view.services.values() if not self._restored.objection(service)]
-
-    @cached_property
-    def _open(self) -> Flags:
-        """Nodes that accept tasks of a replicated service if they have room, whether or not its tasks may move."""
-        view = self._view
-        usable = view.nodes.ready & ~view.nodes.on_hold
-        found: Flags = np.zeros(len(usable), np.bool_)
-        for service in view.services.values():
-            if (found == usable).all():
-                break
-            if service.mode != "replicated":
-                continue
-            group = self._group_of(service.id)
-            here = view.nodes.tasks_of(service.id) > 0
-            ranks = view.ranks(group)
-            # Balancing does not move tasks from one choice to another.
-            found |= usable & (here | (~unsuitable_nodes(view, group) & np.isin(ranks, ranks[here])))
-        return found
-
-    @property
-    def _least_gain(self) -> float:
-        return max(MOVE_PRICE * self._memory.is_measured, LEAST_GAIN * int(self._open.sum()) / max(1, self._running))
-
-    @property
-    def _move_price(self) -> float:
-        rules, width = self._rules, int(self._open.sum())
-        return max(self._least_gain, rules.stop * rules.price / max(1, self._running) * width / rules.overall)
-
-    def _movable_plans(self, branch: ClusterView) -> list[ServicePlan]:
-        plans = (self._plan_of(service, branch) for service in self._in_play if service.id not in self._constrained)
-        return [plan for plan in plans if plan.settles]
-
-    def _relieve_nodes(self, branch: ClusterView) -> ClusterView | None:
-        """Return the branch after moves and swaps that even out the loads; None if there are none."""
-        if not self._rules.overall or (load := self._load_of(branch)).excess <= NOTHING:
-            return None
-        price = self._move_price
-        if load.highest_excess <= (4 * price if len(branch.nodes) > LocalSearch.LARGE else price / 2):
-            return None
-        return _search(self._movable_plans(branch), branch, lambda search: search.relieve_nodes(load, price))
-
-    def _swap_to_level(self, branch: ClusterView) -> ClusterView | None:
-        """Return the branch after swaps for the services that lack room to be level; None if there are none."""
-        moving = (plan for plan in self._plans.values() if plan.settles and plan.numbers.max() > plan.is_flat)
-        if not any(not _is_level(branch, plan.group) and plan.skew.excess(plan.numbers) for plan in moving):
-            return None
-        return _search(self._movable_plans(branch), branch, BalanceSearch.level_services)
-
-    def build(self) -> Moves:
-        """Return the plan, with the gain and cost of each move."""
-        view, nodes, rules = self._view, self._view.nodes, self._rules
-        moved, unmoved = self._restored.moved, self._restored.unmoved
-        steps = [*self._misplaced_steps(), *self._balancing_steps()]
-        load = self._load_of(view)
-        running = max(1, self._running)
-        violations = len(self._restored.state.violations())
-        if violations:
-            violations = len(view.after(Moves(moves=tuple(move for _, _, _, move in steps))).violations())
-        before = rules.overall * load.excess + (violations + len(moved)) / running
-        uneven = [plan for plan in self._plans.values() if not _is_level(view, plan.group)]
-        plans = dict.fromkeys([*(step[0] for step in steps), *uneven])
-        # The moves of a service that is level, and stays so, gain nothing for it.
-        weights = {plan: plan.weight(running) for plan in (plans if moved else uneven)}
-        held = {plan: nodes.tasks_of(plan.service.id).astype(np.int64) for plan in weights}
-        for plan in uneven:
-            before += plan.skew.excess(held[plan]) * weights[plan]
-        now, cost = before, round(rules.price / running, DIGITS)
-        needs = {plan: load.need(plan.group) for plan in plans}
-        sources, targets = (np.array([step[at] for step in steps], np.int64) for at in (1, 2))
-        shifts = load.changes(np.array([needs[step[0]] for step in steps]), sources, targets)
-        bound = sum(plan.count_fewest_moves() for plan in uneven if plan.has_moves and (plan.start == held[plan]).all())
-        moves = []
-        for (plan, source, target, move), shift in zip(steps, shifts.tolist(), strict=True):
-            gain = (move.task in moved) / running - rules.overall * shift
-            if (numbers := held.get(plan)) is not None:
-                gain -= plan.change(numbers, source, target) * weights[plan]
-                numbers[source] -= 1
-                numbers[target] += 1
-            now -= gain
-            share = max(0.0, gain) / before if before > 0 else 0.0
-            moves.append(replace(move, gain=round(share, DIGITS), cost=cost))
-        return Moves(
-            moves=tuple(moves),
-            kept=tuple(UnmovedService(each, unmoved[each]) for each in view.services if each in unmoved),
-            imbalance_before=round(before, DIGITS),
-            imbalance_after=round(max(0.0, now), DIGITS),
-            bound=len(moved) + bound,
-        )
-
-    def _misplaced_steps(self) -> Iterator[tuple[ServicePlan, int, int, Move]]:
-        """Yield the moves of misplaced tasks with the plan of their service, source and target."""
-        for move in self._restored.moved.values():
-            task = self._view.task(move.task)
-            assert task is not None, f"the plan moves the task {move.task}, which is gone"
-            source, target = self._view.nodes.index(task.node_id), self._view.nodes.index(move.to)
-            assert source is not None, f"task {task.id} is on {task.node_id}, which is no node"
-            assert target is not None, f"the plan moves a task to {move.to}, which is no node"
-            yield self._plan_of(self._view.services[task.service], self._restored.state), source, target, move
-
-    def _balancing_steps(self) -> Iterator[tuple[ServicePlan, int, int, Move]]:
-        """Yield the moves that balance the services, with plan, source and target."""
-        ids, reasons = self._view.nodes.ids, MoveReasons(self._restored.state.nodes, self._memory)
-        for plan in list(self._plans.values()):
-            if plan.has_moves:
-                moves = list(plan.moves())
-                for (task, source, target), reason in zip(
-                    moves, reasons.of(plan, [each[1:] for each in moves]), strict=True
-                ):
-                    yield plan, source, target, Move(task.id, ids[target], reason)
-
-
-def _with_numbers(branch: ClusterView, plan: ServicePlan) -> ClusterView:
-    """Return the branch with the plan's number of tasks on each node."""
-    change = plan.numbers - branch.nodes.tasks_of(plan.service.id)
-    return branch.after(Placement.of(plan.group.id, change)) if change.any() else branch
-
-
-def _search(
-    plans: Sequence[ServicePlan], branch: ClusterView, run: Callable[[BalanceSearch], ClusterView | None]
-) -> ClusterView | None:
-    """Return the result of a fast search, or of an exact one if the host refuses that."""
-    if not plans:
-        return None
-    found = run(search := BalanceSearch(plans, branch, is_exact=False))
-    return run(BalanceSearch(plans, branch, is_exact=True)) if search.is_refused else found
-
-
 def constrained_services(view: ClusterView) -> frozenset[ServiceId]:
-    """Return the services in hard terms of others that are not checked when their tasks are placed.
-
-    These are terms to stay near their tasks, terms with choices, terms that are not symmetric, and hard spread.
-    """
+    """Return `view.depended_services`, under the name that earlier releases exported."""
     return frozenset(view.depended_services)
-
-
-def _is_level(view: ClusterView, group: Group) -> bool:
-    """Return whether a quick check shows a level service: no preferences, and a difference of at most one."""
-    numbers, ready = view.nodes.tasks_of(group.service), view.nodes.ready
-    if not np.count_nonzero(ready):
-        return True
-    return bool(numbers.item(numbers.argmax()) <= 1 or np.ptp(numbers[ready]) <= 1) and not view.spread_preferences(
-        group
-    )
