@@ -11,14 +11,15 @@ from typing import Any
 
 import numpy as np
 
-from swarmlab.plugin import ClusterView, Floats, Group, Ints, Placement, Plan, level
+from swarmlab.plugin import ClusterView, Counts, Floats, Group, Ints, Placement, Plan, level
 
 from ..rebalance.leveling import spread_branches
-from ..rebalance.node_load import free_resources
+from ..rebalance.node_load import free_resources, total_resources
 from ..score_columns import resource_columns
 from ..spread import FAILURES
 from .affinity_model import AffinityModel, allowed_nodes, group_choices
 from .cpsat import create_goal, value_of
+from .proofs import count_fitting, count_needed
 
 #: Objectives that are minimised after the number of unplaced tasks: {name: description}.
 OBJECTIVES = {
@@ -59,6 +60,12 @@ class BatchProblem:
             for group in groups
         ]
         self._kinds = sorted({kind for needs in self._needs for kind in needs})
+        #: A row for each kind: what a task of each group needs, and what is free on each node.
+        needs = [[each.get(kind, 0) for each in self._needs] for kind in self._kinds]
+        self._need = np.array(needs, np.int64).reshape(len(needs), len(groups))
+        free = [free_resources(self._nodes, kind).clip(0) for kind in self._kinds]
+        self._free = np.array(free, np.int64).reshape(len(free), len(self._nodes))
+        self._counts = np.array([group.count for group in groups], np.int64)
         self._own = {
             group.service: self._nodes.tasks_of(group.service).astype(np.int64) for group in groups if group.service
         }
@@ -80,11 +87,7 @@ class BatchProblem:
 
     def counts_of(self, plan: Plan) -> list[list[int]]:
         """Return the variables of a plan: a row for each row of the problem, a column for each place."""
-        given = np.zeros((len(self.groups), self._room.shape[1]), np.int64)
-        at = {group.id: number for number, group in enumerate(self.groups)}
-        for placement in plan.placements:
-            given[at[placement.group], placement.nodes] += placement.counts
-        every = self._affinity.split(given)
+        every = self._affinity.split(to_counts(plan, self.groups, self._view).T.astype(np.int64))
         total = every.sum(axis=0)
         counts = np.zeros((len(self.rows), len(self.places)), np.int64)
         for members, chain in zip(self._members, self.chains, strict=True):
@@ -127,16 +130,8 @@ class BatchProblem:
         among = [at for at, group in enumerate(self.groups) if group.priority == priority]
         room = {at: self._room[self._rows_of(at)].max(axis=0, initial=0)[self.places] for at in among}
         least = sum(max(0, self.groups[at].count - int(room[at].sum())) for at in among)
-        for kind in self._kinds:
-            left = int(self._free(kind)[self.places].sum())
-            fit = count = 0
-            # Small tasks first: so the most tasks fit.
-            for need, tasks in sorted((self._needs[at].get(kind, 0), self.groups[at].count) for at in among):
-                count += tasks
-                fit += min(tasks, left // need) if need else tasks
-                left -= min(tasks, left // need) * need if need else 0
-            least = max(least, count - fit)
-        return least
+        fitting = count_fitting(self._need[:, among], self._counts[among], self._free[:, self.places].sum(axis=1))
+        return max(least, int(self._counts[among].sum()) - fitting)
 
     def _least_squares(self) -> int:
         """Return the sum of squares if all tasks, and those of each service, are levelled without limits."""
@@ -150,28 +145,18 @@ class BatchProblem:
 
     def _least_nodes(self) -> int:
         """Return the nodes in use, plus the fewest nodes that provide the missing amount of each resource."""
-        in_use = self._tasks > 0
-        most = 0
-        for kind in self._kinds:
-            free = self._free(kind)[self.places]
-            empty = ~in_use[self.places]
-            rest = sum(
-                needs.get(kind, 0) * group.count for needs, group in zip(self._needs, self.groups, strict=True)
-            ) - int(free[~empty].sum())
-            if rest > 0:
-                largest = np.cumsum(np.sort(free[empty])[::-1])
-                most = max(most, int(np.searchsorted(largest, rest)) + 1)
-        return int(np.count_nonzero(in_use)) + most
+        free, is_empty = self._free[:, self.places], self._tasks[self.places] == 0
+        demand = self._need @ self._counts - free[:, ~is_empty].sum(axis=1)
+        return int(np.count_nonzero(self._tasks)) + count_needed(-np.sort(-free[:, is_empty]), demand)
 
     def request(self, goals: Sequence[Goal], start: Sequence[Sequence[int]]) -> Mapping[str, Any]:
         """Return the problem for `cpsat.solve`. The search begins with `start`; `goals` come from `with_bounds`."""
-        free = np.array([self._free(kind)[self.places] for kind in self._kinds], np.int64)
         return {
             "count": [group.count for group in self._of],
             "totals": [(self._rows_of(at), group.count) for at, group in enumerate(self.groups)],
             "room": self._room[:, self.places].tolist(),
-            "need": [[self._needs[row.at].get(kind, 0) for kind in self._kinds] for row in self.rows],
-            "free": free.reshape(len(self._kinds), len(self.places)).T.tolist(),
+            "need": [self._need[:, row.at].tolist() for row in self.rows],
+            "free": self._free[:, self.places].T.tolist(),
             "limits": [(among, room[self.places].tolist()) for among, room in self._limits()],
             "rules": [*self._affinity.requests(self.places, self._cells), *self._limit_rules()],
             "chains": [chain.tolist() for chain in self.chains if len(chain) > 1],
@@ -182,10 +167,8 @@ class BatchProblem:
     def _loads(self) -> list[tuple[str, Ints, Ints]]:
         """Return (kind, total, thousandths in use) of CPU and memory."""
         nodes, found = self._nodes, []
-        for kind, total, free in (
-            ("cpu", nodes.cpu_total, nodes.cpu_free),
-            ("memory", nodes.memory_total, nodes.memory_free),
-        ):
+        for kind in ("cpu", "memory"):
+            total, free = total_resources(nodes, kind), free_resources(nodes, kind)
             share = np.round(1000 * (np.clip(total - free, 0, None) / np.maximum(total, 1)))
             found.append((kind, total, np.where(total > 0, share, 0).astype(np.int64)))
         return found
@@ -193,15 +176,13 @@ class BatchProblem:
     def _select_places(self) -> None:
         """Divide the usable nodes into classes, and keep as many nodes of each as can get a task."""
         usable = np.flatnonzero(self._room.any(axis=0)) if len(self.groups) else np.array([], np.int64)
-        features = [self._tasks, *self._own.values(), *self._room, *self._faulty, *self._scores]
-        features += [self._free(kind) for kind in self._kinds]
+        features = [self._tasks, *self._own.values(), *self._room, *self._faulty, *self._scores, *self._free]
         features += [codes for group in self.groups for codes in spread_branches(group, self._nodes)]
         features += self._affinity.node_features()
         features += [domains for _, domains, _ in self._domain_limits]
         features += [column for _, total, used in self._load for column in (total, used)]
         table = np.array([feature[usable].astype(np.int64) for feature in features])
         code = np.unique(table, axis=1, return_inverse=True)[1].reshape(-1) if len(usable) else usable
-        counts = np.array([group.count for group in self.groups], np.int64)
         kept: list[Ints] = []
         #: All nodes of each class, and the columns of the kept ones.
         self._members: list[Ints] = []
@@ -211,16 +192,13 @@ class BatchProblem:
         for first in np.sort(np.unique(code, return_index=True)[1]).tolist():
             members = usable[code == code[first]]
             groups = {row.at for row, room in zip(self.rows, self._room[:, members[0]].tolist(), strict=True) if room}
-            most = int(counts[sorted(groups)].sum())
+            most = int(self._counts[sorted(groups)].sum())
             self._members.append(members)
             kept.append(members[:most])
             self.chains.append(np.arange(begin, begin + len(kept[-1])))
             begin += len(kept[-1])
         #: Kept nodes, as indices into the node table.
         self.places: Ints = np.concatenate(kept) if kept else np.array([], np.int64)
-
-    def _free(self, kind: str) -> Ints:
-        return np.clip(free_resources(self._nodes, kind), 0, None)
 
     def _rows_of(self, at: int) -> list[int]:
         """Return the rows of one group."""
@@ -338,6 +316,15 @@ class BatchProblem:
             yield self._tasks, dict.fromkeys(range(len(self.rows)), one)
             for service, own in self._own.items():
                 yield own, {at: one for at, group in enumerate(self._of) if group.service == service}
+
+
+def to_counts(plan: Plan, groups: Sequence[Group], view: ClusterView) -> Counts:
+    """Return the tasks of a plan, with a row for each node and a column for each group."""
+    counts = np.zeros((len(view.nodes), len(groups)), np.int32)
+    columns = {group.id: at for at, group in enumerate(groups)}
+    for placement in plan.placements:
+        counts[placement.nodes, columns[placement.group]] += placement.counts
+    return counts
 
 
 def rows_by_port(groups: Sequence[Group]) -> Iterator[list[int]]:

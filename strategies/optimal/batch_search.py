@@ -18,9 +18,10 @@ from swarmlab.plugin import (
     level,
 )
 
+from .batch_problem import to_counts
 from .objectives import SearchGoals
-from .search_phases import PausedSearch, count_needed, lower_cost
-from .solver_query import to_proof
+from .proofs import count_fitting, count_needed, to_proof
+from .search_phases import PausedSearch, lower_cost
 
 
 class BatchSearch:
@@ -45,7 +46,7 @@ class BatchSearch:
         self._start, self.groups, self.view, self._objective = start, groups, view, objective
         self._problem = SearchProblem.of(groups, view, in_order=True)
         self._goals = SearchGoals(self._problem, view, objective, scores, levels_first=levels_first)
-        self._search = LocalSearch(self._problem, self._to_counts(start), steps, seed)
+        self._search = LocalSearch(self._problem, to_counts(start, groups, view), steps, seed)
         self._before, self._holds_objective = self._search.values, holds_objective
         self._least_unplaced = [*self._bound_unplaced()]
         self.run = PausedSearch(self._search, self._phases())
@@ -73,7 +74,7 @@ class BatchSearch:
                 break
             fitting, misfit = self._fit(counts if source is self else self._translate(counts, source))
             why = f"a better one would not fit: {misfit}" if misfit and source is self and self.run.is_done else why
-            state.restore(state.to_cells(self._to_counts(fitting)))
+            state.restore(state.to_cells(to_counts(fitting, self.groups, self.view)))
             if (own := state.measure()[0].tolist())[deciding] < values[deciding]:
                 plan, values = fitting, own
         is_proven = source.run.is_proven and source.view.version == self.view.version and values <= found.values
@@ -96,13 +97,6 @@ class BatchSearch:
             self._goals.constants.get(each, 0.0) for each in self._search.state.tiers
         ]
         return [value + constant for value, constant in zip(values, constants, strict=True)][:-1]
-
-    def _to_counts(self, plan: Plan) -> Counts:
-        counts = np.zeros((len(self.view.nodes), len(self.groups)), np.int32)
-        columns = {group.id: at for at, group in enumerate(self.groups)}
-        for placement in plan.placements:
-            counts[placement.nodes, columns[placement.group]] += placement.counts
-        return counts
 
     def _translate(self, counts: Counts, source: "BatchSearch") -> Counts:
         """Return the tasks of an earlier search for the present nodes and groups."""
@@ -142,8 +136,7 @@ class BatchSearch:
             among = state.priorities == priority
             most = np.minimum(state.wanted, problem.limit.sum(axis=0))[among]
             free = problem.free[:, problem.limit[:, among].any(axis=1)].sum(axis=1)
-            fitting = (np.sort(problem.need[:, among].repeat(most, axis=1)).cumsum(axis=1) <= free[:, None]).all(axis=0)
-            yield float(state.wanted[among].sum() - fitting.sum())
+            yield float(state.wanted[among].sum() - count_fitting(problem.need[:, among], most, free))
 
     def _find_bounds(self, values: list[float]) -> list[float | None]:
         """Return a lower bound of each goal, for plans that are as good in the earlier ones."""

@@ -25,8 +25,8 @@ from ..rebalance.level_counts import balancing_steps, count_levelling_moves
 from ..rebalance.leveling import ServiceTasks, capacity_for, keep_in_domains
 from .model_gaps import CHANGING_SCORES
 from .objectives import COST, SearchGoals, read_scores
+from .proofs import CHANGED, describe_gaps, to_proof
 from .search_phases import PausedSearch, lower_cost
-from .solver_query import CHANGED, to_proof
 
 
 def find_running_groups(view: ClusterView) -> list[Group]:
@@ -61,7 +61,7 @@ class MoveProblem:
         problem.home, problem.price = home, price
         problem.free = np.maximum(problem.free, np.einsum("rg,ng->rn", problem.need, home))
         #: What the search leaves out.
-        self._gaps = ["rules of plugins or pods"] * is_cautious
+        self._gaps = list[str]()
         self._tasks, self._floor = list[ServiceTasks](), home.copy()
         for at, group in enumerate(groups):
             self._read_movable(at, trigger)
@@ -144,35 +144,26 @@ class MoveProblem:
     def to_moves(self, counts: Counts, why: str) -> Moves:
         """Return the moves that lead to `counts`, with their values. `why` is empty if they are proven best."""
         state = LocalSearchState(self._problem, self._home)
-        before = self._read_values(state)
+        before = state.measure()[0, 1:-1].tolist()
         moves = tuple(self._make_moves(state, counts, abs(before[-1]) or 1.0))
-        after = self._read_values(state)
+        after = state.measure()[0, 1:-1].tolist()
         if moves and after >= before:  # The costs have changed during the search.
             return self.to_moves(self._home, CHANGED)
-        why = f"the search leaves out {'; '.join(dict.fromkeys(self._gaps))}" if self._gaps else why
+        why = describe_gaps(self._gaps) if self._gaps else why
         names = [self._goals.names[tier] for tier in state.tiers[:-2]]
         names.append("cost and moves" if self._objective == COST else "unevenness and moves")
         proof = to_proof(names, before, after, [] if why else after, why)
         # The imbalance is the objective, unless an earlier goal was improved at its expense. It is never negative.
         ends = before[-1], after[-1] - self._price * len(moves)
         ends = ends if ends[1] <= ends[0] else (proof.start, proof.value)
+        ready = self._view.nodes.ready
         return Moves(
             moves=moves,
             imbalance_before=round(ends[0] - min(0.0, *ends), 6),
             imbalance_after=round(ends[1] - min(0.0, *ends), 6),
-            bound=sum(
-                count_levelling_moves(*pair)
-                for pair in zip(
-                    self._home.T[:, self._view.nodes.ready], counts.T[:, self._view.nodes.ready], strict=True
-                )
-            ),
+            bound=sum(map(count_levelling_moves, self._home[ready].T, counts[ready].T)),
             proof=proof,
         )
-
-    @staticmethod
-    def _read_values(state: LocalSearchState) -> list[float]:
-        values: list[float] = state.measure()[0, 1:-1].tolist()
-        return values
 
     def _make_moves(self, state: LocalSearchState, counts: Counts, whole: float) -> Iterator[Move]:
         """Yield the moves, and make them in `state`. The newest tasks leave a node."""
@@ -188,9 +179,5 @@ class MoveProblem:
                     )
                     gain = self._price - state.move(at, source, target)
                     if self._objective == COST:
-                        reason = (
-                            f"it lowers the cost by {gain:.3g}"
-                            if gain > 0
-                            else "it lowers the cost together with other moves"
-                        )
+                        reason = "it lowers the cost " + (f"by {gain:.3g}" if gain > 0 else "together with other moves")
                     yield Move(task.id, ids[target], reason, round(max(gain, 0.0), 9) / whole, self._price / whole)

@@ -8,21 +8,20 @@ from msgspec.structs import replace
 from swarmlab.plugin import (
     MILLISECOND,
     MINUTE,
-    NOT_SEARCHED,
     ClusterView,
     Duration,
     Instant,
     Moves,
     PluginError,
-    Proof,
     Trigger,
 )
 
 from ..rebalance.strategy import Rebalance
 from .move_problem import MoveProblem, find_running_groups
 from .objectives import BALANCE, COST
+from .proofs import NO_GAIN, not_searched
 from .search_phases import MOST_PAIRS, PausedSearch, count_steps
-from .strategy import NO_GAIN, Optimal
+from .strategy import Optimal
 
 #: Steps of the search for each plan of a live cluster, and the time until the next plan.
 SLICE, AGAIN = 200, Duration(50 * MILLISECOND)
@@ -87,10 +86,8 @@ class OptimalMoves(Optimal):
             )
             # Even with little effort a descent must end, or the next plan would go on with it.
             tasks = sum(group.count for group in groups)
-            run, again = (
-                problem.begin(levelling, count_steps(self._effort, tasks) + 100 + 5 * tasks, self._seed),
-                Duration(0),
-            )
+            steps = count_steps(self._effort, tasks) + 100 + 5 * tasks
+            run, again = problem.begin(levelling, steps, self._seed), Duration(0)
             if view.real_time:
                 run, again = self._continue(_LiveSearch(problem.key, run, view.now), is_cautious)
             else:
@@ -105,7 +102,7 @@ class OptimalMoves(Optimal):
                 kept = {each.service: each for each in (*unmoved, *levelling.kept)}
                 return replace(moves, kept=tuple(kept.values()), again=again)
             why = "better moves would break a rule that the search has no model of"
-        return replace(levelling, proof=Proof(goal=NOT_SEARCHED, value=0, start=0, outcome="greedy", why=why))
+        return replace(levelling, proof=not_searched(why))
 
     def _continue(self, new: _LiveSearch, is_cautious: bool) -> tuple[PausedSearch, Duration]:
         """Advance the search for this problem a little. Return it, and when to continue."""

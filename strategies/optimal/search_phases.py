@@ -7,6 +7,7 @@ import numpy as np
 from swarmlab.plugin import Floats, Ints, LocalSearch
 
 from .objectives import COST
+from .proofs import count_needed
 
 #: Larger problems are not searched: their matrices would take a gigabyte. The unit is a pair of a group and a node.
 MOST_PAIRS = 25_000_000
@@ -62,11 +63,6 @@ def lower_cost(search: LocalSearch, objective: str) -> Generator[None, None, boo
         search.return_to_best()
     yield from search.descend(starts_first=state.problem.home is not None)
     return False
-
-
-def count_needed(free: Floats, demand: Floats) -> int:
-    """Return how many of the first nodes have the demand for each resource."""
-    return int((free.cumsum(axis=1) - free < demand[:, None]).any(axis=0).sum())
 
 
 def _use_cheap_nodes(search: LocalSearch) -> Iterator[None]:

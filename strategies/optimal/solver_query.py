@@ -7,22 +7,11 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from swarmlab.plugin import (
-    NOT_SEARCHED,
-    ClusterView,
-    Group,
-    NodeId,
-    Placement,
-    Plan,
-    Proof,
-)
+from swarmlab.plugin import ClusterView, NodeId, Placement, Plan, Proof
 
 from .batch_problem import BatchProblem
+from .proofs import CHANGED, RAN_OUT, to_proof
 from .solver_process import Solver
-
-#: Default reason if a value is not proven.
-RAN_OUT = "the budget ran out"
-CHANGED = "the cluster changed during the search"
 
 
 class PendingSolve(NamedTuple):
@@ -34,14 +23,6 @@ class PendingSolve(NamedTuple):
     #: Nodes of the places in the request.
     nodes: tuple[NodeId, ...]
     search: Future[Any]
-
-
-class SolvedBatch(NamedTuple):
-    """A batch that needs no search."""
-
-    groups: tuple[Group, ...]
-    view: ClusterView
-    plan: Plan
 
 
 class SolverQuery:
@@ -88,7 +69,7 @@ class SolverQuery:
                 best, values = plan, own
         simple = [goal["least"] for goal in self.request["goals"]]
         known = [max((each for each in pair if each is not None), default=None) for pair in zip_longest(simple, bounds)]
-        return Plan(best.placements, proof_of(self._problem, self._before, values, known, why))
+        return Plan(best.placements, _proof_of(self._problem, self._before, values, known, why))
 
     def plan_from_answer(self, answer: Mapping[str, Any], others: Sequence[Plan] = ()) -> Plan:
         """Return the best of the initial plan, that of the answer, and other ones that fit."""
@@ -138,45 +119,12 @@ def build_query(problem: BatchProblem, start: Plan, view: ClusterView) -> Solver
     placed = sum(placement.total for placement in start.placements)
     goals = problem.with_bounds(placed=placed == sum(group.count for group in problem.groups))
     if not problem.cells or all(goal["least"] == value for goal, value in zip(goals, before, strict=True)):
-        return Plan(start.placements, proof_of(problem, before, before, before))
+        return Plan(start.placements, _proof_of(problem, before, before, before))
     return SolverQuery(problem, start, view, problem.request(goals, start_counts))
 
 
-def unsolved_plan(start: Plan, why: str) -> Plan:
-    """Return `start` with the reason why no better plan was searched."""
-    return Plan(start.placements, Proof(goal=NOT_SEARCHED, value=0, start=0, outcome="greedy", why=why))
-
-
-def proof_of(
+def _proof_of(
     problem: BatchProblem, before: Sequence[int], after: Sequence[int], bounds: Sequence[int | None], why: str = RAN_OUT
 ) -> Proof:
     """Return `to_proof` for the values of the solver."""
     return to_proof([goal["name"] for goal in problem.goals], before, after, bounds, why, problem.scale)
-
-
-def to_proof(
-    names: Sequence[str],
-    before: Sequence[float],
-    after: Sequence[float],
-    bounds: Sequence[float | None],
-    why: str,
-    scale: int = 1,
-) -> Proof:
-    """Return the proof of the deciding goal: the first that was improved or misses its bound, else the last one.
-
-    The values of the last goal are divided by `scale`.
-    """
-    # A plan below a bound has used what the model lacks, so that bound is none.
-    known = [None if bound is None or bound > value else bound for bound, value in zip_longest(bounds, after)]
-    proven = known == list(after)
-    last = len(after) - 1
-    at = next((at for at in range(last) if after[at] != before[at] or known[at] not in (None, after[at])), last)
-    scale, bound = scale if at == last else 1, known[at]
-    return Proof(
-        goal=names[at],
-        value=after[at] / scale,
-        start=before[at] / scale,
-        bound=None if bound is None else bound / scale,
-        outcome="optimal" if proven else "better" if list(after) < list(before) else "greedy",
-        why="" if proven else why,
-    )

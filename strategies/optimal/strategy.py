@@ -35,10 +35,11 @@ from .batch_problem import OBJECTIVES, BatchProblem
 from .batch_search import BatchSearch
 from .model_gaps import CHANGING_SCORES, find_model_gaps, has_changing_scores
 from .objectives import BALANCE, COST, read_scores
+from .proofs import CHANGED, NO_GAIN, describe_gaps, not_searched
 from .search_phases import MOST_PAIRS, count_steps
 from .small_batches import solve_without_search
 from .solver_process import Solver
-from .solver_query import CHANGED, PendingSolve, SolvedBatch, SolverQuery, build_query, unsolved_plan
+from .solver_query import PendingSolve, SolverQuery, build_query
 
 #: Strategy that makes the initial plan for each objective.
 GREEDY: dict[str, type[Strategy]] = {"spread": Spread, "pack": BinPack, "load": LeastAllocated}
@@ -50,7 +51,6 @@ FEW_CELLS = 40
 POLL = Duration(20 * MILLISECOND)
 #: Steps of the search in one round of a live cluster, and the pause after them.
 SLICE, PAUSE = 50, Duration(MILLISECOND)
-NO_GAIN = "the search found no better plan within its budget"
 _FORMULAS = {
     **OBJECTIVES,
     BALANCE: "sum over nodes of (mean over cpu and memory of (reserved / mean task)^2 x mean node / node + sum over "
@@ -67,6 +67,14 @@ class _PreparedBatch(NamedTuple):
     #: Whether the solver has all goals, and what both models leave out.
     is_whole: bool
     gaps: tuple[str, ...]
+
+
+class _SolvedBatch(NamedTuple):
+    """A batch that needs no search."""
+
+    groups: tuple[Group, ...]
+    view: ClusterView
+    plan: Plan
 
 
 class _WaitingBatch(NamedTuple):
@@ -133,7 +141,7 @@ class Optimal(Strategy):
         self._search: Future[Any] | None = None
         self._pending: _WaitingBatch | None = None
         #: Plan from `plan_in_background` that needs no search, until `place` gets the same batch.
-        self._solved: SolvedBatch | None = None
+        self._solved: _SolvedBatch | None = None
 
     def score(self, group: Group, nodes: NodeTable, view: ClusterView) -> Scores | None:
         return self._greedy.score(group, nodes, view)
@@ -197,16 +205,12 @@ class Optimal(Strategy):
         if isinstance(batch, Plan):
             return batch
         if pending is None:
-            return unsolved_plan(greedy, "the solver was busy with another batch" if self._wait else "wait=0")
+            return Plan(
+                greedy.placements, not_searched("the solver was busy with another batch" if self._wait else "wait=0")
+            )
         late = f"the search took longer than wait={self._wait / SECOND:g} s"
-        why = (
-            late
-            if not pending.search.run.is_done
-            else NO_GAIN
-            if pending.search.view.version == view.version
-            else CHANGED
-        )
-        found = batch.create_search().to_plan(why, pending.search)
+        why = NO_GAIN if pending.search.view.version == view.version else CHANGED
+        found = batch.create_search().to_plan(why if pending.search.run.is_done else late, pending.search)
         if batch.query is None or pending.solve is None:
             return _with_gaps(found, batch.gaps)
         if not pending.solve.search.done():
@@ -221,8 +225,8 @@ class Optimal(Strategy):
         """Start the solver in its process. Batches that are not for the solver have no result."""
         batch = self._prepare(plan, groups, view, by)
         if isinstance(batch, Plan) or batch.query is None or not batch.is_whole:
-            known = batch if isinstance(batch, Plan) else unsolved_plan(plan, "the batch is not for the solver")
-            return PendingEvaluation(lambda: True, lambda: known.proof)
+            known = batch.proof if isinstance(batch, Plan) else not_searched("the batch is not for the solver")
+            return PendingEvaluation(lambda: True, lambda: known)
         query, search = batch.query, self._solver.begin(batch.query.request)
         return PendingEvaluation(
             search.done, lambda: _with_gaps(query.plan_from_answer(search.result()), batch.gaps).proof
@@ -233,7 +237,7 @@ class Optimal(Strategy):
             return None
         batch = self._prepare(self._greedy.place(groups, view), groups, view, self.name)
         if isinstance(batch, Plan):
-            self._solved = SolvedBatch(tuple(groups), view, batch)
+            self._solved = _SolvedBatch(tuple(groups), view, batch)
             return None
         solve, waiting = batch.query.begin(self._solver) if batch.query else None, tuple(group.id for group in groups)
         self._pending = _WaitingBatch(frozenset(waiting), batch.create_search(), solve, view.now)
@@ -265,7 +269,9 @@ class Optimal(Strategy):
         if not groups or not len(view.nodes):
             return start
         if len(groups) * len(view.nodes) > MOST_PAIRS:
-            return unsolved_plan(start, f"the batch has more than {MOST_PAIRS} pairs of a group and a node")
+            return Plan(
+                start.placements, not_searched(f"the batch has more than {MOST_PAIRS} pairs of a group and a node")
+            )
         objective, gaps = self._choose_objective(view), tuple(find_model_gaps(start, groups, view))
         if known := solve_without_search(start, groups, view, objective, by):
             return _with_gaps(known, gaps)
@@ -324,5 +330,4 @@ def _with_gaps(plan: Plan, gaps: Sequence[str]) -> Plan:
     if proof is None or not gaps:
         return plan
     outcome = "better" if proof.regret or proof.outcome == "better" else "greedy"
-    why = f"the search leaves out {'; '.join(gaps)}"
-    return replace(plan, proof=replace(proof, bound=None, outcome=outcome, why=why))
+    return replace(plan, proof=replace(proof, bound=None, outcome=outcome, why=describe_gaps(gaps)))

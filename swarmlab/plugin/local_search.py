@@ -148,7 +148,7 @@ class LocalSearch:
         state, rng, end = self.state, self._rng, self.steps - steps
         prices = self._price(self._sample_swaps(*self._draw_nodes(FEWEST, rng), rng))[1]
         changes = np.abs(prices[(np.abs(prices) > 1e-7) & (np.abs(prices) < self._above / 2)])
-        size, lowest, total = min(FEWEST, max(16, 3 * len(state.nodes))), 0.0, 0.0
+        size, total = min(FEWEST, max(16, 3 * len(state.nodes))), 0.0
         best, heat = state.cells, float(changes.mean()) if len(changes) else 0.0
         while self.steps > end and heat:
             swaps, prices, costs = self._price(self._sample_neighbours(size))
@@ -160,7 +160,7 @@ class LocalSearch:
             state.swap(swaps)
             state.costs[swaps.source], state.costs[swaps.target] = costs[:, chosen]
             total += prices[chosen].sum()
-            if total < lowest:
+            if total < 0:
                 best, total = state.cells, 0.0
             yield
         state.restore(best)

@@ -180,17 +180,9 @@ class LocalSearchState:
         self.rules = RuleCounters(problem.rules, len(start), self.width) if problem.rules else None
         self._home = None if problem.home is None else _with_column(problem.home)
         self._linear, self._squares = _join_tiers(problem.linear), _join_tiers(problem.squares)
+        tiers = {*problem.linear, *problem.squares, *(rule.tier or 0 for rule in problem.rules)}
         #: The tiers with costs, the highest first.
-        self.tiers = sorted(
-            {
-                _OBJECTIVE,
-                SearchProblem.TIES,
-                *problem.linear,
-                *problem.squares,
-                *(rule.tier or 0 for rule in problem.rules),
-            },
-            reverse=True,
-        )
+        self.tiers = sorted(tiers | {_OBJECTIVE, SearchProblem.TIES}, reverse=True)
         #: Cache of `node_costs`; NaN where it is unknown.
         self.costs = np.full(len(start), np.nan)
         self.restore(self.to_cells(start))
@@ -292,12 +284,9 @@ class LocalSearchState:
 
     def price_arrivals(self, nodes: Ints, group: int) -> Floats:
         """Return what a new task adds above the objective on each node, without squares: they must not keep it out."""
-        has_rules = self.rules and self.rules.degree[group]
-        sums = (
-            self.rules.price_arrivals(nodes, np.full(len(nodes), group))[0]
-            if self.rules and has_rules
-            else np.zeros(len(nodes))
-        )
+        sums: Floats = np.zeros(len(nodes))
+        if self.rules and self.rules.degree[group]:
+            sums = self.rules.price_arrivals(nodes, np.full(len(nodes), group))[0]
         return sum((costs[nodes, group] for row, costs in self._linear if not row), sums)
 
     def costs_after(self, nodes: Ints, leaving: Ints, arriving: Ints) -> Floats:
