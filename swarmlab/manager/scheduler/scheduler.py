@@ -19,7 +19,8 @@ from swarmlab.manager.scheduler.pending_tasks import OBSERVED, PendingTasks
 from swarmlab.manager.scheduler.queue.job_plans import reserved_nodes
 from swarmlab.manager.scheduler.queue.job_queue import JobQueue, TurnRecord
 from swarmlab.manager.scheduler.round import SchedulingRound
-from swarmlab.manager.scheduler.view import SchedulerView, SharedViewState
+from swarmlab.manager.scheduler.view import SchedulerView
+from swarmlab.manager.scheduler.view_state import SharedViewState
 from swarmlab.plugin import (
     NOT_SEARCHED,
     Decision,

@@ -1,6 +1,6 @@
 """Measured usage of the nodes: percentiles of samples, and the tasks that came after them."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping
 from functools import cached_property
 from itertools import compress
 from typing import NamedTuple, TypeAlias
@@ -133,8 +133,9 @@ def add_up_usage(
     of_services: dict[str, list[TaskUsage]] = {}
     for task in compress(tasks, counts.tolist()):
         of_services.setdefault(task.service_annotations.name, []).append(own[task.id])
-    services = {name: _mean(some) for name, some in of_services.items() if name}
-    average = _mean([one for one in own.values() if one.samples]) if of_services else _average({}, table)
+    services = {name: _mean(some, len(some)) for name, some in of_services.items() if name}
+    sampled = [one for one in own.values() if one.samples]
+    average = _mean(sampled, len(sampled)) if sampled else _average({}, table)
     is_running = np.array([task.status.state is api.TaskState.RUNNING for task in tasks], np.bool_)
     known = table.ready & is_fresh
     known[nodes[is_running]], known[nodes[counts > 0]] = False, True
@@ -155,13 +156,6 @@ def _to_percentiles(series: Floats, counts: Ints, percentile: float) -> Floats:
     ranks = np.maximum(np.minimum(np.ceil(percentile * counts).astype(np.int64), counts) - 1, 0)
     found: Floats = np.take_along_axis(np.sort(series, axis=0), ranks[None, None], axis=0)[0]
     return found
-
-
-def _mean(tasks: Sequence[TaskUsage]) -> UsageAmount:
-    cpu = memory = 0
-    for task in tasks:
-        cpu, memory = cpu + task.nano_cpus, memory + task.memory_bytes
-    return UsageAmount(cpu // len(tasks), memory // len(tasks))
 
 
 #: The placements that lead to a branch: the earlier ones, and the last one with its group.
@@ -228,14 +222,15 @@ def _expected_usage(measured: MeasuredUsage, service: str, reserved: Reservation
     return UsageAmount(reserved.nano_cpus or average.nano_cpus, reserved.memory_bytes or average.memory_bytes)
 
 
+def _mean(used: Collection[TaskUsage | UsageAmount], tasks: int) -> UsageAmount:
+    return UsageAmount(sum(one.nano_cpus for one in used) // tasks, sum(one.memory_bytes for one in used) // tasks)
+
+
 def _average(nodes: Mapping[int, UsageAmount], table: NodeTable) -> UsageAmount:
     """Return the mean usage of a task on measured nodes; a small part of a mean node if no task runs there."""
     tasks = int(table.tasks[list(nodes)].sum()) if nodes else 0
     if tasks:
-        return UsageAmount(
-            sum(amount.nano_cpus for amount in nodes.values()) // tasks,
-            sum(amount.memory_bytes for amount in nodes.values()) // tasks,
-        )
+        return _mean(nodes.values(), tasks)
     n = max(1, len(table)) * UNKNOWN
     return UsageAmount(int(table.cpu_total.sum()) // n, int(table.memory_total.sum()) // n)
 

@@ -12,7 +12,7 @@ that a group brings along, as the pods of Kubernetes do.
 """
 
 import random
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property
 from typing import Any
@@ -23,18 +23,17 @@ from msgspec.structs import replace
 from swarmlab import api
 from swarmlab.manager.allocator import future_networks
 from swarmlab.manager.scheduler import affinity, filters
-from swarmlab.manager.scheduler.affinity_index import AffinityIndex
-from swarmlab.manager.scheduler.branches import BranchCache, BranchStep, NoteFunction
+from swarmlab.manager.scheduler.branches import BranchStep, NoteFunction
 from swarmlab.manager.scheduler.columns.demand import group_of_service, occupies_node
-from swarmlab.manager.scheduler.columns.node_table import BaseColumns, BranchNodeTable, with_task_moved
+from swarmlab.manager.scheduler.columns.node_table import BranchNodeTable, with_task_moved
 from swarmlab.manager.scheduler.decision_history import LazyDecisionRecord
-from swarmlab.manager.scheduler.object_views import to_reservation, to_service_view, to_task_view
+from swarmlab.manager.scheduler.object_views import to_reservation, to_task_view
 from swarmlab.manager.scheduler.pod_violations import find_pod_violations
 from swarmlab.manager.scheduler.pods.group_rules import GroupRules, condition_mask, rules_of
 from swarmlab.manager.scheduler.pods.pod_batches import split_batch
 from swarmlab.manager.scheduler.pods.pod_preferences import assumed_requests
-from swarmlab.manager.scheduler.run_times import load_run_times
-from swarmlab.manager.scheduler.usage import BranchUsage, PlacementChain, add_up_usage, measure_usage, stale_nodes
+from swarmlab.manager.scheduler.usage import PlacementChain, stale_nodes
+from swarmlab.manager.scheduler.view_state import SharedViewState
 from swarmlab.plugin import (
     PERCENTILE,
     WINDOW,
@@ -43,7 +42,6 @@ from swarmlab.plugin import (
     Flags,
     Floats,
     Group,
-    Host,
     Ints,
     Limit,
     MoveRules,
@@ -73,77 +71,6 @@ from swarmlab.store.persistent_map import PersistentMap
 
 #: Moves of a branch without any.
 NOWHERE: PersistentMap[api.TaskId, api.NodeId] = PersistentMap()
-
-
-class SharedViewState:
-    """State that all branches of one view share."""
-
-    def __init__(
-        self,
-        base: BaseColumns,
-        rng: random.Random,
-        host: Host,
-        affinity_index: AffinityIndex,
-        only: Collection[api.ServiceId] | None = None,
-    ) -> None:
-        self._only = only
-        self.base = base
-        self.rng = rng
-        self.host = host
-        self.affinity_index = affinity_index
-        #: {group id: group} of all requested groups.
-        self.groups: dict[str, Group] = {}
-        #: {group id: the group of one of its tasks} of the groups that are placed one by one.
-        self.singles: dict[str, Group] = {}
-        self.task_views: dict[api.TaskId, TaskView] = {}
-        self.node_tasks: dict[api.NodeId, tuple[api.Task, ...]] = {}
-        self.batched: tuple[Group, ...] = ()
-        #: {group id: (group, terms that apply to it)}
-        self.binding_terms: dict[str, tuple[Group, tuple[ResolvedTerm, ...]]] = {}
-        self.branches: BranchCache[SchedulerView] = BranchCache()
-        #: The nodes before any branch.
-        self.table = BranchNodeTable.of(base)
-        #: {(percentile, window): usage computed from the samples}
-        self.measured: dict[tuple[float, api.Duration], BranchUsage] = {}
-        #: Stored here, since every branch reads them.
-        self.has_limits, self.has_affinity = host.hooks.limits, host.hooks.affinities
-        self.has_usage = bool(host.hooks.usages or (host.usage_history and host.usage_history.samples))
-        self.has_filters = bool(host.hooks.filters)
-        #: Returns the nodes that take no moves of a group, in a view for a plan of moves.
-        self.closed_nodes: Callable[[Group], list[Refusals]] | None = None
-        self.move_rules = MoveRules()
-        self.find_targets: Callable[[SchedulerView, TaskView], Flags] | None = None
-
-    @cached_property
-    def services(self) -> Mapping[api.ServiceId, ServiceView]:
-        return {
-            service.id: to_service_view(service)
-            for service in self.base.view.services()
-            if self._only is None or service.id in self._only
-        }
-
-    @cached_property
-    def run_times(self) -> RunTimeHistory:
-        self.host.reads_run_times = True
-        return self.host.preset_run_times or load_run_times(self.base.view)
-
-    @cached_property
-    def depended_services(self) -> tuple[api.ServiceId, ...]:
-        by_terms = (service for service, owners in self.dependents.items() if owners != (service,))
-        return tuple(sorted({*self.base.pod_services.depended_services(), *by_terms}))
-
-    @cached_property
-    def dependents(self) -> Mapping[api.ServiceId, tuple[api.ServiceId, ...]]:
-        return self.affinity_index.find_dependents()
-
-    @cached_property
-    def constrained_services(self) -> Set[api.ServiceId]:
-        """Ids of the services with placement constraints."""
-        return {
-            service.id
-            for service in self.base.view.services()
-            if service.spec.task.placement is not None and service.spec.task.placement.constraints
-        }
 
 
 class _GroupCache:
@@ -176,7 +103,7 @@ class SchedulerView(ClusterView):
 
     def __init__(
         self,
-        root: SharedViewState,
+        root: "SharedViewState[SchedulerView]",
         table: BranchNodeTable | None = None,
         branch: int = 0,
         moved_tasks: PersistentMap[api.TaskId, api.NodeId] = NOWHERE,
@@ -305,9 +232,7 @@ class SchedulerView(ClusterView):
         cached = self._group_caches.get(group.id)
         if cached is None or cached.group is not group:
             self.register_group(group)
-            cached = self._group_caches[group.id] = _GroupCache(
-                group, rules_of(group, self._root.base, self._root.host)
-            )
+            cached = self._group_caches[group.id] = _GroupCache(group, self.rules(group))
         return cached
 
     def refusals(self, group: Group) -> tuple[Refusals, ...]:
@@ -513,14 +438,14 @@ class SchedulerView(ClusterView):
         return cached.scores
 
     def usage(self, group: Group | None = None, percentile: float = PERCENTILE, window: api.Duration = WINDOW) -> Usage:
-        if (found := self._measure_usage(percentile, window)) is None:
+        if (found := self._root.read_usage(percentile, window)) is None:
             return super().usage(group, percentile, window)
         return found.compute(group, self._added, self._moved_tasks)
 
     def task_usage(
         self, percentile: float = PERCENTILE, window: api.Duration = WINDOW
     ) -> Mapping[api.TaskId, TaskUsage]:
-        found = self._measure_usage(percentile, window)
+        found = self._root.read_usage(percentile, window)
         return super().task_usage(percentile, window) if found is None else found.tasks
 
     @property
@@ -533,22 +458,6 @@ class SchedulerView(ClusterView):
         host = self._root.host
         source = host.usage(self.now) if host.hooks.usages else host.usage_history
         return source.interval if source else api.Duration(0)
-
-    def _measure_usage(self, percentile: float, window: api.Duration) -> BranchUsage | None:
-        root, host = self._root, self._root.host
-        host.usage_reads += 1
-        if root.has_usage and (percentile, window) not in root.measured:
-            if not percentile <= 1:
-                raise api.InvalidSpec(f"percentile is {percentile:g}, wanted: at most 1, such as 0.5 for the median")
-            arguments = root.table, self.snapshot, self.now, percentile, window
-            if not host.hooks.usages and host.usage_history is not None:
-                measured = add_up_usage(host.usage_history, *arguments)
-            elif (samples := host.usage(self.now)) is not None:
-                measured = measure_usage(samples, *arguments)
-            else:
-                return None
-            root.measured[percentile, window] = BranchUsage(measured, root.table, self.snapshot)
-        return root.measured.get((percentile, window))
 
     @property
     def cost_plugins(self) -> tuple[str, ...]:

@@ -1,0 +1,113 @@
+"""The root of a view: its inputs, and the caches that hold for all of its branches."""
+
+import random
+from collections.abc import Callable, Collection, Mapping, Set
+from functools import cached_property
+from typing import Generic
+
+from swarmlab import api
+from swarmlab.manager.scheduler.affinity_index import AffinityIndex
+from swarmlab.manager.scheduler.branches import BranchCache, View
+from swarmlab.manager.scheduler.columns.node_table import BaseColumns, BranchNodeTable
+from swarmlab.manager.scheduler.object_views import to_service_view
+from swarmlab.manager.scheduler.run_times import load_run_times
+from swarmlab.manager.scheduler.usage import BranchUsage, add_up_usage, measure_usage
+from swarmlab.plugin import (
+    Flags,
+    Group,
+    Host,
+    MoveRules,
+    Refusals,
+    ResolvedTerm,
+    RunTimeHistory,
+    ServiceView,
+    TaskView,
+)
+
+
+class SharedViewState(Generic[View]):
+    """State that all branches of one view share."""
+
+    def __init__(
+        self,
+        base: BaseColumns,
+        rng: random.Random,
+        host: Host,
+        affinity_index: AffinityIndex,
+        only: Collection[api.ServiceId] | None = None,
+    ) -> None:
+        self._only = only
+        self.base = base
+        self.rng = rng
+        self.host = host
+        self.affinity_index = affinity_index
+        #: {group id: group} of all requested groups.
+        self.groups: dict[str, Group] = {}
+        #: {group id: the group of one of its tasks} of the groups that are placed one by one.
+        self.singles: dict[str, Group] = {}
+        self.task_views: dict[api.TaskId, TaskView] = {}
+        self.node_tasks: dict[api.NodeId, tuple[api.Task, ...]] = {}
+        self.batched: tuple[Group, ...] = ()
+        #: {group id: (group, terms that apply to it)}
+        self.binding_terms: dict[str, tuple[Group, tuple[ResolvedTerm, ...]]] = {}
+        self.branches: BranchCache[View] = BranchCache()
+        #: The nodes before any branch.
+        self.table = BranchNodeTable.of(base)
+        #: {(percentile, window): usage computed from the samples}
+        self._measured: dict[tuple[float, api.Duration], BranchUsage] = {}
+        #: Stored here, since every branch reads them.
+        self.has_limits, self.has_affinity = host.hooks.limits, host.hooks.affinities
+        self.has_usage = bool(host.hooks.usages or (host.usage_history and host.usage_history.samples))
+        self.has_filters = bool(host.hooks.filters)
+        #: Returns the nodes that take no moves of a group, in a view for a plan of moves.
+        self.closed_nodes: Callable[[Group], list[Refusals]] | None = None
+        self.move_rules = MoveRules()
+        self.find_targets: Callable[[View, TaskView], Flags] | None = None
+
+    @cached_property
+    def services(self) -> Mapping[api.ServiceId, ServiceView]:
+        return {
+            service.id: to_service_view(service)
+            for service in self.base.view.services()
+            if self._only is None or service.id in self._only
+        }
+
+    @cached_property
+    def run_times(self) -> RunTimeHistory:
+        self.host.reads_run_times = True
+        return self.host.preset_run_times or load_run_times(self.base.view)
+
+    @cached_property
+    def depended_services(self) -> tuple[api.ServiceId, ...]:
+        by_terms = (service for service, owners in self.dependents.items() if owners != (service,))
+        return tuple(sorted({*self.base.pod_services.depended_services(), *by_terms}))
+
+    @cached_property
+    def dependents(self) -> Mapping[api.ServiceId, tuple[api.ServiceId, ...]]:
+        return self.affinity_index.find_dependents()
+
+    @cached_property
+    def constrained_services(self) -> Set[api.ServiceId]:
+        """Ids of the services with placement constraints."""
+        return {
+            service.id
+            for service in self.base.view.services()
+            if service.spec.task.placement is not None and service.spec.task.placement.constraints
+        }
+
+    def read_usage(self, percentile: float, window: api.Duration) -> BranchUsage | None:
+        """Return the usage by the samples of plugins, or else of the cluster; None without samples."""
+        host, snapshot, now = self.host, self.base.view, self.base.now
+        host.usage_reads += 1
+        if self.has_usage and (percentile, window) not in self._measured:
+            if not percentile <= 1:
+                raise api.InvalidSpec(f"percentile is {percentile:g}, wanted: at most 1, such as 0.5 for the median")
+            arguments = self.table, snapshot, now, percentile, window
+            if not host.hooks.usages and host.usage_history is not None:
+                measured = add_up_usage(host.usage_history, *arguments)
+            elif (samples := host.usage(now)) is not None:
+                measured = measure_usage(samples, *arguments)
+            else:
+                return None
+            self._measured[percentile, window] = BranchUsage(measured, self.table, snapshot)
+        return self._measured.get((percentile, window))
