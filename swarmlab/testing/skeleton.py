@@ -129,6 +129,11 @@ from swarmlab.plugin import Host
 from swarmlab.testing import SchedulerHarness, a_node, a_service, assert_conforms{more}, tasks_of
 
 '''
+#: The last test of the kinds that are no plugins beside `spread`.
+_SUITES = {
+    "strategy": "assert_conforms(class_spec({module}.{title}), cases=10)",
+    "queue": "assert_queue_conforms(FILE, cases=10)",
+}
 _TESTS = {
     "strategy": _HEAD
     + """WEB = a_service("web", 2, memory=512 * MIB)
@@ -139,10 +144,6 @@ def test_it_prefers_the_node_with_more_free_memory():
     harness = SchedulerHarness([a_node("n1", memory=1024 * MIB), a_node("n2", memory=4096 * MIB)], WEB, host=host)
     harness.create(*tasks_of(WEB, 2))
     assert harness.on() == {{"n1": 1, "n2": 1}}
-
-
-def test_it_passes_the_conformance_suite():
-    assert_conforms(class_spec({module}.{title}), cases=10)
 """,
     "filter": _HEAD
     + """DB, WEB = a_service("db"), a_service("web")
@@ -154,10 +155,6 @@ def test_a_node_that_is_reserved_for_one_service_refuses_others():
     harness = SchedulerHarness([a_node("n1", labels={{"only": "db"}}), a_node("n2")], [DB, WEB], host=host)
     harness.create(*tasks_of(WEB, 2))
     assert harness.on() == {{"n1": 0, "n2": 2}}
-
-
-def test_it_passes_the_conformance_suite():
-    assert_conforms("spread", [FILE], cases=10)
 """,
     "score": _HEAD
     + """WEB = a_service("web", 2, memory=512 * MIB)
@@ -170,10 +167,6 @@ def test_the_node_with_more_free_memory_scores_better():
     harness.create(*tasks_of(WEB, 1))
     view = harness.seen()
     assert view.scores(view.group_of(WEB.id)).tolist() == [0.875, 1.0]
-
-
-def test_it_passes_the_conformance_suite():
-    assert_conforms("spread", [FILE], cases=10)
 """,
     "rebalance": _HEAD.replace("import Host", "import MINUTE, Host, TaskState")
     + """FILE = str(Path({module}.__file__))
@@ -193,10 +186,6 @@ def test_one_task_moves_to_the_empty_node():
 def test_it_proposes_no_move_that_breaks_a_constraint():
     planned = plan(a_service("web", 4, constraints=["node.id == n1"]))
     assert (planned.moves, planned.refused) == ((), ())
-
-
-def test_it_passes_the_conformance_suite():
-    assert_conforms("spread", [FILE], cases=10)
 """,
     "affinity": _HEAD
     + """DB, LOGS = (a_service(name, labels={{"apart": "disk"}}) for name in ("db", "logs"))
@@ -210,10 +199,6 @@ def test_a_service_waits_for_a_node_without_the_other_one():
     assert list(harness.pending()) == ["logs.01"]
     harness.create(a_node("n2"))
     assert harness.on("logs") == {{"n1": 0, "n2": 1}}
-
-
-def test_it_passes_the_conformance_suite():
-    assert_conforms("spread", [FILE], cases=10)
 """,
     "observe": _HEAD
     + """WEB = a_service("web", 2)
@@ -224,10 +209,6 @@ def test_it_prints_each_decision(capsys):
     harness = SchedulerHarness([a_node("n1")], WEB, host=Host.load("spread", [FILE], strict=True))
     harness.create(*tasks_of(WEB, 2))
     assert capsys.readouterr().err == "web: 2 placed, 0 pending\\n"
-
-
-def test_it_passes_the_conformance_suite():
-    assert_conforms("spread", [FILE], cases=10)
 """,
     "queue": '''"""Tests of {name}."""
 
@@ -251,10 +232,6 @@ def test_a_short_job_passes_a_blocked_one_and_does_not_delay_it(tmp_path):
     (tmp_path / "jobs.csv").write_text(JOBS)
     result = run_workload(tmp_path / "jobs.csv", "4x1cpu/1GiB", queue=FILE)
     assert {{job.job: job.start_seconds for job in result.jobs}} == {{"first": 0, "short": 3, "wide": 100, "long": 200}}
-
-
-def test_it_passes_the_conformance_suite():
-    assert_queue_conforms(FILE, cases=10)
 ''',
 }
 
@@ -303,7 +280,8 @@ def skeleton(name: str, kind: str = "strategy", *, package: bool = True) -> dict
         "more": {"strategy": ", class_spec", "rebalance": ", plan_rebalance"}.get(kind, ""),
     }
     body = _BODIES[kind]
-    tests = _TESTS[kind]
+    suite = _SUITES.get(kind, 'assert_conforms("spread", [FILE], cases=10)')
+    tests = f"{_TESTS[kind]}\n\ndef test_it_passes_the_conformance_suite():\n    {suite}\n"
     if "MIB" in tests:
         tests = tests.replace("import SchedulerHarness", "import MIB, SchedulerHarness", 1)
     if "Path(" not in tests:

@@ -8,6 +8,7 @@ from swarmlab.plugin import Host
 from swarmlab.testing import conformance, plan_rebalance
 from swarmlab.testing.hook_calls import trace_hook_calls
 from swarmlab.testing.move_trials import AFFINITY_CORNERS, AGE, run_placed_tasks
+from swarmlab.testing.skeleton import skeleton
 
 BEST_MOVE = str(Path(__file__).parents[2] / "examples/plugins/best_move.py")
 HOOK = "@hookimpl\ndef swarmlab_rebalance(view):\n    {}"
@@ -68,3 +69,9 @@ def test_a_trace_shows_the_move():
     call = trace_hook_calls("spread", [BEST_MOVE])[-1]
     assert (call.hook, call.plugin) == ("swarmlab_rebalance", "best_move")
     assert call.answer.endswith("evens its service")
+
+
+def test_a_new_plugin_for_moves_is_the_example_of_the_manual():
+    """Examples are not installed, so the skeleton is a copy."""
+    source = skeleton("mine", "rebalance", package=False)["mine.py"]
+    assert source.splitlines()[1:] == Path(BEST_MOVE).read_text().splitlines()[1:]
