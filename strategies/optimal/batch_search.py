@@ -49,6 +49,9 @@ class BatchSearch:
         self._search = LocalSearch(self._problem, to_counts(start, groups, view), steps, seed)
         self._before, self._holds_objective = self._search.values, holds_objective
         self._least_unplaced = [*self._bound_unplaced()]
+        levels, tiers = len(self._least_unplaced), self._search.state.tiers[:-1]  # The last tier only breaks ties.
+        self._names = ["unplaced"] * levels + [self._goals.names[tier] for tier in tiers]
+        self._constants = [0.0] * levels + [self._goals.constants.get(tier, 0.0) for tier in tiers]
         self.run = PausedSearch(self._search, self._phases())
 
     def _phases(self) -> Generator[None, None, bool]:
@@ -81,22 +84,15 @@ class BatchSearch:
         return Plan(plan.placements, self._to_proof(values, is_proven, why))
 
     def _to_proof(self, values: list[float], is_proven: bool, why: str) -> Proof:
-        names = ["unplaced"] * len(self._least_unplaced) + [
-            self._goals.names[each] for each in self._search.state.tiers[:-1]
-        ]
         after = self._to_values(values)
         if self._problem.frozen.any():
             why = "tasks with ranked choices, or with affinity to their own service, keep their greedy nodes"
-        return to_proof(
-            names, self._to_values(self._before), after, after if is_proven else self._find_bounds(values), why
-        )
+        bounds = after if is_proven else self._find_bounds(values)
+        return to_proof(self._names, self._to_values(self._before), after, bounds, why)
 
     def _to_values(self, values: list[float]) -> list[float]:
         """Return the values of the goals from those of the search."""
-        constants = [0.0] * len(self._least_unplaced) + [
-            self._goals.constants.get(each, 0.0) for each in self._search.state.tiers
-        ]
-        return [value + constant for value, constant in zip(values, constants, strict=True)][:-1]
+        return [value + constant for value, constant in zip(values[:-1], self._constants, strict=True)]
 
     def _translate(self, counts: Counts, source: "BatchSearch") -> Counts:
         """Return the tasks of an earlier search for the present nodes and groups."""

@@ -15,20 +15,14 @@ def find_model_gaps(start: Plan, groups: Sequence[Group], view: ClusterView) -> 
         return
     if any(view.pod_preferences(group) is not None for group in groups):
         yield "rules between pods"
-    if any(group.job and group.count > 1 for group in groups) and 0 < sum(
-        each.total for each in start.placements
-    ) < sum(group.count for group in groups):
+    is_partial = 0 < sum(each.total for each in start.placements) < sum(group.count for group in groups)
+    if is_partial and any(group.job and group.count > 1 for group in groups):
         yield "that a job starts whole"
     last = {group.service: at for at, group in enumerate(groups)}
     for at, group in enumerate(groups):
         terms = (each for each in view.binding_terms(group) if each.term.hard and each.owner == group.service)
-        if any(
-            last.get(aim, 0) > at
-            for each in terms
-            for one in each.choices or (each,)
-            if not one.term.avoid
-            for aim in one.aims
-        ):
+        choices = (one for each in terms for one in each.choices or (each,) if not one.term.avoid)
+        if any(last.get(aim, 0) > at for one in choices for aim in one.aims):
             yield "affinity to tasks that are placed later"
             break
     if len(groups) > 1 and start.placements:

@@ -54,7 +54,7 @@ class MoveProblem:
         is_cautious: bool,
     ) -> None:
         self._groups, self._view, self._objective, self._price = groups, view, objective, price
-        home = self._home = np.array([view.nodes.tasks_of(group.service) for group in groups], np.int32).T
+        home = self._home = self._count_tasks(view)
         empty = view.after(self._to_plan(-home))
         problem = self._problem = SearchProblem.of(groups, empty)
         problem.groups = [replace(group, priority=0, preferences=view.spread_preferences(group)) for group in groups]
@@ -108,17 +108,15 @@ class MoveProblem:
 
     def begin(self, levelling: Moves, steps: float, seed: int) -> PausedSearch:
         """Return a search that begins with the better of no moves and `levelling`."""
-        counts = self._home
-        if levelling.moves:
-            after = self._view.after(levelling).nodes
-            counts = np.array([after.tasks_of(group.service) for group in self._groups], np.int32).T
-            counts = counts if ((counts >= self._floor) & (counts <= self._problem.limit)).all() else self._home
-        search = min(
-            (LocalSearch(self._problem, each, steps, seed) for each in (self._home, counts)),
-            key=lambda each: each.values,
-        )
+        counts = self._count_tasks(self._view.after(levelling)) if levelling.moves else self._home
+        is_allowed = levelling.moves and ((counts >= self._floor) & (counts <= self._problem.limit)).all()
+        starts = (self._home, counts) if is_allowed else (self._home,)
+        search = min((LocalSearch(self._problem, each, steps, seed) for each in starts), key=lambda each: each.values)
         search.state.floor[:, :-1] = np.maximum(search.state.floor[:, :-1], self._floor)
         return PausedSearch(search, lower_cost(search, self._objective))
+
+    def _count_tasks(self, view: ClusterView) -> Counts:
+        return np.array([view.nodes.tasks_of(group.service) for group in self._groups], np.int32).T
 
     def _to_plan(self, counts: Counts) -> Plan:
         pairs = zip(self._groups, counts.T, strict=True)

@@ -81,11 +81,9 @@ class SearchGoals:
             problem.linear[tier] = failing.astype(np.float64)
         wanted = [(1, group.reservation.nano_cpus, group.reservation.memory_bytes) for group in problem.groups]
         problem.loads = list(np.array(wanted, np.float64).T)
-        nodes = self._nodes
+        held = NodeContents.of(self._nodes, {})
         #: Tasks, nano-CPUs and bytes on each node without the tasks of the problem.
-        self._base = np.array(
-            [nodes.tasks, nodes.cpu_total - nodes.cpu_free, nodes.memory_total - nodes.memory_free], np.float64
-        )
+        self._base = np.array([held.tasks, held.cpu, held.memory])
         {
             "spread": self._add_spread,
             "pack": self._add_pack,

@@ -283,17 +283,15 @@ class Optimal(Strategy):
         holds = view.is_estimate or (changes and objective not in ("pack", COST))
         gaps += (CHANGING_SCORES,) * changes
         is_whole, query = objective in OBJECTIVES and not holds, None
-        rooms = [view.node_capacity(group) for group in groups]
-        fewest_cells = sum(min(group.count, int((room > 0).sum())) for group, room in zip(groups, rooms, strict=True))
+        rooms = [(group.count, view.node_capacity(group)) for group in groups]
+        fewest_cells = sum(min(count, int((room > 0).sum())) for count, room in rooms)
         most_cells = min(self._cells, FEW_CELLS) if view.is_estimate else self._cells
         if len(groups) <= GROUPS and fewest_cells <= most_cells:
             problem = BatchProblem(groups, view, objective if is_whole else "", scores)
             query = build_query(problem, start, view) if problem.cells <= most_cells else None
         if isinstance(query, Plan) and is_whole:
             return _with_gaps(query, gaps)
-        steps = count_steps(
-            self._effort, sum(min(group.count, int(room.sum())) for group, room in zip(groups, rooms, strict=True))
-        )
+        steps = count_steps(self._effort, sum(min(count, int(room.sum())) for count, room in rooms))
         if view.is_estimate:  # An estimate makes some twenty plans.
             steps = min(steps / 3, count_steps(self._effort, 60))
         create = partial(

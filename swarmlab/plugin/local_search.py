@@ -357,10 +357,8 @@ class LocalSearch:
         is_first = np.concatenate(([True], state.cells[1:] != state.cells[:-1]))
         places, groups = np.divmod(state.cells, state.width)
         own = expand_ranges(state.sizes.cumsum()[nodes] - sizes - 1, sizes)[1]
-        own, others = (
-            own[is_first[own]],
-            (self.open[places] & (groups == state.none if only_moves else is_first)).nonzero()[0],
-        )
+        own = own[is_first[own]]
+        others = (self.open[places] & (groups == state.none if only_moves else is_first)).nonzero()[0]
         if len(own) * len(others) > most:
             return None
         own, others = np.tile(own, len(others)), others.repeat(len(own))
@@ -453,10 +451,8 @@ class LocalSearch:
             which = which[which // max(1, len(order)) % 2 == 0] % max(1, len(order))
             changes = (here != there) | (own.source == own.target)[which]
             codes = np.unique(np.concatenate((here[changes], there[changes])), return_inverse=True)[1]
-            users, claims = (
-                np.concatenate((users, which[changes], which[changes])),
-                np.concatenate((claims, count + codes)),
-            )
+            users = np.concatenate((users, which[changes], which[changes]))
+            claims = np.concatenate((claims, count + codes))
             count += len(codes)
         has_won = np.zeros(len(order), np.bool_)
         for _ in range(3):

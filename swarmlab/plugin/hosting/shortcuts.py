@@ -50,10 +50,8 @@ def find_shortcuts(cls: type[Strategy], hooks: HookImplementations) -> PlanShort
     def are_stateless(functions: Iterable[HookFunction]) -> bool:
         return all(is_stateless_plugin(hooks.plugins[function.plugin]) for function in functions)
 
-    filters, has_stateless_scorers = (
-        (*hooks.filters, *hooks.limits, *hooks.gangs),
-        are_stateless((*hooks.scorers, *hooks.costs)),
-    )
+    filters = (*hooks.filters, *hooks.limits, *hooks.gangs)
+    has_stateless_scorers = are_stateless((*hooks.scorers, *hooks.costs))
     shortcuts = PlanShortcuts(
         is_stateless(cls) and has_stateless_scorers, places_in_order(cls), has_stateless_scorers, bool(filters)
     )
