@@ -15,6 +15,7 @@ from functools import cache, cached_property
 from typing import Any, get_args
 
 import msgspec
+import numpy as np
 
 from swarmlab import api
 from swarmlab.api import Value
@@ -41,6 +42,7 @@ from swarmlab.plugin import (
     API,
     Catalog,
     ClusterView,
+    Floats,
     MoveRules,
     Moves,
     NodeTable,
@@ -287,6 +289,8 @@ def _check_object(found: Any, result: Any) -> Any:
     """
     if result is Moves:
         return to_moves(found)
+    if isinstance(found, list | tuple) and result == Floats | None:  # The host accepts such costs.
+        return np.asarray(found)
     wanted = _value_types(result)
     if wanted and isinstance(found, Mapping | msgspec.Struct) and not isinstance(found, wanted):
         check_type(found, wanted[0])

@@ -79,6 +79,11 @@ def test_scores_of_one_plugin_are_one_part(load):
     assert [(part.plugin, part.weight) for part in view.score_parts(group)] == [("mine", 4)]
 
 
+def test_costs_may_be_a_list_or_a_tuple(load):
+    view = crowded(load(twice("swarmlab_cost", "[2 * each for each in contents.tasks]", "1, 2, 3", "contents"))).seen()
+    assert view.node_costs(view.node_contents()).tolist() == [9, 2, 3]
+
+
 def test_an_invalid_result_names_which_implementation(load):
     view = crowded(load(twice("swarmlab_filter", second="7"))).seen()
     with pytest.raises(PluginError, match=r"wanted Refusals \(mine.py, line 4\)"):
