@@ -9,7 +9,7 @@ import pytest
 from experiment.synthetic_runs import CachingBackend
 
 from swarmlab.cli.exit_codes import Exit
-from swarmlab.cli.laboratory.ab import commands
+from swarmlab.cli.laboratory.ab import commands, plans
 from swarmlab.cli.main import main
 from swarmlab.experiment import run_metrics
 from swarmlab.experiment.measures import better_direction
@@ -129,7 +129,7 @@ def compare(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Capt
     """Return a function that runs `ab` for a policy, and returns exit code and output. Each run is simulated once."""
     backend = CachingBackend()
     monkeypatch.setattr(commands, "create_backend", lambda *_: backend)
-    monkeypatch.setattr(commands, "limits_of", lambda _: CandidateLimits(in_process=True))
+    monkeypatch.setattr(plans, "limits_of", lambda _: CandidateLimits(in_process=True))
     monkeypatch.setattr(run_metrics, "SAMPLE_COUNT", 10)
     monkeypatch.setattr(trace_player, "MOST_PREEMPTIONS", 100)
 

@@ -138,14 +138,8 @@ def ab_arguments(parser: Parser) -> None:
 
 
 def _check(options: argparse.Namespace) -> None:
-    ways = (
-        "candidate",
-        *(
-            f"{arm}_{way}"
-            for arm in ("baseline", "candidate")
-            for way in ("set", "plugin", "rebalance", "queue", "cluster", "ref")
-        ),
-    )
+    settings = "set", "plugin", "rebalance", "queue", "cluster", "ref"
+    ways = "candidate", *(f"{arm}_{way}" for arm in ("baseline", "candidate") for way in settings)
     if not any(getattr(options, way) for way in ways) and parameter_points(options) == [{}]:
         raise UsageError(
             "nothing to compare; add --candidate NAME or FILE:CLASS, or another difference such as --sweep",

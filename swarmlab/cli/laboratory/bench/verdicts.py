@@ -5,7 +5,7 @@ import argparse
 from msgspec import structs
 
 from swarmlab.cli.exit_codes import UsageError
-from swarmlab.cli.laboratory.ab.commands import CLUSTER, SEEDS, WORKLOAD
+from swarmlab.cli.laboratory.ab.plans import CLUSTER, SEEDS, WORKLOAD
 from swarmlab.cli.laboratory.bench.commands import show_result
 from swarmlab.cli.output.formats import progress_bar
 

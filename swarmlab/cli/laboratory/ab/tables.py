@@ -1,0 +1,132 @@
+"""Prints the results of `ab`."""
+
+from functools import partial
+
+from swarmlab.cli.laboratory.ab.plans import MEAN_WAIT
+from swarmlab.cli.output.formats import show, show_data
+from swarmlab.cli.output.table import Column
+from swarmlab.edges.terminal import printable
+from swarmlab.experiment.ab.comparison import BETTER, INCONCLUSIVE, SAME, WORSE, Comparison, GateFigure, MetricChange
+from swarmlab.experiment.ab.summary import summary_lines
+from swarmlab.experiment.ab.sweep import SweepReport, SweepRow
+from swarmlab.experiment.ab.trial import TrialReport
+from swarmlab.experiment.reports.report_text import (
+    WAITS_TITLE,
+    comparison_heading,
+    describe_conditions,
+    format_change,
+    format_gate_figure,
+    format_number,
+    format_recorded,
+    largest_groups,
+    reader_notes,
+)
+
+#: Most accounts, and most users, without `-o wide`.
+_GROUPS = 3
+#: {verdict: its colour}
+_STYLES = {BETTER: "green", "kept": "green", WORSE: "red", "failed": "red", INCONCLUSIVE: "yellow", SAME: "dim"}
+
+
+def _describe_reason(comparison: Comparison) -> str:
+    has_caveats = bool(comparison.caveats) and comparison.verdict != WORSE
+    return comparison.reason + "; but see the caveats above" * has_caveats
+
+
+EFFECTS: tuple[Column[MetricChange], ...] = (
+    Column("METRIC", lambda effect: effect.metric),
+    Column("BASE", lambda effect: format_number(effect.baseline)),
+    Column("NEW", lambda effect: format_number(effect.candidate)),
+    Column("CHANGE", format_change),
+    Column("VERDICT", lambda effect: effect.verdict, style=lambda text: _STYLES.get(text, "")),
+    Column("BETTER", lambda effect: effect.better, wide=True),
+    Column("MATTERS FROM", lambda effect: format_number(effect.floor) if effect.verdict else "", wide=True),
+)
+CANDIDATES: tuple[Column[Comparison], ...] = (
+    Column("CANDIDATE", lambda comparison: comparison.candidate),
+    Column("VERDICT", lambda comparison: comparison.verdict, style=lambda text: _STYLES.get(text, "")),
+    Column("WHY", _describe_reason, fold=True),
+)
+SWEEP: tuple[Column[SweepRow], ...] = (
+    Column("METRIC", lambda row: row.effect.metric),
+    Column("CANDIDATE", lambda row: row.candidate),
+    Column("WORKLOAD", lambda row: row.workload, fold=True),
+    Column("BASE", lambda row: format_number(row.effect.baseline)),
+    Column("NEW", lambda row: format_number(row.effect.candidate)),
+    Column("CHANGE", lambda row: format_change(row.effect)),
+    Column("VERDICT", lambda row: row.effect.verdict, style=lambda text: _STYLES.get(text, "")),
+)
+GATES: tuple[Column[GateFigure], ...] = (
+    Column("GATE", lambda figure: figure.gate.text),
+    Column("VERDICT", lambda figure: figure.verdict, style=lambda text: _STYLES.get(text, "")),
+    Column("MEASURED", format_gate_figure),
+)
+
+
+def print_sweep(sweep: SweepReport, output: str) -> None:
+    """Print the report of each workload, and a table of all."""
+    pairs = list(zip(sweep.workloads, sweep.reports, strict=True))
+    lines = (f"{one.candidate} on {name}: {one.verdict}" for name, report in pairs for one in report.comparisons)
+    if not show_data(lines, sweep, output):
+        for name, report in pairs:
+            print(f"== {printable(name)}")
+            print_report(report, output)
+            print()
+        print("== all workloads")
+        show(sweep.rows, SWEEP, output=output)
+        print(f"\nverdict: {sweep.verdict} (the worst of {len(pairs)} comparisons, each with its own confidence)")
+
+
+def print_report(report: TrialReport, output: str) -> None:
+    """Print the verdicts, tables and notes of one workload."""
+    if not show_data((f"{one.candidate}: {one.verdict}" for one in report.comparisons), report, output):
+        report = report.for_readers()
+        if report.replay is not None:
+            print(report.replay.describe(), end="\n\n")
+        for comparison in report.comparisons:
+            print(*summary_lines(comparison), sep="\n")
+        print(describe_conditions(report))
+        for comparison in report.comparisons:
+            print()
+            _print_comparison(report, comparison, output)
+        if len(report.comparisons) > 1:
+            print()
+            show(report.comparisons, CANDIDATES, output=output)
+        print()
+        for note in reader_notes(report, is_short=output != "wide"):
+            print(note)
+
+
+def _print_comparison(report: TrialReport, comparison: Comparison, output: str) -> None:
+    print(comparison_heading(report, comparison))
+    if comparison.gates:
+        print()
+        show(comparison.gate_figures, GATES, output=output)
+    if comparison.waits:
+        _print_waits(report, comparison, output)
+    judged, shown = comparison.judged, comparison.others
+    if output != "wide" and comparison.waits:
+        judged, shown = [effect for effect in judged if effect.metric != MEAN_WAIT], []
+    elif output != "wide":
+        shown = list(filter(_is_notable, shown))
+    heading = "\nmetrics; only the gates and undone work decide the verdict:" if comparison.gates else ""
+    for title, effects in ((heading, judged), ("\nother metrics, not part of the verdict:", shown)):
+        if effects:
+            print(title)
+            show(effects, EFFECTS, output=output)
+    print()
+    print(f"verdict: {comparison.verdict} ({_describe_reason(comparison)})")
+
+
+def _print_waits(report: TrialReport, comparison: Comparison, output: str) -> None:
+    waits = list(comparison.waits) if output == "wide" else largest_groups(comparison, _GROUPS)
+    recorded: list[Column[MetricChange]] = [Column("LOG", partial(format_recorded, report))] if report.replay else []
+    print(f"\n{WAITS_TITLE}:")
+    show(waits, (Column("OF", lambda wait: wait.metric), *recorded, *EFFECTS[1:]), output=output)
+    if hidden := len(comparison.waits) - len(waits):
+        print(f"-o wide shows {hidden:,} more, which have fewer jobs.")
+
+
+def _is_notable(effect: MetricChange) -> bool:
+    """Return whether a metric that is not judged is shown without `-o wide`."""
+    return effect.verdict in (BETTER, WORSE) or (effect.metric == "moves" and bool(effect.baseline or effect.candidate))
