@@ -526,6 +526,19 @@ def test_wait_shows_how_the_previous_task_of_a_delayed_slot_ended(
     assert answer.err.splitlines()[1:] == [f"  web.1 (web1-task-0123456789abc): ready on w1; the previous task {end}"]
 
 
+@pytest.mark.parametrize("state", [TaskState.READY, TaskState.RUNNING])
+def test_wait_shows_no_failure_before_the_previous_task(
+    ground: CliHarness, state: TaskState, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("swarmlab.cli.connection.convergence._age", lambda _: 0)
+    ground.put(service := a_service("web", 1), node := a_node("w1"))
+    ground.put(a_task(service, 1, node, TaskState.FAILED, TaskState.SHUTDOWN, id="oldest", err="no such container"))
+    ground.put(a_task(service, 1, node, TaskState.SHUTDOWN, TaskState.SHUTDOWN, id="old"))
+    ground.put(a_task(service, 1, node, state))
+    answer = ground.cli("service", "scale", "web=1", "--wait", "--timeout", "200ms")
+    assert (answer.code, "failed" in answer.err) == (Exit.TIMED_OUT, False)
+
+
 def test_wait_shows_what_delays_a_task_on_its_node(ground: CliHarness) -> None:
     ground.put(a_service("web", 1), a_node("w1"))
     service, node = ground.view.services()[0], ground.view.nodes()[0]

@@ -114,12 +114,9 @@ async def _reason(client: Client, task: api.Task) -> str:
             return f"{text}: {task.status.err}"
     else:
         text = await _summary(client, task.id)
-    ended = [
-        other
-        for other in await client.list_tasks(api.Filters(service_ids=(task.service_id,)))
-        if place_of(other) == place_of(task) and other.status.state in _ENDED
-    ]
-    return f"{text}; the previous task {_end(newest_first(ended)[0])}" if ended else text
+    tasks = await client.list_tasks(api.Filters(service_ids=(task.service_id,)))
+    ended = _find_previous([task], tasks, _ENDED)
+    return f"{text}; the previous task {_end(ended[0])}" if ended else text
 
 
 def _end(task: api.Task) -> str:
@@ -168,7 +165,8 @@ async def service_converged(
     text = f"{name}: {max(len(alive), min(len(serving), wanted))} of {wanted} tasks run"
     if len(alive) < min(len(serving), wanted):
         text += f", {len(alive)} of them updated"
-    restarted = _restarted(alive, fresh)
+    unproven = [task for task in alive if _age(task.status.timestamp) < _STABLE]
+    restarted = _find_previous(unproven, fresh, (api.TaskState.FAILED, api.TaskState.REJECTED))
     if restarted:
         text += f"; {slot_name(restarted[0])} {_end(restarted[0])}"
     if leaving:
@@ -197,17 +195,13 @@ async def service_converged(
     return ConvergenceStatus(missing == 0 and not (leaving or restarted or young), text, late)
 
 
-def _restarted(alive: Sequence[api.Task], tasks: Sequence[api.Task]) -> list[api.Task]:
-    """Return the last failures of slots whose new task has not run for `_STABLE` yet: it may fail again."""
-    failures: dict[tuple[int, str], api.Task] = {}
-    for task in newest_first(tasks):
-        if task.status.state in (api.TaskState.FAILED, api.TaskState.REJECTED):
-            failures.setdefault(place_of(task), task)
-    return [
-        failures[place_of(task)]
-        for task in alive
-        if place_of(task) in failures and _age(task.status.timestamp) < _STABLE
-    ]
+def _find_previous(
+    present: Sequence[api.Task], tasks: Sequence[api.Task], states: Sequence[api.TaskState]
+) -> list[api.Task]:
+    """Return the previous task of each present one's slot, if it has one of the states. Older ends explain nothing."""
+    ids = {task.id for task in present}
+    previous = {place_of(task): task for task in reversed(newest_first(tasks)) if task.id not in ids}
+    return [task for task in map(previous.get, map(place_of, present)) if task and task.status.state in states]
 
 
 def _age(instant: int | None) -> float:
