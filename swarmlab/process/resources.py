@@ -46,8 +46,8 @@ def limit_memory(more_bytes: int | None = None) -> None:
     page = os.sysconf("SC_PAGE_SIZE")
     allocated = int(Path("/proc/self/statm").read_text().split()[5]) * page
     wanted = allocated + (more_bytes or int(os.sysconf("SC_PHYS_PAGES") * page * MEMORY_SHARE))
-    _, hard = resource.getrlimit(resource.RLIMIT_DATA)
-    limit = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
+    present, _ = resource.getrlimit(resource.RLIMIT_DATA)
+    limit = wanted if present == resource.RLIM_INFINITY else min(wanted, present)
     resource.setrlimit(resource.RLIMIT_DATA, (limit, limit))
     with suppress(OSError):  # Then the kernel chooses by size.
         Path("/proc/self/oom_score_adj").write_text("1000")

@@ -30,12 +30,12 @@ def test_the_affinity_and_the_lowest_quota_count(groups, files, count, tmp_path,
     assert count_processors(tmp_path) == count
 
 
-@pytest.mark.parametrize(("hard", "wanted"), [(200 << 20, 1 << 40), (1 << 30, 200 << 20)])
-def test_the_lower_limit_of_memory_holds(hard, wanted):
+@pytest.mark.parametrize(("own", "wanted"), [(200 << 20, 1 << 40), (1 << 30, 200 << 20)])
+def test_the_lower_limit_of_memory_holds(own, wanted):
     program = f"""
 import resource
 from swarmlab.process.resources import limit_memory
-resource.setrlimit(resource.RLIMIT_DATA, ({hard}, {hard}))
+resource.setrlimit(resource.RLIMIT_DATA, ({own}, 2 << 30))
 limit_memory({wanted})
 print(len(bytes(100 << 20)) >> 20)
 bytes(300 << 20)
