@@ -381,12 +381,8 @@ class VirtualCluster(VirtualManager):
     def _check_task(self, task: api.Task) -> None:
         if (state := next_state(task)) is None:
             return
-        if (
-            self.move_time
-            and task.status.state is _ASSIGNED
-            and state <= _RUNNING
-            and MOVE_FROM in task.annotations.labels
-        ):
+        is_starting = task.status.state is _ASSIGNED and state <= _RUNNING
+        if self.move_time and is_starting and MOVE_FROM in task.annotations.labels:
             self.events.schedule_after(self.move_time, partial(self._open_task, task.id))
         else:
             self._open_task(task.id)
@@ -400,10 +396,13 @@ class VirtualCluster(VirtualManager):
         """Start and stop all tasks that the machines have to handle, and report their new states."""
         names, self._open_tasks = self._open_tasks, {}
         tasks = [task for name in names if (task := self.view.task(name)) is not None]
+        asleep = {task.node_id for task in tasks if task.node_id in self._sleeping} - self._powered_off.keys()
         self._report(
             (task, state)
             for task in tasks
-            if self._is_connected(task.node_id) and (state := next_state(task)) is not None
+            if (state := next_state(task)) is not None
+            # A stop needs no boot. Until one, the task would hold the room for which the machine is to be woken.
+            if self._is_connected(task.node_id) or (state > _RUNNING and task.node_id in asleep)
         )
 
     def _is_connected(self, node_id: api.NodeId) -> bool:
