@@ -11,6 +11,8 @@ from swarmlab.api.volumes import VolumeAssignment
 NO_ENGINE, RESTARTING = "its Docker Engine does not answer", "its node process has stopped, and may restart"
 #: Time between two measurements of the tasks of a worker.
 USAGE_PERIOD = Duration(10 * SECOND)
+#: Largest usage: a million CPUs, or about a petabyte. Sums of such amounts are exact as floats.
+MOST_USAGE = 10**15
 
 
 class SessionRequest(Value, frozen=True):

@@ -68,7 +68,7 @@ async def read_container_counters(engine: "Engine", tasks: RunningTasks) -> dict
 
     try:
         async with asyncio.timeout(_TIMEOUT_SECONDS), asyncio.TaskGroup() as group:
-            for _ in range(min(len(tasks), _SSH_REQUESTS if engine.url.startswith("ssh:") else _REQUESTS)):
+            for _ in range(min(len(tasks), _SSH_REQUESTS if engine.uses_ssh else _REQUESTS)):
                 group.create_task(read())
     except TimeoutError:
         _log.warning("usage_incomplete containers=%d read=%d", len(tasks), len(found))

@@ -59,7 +59,7 @@ class Episode:
         run = self._run
         trace, _ = with_cluster(open_trace(run.workload, run.seed), run.cluster, run.seed)
         with suppress(CallCancelled):
-            metrics = simulate_trace(run, trace, trace.machines, self._host, on_sample=self._add_sample).metrics
+            metrics = simulate_trace(run, trace, self._host, on_sample=self._add_sample).metrics
             self.metrics = {name: value for name, value in metrics.items() if name not in ADVISORY}
             self.value = self.metrics[find_metric(self._metric, self.metrics)]
 

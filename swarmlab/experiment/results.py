@@ -75,6 +75,11 @@ class Manifest(api.Value, frozen=True, kw_only=True):
     has_outages: bool | None = None
 
 
+def _to_shared_fields(source: Manifest | RunResult) -> dict[str, Any]:
+    """Return the fields that a result and its manifest both have."""
+    return {name: getattr(source, name) for name in Manifest.__struct_fields__ if name in RunResult.__struct_fields__}
+
+
 def make_results_directory(directory: Path) -> None:
     """Create a directory if it is missing. Call it before a long run. Raises `StateError` if this fails."""
     try:
@@ -106,19 +111,8 @@ def save(outcome: RunResult, directory: Path, log: Path | None = None) -> None:
     """
     make_results_directory(directory)
     try:
-        manifest = Manifest(
-            versions={"python": platform.python_version(), **dict(_versions())},
-            run=outcome.run,
-            inputs=_inputs(outcome.run),
-            log_sha256=outcome.log_sha256,
-            done=outcome.done,
-            notes=outcome.notes,
-            held_back=outcome.held_back,
-            rejected_jobs=outcome.rejected_jobs,
-            job_models=outcome.job_models,
-            directions=outcome.directions,
-            has_outages=outcome.has_outages,
-        )
+        versions = {"python": platform.python_version(), **dict(_versions())}
+        manifest = Manifest(versions=versions, inputs=_inputs(outcome.run), **_to_shared_fields(outcome))
         # Include default values, for readers without this program.
         manifest_fields = {**msgspec.structs.asdict(manifest), "run": msgspec.structs.asdict(outcome.run)}
         text = msgspec.json.format(msgspec.json.encode(manifest_fields), indent=2)
@@ -165,21 +159,13 @@ def load(directory: Path) -> RunResult:
         tables = {name: _read_table(directory / file, row_type) for name, file, row_type in _TABLES}
         tables["jobs"] = tuple(map(_with_wait, tables["jobs"]))
         return RunResult(
-            run=manifest.run,
             metrics=metrics,
-            log_sha256=manifest.log_sha256,
             series={name: tuple(map(float, values)) for name, values in zip(names, series, strict=True)},
             at=tuple(map(float, at)),
             heat=tuple(tuple(map(int, row)) for row in list(zip(*counts, strict=True))[1:]),
             # Earlier versions have numbered the columns.
             heat_nodes=tuple(heat_nodes) if (directory / _NODE_IDS).exists() else (),
-            notes=manifest.notes,
-            held_back=manifest.held_back,
-            rejected_jobs=manifest.rejected_jobs,
-            job_models=manifest.job_models,
-            directions=manifest.directions,
-            has_outages=manifest.has_outages,
-            done=manifest.done,
+            **_to_shared_fields(manifest),
             **tables,
         )
     except (OSError, ValueError, IndexError, msgspec.MsgspecError) as error:

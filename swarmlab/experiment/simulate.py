@@ -5,6 +5,7 @@ import hashlib
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
+from itertools import product
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 
@@ -46,7 +47,7 @@ from swarmlab.manager.proof_counts import ProofCounter
 from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, find_settings, load_simulation_host
 from swarmlab.manager.task_states import is_live
 from swarmlab.metrics.quality import percentile
-from swarmlab.plugin import ClusterView, Group, Host, Strategy, with_default_plugins
+from swarmlab.plugin import Group, Host, NodePeriod, Strategy, with_default_plugins
 from swarmlab.plugin.hosting.circuit_breaker import LimitExceeded
 from swarmlab.plugin.hosting.job_placer import RunFacts
 from swarmlab.plugin.hosting.loading import (
@@ -156,7 +157,7 @@ def simulate(
             trace = open_trace(as_pool(run.workload) if run.queue and not run.cluster else run.workload, run.seed)
         trace, notes = with_cluster(trace, run.cluster, run.seed)
         notes = [*report_notes(trace.about), *notes]
-        return simulate_trace(run, trace, trace.machines, host, log=log, progress=progress, watch=watch, notes=notes)
+        return simulate_trace(run, trace, host, log=log, progress=progress, watch=watch, notes=notes)
 
 
 @contextmanager
@@ -199,7 +200,6 @@ def check_move_settings(run: Run, strategy: type[Strategy] | None = None, queue:
 def simulate_trace(
     run: Run,
     trace: Trace,
-    machines: Sequence[TraceMachine],
     host: Host,
     *,
     log: Path | None = None,
@@ -208,20 +208,20 @@ def simulate_trace(
     notes: Sequence[str] = (),
     on_sample: Callable[[ClusterSample], None] | None = None,
 ) -> RunResult:
-    """Run a loaded trace on these machines. Raises the same as `simulate`.
+    """Run a loaded trace on its machines. Raises the same as `simulate`.
 
     `notes` become part of the result. `on_sample` is called with each sample of the cluster.
     """
     run = replace(run, warmup=earlier) if (earlier := earlier_period(trace)) > run.warmup >= 0 else run
     unmodelled: Sequence[str] = ()
-    if trace.jobs and machines and SLURM_SITE in machines[0].labels:
+    if trace.jobs and trace.machines and SLURM_SITE in trace.machines[0].labels:
         from swarmlab.traces.slurm_site import bind_to_site, list_unmodelled  # Most runs can save this import.
 
-        trace, machines, notes = bind_to_site(trace, machines, notes)
-        unmodelled = list_unmodelled(machines)
+        trace, notes = bind_to_site(trace, notes)
+        unmodelled = list_unmodelled(trace.machines)
     else:
-        trace = shape_for_machines(trace, machines)
-    prepared = _prepare(run, trace, machines, host, notes)
+        trace = shape_for_machines(trace)
+    prepared = _prepare(run, trace, host, notes)
     trace, date = prepared.trace, trace.about.get("date")
     # The author of a trace in JSON may have put anything there.
     log_start = api.Instant(api.seconds(date)) if isinstance(date, int | float) and 0 <= date < 2**32 else EPOCH
@@ -247,26 +247,25 @@ def simulate_trace(
         times = {f"decision_ms_p{share}": percentile(np.array(spans), share / 100) / 1e6 for share in (50, 99)}
         hours, node_periods = metrics.read_power()
         if hours and (trace.job == NO_JOB).any():
-            boot_time = max(boot_time_of(machine.labels) for machine in machines)
+            boot_time = max(boot_time_of(machine.labels) for machine in trace.machines)
             hours = {**hours, "unserved_time": unserved_share(trace, player.progress.times, cluster.elapsed, boot_time)}
         more = {**hours, "rejected": int(prepared.rejected.sum()) / int(prepared.arrives.sum()), **times}
-        result = metrics.result(decision_log.sha256, more, [*prepared.notes, *_idle_notes(run, player, cluster)], done)
         held_back = decision_log.obstacles.finish(cluster.view, cluster.elapsed)
-        result = replace(result, held_back=held_back, notes=(*held_back.to_notes(), *result.notes))
+        notes = [*held_back.to_notes(), *prepared.notes, *_idle_notes(run, player, cluster)]
+        result = metrics.result(decision_log.sha256, more, notes, done)
         if batches := decision_log.proofs.describe():
             result = replace(result, notes=(*result.notes, f"Batches: {batches}"))
         result = _with_work(replace(result, scene=scene.finish() if scene else None), trace, player, cluster)
-        measured = with_plugin_metrics(
-            result.metrics, host, _final_view(cluster), result.jobs, result.periods, node_periods
-        )
-        result = metrics.with_measures(replace(result, metrics=measured, job_models=_hash_job_models(run, host)))
-        result = replace(
+        result = _with_plugins(result, cluster, metrics, node_periods)
+        rejected = [trace.jobs[job].name for job in np.unique(trace.job[prepared.rejected]).tolist() if job != NO_JOB]
+        return replace(
             result,
+            held_back=held_back,
             unmodelled=(*unmodelled, *host.unmodelled),
             has_outages=any(event.event == "stop" for event in trace.events),
+            notes=(*result.notes, *recorded_wait_notes(result)),
+            rejected_jobs=tuple(rejected),
         )
-        rejected = [trace.jobs[job].name for job in np.unique(trace.job[prepared.rejected]).tolist() if job != NO_JOB]
-        return replace(result, notes=(*result.notes, *recorded_wait_notes(result)), rejected_jobs=tuple(rejected))
 
     with closing(decision_log):
         observers = _observers(watch, scene)
@@ -287,9 +286,14 @@ def simulate_trace(
             raise _with_decision(error, player.describe_decision()) from error
 
 
-def _final_view(cluster: ObservedCluster) -> ClusterView | None:
-    """Return the view for `swarmlab_metrics`, if a plugin takes it."""
-    return cluster.current_view() if any("view" in hook.arguments for hook in cluster.host.hooks.metrics) else None
+def _with_plugins(
+    result: RunResult, cluster: ObservedCluster, metrics: RunMetrics, node_periods: Sequence[NodePeriod] = ()
+) -> RunResult:
+    """Return the result with what `swarmlab_metrics` and `swarmlab_measure` add."""
+    host = cluster.host
+    view = cluster.current_view() if any("view" in hook.arguments for hook in host.hooks.metrics) else None
+    measured = with_plugin_metrics(result.metrics, host, view, result.jobs, result.periods, node_periods)
+    return metrics.with_measures(replace(result, metrics=measured, job_models=_hash_job_models(result.run, host)))
 
 
 def _scene_observer(run: Run, *, of_scenario: bool) -> "SceneObserver":
@@ -302,37 +306,31 @@ def _observers(watch: RunObserver | None, scene: "SceneObserver | None") -> list
     return [*([watch] if watch else []), *([scene.follow] if scene else [])]
 
 
-def _prepare(
-    run: Run, trace: Trace, machines: Sequence[TraceMachine], host: Host, notes: Sequence[str]
-) -> PreparedTrace:
+def _prepare(run: Run, trace: Trace, host: Host, notes: Sequence[str]) -> PreparedTrace:
     """Check that workload, cluster and settings fit together. Raises InvalidSpec."""
     if not len(trace):
         hints = "; ".join(trace.about.get("notes", ()))
         raise api.InvalidSpec(
             f"{trace.name} has no task, wanted: a workload with tasks" + (f"; {hints}" if hints else "")
         )
-    if not machines:
+    if not trace.machines:
         raise api.InvalidSpec(f"{trace.name} has no machines, wanted: a cluster such as 100x16cpu/64GiB")
-    for hook in ("swarmlab_power", "swarmlab_measure"):
-        if not host.hooks.by_hook[hook] and (file := file_with_hook(run.strategy, hook)):
-            raise api.InvalidSpec(f"{file}: nothing would call its {hook}, wanted: the file also as --plugin")
-    notes = [*notes, *check_machines(machines, host)]
-    if not trace.jobs and (what := _what_needs_jobs(run, host, has_meter=needs_meter(machines, trace, host))):
+    _refuse_uncalled_hooks(run, host, "swarmlab_power", "swarmlab_measure")
+    notes = [*notes, *check_machines(trace.machines, host)]
+    if not trace.jobs and (what := _what_needs_jobs(run, host, has_meter=needs_meter(trace, host))):
         raise api.InvalidSpec(f"{trace.name} has no jobs for {what}, wanted: a log of jobs, or the step `| jobs`")
-    if (run.rebalance or run.move_time or find_settings(run.parameters, host)) and not any(
-        map(is_service, trace.kinds)
-    ):
+    is_about_moves = run.rebalance or run.move_time or find_settings(run.parameters, host)
+    if is_about_moves and not any(map(is_service, trace.kinds)):
         raise api.InvalidSpec(
             f"{trace.name} has no replicas for the rebalancer to move, wanted: services, or the step `| services`"
         )
     specs = [task_spec(kind) for kind in trace.kinds]
-    own_machines = tuple(machines) == trace.machines
-    nodes = _nodes(machines, trace.events if own_machines else (), run.decision_seed)
+    nodes = _nodes(trace.machines, trace.events, run.decision_seed)
     elastic = ElasticJobs(trace, tasks, nodes, host) if (tasks := find_elastic_jobs(trace)) else None
     if elastic:
         shrunk, shrink_notes = elastic.shrink_oversized()
         if shrunk is not trace:
-            return _prepare(run, shrunk, machines, host, [*notes, *shrink_notes])
+            return _prepare(run, shrunk, host, [*notes, *shrink_notes])
     arrives = trace.at <= (run.horizon if run.horizon > 0 else trace.span)
     if not arrives.any():
         raise api.InvalidSpec(
@@ -347,8 +345,8 @@ def _prepare(
     if late := describe_late_start(trace, run.warmup):
         notes = [*notes, f"{late}, which dilutes the means over time"]
     notes = [note for note in notes if not (host.hooks.has_site_model and note.endswith(ONLY_FOR_QUEUES))]
-    notes = [*notes, *rejected.notes, *_unused_input_notes(trace, arrives, host, own_machines=own_machines)]
-    return PreparedTrace(trace, specs, machines, nodes, arrives, rejected.mask, end, notes, elastic)
+    notes = [*notes, *rejected.notes, *_unused_input_notes(trace, arrives, host)]
+    return PreparedTrace(trace, specs, nodes, arrives, rejected.mask, end, notes, elastic)
 
 
 def _planned_end(run: Run, trace: Trace, rejected: NDArray[np.bool_]) -> api.Duration:
@@ -429,13 +427,11 @@ def _hash_job_models(run: Run, host: Host) -> dict[str, str]:
     return hashes
 
 
-def _unused_input_notes(trace: Trace, arrives: NDArray[np.bool_], host: Host, *, own_machines: bool) -> list[str]:
+def _unused_input_notes(trace: Trace, arrives: NDArray[np.bool_], host: Host) -> list[str]:
     """Return notes about the parts of a trace that the run leaves out."""
     notes = describe_missing(trace.jobs)
     if late := len(trace) - int(arrives.sum()):
         notes.append(f"Tasks left out, since they arrive after the horizon: {late:,} of {len(trace):,}")
-    if trace.events and not own_machines:
-        notes.append(f"Events of machines left out, since the cluster has other machines: {len(trace.events):,}")
     if trace.usage and (without := np.count_nonzero(trace.curve[arrives] == NO_CURVE)):
         notes.append(f"Tasks without usage, which use what they reserve: {without:,} of {int(arrives.sum()):,}")
     if trace.usage and host.hooks.usages:
@@ -479,6 +475,12 @@ def _what_needs_jobs(run: Run, host: Host, *, has_meter: bool = False) -> str:
     unmetered = (hook for hook in host.hooks.metrics if "node_periods" in hook.arguments and not has_meter)
     names = (hook.plugin for hook in (*host.hooks.speeds, *unmetered))
     return next((f"the plugin {name}" for name in names), "checkpoints" * bool(run.checkpoint))
+
+
+def _refuse_uncalled_hooks(run: Run, host: Host, *hooks: str) -> None:
+    for hook, strategy in product(hooks, run.strategies):
+        if not host.hooks.by_hook[hook] and (file := file_with_hook(strategy, hook)):
+            raise api.InvalidSpec(f"{file}: nothing would call its {hook}, wanted: the file also as --plugin")
 
 
 def _check_times(run: Run, end: api.Duration) -> None:
@@ -536,6 +538,7 @@ def simulate_scenario(
         raise api.InvalidSpec(f"{run.workload}: the tasks of a scenario have their own times, wanted: no --move-time")
     if run.cluster or run.horizon:
         raise api.InvalidSpec(f"{run.workload}: a scenario has its own cluster and end, wanted: no other ones")
+    _refuse_uncalled_hooks(run, host, "swarmlab_measure")
     scenario = load_scenario(Path(run.workload))
     end = parse_duration(scenario.until)
     _check_times(run, end)
@@ -569,6 +572,5 @@ def simulate_scenario(
         summary = replace(summary, regret=Regret.of(run.regret, host.evaluator.proofs))
     more = {"unmet": float(len(summary.failures)), "unfinished": pending_share(observed[0][0].view)}
     result = observed[0][1].result(summary.log_sha256, more, (*summary.held_back.to_notes(), *summary.failures))
-    measured = with_plugin_metrics(result.metrics, host, _final_view(observed[0][0]), (), (), ())
-    result = observed[0][1].with_measures(replace(result, metrics=measured, job_models=_hash_job_models(run, host)))
+    result = _with_plugins(result, *observed[0])
     return replace(result, held_back=summary.held_back, scene=scene.finish() if scene else None), summary

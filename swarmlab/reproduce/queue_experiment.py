@@ -114,10 +114,10 @@ def run_gpu_log(log: Path, nodes: int, rule: QueueRule) -> RunResult:
         metrics=("completion_seconds_mean",),
         all_series=False,
     )
+    machines = parse_machines(f"{nodes}x1024cpu/1024GiB/gpu={NODE_GPUS}")
     return simulate_trace(
         run,
-        with_columns(trace, lifetime=lifetime, jobs=jobs),
-        parse_machines(f"{nodes}x1024cpu/1024GiB/gpu={NODE_GPUS}"),
+        with_columns(trace, lifetime=lifetime, jobs=jobs, machines=machines, events=()),
         Host.load(FullestNode, strict=True, queue=rule.queue, catalog=load_installed(shipped=True)),
         notes=report_notes(trace.about),
     )

@@ -20,7 +20,7 @@ from swarmlab.plugin.hosting.loading import load_installed
 from swarmlab.testing.conformance import CASES, Report, Result
 from swarmlab.testing.hash_seed import DIFFERENCE, run_with_hash_seeds
 from swarmlab.traces import TaskKind, Trace, TraceJob
-from swarmlab.traces.sources import open_machines
+from swarmlab.traces.sources import with_cluster
 from swarmlab.traces.trace import build_trace
 
 #: {name: what holds for a queue that passes}
@@ -213,7 +213,7 @@ class QueueUnderTest:
     def simulate(self, case: JobCase) -> RunResult | str:
         """Return the result of a new run, or its error."""
         try:
-            return simulate_trace(self.run, case.to_trace(), open_machines(case.cluster)[0], self._load_host())
+            return simulate_trace(self.run, with_cluster(case.to_trace(), case.cluster, 0)[0], self._load_host())
         except LimitExceeded:
             raise
         except api.PluginError as error:

@@ -18,7 +18,7 @@ from swarmlab.traces.jobs import MOST_TASKS
 from swarmlab.traces.log_beginning import mark_earlier_jobs
 from swarmlab.traces.log_times import UNKNOWN, LogTimes, arrives_at_start
 from swarmlab.traces.tables import TextTable
-from swarmlab.traces.trace import ENDLESS, NO_JOB, TraceJob, factorize
+from swarmlab.traces.trace import ENDLESS, NO_JOB, OVERRUNS, TraceJob, factorize
 
 JOB_COLUMNS = ("job", "user", "queue", "priority", "requested")
 #: Beginning of the note about jobs with several runs.
@@ -247,7 +247,7 @@ def cut_at_requests(
     longer = (limit > 0) & (lifetime > limit)
     running = (lifetime == ENDLESS) & (job != NO_JOB) & ("end" in table)
     for rows, what in (
-        (longer, "jobs that ran longer than they requested, and now end then"),
+        (longer, OVERRUNS),
         (running & (limit > 0), "jobs that still ran, and now end at their requested time"),
         (running & (limit == 0), "jobs that still ran and have no requested time, so they never end"),
     ):

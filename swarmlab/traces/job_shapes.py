@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.traces.generators import MAX_TASKS
 from swarmlab.traces.jobs import NODES, PROCESSOR, PROCESSORS, split_job
-from swarmlab.traces.trace import Trace, TraceJob, TraceMachine, amounts, deduplicate_names, job_bounds, with_columns
+from swarmlab.traces.trace import Trace, TraceJob, amounts, deduplicate_names, job_bounds, with_columns
 
 #: {resources of a task: number of such tasks}
 Tasks = Mapping[api.Resources, int]
@@ -73,22 +73,21 @@ def shape_jobs(trace: Trace, offer_for: Callable[[TraceJob], NodeOffer | None]) 
             jobs[number] = replace(job, details=replace(details, least_nodes=0))
         if shape is not None:
             is_kept[first:after] = False
+            max_replicas = 0 if shape.is_by_processor else kinds[like].max_replicas
             for resources, count in shape.tasks.items():
                 rows += [first] * count
-                new_kinds += [
-                    add_kind(like, resources, 0 if shape.is_by_processor else kinds[like].max_replicas)
-                ] * count
+                new_kinds += [add_kind(like, resources, max_replicas)] * count
     if not rows:
         return replace(trace, jobs=tuple(jobs))
     tasks, kind = np.append(np.flatnonzero(is_kept), rows), np.append(trace.kind[is_kept], new_kinds)
     return with_columns(trace, tasks=tasks, kind=kind, kinds=deduplicate_names(kinds), jobs=jobs)
 
 
-def shape_for_machines(trace: Trace, machines: Sequence[TraceMachine]) -> Trace:
+def shape_for_machines(trace: Trace) -> Trace:
     """Return `shape_jobs` for machines without the rules of a site. It changes only jobs with `least_nodes`."""
-    if not machines or not any(job.details.least_nodes for job in trace.jobs):
+    if not trace.machines or not any(job.details.least_nodes for job in trace.jobs):
         return trace
-    offer = NodeOffer(np.array([to_size_row(machine.resources) for machine in machines]))
+    offer = NodeOffer(np.array([to_size_row(machine.resources) for machine in trace.machines]))
     return shape_jobs(trace, lambda job: offer if job.details.least_nodes else None)
 
 

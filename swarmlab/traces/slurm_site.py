@@ -57,11 +57,9 @@ class NodeRequest(NamedTuple):
     least_memory: int = 0
 
 
-def bind_to_site(
-    trace: Trace, machines: Sequence[TraceMachine], notes: Sequence[str]
-) -> tuple[Trace, list[TraceMachine], list[str]]:
-    """Return the trace with a constraint for each job, the machines with labels for these, and the updated notes."""
-    binding = SiteBinding(machines)
+def bind_to_site(trace: Trace, notes: Sequence[str]) -> tuple[Trace, list[str]]:
+    """Return the trace with a constraint for each job and labels for these on its machines, and the updated notes."""
+    machines, binding = trace.machines, SiteBinding(trace.machines)
     to_offer = cache(binding.to_offer)
     trace = shape_jobs(trace, lambda job: to_offer(binding.to_request(job)._replace(recorded=())))
     request_of_job, requests = factorize(map(binding.to_request, trace.jobs))
@@ -75,13 +73,12 @@ def bind_to_site(
     notes = [note for note in notes if not _OUTDATED.search(note)] + binding.list_notes()
     if any(one.resources.generic for one in machines) and not any(kind.resources.generic for kind in kinds):
         notes.append("The site has GPUs, but no job has any; sacct shows them if AccountingStorageTRES has gres/gpu")
-    own_machines = tuple(machines) == trace.machines
     trace = replace(trace, kinds=tuple(kinds), kind=kind_of_task)
     if binding.needs_shares:
         is_exclusive = [request != NO_JOB and requests[request].is_exclusive for _, request in pairs]
         trace = _with_exclusive_tasks(trace, is_exclusive)
         bound = [replace(machine, resources=_with_shares(machine.resources)) for machine in bound]
-    return replace(trace, machines=tuple(bound)) if own_machines else trace, bound, notes
+    return replace(trace, machines=tuple(bound)), notes
 
 
 def _with_exclusive_tasks(trace: Trace, is_exclusive: Sequence[bool]) -> Trace:

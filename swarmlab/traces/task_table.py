@@ -40,6 +40,7 @@ from swarmlab.traces.log_times import (
 from swarmlab.traces.tables import TextTable
 from swarmlab.traces.trace import (
     ENDLESS,
+    LATE_ARRIVALS,
     NO_JOB,
     MachineEvent,
     TaskKind,
@@ -108,7 +109,7 @@ def read_tasks(
     batches = table.texts("batch")
     lifetime = cut_at_requests(table, lifetime, jobs, job)
     if held := np.count_nonzero((np.minimum(at, times.eligible) > times.submitted) & table.good):
-        table.remark(f"rows that arrive when they became eligible, after a hold, a dependency or a requeue: {held:,}")
+        table.remark(f"{LATE_ARRIVALS}: {held:,}")
     note_unused_columns(table)
     table.report()
     if table.unused_columns and not has_sizes:

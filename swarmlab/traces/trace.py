@@ -17,6 +17,8 @@ from swarmlab.api.job_details import NO_DETAILS, JobDetails
 from swarmlab.api.quantities import format_duration
 from swarmlab.traces.usage_curves import NO_CURVE, UsageCurves
 
+#: Labels of a service whose only replica may move.
+MOVABLE = {"swarmlab.rebalance.allow": "one-replica"}
 #: Lifetime of a task that does not end.
 ENDLESS = -1
 #: Value in `Trace.job` for a task that belongs to no job.
@@ -260,6 +262,10 @@ LISTED_IN_NOTE = 5
 #: End of the note about columns that the simulation itself does not act on.
 ONLY_FOR_QUEUES = "not used, except by a queue such as slurm"
 ONLY_FOR_SITES = "not used, except on the nodes of a slurm.conf"
+#: Notes that most logs get. A short report leaves them out.
+SHIFTED_TIMES = "times count from the first one"
+LATE_ARRIVALS = "rows that arrive when they became eligible, after a hold, a dependency or a requeue"
+OVERRUNS = "jobs that ran longer than they requested, and now end then"
 
 
 class BadRow(api.Value, frozen=True):

@@ -30,6 +30,7 @@ from swarmlab.traces.machines import parse_machines
 from swarmlab.traces.trace import (
     ENDLESS,
     LONGEST,
+    MOVABLE,
     NO_JOB,
     MachineEvent,
     TaskKind,
@@ -49,7 +50,6 @@ Settings = Mapping[str, Any]
 #: Beginning of the names that the step `services` gives, and their labels.
 TASK_SERVICE = "task-"
 _UNKNOWN = api.Duration(0)
-_MOVABLE = {"swarmlab.rebalance.allow": "one-replica"}
 _MOST_FAILURES = 10_000_000
 
 
@@ -334,7 +334,7 @@ def _to_services(trace: Trace, _: Settings, __: PortableRandom) -> Trace:
             own = replace(own, max_replicas=0)  # It limits one job, not all tasks of the kind.
         kind[number] = services.setdefault(place, len(kinds)) if is_service(own) else len(kinds)
         if kind[number] == len(kinds):
-            kinds.append(own if is_service(own) else replace(own, name=f"{TASK_SERVICE}{number}", labels=_MOVABLE))
+            kinds.append(own if is_service(own) else replace(own, name=f"{TASK_SERVICE}{number}", labels=MOVABLE))
     at = trace.at + np.arange(len(trace)) - np.searchsorted(trace.at, trace.at)
     found = replace(trace, kinds=tuple(kinds), kind=kind, at=np.maximum.accumulate(at), jobs=())
     return with_note(found, "services: the tasks of jobs now start one by one") if trace.jobs else found

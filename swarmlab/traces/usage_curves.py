@@ -7,12 +7,12 @@ import numpy as np
 from msgspec import Struct
 from numpy.typing import NDArray
 
+from swarmlab.api.dispatcher import MOST_USAGE
+
 #: Value in `Trace.curve` for a task that uses what it reserves.
 NO_CURVE = -1
 #: Amount of a row that leaves the resource as it was.
 UNCHANGED = -1
-#: Largest amount: a million CPUs, or about a petabyte. Sums of such amounts are exact as floats.
-MOST_USAGE = 10**15
 
 
 class UsageCurves(Struct, frozen=True, eq=False):

@@ -8,12 +8,13 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from swarmlab import api
+from swarmlab.api.dispatcher import MOST_USAGE
 from swarmlab.traces.cells import EMPTY, parse_cpu, parse_instant, parse_size
 from swarmlab.traces.log_times import LATEST_START
 from swarmlab.traces.tables import TextTable
 from swarmlab.traces.task_table import TIME_WANTED
 from swarmlab.traces.trace import Trace, factorize, merge_reports
-from swarmlab.traces.usage_curves import MOST_USAGE, NO_CURVE, UNCHANGED, build_curves
+from swarmlab.traces.usage_curves import NO_CURVE, UNCHANGED, build_curves
 
 USAGE_COLUMNS = ("at", "service", "task", "cpus", "memory")
 #: {column: other usual names}

@@ -68,7 +68,7 @@ async def test_only_containers_with_statistics_have_counters():
     tasks = {
         name: api.ContainerStatus(container_id=name) for name in ("stopped", "runs", *(f"gone{n}" for n in range(48)))
     }
-    found = await read_container_counters(SimpleNamespace(open=answer, url="unix://"), tasks)
+    found = await read_container_counters(SimpleNamespace(open=answer, uses_ssh=False), tasks)
     assert {name: counters[1:] for name, counters in found.items()} == {"runs": (5, 7)}
 
 

@@ -46,7 +46,8 @@ def a_trace(kinds: tuple[TaskKind, ...], *rows: tuple[int, int, int]) -> Trace:
 
 def run_trace(run: Run, trace: Trace, machines: int, **more: Any) -> RunResult:
     made = [TraceMachine(name=f"w{number}", resources=Resources(4 * CPU, 4 * GIB)) for number in range(machines)]
-    return simulate_trace(run, trace, made, Host.load(run.strategy, with_default_plugins(()), strict=True), **more)
+    trace = replace(trace, machines=tuple(made))
+    return simulate_trace(run, trace, Host.load(run.strategy, with_default_plugins(()), strict=True), **more)
 
 
 def test_metrics_of_a_constant_load() -> None:
@@ -120,7 +121,7 @@ def test_machines_start_late_and_shrink() -> None:
         MachineEvent(at=seconds(60), machine=0, event="resize", resources=Resources(CPU, 4 * GIB)),
     )
     host = Host.load("spread", with_default_plugins(()), strict=True)
-    outcome = simulate_trace(Run(workload="late", strategy="spread", horizon=seconds(100)), trace, trace.machines, host)
+    outcome = simulate_trace(Run(workload="late", strategy="spread", horizon=seconds(100)), trace, host)
     assert {name: outcome.metrics[name] for name in ("placed", "restarts", "unplaced")} == {
         "placed": 2,
         "restarts": 1,
@@ -129,7 +130,7 @@ def test_machines_start_late_and_shrink() -> None:
     assert outcome.metrics["pending_seconds_p50"] == pytest.approx(15.05, abs=0.02)
     run = Run(workload="late", strategy="spread", horizon=seconds(100), warmup=seconds(70))
     host = Host.load("spread", with_default_plugins(()), strict=True)
-    outcome = simulate_trace(run, trace, trace.machines, host)
+    outcome = simulate_trace(run, trace, host)
     assert (outcome.metrics["placed"], outcome.metrics["restarts"]) == (0, 0), (
         "all placements and restarts were during the warm-up"
     )

@@ -24,7 +24,7 @@ from swarmlab.plugin.hosting.loading import Offers, load_installed, raw_offers
 from swarmlab.testing import a_service
 from swarmlab.testing.job_conformance import job_conformance
 from swarmlab.traces.cluster_objects import task_kind
-from swarmlab.traces.sources import open_machines, open_trace
+from swarmlab.traces.sources import open_trace, with_cluster
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 SLEEP, CONSOLIDATE = str(EXAMPLES.parent / "plugins/sleep.py"), str(EXAMPLES / "policies/consolidate.py")
@@ -56,9 +56,7 @@ def with_hook(run, hook, watch=None):
     own = {"own": (SimpleNamespace(swarmlab_power=hookimpl(hook)), "")}
     catalog = replace(catalog, plugins=Offers({**raw_offers(catalog.plugins), **own}, "plugin"))
     host = Host.load(run.strategy, ["own"], strict=True, catalog=catalog, queue=run.queue)
-    return simulate_trace(
-        run, trace, open_machines(run.cluster)[0] if run.cluster else trace.machines, host, watch=watch
-    )
+    return simulate_trace(run, with_cluster(trace, run.cluster, run.seed)[0], host, watch=watch)
 
 
 @pytest.fixture
@@ -148,6 +146,12 @@ def test_a_global_service_of_an_inventory_belongs_to_its_nodes():
     assert NODE_BOUND not in task_kind(service, service.spec.task, {}).labels
     service = replace(service, spec=replace(service.spec, replicated=None, global_=api.GlobalService()))
     assert NODE_BOUND in task_kind(service, service.spec.task, {}).labels
+
+
+def test_a_service_that_ends_frees_the_room_of_a_sleeping_machine(table):
+    run = a_run(table("arrival,lifetime,service,cpus", "0,100,agent,1", "500,60,,1"), idle=10, horizon=api.HOUR)
+    metrics = simulate(run, trace=load(run)).metrics
+    assert (metrics["unplaced"], metrics["boots"]) == (0, 1)
 
 
 def test_consolidation_empties_nodes_beside_a_daemon_set(table):

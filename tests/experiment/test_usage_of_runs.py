@@ -173,6 +173,18 @@ def test_a_bad_measure_ends_the_run(result, words):
         run(write(HOT), plugins=[plugin(f"def swarmlab_measure(view): return {result}")])
 
 
+@pytest.mark.parametrize("workload", ["s.yml", "services:count=1 | machines:2x8cpu/32GiB"])
+@pytest.mark.parametrize("role", ["strategy", "rebalance"])
+def test_a_measure_beside_a_strategy_must_be_loaded(workload, role):
+    Path("s.yml").write_text("description: x\nnodes: [{name: w}]\nuntil: 1m\n")
+    file = plugin(
+        "def swarmlab_measure(): return {'x': 1}\nclass Mine(Strategy):\n  name = 'mine'\n"
+        "  def score(self, group, nodes, view): pass\n  def rebalance(self, view, trigger): return Moves()"
+    )
+    with pytest.raises(api.InvalidSpec, match="nothing would call its swarmlab_measure"):
+        run_workload(workload, **{role: file})
+
+
 def test_scenarios_have_metrics_of_plugins():
     Path("s.yml").write_text("description: x\nnodes: [{name: w, count: 2}]\nservices: {a: {replicas: 3}}\nuntil: 1m\n")
     plugins = [

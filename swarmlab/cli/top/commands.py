@@ -72,15 +72,8 @@ class _ClusterPoller:
         """Return the data for the screen."""
         from swarmlab.cli.top.screen import TopData
 
-        return TopData(
-            self.view,
-            self._strategy,
-            self.rebalance,
-            tuple(self._events),
-            self._shadows,
-            self._error,
-            usage=self._usage,
-        )
+        events = tuple(self._events)
+        return TopData(self.view, self._strategy, self.rebalance, events, self._shadows, self._error, usage=self._usage)
 
     async def repeat(self, work: Callable[[], Awaitable[None]]) -> None:
         """Run `work`, and restart it after each failure: another manager may lead soon.

@@ -22,8 +22,8 @@ _MOST_MEAN_ERROR, _MOST_USER_ERROR, _LEAST_CORRELATION = 0.25, 0.35, 0.6
 _NOISE = 30.0
 #: It is also far off if it leaves out a greater share of the jobs.
 _MOST_REJECTED = 0.05
-#: The note of the queue `slurm` about rules that no other queue obeys.
-_LIMITED = "Limits of the site held back some jobs"
+#: The note of the queue `slurm` about rules that no other queue obeys. A queue has no other way to report that.
+LIMITED = "Limits of the site held back some jobs"
 
 
 class ReplayGap(api.Value, frozen=True, kw_only=True):
@@ -154,11 +154,6 @@ def measure_gap(runs: Sequence[RunWaits]) -> ReplayGap | None:
         rank_correlation=correlation,
         objection=objection,
     )
-
-
-def is_limited(result: RunResult) -> bool:
-    """Return whether a limit of the site, such as one on the jobs of a user, has held back a job."""
-    return any(note.endswith(_LIMITED) for note in result.notes)
 
 
 def describe_blind_spot(baseline: RunResult, candidate: RunResult, *, is_identical: bool) -> str:

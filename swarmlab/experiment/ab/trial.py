@@ -1,13 +1,13 @@
 """Runs a comparison of arms, from the first seed to the verdict."""
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import chain
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from swarmlab import api
-from swarmlab.experiment.ab.caveats import describe_obstacles, describe_setting, find_caveats
+from swarmlab.experiment.ab.caveats import RunPairs, describe_obstacles, describe_setting, find_caveats
 from swarmlab.experiment.ab.chance import find_chance
 from swarmlab.experiment.ab.comparison import (
     BETTER,
@@ -20,10 +20,10 @@ from swarmlab.experiment.ab.comparison import (
 )
 from swarmlab.experiment.ab.intervals import interim_looks
 from swarmlab.experiment.ab.site_replay import (
+    LIMITED,
     ReplayGap,
     RunWaits,
     describe_blind_spot,
-    is_limited,
     measure_gap,
     summarize_waits,
     to_mean_waits,
@@ -294,8 +294,8 @@ class Trial:
         for arm in self.plan.arms:
             for seed, run in list(self.outcomes(arm.name).items())[:1]:
                 # The first sentence has the halts and budgets of all seeds.
-                caveats = set(replace(run.held_back, refused={}, is_cut_off=False, failed=0, waits=()).to_notes())
-                for note in (note for note in run.notes if note not in caveats):
+                caveats = tuple(filter(None, (run.held_back.describe_halt(), run.held_back.describe_budgets())))
+                for note in (note for note in run.notes if not note.endswith(caveats)):
                     found.setdefault(f"at seed {seed}: {note}", []).append(arm.name)
         if is_about_site(self.plan.arms):  # There are many notes, and the names are long.
             found = {note: ["All arms"] if len(arms) == len(self._arms) else arms for note, arms in found.items()}
@@ -321,32 +321,32 @@ class Trial:
             ),
         )
         runs = list(pairs.values())
-        held_back = (
-            *describe_obstacles(candidate.name, [new for _, new in runs]),
-            *describe_obstacles(baseline.name, [old for old, _ in runs]),
-        )
-        losses, setting = find_caveats(comparison, runs), describe_setting(runs)
-        if baseline.is_site_model != candidate.is_site_model and any(map(is_limited, chain(*runs))):
-            bound = baseline if baseline.is_site_model else candidate
-            held_back += (f"the site's limits held back jobs only under {bound.name}",)
-        comparison = replace(comparison, caveats=(*held_back, *setting, *losses), losses=losses)
-        if self.plan.missing:
-            caveat = f"{self.plan.missing}, so the baseline ran the working copy, and any verdict passes"
-            comparison = replace(comparison, caveats=(caveat, *comparison.caveats))
-        is_site = baseline.is_site_model and candidate.is_site_model
-        if is_site and runs and (caveat := describe_blind_spot(*runs[0], is_identical=comparison.identical)):
-            comparison = replace(comparison, caveats=(caveat, *comparison.caveats))
+        losses = find_caveats(comparison, runs)
+        doubts = list(self._describe_doubts(candidate, runs, is_identical=comparison.identical))
         if replay is not None and replay.objection:
-            caveat = f"this may not hold for the real site, since {_FAR_OFF}: {replay.objection}"
-            comparison = replace(
-                comparison, reason=f"{comparison.reason}; {_FAR_OFF}", caveats=(caveat, *comparison.caveats)
-            )
+            doubts.insert(0, f"this may not hold for the real site, since {_FAR_OFF}: {replay.objection}")
+            comparison = replace(comparison, reason=f"{comparison.reason}; {_FAR_OFF}")
+        comparison = replace(comparison, caveats=(*doubts, *losses), losses=losses)
         if overruled := self._overrule(comparison):
             return overruled
         summary = verdict_sentence(
             comparison, baseline.name, has_windows=bool(self.plan.window), same_tasks=self.plan.same_tasks
         )
         return replace(comparison, summary=summary)
+
+    def _describe_doubts(self, candidate: Arm, runs: RunPairs, *, is_identical: bool) -> Iterator[str]:
+        """Yield a clause for each thing that weakens the comparison itself."""
+        baseline = self.plan.arms[0]
+        models = [arm.name for arm in (baseline, candidate) if arm.is_site_model]
+        if len(models) == 2 and runs and (clause := describe_blind_spot(*runs[0], is_identical=is_identical)):
+            yield clause
+        if self.plan.missing:
+            yield f"{self.plan.missing}, so the baseline ran the working copy, and any verdict passes"
+        yield from describe_obstacles(candidate.name, [new for _, new in runs])
+        yield from describe_obstacles(baseline.name, [old for old, _ in runs])
+        if len(models) == 1 and any(note.endswith(LIMITED) for run in chain(*runs) for note in run.notes):
+            yield f"the site's limits held back jobs only under {models[0]}"
+        yield from describe_setting(runs)
 
     def _overrule(self, comparison: Comparison) -> Comparison | None:
         """Return the comparison with another verdict, if failed runs or chance make that of the metrics void."""

@@ -23,7 +23,7 @@ from swarmlab.experiment.runs import Run
 from swarmlab.manager.simulation import CommittingCluster, ObservedCluster, find_settings
 from swarmlab.manager.virtual_cluster import Recorder, found_virtual_cluster
 from swarmlab.plugin import Host
-from swarmlab.traces import Trace, TraceMachine
+from swarmlab.traces import Trace
 
 #: Called with the cluster and the duration of the run before it begins.
 RunObserver = Callable[[CommittingCluster, api.Duration], None]
@@ -59,7 +59,6 @@ class PreparedTrace(NamedTuple):
     trace: Trace
     #: The task spec of each kind, and the node of each machine.
     specs: Sequence[api.TaskSpec]
-    machines: Sequence[TraceMachine]
     nodes: Sequence[api.Node]
     #: Whether each task arrives within the run, and whether it can never start.
     arrives: NDArray[np.bool_]
@@ -84,8 +83,8 @@ def create_player(
     `spans` gets the real nanoseconds of each decision. `observers` need commits, which a pool does not have.
     """
     trace, nodes = prepared.trace, prepared.nodes
-    has_meter = needs_meter(prepared.machines, trace, host)
-    if not observers and not has_meter and not trace.usage and is_pool_run(run, trace, prepared.machines, host):
+    has_meter = needs_meter(trace, host)
+    if not observers and not has_meter and not trace.usage and is_pool_run(run, trace, host):
         pool = (PoolCluster if prepared.elastic is None else ElasticPoolCluster)(trace, prepared.specs, nodes[0], host)
         metrics = measure(pool)
         play = PoolPlayer if prepared.elastic is None else partial(ElasticPoolPlayer, prepared.elastic)
@@ -119,7 +118,7 @@ def create_player(
         trace,
         prepared.specs,
         cluster,
-        [node.id for node in nodes] if tuple(prepared.machines) == trace.machines else (),
+        [node.id for node in nodes],
         prepared.rejected,
         metrics.count_restarts,
         run.preemption_cost,

@@ -32,7 +32,7 @@ from swarmlab.plugin.hosting.loading import DEFAULT_PLUGINS
 from swarmlab.plugin.hosting.pool import NEVER, TIME_SLICE, PoolDecisions, PoolLoop, PoolRequest
 from swarmlab.plugin.hosting.shortcuts import queue_needs_room
 from swarmlab.store import EMPTY, Snapshot, apply
-from swarmlab.traces import ENDLESS, Trace, TraceMachine
+from swarmlab.traces import ENDLESS, Trace
 
 #: Shipped strategies that place each task for which the only node has room.
 POOL_STRATEGIES = ("balanced", "best-fit", "binpack", "first-fit", "least-allocated", "random", "spread")
@@ -41,19 +41,19 @@ _MOST_ARRIVALS = 2000
 _RUNNING = api.TaskStatus(state=api.TaskState.RUNNING)
 
 
-def is_pool_run(run: Run, trace: Trace, machines: Sequence[TraceMachine], host: Host) -> bool:
+def is_pool_run(run: Run, trace: Trace, host: Host) -> bool:
     """Return whether only the queue and the free amounts of one machine decide when the jobs run."""
     hooks, strategy = host.hooks, type(host.strategy)
     functions = [one for some in hooks.by_hook.values() for one in some]
     speeds = hooks.speeds if hooks.speeds and any(job.max_size for job in trace.jobs) else ()
     return (
-        len(machines) == len(hooks.queues) == 1
+        len(trace.machines) == len(hooks.queues) == 1
         and len(trace.jobs) == len(trace)
         and len(np.unique(trace.job[trace.job >= 0])) == len(trace)
         and not (trace.events or run.regret or run.measures or (trace.lifetime == ENDLESS).any())
         and not needs_gate(trace.jobs)
         and not any(kind.constraints or kind.labels or kind.service for kind in trace.kinds)
-        and all(map(_to_units, [machines[0].resources, *(kind.resources for kind in trace.kinds)]))
+        and all(map(_to_units, [trace.machines[0].resources, *(kind.resources for kind in trace.kinds)]))
         and all(one in (*hooks.queues, *speeds, *hooks.metrics) or one.plugin in DEFAULT_PLUGINS for one in functions)
         and strategy.name in POOL_STRATEGIES
         and strategy.__module__.startswith("swarmlab_strategies.")

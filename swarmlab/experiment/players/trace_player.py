@@ -54,7 +54,7 @@ class TracePlayer:
         trace: The trace.
         specs: The task spec of each kind of the trace.
         control_plane: The simulated cluster.
-        nodes: The node of each machine of the trace; empty: ignore the machine events.
+        nodes: The node of each machine of the trace.
         rejected: Whether each task can never start. Those of jobs are not created.
         on_restarts: Called with the number of running tasks that are deleted because their job has lost another one.
         preemption_cost: Time that a preemption adds to the run and the request of a job of one task, and of several.
@@ -115,7 +115,7 @@ class TracePlayer:
             self._submitter = JobSubmitter(trace, self._rejected, self.progress, start, submit)
         control_plane.subscribe(self._on_commit)
         self._schedule_arrival()
-        for event in trace.events if nodes else ():
+        for event in trace.events:
             self._schedule(event.at, partial(self._run_event, event))
 
     @property

@@ -12,10 +12,10 @@ _WATTS = ("idle_watts", "off_watts")
 _LONGEST_BOOT = 24 * api.HOUR
 
 
-def needs_meter(machines: Sequence[TraceMachine], trace: Trace, host: Host) -> bool:
-    """Return whether a run on these machines measures their hours. Only their periods have the usage of a trace."""
+def needs_meter(trace: Trace, host: Host) -> bool:
+    """Return whether a run measures the hours of its machines. Only their periods have the usage of a trace."""
     reads_usage = trace.usage is not None and any("node_periods" in hook.arguments for hook in host.hooks.metrics)
-    return (reads_usage or _has_labels(machines)) and not _find_invalid_label(machines)
+    return (reads_usage or _has_labels(trace.machines)) and not _find_invalid_label(trace.machines)
 
 
 def _has_labels(machines: Sequence[TraceMachine]) -> bool:

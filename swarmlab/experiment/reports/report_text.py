@@ -1,6 +1,5 @@
 """Texts that all reports of a comparison share."""
 
-import re
 from collections.abc import Callable, Iterator
 from itertools import groupby, islice
 
@@ -8,16 +7,19 @@ from swarmlab.api.quantities import format_duration
 from swarmlab.edges.terminal import printable
 from swarmlab.experiment.ab.comparison import INCONCLUSIVE, WORSE, Comparison, GateFigure, MetricChange
 from swarmlab.experiment.ab.intervals import interim_looks, needs_normality
+from swarmlab.experiment.ab.site_replay import LIMITED
 from swarmlab.experiment.ab.trial import TrialReport
+from swarmlab.experiment.recorded_waits import MEAN_WAIT_NOTE
 from swarmlab.experiment.runs import Arm, is_about_site
 from swarmlab.traces.sources import is_scenario
+from swarmlab.traces.trace import LATE_ARRIVALS, OVERRUNS, SHIFTED_TIMES
 
 #: Maximum number of notes in a report.
 NOTES = 5
 #: The same in a question about a site, where they name what the replay assumes or leaves out.
 _SITE_NOTES = 40
 #: Notes that nearly each replay of a site has, or that its tables repeat.
-_ROUTINE = re.compile("times count from|became eligible|ran longer than|The mean wait is|Limits of the site held")
+_ROUTINE = (SHIFTED_TIMES, LATE_ARRIVALS, OVERRUNS, MEAN_WAIT_NOTE, LIMITED)
 #: Most accounts, and most users, in a short table.
 MOST_GROUPS = 20
 WAITS_TITLE = "mean waits in seconds"
@@ -156,7 +158,7 @@ def reader_notes(report: TrialReport, *, is_short: bool = False) -> list[str]:
     # Notes of the runs, such as tasks that fit on no machine.
     shown, more = list(report.notes[:NOTES]), "not shown"
     if is_about_site(plan.arms) and is_short:
-        shown = [note for note in report.notes if not _ROUTINE.search(note)]
+        shown = [note for note in report.notes if not any(words in note for words in _ROUTINE)]
         shown, more = sorted(shown, key=lambda note: "not modelled" not in note)[:NOTES], "in -o wide"
     elif is_about_site(plan.arms):
         shown = list(report.notes[:_SITE_NOTES])

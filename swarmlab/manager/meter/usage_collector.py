@@ -1,12 +1,11 @@
 """Usage collector: joins the reports in the workers' heartbeats to the samples of a history. Nothing is stored."""
 
 from swarmlab import api
+from swarmlab.api.dispatcher import MOST_USAGE
 from swarmlab.manager.task_states import has_stopped, is_live
 from swarmlab.plugin.hosting.usage_history import SlotSamples, UsageHistory, slot_key
 from swarmlab.store import Snapshot
 
-#: Larger amounts are errors of the worker: a million CPUs, or a petabyte.
-_LARGEST = 10**15
 #: A report counts for so many intervals: the next one may wait for a heartbeat.
 _VALID_INTERVALS = 2
 
@@ -40,7 +39,7 @@ class UsageCollector:
             # A node reports only about its own tasks. The slot of one that has ended may be on another node now.
             if (task := view.task(sample.task_id)) is not None and task.node_id == sender
             if is_live(task) and not has_stopped(task)
-            if 0 <= sample.nano_cpus <= _LARGEST and 0 <= sample.memory_bytes <= _LARGEST
+            if 0 <= sample.nano_cpus <= MOST_USAGE and 0 <= sample.memory_bytes <= MOST_USAGE
         }
         amounts = [one.nano_cpus for one in found.values()], [one.memory_bytes for one in found.values()]
         self._history.add(now, list(found), amounts)

@@ -14,7 +14,7 @@ from swarmlab.traces.column_names import TableSettings, parse_settings
 from swarmlab.traces.distributions import PortableRandom
 from swarmlab.traces.log_times import LATEST_START
 from swarmlab.traces.text_files import find_dumped_pods, plain_name, read_text
-from swarmlab.traces.trace import Trace, with_columns, with_later_start
+from swarmlab.traces.trace import SHIFTED_TIMES, Trace, with_columns, with_later_start
 
 #: {format: module of its reader}. The module has the reader in `READERS`, and is imported when a file needs it.
 FORMATS = {
@@ -216,6 +216,6 @@ def _count_from_start(trace: Trace) -> Trace:
         events=[replace(event, at=api.Duration(max(event.at - start, 0))) for event in trace.events],
     )
     first = np.datetime64(start // api.SECOND, "s")
-    note = f"times count from the first one, which is {first} UTC as Unix time; a run treats that time as midnight"
+    note = f"{SHIFTED_TIMES}, which is {first} UTC as Unix time; a run treats that time as midnight"
     found.about["notes"] = [*found.about.get("notes", ()), note]
     return found

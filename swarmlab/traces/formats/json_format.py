@@ -11,6 +11,7 @@ import numpy as np
 from msgspec import Meta, field
 
 from swarmlab import api
+from swarmlab.api.dispatcher import MOST_USAGE
 from swarmlab.api.job_details import NO_DETAILS, JobDetails
 from swarmlab.traces.dependencies import check_cycles
 from swarmlab.traces.formats.detection import TraceReader
@@ -26,7 +27,7 @@ from swarmlab.traces.trace import (
     TraceMachine,
     build_trace,
 )
-from swarmlab.traces.usage_curves import MOST_USAGE, NO_CURVE, UNCHANGED, UsageCurves, build_curves
+from swarmlab.traces.usage_curves import NO_CURVE, UNCHANGED, UsageCurves, build_curves
 
 VERSION = 1
 #: Version of a trace whose jobs have further fields. Earlier releases would drop those, so they must refuse it.

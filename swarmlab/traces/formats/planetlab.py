@@ -12,7 +12,7 @@ from numpy.typing import NDArray
 from swarmlab import api
 from swarmlab.traces.formats.detection import TraceReader
 from swarmlab.traces.text_files import read_text
-from swarmlab.traces.trace import ENDLESS, SkippedRows, TaskKind, Trace, build_trace, deduplicate_names
+from swarmlab.traces.trace import ENDLESS, MOVABLE, SkippedRows, TaskKind, Trace, build_trace, deduplicate_names
 from swarmlab.traces.usage_curves import UNCHANGED, build_curves
 
 STEP = 5 * api.MINUTE
@@ -22,7 +22,6 @@ _NUMBER = re.compile(r"[0-9]{1,3}(?:\.[0-9]*)?")
 _DAY = re.compile(r"[0-9]{8}")
 #: The name of a service has at most 63 characters, and may get a number.
 _LONGEST_NAME = 58
-_MOVABLE = {"swarmlab.rebalance.allow": "one-replica"}
 
 
 def read_planetlab(path: Path) -> Trace:
@@ -57,7 +56,7 @@ def read_planetlab(path: Path) -> Trace:
     kind_of, arrivals, ends = np.array(tasks, np.int64).T
     return build_trace(
         path.resolve().name,
-        deduplicate_names(TaskKind(name=_to_name(name), labels=_MOVABLE, service=True) for name in kinds),
+        deduplicate_names(TaskKind(name=_to_name(name), labels=MOVABLE, service=True) for name in kinds),
         arrivals,
         kind_of.astype(np.int32),
         np.where(ends == start, ENDLESS, ends - arrivals),

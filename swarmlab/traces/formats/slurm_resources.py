@@ -70,12 +70,9 @@ def _add_requests(table: TextTable, gpus: Sequence[str]) -> None:
         "" if limit else cell for cell, limit in zip(table.peek("reqtres"), table.peek("max_replicas"), strict=True)
     ]
     requests = list(map(cache(_parse_request), cells))
-    for place, (column, held) in enumerate(
-        {"least_nodes": "node_count", "least_cpus": "cpus", "least_memory": "memory"}.items()
-    ):
-        pairs = zip(
-            (request[place] for request in requests), (cell.removesuffix("b") for cell in table.peek(held)), strict=True
-        )
+    columns = {"least_nodes": "node_count", "least_cpus": "cpus", "least_memory": "memory"}
+    for place, (column, held) in enumerate(columns.items()):
+        pairs = ((one[place], cell.removesuffix("b")) for one, cell in zip(requests, table.peek(held), strict=True))
         if any(less := [str(asked) if got.isdecimal() and 0 < asked < int(got) else "" for asked, got in pairs]):
             table.add_column(column, less)
     spare = [int(got) - asked if got and cpus else 0 for (_, cpus, _, asked), got in zip(requests, gpus, strict=True)]

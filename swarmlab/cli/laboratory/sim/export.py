@@ -139,11 +139,8 @@ class MetricsExport:
         run = RunSeries(name, self._labels)
         for position, (arm, own) in enumerate(zip(self.arms, samples, strict=True)):
             run.add_writer(arm.scraped, arm=arm.name, cluster=f"{name} {arm.name}")
-            shown = (
-                with_series(own, result, ["packing", *purpose_metrics(result.metrics, result.directions)])
-                if result
-                else own
-            )
+            names = purpose_metrics(result.metrics, result.directions) if result else []
+            shown = with_series(own, result, ["packing", *names]) if result else own
             run.add_arm(arm_labels(name, arm.name), position, shown, result)
             if result is not None:
                 metrics = sorted(item for item in result.metrics.items() if item[0] not in ADVISORY)
