@@ -19,7 +19,7 @@ FOLDER = Path(__file__).parent
 MANUAL = FOLDER.parent.parent / "docs"
 
 #: {name: why it has no scenario here}
-ELSEWHERE = dict.fromkeys(("--socket", "--wait", "--timeout", "--quiet", "--help"), "about the command") | {
+ELSEWHERE = dict.fromkeys(("--socket", "--timeout", "--quiet", "--help"), "about the command") | {
     "--no-resolve-image": "no effect",
     "--role": "several managers: tests/fleet",
     "--autolock": "several managers: tests/fleet",
